@@ -57,13 +57,19 @@ async function changeCluster(name: string, options: ClusterSelector, body: objec
   print(
     options,
     changed,
-    () => `${escapeControls(changed.name)} (${escapeControls(changed.binary)}) is ${state}`,
+    () =>
+      `${escapeControls(changed.database ?? changed.name)} (${escapeControls(changed.binary)}) is ${state}`,
   );
 }
 
 async function findCluster(target: Target, name: string, binary?: string): Promise<ServiceCluster> {
-  const sameName = (await listClusters(target)).filter((cluster) => cluster.name === name);
-  const [found, ...others] = sameName.filter((cluster) => binary === undefined || cluster.binary === binary);
+  const all = (await listClusters(target)).filter(
+    (cluster) => binary === undefined || cluster.binary === binary,
+  );
+  // A group's own name takes precedence over a database's.
+  const named = all.filter((cluster) => cluster.name === name);
+  const sameName = named.length > 0 ? named : all.filter((cluster) => cluster.database === name);
+  const [found, ...others] = sameName;
   if (found === undefined) {
     const of = binary === undefined ? "" : ` with binary ${binary}`;
     throw new CliError(
@@ -90,7 +96,7 @@ function servicesTable(services: readonly Service[]): string {
     services.map((service) => [
       service.host,
       service.name,
-      service.cluster ?? "-",
+      service.database ?? service.cluster ?? "-",
       stateOf(service),
       formatTime(service.since_ms),
       service.output,
@@ -108,7 +114,7 @@ function clustersTable(clusters: readonly ServiceCluster[]): string {
   return table(
     ["GROUP", "BINARY", "STATE", "HOSTS", "DOWN", "HEARTBEAT", "STATUS", "REASON"],
     clusters.map((cluster) => [
-      cluster.name,
+      cluster.database ?? cluster.name,
       cluster.binary,
       cluster.state,
       String(cluster.num_hosts),

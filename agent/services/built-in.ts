@@ -24,10 +24,9 @@ export interface BuiltInService {
   readonly check: Check;
 }
 
-/** Returns the implicit services: the agent (grouped by cluster name) and each database (by replica set). */
-export function builtInServices(deps: Deps, engines: readonly DeclaredEngine[]): BuiltInService[] {
-  const { registry } = deps;
-  const agent: BuiltInService = {
+/** Returns the service of the agent itself, which is grouped by cluster name. */
+export function agentService({ registry }: Deps): BuiltInService {
+  return {
     subject: {
       ...CHECK_DEFAULTS,
       name: AGENT_SERVICE,
@@ -40,9 +39,13 @@ export function builtInServices(deps: Deps, engines: readonly DeclaredEngine[]):
       return halted === null ? pass(SOFTWARE_VERSION) : fail(halted);
     },
   };
+}
+
+/** Returns a factory for the services of this host's databases, which are grouped by replica set. */
+export function databaseServices(deps: Deps): (database: DeclaredEngine) => BuiltInService {
   const statuses = sharedQuery(deps.clock, () => deps.engines.of(deps.self));
-  const databases = engines.map(({ uuid, name, engine }): BuiltInService => ({
-    subject: { ...CHECK_DEFAULTS, name, binary: engine, cluster: () => replicaSetOf(registry, uuid) },
+  return ({ uuid, name, engine }) => ({
+    subject: { ...CHECK_DEFAULTS, name, binary: engine, cluster: () => replicaSetOf(deps.registry, uuid) },
     check: async ({ begin }) => {
       begin();
       const status = (await statuses()).find((one) => one.uuid === uuid);
@@ -51,8 +54,7 @@ export function builtInServices(deps: Deps, engines: readonly DeclaredEngine[]):
       if (status.error !== null) return { state: "warning", output: status.error };
       return pass(`${engine} ${status.report.version}`);
     },
-  }));
-  return [agent, ...databases];
+  });
 }
 
 function replicaSetOf({ state }: Pick<Registry, "state">, uuid: string): string | null {

@@ -18,7 +18,7 @@ import { truncateOutputs } from "#shared/services/truncate-outputs.ts";
 import type { ServiceSetting } from "#shared/services/service-config.ts";
 import { ServiceHooks } from "./enable-disable-hooks.ts";
 import { ServiceLocalState } from "./local-state.ts";
-import { builtInServices } from "./built-in.ts";
+import { agentService, databaseServices, type BuiltInService } from "./built-in.ts";
 import { registrationOf } from "./parse-registration.ts";
 import { ServiceMonitor } from "./service-monitor.ts";
 
@@ -39,7 +39,8 @@ interface Options {
   /** Distinguishes this agent's check processes from those of other agents on the host. */
   readonly uuid: string;
   readonly configured: readonly ServiceSetting[];
-  readonly engines: readonly DeclaredEngine[];
+  /** Returns the databases that this host runs now. */
+  readonly engines: () => readonly DeclaredEngine[];
   /** Default time that a service may go without sending a heartbeat. */
   readonly silentMs: number;
 }
@@ -51,6 +52,8 @@ interface Entry {
   readonly setting?: ServiceSetting;
   /** How long a locally registered service may fail before it is removed. Null for other services. */
   readonly forgetAfterMs: number | null;
+  /** The uuid of the database that a built-in service checks. */
+  readonly database?: string;
 }
 
 /** Schedules the health checks of this host's services and publishes status changes. */
@@ -59,6 +62,7 @@ export class Services implements LocalServices, AsyncDisposable {
   #options: Options;
   readonly #localState: ServiceLocalState;
   readonly #checks: CheckDeps;
+  readonly #databaseService: (database: DeclaredEngine) => BuiltInService;
   /** This host's monitored services, in the order in which they are reported. */
   readonly #entries = new Map<string, Entry>();
   readonly #listeners = new Set<() => void>();
@@ -74,6 +78,7 @@ export class Services implements LocalServices, AsyncDisposable {
     this.#changes = this.#stack.use(new Debouncer(deps, () => this.#publish(), { afterMs: DEBOUNCE_MS }));
     this.#options = options;
     this.#localState = localState;
+    this.#databaseService = databaseServices(deps);
     const commands = this.#stack.use(new CommandRunner(deps, { owner: options.uuid }));
     this.#checks = { clock, commands, processes: new ProcessTable(clock) };
   }
@@ -87,13 +92,11 @@ export class Services implements LocalServices, AsyncDisposable {
   }
 
   #addAll(): void {
-    const { engines, configured } = this.#options;
-    const { clock, log } = this.#deps;
-    for (const { subject, check } of builtInServices(this.#deps, engines)) {
-      const health = this.#localState.healthOf(subject.name) ?? uncheckedHealth();
-      const monitor = new ServiceMonitor(clock, { subject, check, health });
-      this.#entries.set(subject.name, { monitor, heartbeat: null, forgetAfterMs: null });
-    }
+    const { configured } = this.#options;
+    const { log } = this.#deps;
+    const agent = agentService(this.#deps);
+    this.#entries.set(agent.subject.name, this.#builtInEntry(agent));
+    this.#syncDatabases();
     for (const setting of configured) this.#entries.set(setting.name, this.#entryOf(setting, null));
     for (const [name, definition] of this.#localState.registered) {
       try {
@@ -104,6 +107,25 @@ export class Services implements LocalServices, AsyncDisposable {
       } catch (error) {
         log.warn({ service: name, err: error }, "ignoring a previously registered service");
       }
+    }
+  }
+
+  #builtInEntry({ subject, check }: BuiltInService): Entry {
+    const health = this.#localState.healthOf(subject.name) ?? uncheckedHealth();
+    const monitor = new ServiceMonitor(this.#deps.clock, { subject, check, health });
+    return { monitor, heartbeat: null, forgetAfterMs: null };
+  }
+
+  /** Monitors the databases that this host has gained, unless a service has the name, and drops those it has lost. */
+  #syncDatabases(): void {
+    const databases = this.#options.engines();
+    for (const [name, entry] of this.#entries) {
+      const isLost = !databases.some((one) => one.uuid === entry.database && one.name === name);
+      if (entry.database !== undefined && isLost) this.#forget(name, entry);
+    }
+    for (const one of databases) {
+      if (this.#entries.has(one.name) || this.#entries.size >= SERVICES_PER_HOST_MAX) continue;
+      this.#entries.set(one.name, { ...this.#builtInEntry(this.#databaseService(one)), database: one.uuid });
     }
   }
 
@@ -130,6 +152,10 @@ export class Services implements LocalServices, AsyncDisposable {
     this.#timer = this.#stack.use(clock.every(TICK_MS, () => this.#tick()));
     // The service cluster that a service belongs to can depend on the registry.
     this.#stack.use(registry.watch(["cluster", "configVersions"], () => this.#publishIfChanged()));
+    // A host lists its databases in its member record, so that changes whenever they do.
+    this.#stack.use(registry.watch(["members"], () => this.#tick()));
+    // A new database fails its first check while it starts. It should not look down until the next one is due.
+    this.#stack.use(registry.watch(["configVersions", "masters"], () => this.#recheckFailingDatabases()));
     const hooks = { ...this.#deps, commands: this.#checks.commands, localState: this.#localState };
     this.#stack.use(new ServiceHooks(hooks, this.#options.configured)).start();
     this.#tick();
@@ -218,12 +244,19 @@ export class Services implements LocalServices, AsyncDisposable {
   }
 
   #tick(): void {
+    this.#syncDatabases();
     // Run checks due within half a tick now, instead of delaying them to the next tick.
     const nowMs = this.#deps.clock.monotonicMs() + TICK_MS / 2;
     for (const [name, entry] of this.#entries) {
       if (entry.monitor.dueMs <= nowMs) void this.#runCheck(name, entry);
     }
     this.#pauseUntilDue();
+  }
+
+  #recheckFailingDatabases(): void {
+    for (const [name, entry] of this.#entries)
+      if (entry.database !== undefined && entry.monitor.health.state === "fail")
+        void this.#runCheck(name, entry);
   }
 
   async #runCheck(name: string, entry: Entry): Promise<void> {

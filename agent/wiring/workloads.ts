@@ -54,12 +54,12 @@ export async function openServices(
   { config, settings, clock, stack, part }: WiringContext,
   { uuid }: Host,
   { engines, replica, mesh }: ClusterComponents,
-  { declared }: Databases,
+  databases: Databases,
 ): Promise<Services> {
   const deps = { registry: replica, engines, clock, log: part("services"), self: mesh.self };
   const { dataDir, services: configured, serviceDownMs: silentMs } = config;
   const services = stack.use(
-    await Services.open(deps, { dataDir, uuid, configured, engines: declared, silentMs }),
+    await Services.open(deps, { dataDir, uuid, configured, engines: () => databases.declared, silentMs }),
   );
   settings.watch(
     ({ serviceDownMs }) => serviceDownMs,

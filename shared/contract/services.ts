@@ -4,6 +4,12 @@ import { Nullable } from "#shared/model/nullable.ts";
 const Text = (maxLength: number) => Type.String({ maxLength });
 const State = Type.Enum(["pass", "warning", "fail"]);
 
+const Database = Type.Optional(
+  Nullable(
+    Type.String({ description: "The database's name, if the service group is named by a database's UUID." }),
+  ),
+);
+
 const CommonFields = {
   name: Type.String(),
   binary: Type.String(),
@@ -17,6 +23,7 @@ const CommonFields = {
 const Service = Type.Object({
   host: Type.String(),
   ...CommonFields,
+  database: Database,
   /** Whether the service is working and its host is alive. */
   up: Type.Boolean(),
   last_heartbeat_ms: Nullable(Type.Number()),
@@ -32,6 +39,7 @@ export const ServiceList = Type.Object({ services: Type.Array(Service) });
 export const ServiceCluster = Type.Object({
   id: Type.Integer(),
   name: Type.String(),
+  database: Database,
   binary: Type.String(),
   state: Type.Enum(["up", "down"]),
   disabled: Type.Boolean(),

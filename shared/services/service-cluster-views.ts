@@ -1,4 +1,5 @@
 import type { EpochMs } from "#shared/lib/time.ts";
+import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import type { ServiceCluster } from "#shared/registry/records/service-cluster.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { serviceClusterKey } from "./schedulable.ts";
@@ -41,6 +42,11 @@ export function serviceClusters(
         services.get(serviceClusterKey({ cluster: cluster.name, binary: cluster.binary })) ?? [],
       ),
     );
+}
+
+/** A database's service group is named by its replica set's UUID, which survives a rename. Returns the database's name. */
+export function databaseNameOf(state: Readonly<RegistryState>, group: string | null): string | null {
+  return appliedConfiguration(state)?.replicaSets.find(({ uuid }) => uuid === group)?.name ?? null;
 }
 
 function toView(

@@ -21,7 +21,11 @@ import { AppError } from "#shared/errors/app-error.ts";
 import type { ServiceReport } from "#shared/model/service-reports.ts";
 import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
-import { serviceClusters, type ServiceClusterView } from "#shared/services/service-cluster-views.ts";
+import {
+  databaseNameOf,
+  serviceClusters,
+  type ServiceClusterView,
+} from "#shared/services/service-cluster-views.ts";
 import { schedulableServices } from "#shared/services/schedulable.ts";
 import { hostServices } from "#shared/services/host-services.ts";
 
@@ -113,7 +117,15 @@ function allServices({ queries, clock }: Deps): Service[] {
   return hostServices(registry, membership, clock.now()).map((service) => {
     const { disabled: _disabled, ...known } = toLocal(service);
     const { host, uid, name, up, lastHeartbeat } = service;
-    return { host, ...known, up, last_heartbeat_ms: lastHeartbeat, open: open.has(`${uid} ${name}`) };
+    const database = databaseNameOf(registry, service.cluster);
+    return {
+      host,
+      ...known,
+      database,
+      up,
+      last_heartbeat_ms: lastHeartbeat,
+      open: open.has(`${uid} ${name}`),
+    };
   });
 }
 
@@ -132,6 +144,7 @@ function toCluster({ registry }: Queries, history: IndexStamps, cluster: Service
     disabled_reason: cluster.disabledReason,
     num_hosts: cluster.numHosts,
     num_down_hosts: cluster.numDownHosts,
+    database: databaseNameOf(registry, name),
     last_heartbeat_ms: cluster.lastHeartbeat,
     created_at_ms: cluster.createdAt,
     updated_at_ms: cluster.updatedAt,

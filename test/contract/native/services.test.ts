@@ -25,7 +25,7 @@ beforeEach(async () => {
   const log = new RecordingLog();
   services = await Services.open(
     { registry: new LocalRegistry(), engines: { of: async () => [] }, clock, log, self: SELF_PEER },
-    { dataDir: dir, uuid: `test-${process.pid}`, configured: [], engines: [], silentMs: 60_000 },
+    { dataDir: dir, uuid: `test-${process.pid}`, configured: [], engines: () => [], silentMs: 60_000 },
   );
   api = new FakeApi({}, { services });
   const listen = [{ type: "unix", path: join(dir, "socket") }] as const;

@@ -66,7 +66,7 @@ async function createCluster() {
       const dataDir = mkdtempSync(join(dir, "host-"));
       const services = await Services.open(
         { registry, engines: { of: async () => [] }, clock, log, self: peer },
-        { dataDir, uuid: peer, configured: DAEMONS, engines: [], silentMs: 60_000 },
+        { dataDir, uuid: peer, configured: DAEMONS, engines: () => [], silentMs: 60_000 },
       );
       stack.current.use(services);
       const publish = (): void =>

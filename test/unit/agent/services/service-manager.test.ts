@@ -34,7 +34,7 @@ async function start(clock: Clock, written: readonly object[] = []): Promise<Ser
   const configured = written.map((item) => parseService({ ...item }) as ServiceSetting);
   const services = await Services.open(
     { registry, engines: { of: async () => [] }, clock, log: new RecordingLog(), self: "peer-1" },
-    { dataDir: dir, uuid: `test-${process.pid}`, configured, engines: [], silentMs: 60_000 },
+    { dataDir: dir, uuid: `test-${process.pid}`, configured, engines: () => [], silentMs: 60_000 },
   );
   running.push(services);
   services.start();
