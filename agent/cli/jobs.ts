@@ -130,10 +130,10 @@ function readJob(target: Target, id: number, query = ""): Promise<Job> {
 function jobsTable(jobs: readonly JobHead[]): string {
   return table(
     ["ID", "STATUS", "OPERATIONS", "BY", "RECEIVED", "ENDED", "TOOK"],
-    jobs.map(({ id, status, summary, by, received_at_ms, ended_at_ms }) => [
+    jobs.map(({ id, status, summary, title, by, received_at_ms, ended_at_ms }) => [
       String(id),
       status,
-      summary.join(", "),
+      title ?? summary.join(", "),
       by,
       formatTime(received_at_ms),
       formatTime(ended_at_ms),
@@ -157,8 +157,8 @@ function jobTable(job: Job): string {
   const head = keyValueTable(rows);
   const done = table(
     ["OPERATION", "STATUS", "RESULT"],
-    operations.map(({ name, status: state, result, error }) => [
-      name,
+    operations.map(({ name, title, status: state, result, error }) => [
+      title ?? name,
       state,
       error?.message ?? (result === null ? "-" : JSON.stringify(result)),
     ]),

@@ -8,6 +8,8 @@ const SummaryFields = {
   status: JobStatus,
   /** Names of the job's operations. */
   summary: Type.Array(Type.String()),
+  /** What the job does, in plain words that may change between versions. Older agents omit this field. */
+  title: Type.Optional(Type.String()),
   by: Type.String(),
   received_at_ms: Type.Integer(),
   started_at_ms: Nullable(Type.Integer()),
@@ -28,6 +30,7 @@ const JobError = Type.Object({
 
 const JobOperation = Type.Object({
   name: Type.String(),
+  title: SummaryFields.title,
   params: Type.Record(Type.String(), Type.Unknown()),
   status: JobStatus,
   /** The job operation's result; null until it has succeeded. */

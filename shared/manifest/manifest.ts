@@ -63,7 +63,7 @@ export function applyJobSpec({ action, stages, locks }: Draft): JobSpec {
     ops: [
       {
         name: APPLY_OPERATION,
-        params: { id: action, changes: stages.length },
+        params: { id: action, changes: stages.length, first_change: stages[0]?.text ?? null },
         steps: [stageStep(0), { do: "answer", result: null }],
       },
     ],

@@ -8,6 +8,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { classOf } from "#shared/errors/error-categories.ts";
 import type { Refusal } from "#shared/errors/kinds.ts";
 import { jobOf, listedJobs } from "#shared/jobs/job-list.ts";
+import { jobTitle, operationTitle } from "#shared/jobs/job-titles.ts";
 import { timelineOf, type TimelineEntry } from "#shared/jobs/timeline.ts";
 import type { Job as JobRecord, JobOp } from "#shared/registry/records/job.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
@@ -32,7 +33,7 @@ export const jobRoutes = defineRoutes("Jobs", (route, { jobs, queries, registry 
 
   route("GET /jobs", READ_JOBS, { response: { 200: JobList } })
     .describe("listJobs", "List active and recently finished jobs")
-    .handle(async () => ({ jobs: listedJobs(queries.registry).map(toSummary) }));
+    .handle(async () => ({ jobs: listedJobs(queries.registry).map((job) => toSummary(queries, job)) }));
 
   route("GET /jobs/:id", READ_JOB, { params: Params, response: { 200: Job } })
     .describe("getJob", "Get a job with its operations, log and timings")
@@ -55,11 +56,13 @@ export const jobRoutes = defineRoutes("Jobs", (route, { jobs, queries, registry 
     });
 });
 
-function toSummary({ id, status, by, ops, receivedAt, startedAt, endedAt }: JobRecord): JobHead {
+function toSummary({ registry }: Queries, job: JobRecord): JobHead {
+  const { id, status, by, ops, receivedAt, startedAt, endedAt } = job;
   return {
     id,
     status,
     summary: ops.map(({ name }) => name),
+    title: jobTitle(registry, job),
     by,
     received_at_ms: receivedAt,
     started_at_ms: startedAt,
@@ -67,16 +70,17 @@ function toSummary({ id, status, by, ops, receivedAt, startedAt, endedAt }: JobR
   };
 }
 
-function toJob({ registry }: Queries, job: JobRecord): Job {
+function toJob(queries: Queries, job: JobRecord): Job {
+  const { registry } = queries;
   return {
-    ...toSummary(job),
+    ...toSummary(queries, job),
     index: versionOf(registry, "jobs", String(job.id)),
     priority: job.priority,
     dry_run: job.dryRun,
     depends: job.depends.map(({ job: id, statuses }) => ({ job: id, statuses: [...statuses] })),
     locks: job.locks.map(({ object, shared = false }) => ({ object, shared })),
     reason: job.reason.map(({ source, text, at }) => ({ source, text, at_ms: at })),
-    operations: job.ops.map(toOperation),
+    operations: job.ops.map((op) => ({ ...toOperation(op), title: operationTitle(registry, op) })),
     ...(job.times === undefined ? {} : { times: timelineOf(registry, job).map(toTime) }),
     log: job.log.map(({ serial, op, at, text }) => ({ serial, operation: op, at_ms: at, text })),
   };

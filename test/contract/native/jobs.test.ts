@@ -54,6 +54,7 @@ test("GET jobs lists jobs; GET jobs/ID returns the outcome with secrets masked",
   expect(one.json<Job>().operations).toEqual([
     {
       name: "GROUP_ADD",
+      title: "GROUP_ADD",
       params: { password: "[secret]", size: 1 },
       status: "error",
       result: null,
