@@ -24,6 +24,7 @@ export function describeSettings({ desired, pending, problems }: SettingsStatus)
   };
   const settings = SETTING_KEYS.map((key) => ({
     key,
+    description: SETTINGS[key].description,
     value:
       entries[key]?.map(({ name }) => name).join(",") ?? (effective[key] as SettingValue | undefined) ?? null,
     origin: raw.get(key)?.source ?? "default",

@@ -40,6 +40,7 @@ export const HostSettings = Type.Object({
   settings: Type.Array(
     Type.Object({
       key: Type.String(),
+      description: Type.Optional(Type.String()),
       value: Nullable(SettingValue),
       origin: Type.String({
         description: "`default`, `cluster`, `group`, `host`, `file`, `environment` or `flag`.",

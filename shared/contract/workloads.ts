@@ -29,6 +29,8 @@ export const InstanceSummary = Type.Object({
   host: Nullable(Text),
   image: Text,
   kind: Text,
+  /** The name of the scaling group that the instance belongs to. */
+  scaling_group: Nullable(Text),
   memory_mb: Type.Integer(),
   vcpus: Type.Integer(),
   addresses: Type.Array(Text),
@@ -142,6 +144,11 @@ export type ScalingGroupList = Static<typeof ScalingGroupList>;
 
 export const ScalingGroupDetail = Type.Object({
   ...ScalingGroupSummary.properties,
+  /** The image that new instances get, and the one before the last update. */
+  image: Nullable(Text),
+  previous_image: Nullable(Text),
+  /** `HOST:PORT` of the group's load balancers. */
+  addresses: Type.Array(Text),
   instances: Type.Array(
     Type.Object({
       name: Text,

@@ -77,13 +77,24 @@ export function resolveVipAddress(
     if (effectivePolicies(registry, other).balancing?.port === balancing.port)
       return `Port ${balancing.port} is already used by scaling group ${other.name}; choose another 'protocol_port' for 'vip'.`;
   }
-  const addresses = [...registry.members.values()].flatMap(({ peer, addr }) => {
-    const listenAddress = liveReportOf(view, peer)?.instances?.balancer;
-    if (listenAddress === undefined || !isInZone(view, peer, balancing.zone)) return [];
-    return [listenAddress === "0.0.0.0" || listenAddress === "::" ? addr : listenAddress];
-  });
-  const [address] = addresses;
+  const [address] = listenAddressesOf(view, balancing);
   if (address === undefined)
     return `No host ${balancing.zone === null ? "" : `in host group ${balancing.zone} `}has a load balancer; install haproxy and set balancer_listen.`;
   return { address: balancing.address ?? address };
+}
+
+/** Returns where clients reach a scaling group's load balancers: at its floating address, or on each host that runs one. */
+export function balancerAddressesOf(view: ClusterView, cluster: ElasticCluster): readonly Backend[] {
+  const { balancing } = effectivePolicies(view.registry, cluster);
+  if (balancing === null) return [];
+  const addresses = balancing.address === null ? listenAddressesOf(view, balancing) : [balancing.address];
+  return addresses.map((address) => ({ address, port: balancing.port }));
+}
+
+function listenAddressesOf(view: ClusterView, { zone }: BalancerSettings): readonly string[] {
+  return [...view.registry.members.values()].flatMap(({ peer, addr }) => {
+    const listenAddress = liveReportOf(view, peer)?.instances?.balancer;
+    if (listenAddress === undefined || !isInZone(view, peer, zone)) return [];
+    return [listenAddress === "0.0.0.0" || listenAddress === "::" ? addr : listenAddress];
+  });
 }

@@ -58,7 +58,10 @@ export const instanceRoutes = defineRoutes("Instances", (route, deps) => {
 
   route("GET /instances", READ_INSTANCES, { response: { 200: InstanceList } })
     .describe("listInstances", "List instances")
-    .handle(async () => ({ instances: instanceViews(queries).map(toSummary) }));
+    .handle(async () => {
+      const groups = scalingGroupNames(queries);
+      return { instances: instanceViews(queries).map((view) => toSummary(view, groups)) };
+    });
 
   route("GET /instances/:instance", READ_INSTANCES, {
     params: InstanceParams,
@@ -159,7 +162,18 @@ function savedSpecOf({ id, spec }: Found<InstanceBackup>): InstanceSpec {
   });
 }
 
-function toSummary({ instance, host, status, report }: InstanceView): InstanceSummary {
+/** Maps the uuid of each instance in a scaling group to the group's name. */
+function scalingGroupNames({ registry }: Queries): ReadonlyMap<string, string | undefined> {
+  const { elasticNodes, elasticClusters } = registry;
+  return new Map(
+    elasticNodes.values().map((one) => [one.instance, elasticClusters.get(one.cluster ?? "")?.name]),
+  );
+}
+
+function toSummary(
+  { instance, host, status, report }: InstanceView,
+  groups: ReturnType<typeof scalingGroupNames>,
+): InstanceSummary {
   const { name, uuid, system: image, kind, memory, vcpus, nics, wanted: state } = instance;
   const addresses = nics.flatMap(({ ip }) => ip ?? []);
   return {
@@ -170,6 +184,7 @@ function toSummary({ instance, host, status, report }: InstanceView): InstanceSu
     host: host?.name ?? null,
     image,
     kind,
+    scaling_group: groups.get(uuid) ?? null,
     memory_mb: memory.max,
     vcpus,
     addresses,
@@ -182,7 +197,7 @@ function toDetail(queries: Queries, instance: Instance, showsSecrets: boolean): 
   const { disks, nics, replica, env = {}, hvparams = {}, tags } = instance;
   const { end } = view.report ?? {};
   return {
-    ...toSummary(view),
+    ...toSummary(view, scalingGroupNames(queries)),
     problem: problemOf(queries.registry, view),
     disks_mb: disks.map(({ size }) => size),
     disk_template: instance.diskTemplate,

@@ -16,10 +16,12 @@ import {
   type ScalingGroupSummary,
 } from "#shared/contract/workloads.ts";
 import { clusterSubject, orderJobSpec, type ElasticOrder } from "#shared/elastic/action-job-specs.ts";
+import { balancerAddressesOf } from "#shared/elastic/balancer-backends.ts";
 import { profilesColocatedWith } from "#shared/elastic/colocation.ts";
 import { computeResize, exactSize } from "#shared/elastic/resize-calculation.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { instanceViews, isRunning } from "#shared/instances/status-views.ts";
+import { pinImage } from "#shared/instances/image-offers.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
@@ -62,12 +64,9 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
     before: readonly StepSpec[] = [],
   ) => {
     const action = randomUUID();
-    const spec = orderJobSpec(
-      { action, cause: "RPC Request", inputs: {} },
-      clusterSubject(group),
-      order,
-      before,
-    );
+    // The only update that is not applied as a manifest is a rollback. The input gives its job a title.
+    const inputs = order.what === "update" ? { rollback: true } : {};
+    const spec = orderJobSpec({ action, cause: "RPC Request", inputs }, clusterSubject(group), order, before);
     const job = await jobs.submit(spec, writeContext(request));
     reply.code(202);
     return { job, id: group.id, action };
@@ -251,8 +250,19 @@ function toDetail(queries: Queries, group: ElasticCluster): ScalingGroupDetail {
   const spec = editableMapsOf(queries, group);
   return {
     ...toSummary(group, nodesOfCluster(registry, group.id), runningInstances(queries)),
+    image: imageOf(queries, registry.profiles.get(group.profile)),
+    previous_image: imageOf(queries, group.previous),
+    addresses: balancerAddressesOf(queries, group).map(
+      ({ address, port }) => `${hostInUrl(address)}:${port}`,
+    ),
     instances,
     policies,
     spec,
   };
+}
+
+/** Muster's own profile type calls its image `system`; Senlin's types call it `image`. */
+function imageOf(queries: Queries, profile: ElasticCluster["previous"]): string | null {
+  const { system, image = system } = (profile?.spec["properties"] ?? {}) as Readonly<Record<string, unknown>>;
+  return typeof image === "string" ? pinImage(queries, image).system : null;
 }
