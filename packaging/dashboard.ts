@@ -8,7 +8,7 @@ import { build, type Rolldown } from "vite";
 export async function buildDashboard(): Promise<{ files: Record<string, string>; modules: string[] }> {
   const { output } = (await build({
     root: join(import.meta.dirname, "../web"),
-    base: "/muster/v1/dashboard/",
+    base: "./",
     configFile: false,
     envDir: false,
     publicDir: false,

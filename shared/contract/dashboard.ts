@@ -57,6 +57,10 @@ export const LiveSnapshot = Type.Object({
 });
 export type LiveSnapshot = Static<typeof LiveSnapshot>;
 
+/** GET live-snapshot. `index` is that of the last applied log entry, so it changes whenever the registry does. */
+export const PolledSnapshot = Type.Object({ picture: LiveSnapshot, index: Type.Integer() });
+export type PolledSnapshot = Static<typeof PolledSnapshot>;
+
 /** Body of PUT live/{id}: the full list of paths, with query strings, whose responses the stream sends. */
 export const WatchRequest = Type.Object({ watch: Type.Array(Type.String(), { maxItems: 1024 }) });
 /** The requested paths that the live stream will not watch, with reasons. */

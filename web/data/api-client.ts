@@ -3,7 +3,11 @@ import type { NewSession, Session } from "#shared/contract/dashboard.ts";
 import { Store } from "./observable-store.ts";
 
 export const NATIVE = "/muster/v1";
-const TOKEN_STORAGE_KEY = "muster.session";
+const SCRIPT_PATH = new URL(import.meta.url).pathname;
+/** The path under which a proxy serves the agent, such as `/muster`. Usually empty. */
+const BASE = SCRIPT_PATH.slice(0, SCRIPT_PATH.lastIndexOf(`${NATIVE}/dashboard/`));
+/** One origin may serve several agents under different paths. */
+const TOKEN_STORAGE_KEY = `muster.session${BASE}`;
 /** Request timeout. Exceeds every long poll that the dashboard makes. */
 const RESPONSE_MS_MAX = 60_000;
 
@@ -29,20 +33,51 @@ export function path(fixed: TemplateStringsArray, ...segments: readonly (string 
 }
 
 export async function send(method: string, url: string, body?: unknown, signal?: AbortSignal) {
-  const response = await fetch(url, {
-    method,
+  const headers = { "x-muster-session": localStorage.getItem(TOKEN_STORAGE_KEY) ?? "none" };
+  return request(url, { method, headers, ...(signal && { signal }) }, body).catch((error: unknown) => {
+    if (error instanceof ApiError && error.status === 401 && appStage.value === "inside")
+      appStage.set("login");
+    throw error;
+  });
+}
+
+/** Posts with the user's password instead of the session, for a route that does not accept a session. */
+export async function postWithPassword<T>(
+  url: string,
+  body: unknown,
+  user: string,
+  password: string,
+): Promise<T> {
+  const login = btoa(String.fromCharCode(...new TextEncoder().encode(`${user}:${password}`)));
+  // With `omit`, the browser neither opens its own login dialog nor remembers the password.
+  const init = { method: "POST", headers: { authorization: `Basic ${login}` }, credentials: "omit" } as const;
+  const response = await request(url, init, body).catch((error: unknown) => {
+    throw error instanceof ApiError && error.status === 401 ? new ApiError(401, "incorrect password") : error;
+  });
+  return (await response.json()) as T;
+}
+
+async function request(
+  url: string,
+  init: Pick<RequestInit, "signal" | "credentials"> & {
+    readonly method: string;
+    readonly headers: Readonly<Record<string, string>>;
+  },
+  body: unknown,
+): Promise<Response> {
+  const response = await fetch(BASE + url, {
+    signal: AbortSignal.timeout(RESPONSE_MS_MAX),
+    ...init,
     headers: {
-      "x-muster-session": localStorage.getItem(TOKEN_STORAGE_KEY) ?? "none",
+      ...init.headers,
       ...(body !== undefined && { "content-type": "application/json" }),
     },
     body: body === undefined ? null : JSON.stringify(body),
-    signal: signal ?? AbortSignal.timeout(RESPONSE_MS_MAX),
   }).catch(() => {
-    const caveat = method === "GET" ? "" : "; the request may still have taken effect";
+    const caveat = init.method === "GET" ? "" : "; the request may still have taken effect";
     throw new ApiError(0, `the agent is not responding${caveat}`);
   });
   if (response.ok) return response;
-  if (response.status === 401 && appStage.value === "inside") appStage.set("login");
   throw toApiError(response.status, (await response.json().catch(() => ({}))) as ErrorBody);
 }
 
@@ -85,8 +120,8 @@ export async function logIn(username: string, password: string): Promise<void> {
 
 /** Logs out. Discarding the token makes the session unusable even if the logout request fails. */
 export async function logOut(): Promise<void> {
-  const request = call("DELETE", `${NATIVE}/session`).catch(() => null);
+  const ending = call("DELETE", `${NATIVE}/session`).catch(() => null);
   localStorage.removeItem(TOKEN_STORAGE_KEY);
-  await request;
+  await ending;
   appStage.set("login");
 }

@@ -2,10 +2,13 @@ import type { LiveSnapshot, WatchedResponse, Watching } from "#shared/contract/d
 import { patched, type Patch } from "#shared/contract/json-diff.ts";
 
 import { call, detectAppStage, NATIVE, path, ApiError, send } from "./api-client.ts";
+import { pollAgent } from "./polling.ts";
 import { watchedPaths, onBroadcast, broadcast } from "./tab-coordination.ts";
 
 /** Idle timeout of the event stream. The agent sends a heartbeat every five seconds. */
 export const STREAM_IDLE_MS_MAX = 12_000;
+/** The agent sends the first snapshot at once. */
+const FIRST_SNAPSHOT_MS_MAX = 5000;
 const RETRY_MS = 1000;
 
 /** Reads the agent's event stream on behalf of all browser tabs, reconnecting on failure, until `signal` aborts. */
@@ -13,7 +16,10 @@ export async function runEventStream(signal: AbortSignal): Promise<void> {
   let since: number | null = null;
   while (!signal.aborted) {
     try {
-      await new StreamConnection(signal).read(() => (since = null));
+      const onData = (): void => void (since = null);
+      const end = await new StreamConnection(signal).read(onData);
+      // If the agent responds to polls, a proxy is holding the events back.
+      if (end === "stalled") await pollAgent(signal, onData);
     } catch (error) {
       if (signal.aborted) return;
       broadcast({ type: "lost", since: (since ??= Date.now()) });
@@ -41,9 +47,14 @@ class StreamConnection {
   }
 
   /** Reads the stream with `fetch`, because `EventSource` cannot send the session token header. */
-  async read(onOpen: () => void): Promise<void> {
-    const watch = () => setTimeout(() => this.#abort.abort(), STREAM_IDLE_MS_MAX);
-    let timer = watch();
+  async read(onOpen: () => void): Promise<"ended" | "stalled"> {
+    let hasStalled = false;
+    const watch = (ms: number) =>
+      setTimeout(() => {
+        hasStalled = true;
+        this.#abort.abort();
+      }, ms);
+    let timer = watch(FIRST_SNAPSHOT_MS_MAX);
     try {
       const { body } = await send("GET", `${NATIVE}/live`, undefined, this.#signal);
       const reader = body?.pipeThrough(new TextDecoderStream()).getReader();
@@ -52,12 +63,16 @@ class StreamConnection {
       onBroadcast(this.#signal, ({ type }) => type === "asked" && this.#replayToTabs());
       let rest = "";
       for (let chunk = await reader?.read(); chunk?.done === false; chunk = await reader?.read()) {
-        clearTimeout(timer);
-        timer = watch();
         const events = (rest + chunk.value).split("\n\n");
         rest = events.pop() ?? "";
         if (!this.#signal.aborted) for (const event of events) this.#handleEvent(event);
+        clearTimeout(timer);
+        timer = watch(this.#snapshot === null ? FIRST_SNAPSHOT_MS_MAX : STREAM_IDLE_MS_MAX);
       }
+      return "ended";
+    } catch (error) {
+      if (hasStalled) return "stalled";
+      throw error;
     } finally {
       clearTimeout(timer);
       this.#abort.abort();

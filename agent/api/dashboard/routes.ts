@@ -2,16 +2,20 @@ import type { FastifyReply, FastifyRequest } from "fastify";
 import { Type } from "typebox";
 
 import { quotaKeyOf } from "#agent/api/auth/caller-network-origin.ts";
+import { EVENT_STREAM_HEADERS } from "#agent/api/native/event-stream.ts";
 import { defineRoutes, OPEN, READ_CLUSTER } from "#agent/api/native/route-access.ts";
 import { returnsText } from "#agent/api/openapi/operation.ts";
-import { Watching, WatchRequest } from "#shared/contract/dashboard.ts";
+import type { Principal } from "#agent/api/ports.ts";
+import { PolledSnapshot, Watching, WatchRequest } from "#shared/contract/dashboard.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { EVENT_STREAMS_MAX } from "#shared/lib/limits.ts";
 import { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
 
+import { clusterOverviewOf } from "./cluster-overview.ts";
 import type { ServedFile } from "./static-files.ts";
 import type { LiveStreams } from "./live-streams.ts";
 
+const PAGE = "index.html";
 const ACCEPTS_GZIP = /\bgzip\b(?!\s*;\s*q=0(?:\.0*)?\s*(?:,|$))/;
 
 /** Serves the dashboard's static files, which hold no cluster data, and its live stream. Both load lazily. */
@@ -27,13 +31,14 @@ export const dashboardRoutes = defineRoutes("Dashboard", (route, deps, app) => {
     const file = (await files).get(name);
     if (file === undefined) throw new AppError("not_found", { what: `the file ${name}` });
     reply.headers(file.headers);
+    if (name === PAGE) return reply.send(withAssetLinks(file.plain.toString(), request.originalUrl));
     if (!ACCEPTS_GZIP.test(request.headers["accept-encoding"] ?? "")) return reply.send(file.plain);
     return reply.header("content-encoding", "gzip").send(file.gzipped);
   };
   route("GET /dashboard", OPEN)
     .describe("getDashboard", "Get the dashboard page, which is also served to browsers at `/`")
     .with(returnsText("text/html"))
-    .handle((request, reply) => send(request, reply, "index.html"));
+    .handle((request, reply) => send(request, reply, PAGE));
   route("GET /dashboard/:file", OPEN)
     .describe("getDashboardFile", "Get a script, style sheet or icon of the dashboard")
     .with({ pathParams: { file: "File name, as referenced by the dashboard page." }, ...returnsText("*/*") })
@@ -60,7 +65,7 @@ export const dashboardRoutes = defineRoutes("Dashboard", (route, deps, app) => {
 
 A patch has one of three forms. \`{is}\` replaces the value. \`{at}\` patches an object, with pairs of a key and its patch. \`{from, to, at, add}\` keeps that slice of a list or string, applies the patches in \`at\` by index, and appends \`add\`. The stream closes when its credentials are no longer valid or the user's role changes.`)
     .handle(async (request, reply) => {
-      if (request.method === "HEAD") return reply.type("text/event-stream").send();
+      if (request.method === "HEAD") return reply.headers(EVENT_STREAM_HEADERS).send();
       const streams = await (loaded ??= import("./live-streams.ts").then(
         (imported) => new imported.LiveStreams(deps),
       ));
@@ -68,10 +73,19 @@ A patch has one of three forms. \`{is}\` replaces the value. \`{at}\` patches an
       if (out.closed) return reply.hijack();
       const release = slots.take(quotaKeyOf(request));
       if (release === null) throw new AppError("overloaded", { what: "the number of event streams" });
-      reply.type("text/event-stream").hijack();
+      reply.headers(EVENT_STREAM_HEADERS).hijack();
       out.writeHead(200, reply.getHeaders() as Record<string, string>);
       out.on("close", release).on("error", () => out.destroy());
       streams.add(request, out);
+    });
+
+  route("GET /live-snapshot", { ...READ_CLUSTER, routine: "probe" }, { response: { 200: PolledSnapshot } })
+    .describe("getLiveSnapshot", "Get the state of hosts, quorum and issues once")
+    .about("The dashboard polls this if a proxy holds back the events of `GET live`.")
+    .handle(async ({ principal }) => {
+      const { name, role } = principal as Principal;
+      const picture = { ...clusterOverviewOf(deps.queries, deps.issues), user: { name, role } };
+      return { picture, index: deps.queries.status().applied };
     });
 
   const params = Type.Object({ id: Type.String({ maxLength: 64 }) });
@@ -88,3 +102,9 @@ A patch has one of three forms. \`{is}\` replaces the value. \`{at}\` patches an
       return { refused };
     });
 });
+
+/** Links the page's assets relative to its URL, because a proxy may serve the agent under a path that it never sees. */
+function withAssetLinks(page: string, url: string): string {
+  const depth = url.replace(/\?.*/s, "").split("/").length - 2;
+  return page.replaceAll('="./', `="${"../".repeat(depth)}muster/v1/dashboard/`);
+}

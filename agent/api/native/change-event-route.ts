@@ -10,7 +10,7 @@ import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { EVENT_QUEUE_MAX, EVENT_STREAMS_MAX } from "#shared/lib/limits.ts";
 import { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
 
-import { EventStream } from "./event-stream.ts";
+import { EVENT_STREAM_HEADERS, EventStream } from "./event-stream.ts";
 import { ChangeFeed } from "./change-feed.ts";
 import { READ_CLUSTER, defineRoutes } from "./route-access.ts";
 import { recordName } from "./name-lookup.ts";
@@ -99,7 +99,7 @@ export const eventRoutes = defineRoutes("Diagnostics", (route, { registry, clock
 - \`changes\` \`{index, at_ms, changes: [{topic, op, id}]}\`: what one entry of the log changed; \`op\` is \`set\` or \`delete\`.
 - \`reset\` \`{index}\`: earlier changes are no longer available. Read all data again with this \`min_index\`.`)
     .handle(async (request, reply) => {
-      reply.type("text/event-stream");
+      reply.headers(EVENT_STREAM_HEADERS);
       if (request.method === "HEAD") return reply.send();
       const out = reply.raw;
       // The client disconnected during authentication.

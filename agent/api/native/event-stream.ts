@@ -6,6 +6,12 @@ import type { ChangesEvent, PositionEvent } from "#shared/contract/native-api.ts
 
 import type { ChangeFeed } from "./change-feed.ts";
 
+/** The headers of a Server-Sent Events response. The second stops nginx from holding events back in its buffer. */
+export const EVENT_STREAM_HEADERS = {
+  "content-type": "text/event-stream",
+  "x-accel-buffering": "no",
+} as const;
+
 /** Reconnect delay sent to Server-Sent Events clients. */
 const RETRY_MS = 1000;
 /** Time for an ended stream to flush before its connection is destroyed. */

@@ -41,7 +41,7 @@ describe("the dashboard page", () => {
     const overHttp = { accept: "text/html,application/xhtml+xml,*/*;q=0.8" };
     expect((await api.app.inject({ url: "/?a=b", headers: overHttp })).body).toBe(page.body);
 
-    const urls = [...page.body.matchAll(/(?:src|href)="(.*?)"/g)].map(([, url = ""]) => url);
+    const urls = [...page.body.matchAll(/(?:src|href)="(.*?)"/g)].map(([, url = ""]) => `/${url}`);
     expect(urls).toHaveLength(3);
     let bytes = page.rawPayload.length;
     for (const url of urls) {
@@ -52,6 +52,18 @@ describe("the dashboard page", () => {
     }
     expect(bytes).toBeLessThan(150_000);
     expect(await statusOf({}, "/muster/v1/dashboard/package.json")).toBe(404);
+  });
+
+  test.each([
+    "/",
+    "/?next=/a/b",
+    "/muster/v1/dashboard",
+    "/muster/v1/dashboard/",
+    "/muster/v1/dashboard/index.html",
+  ])("at %s links its assets below the path of a proxy", async (url) => {
+    const { body } = await api.app.inject({ url, headers: { "sec-fetch-dest": "document" } });
+    const script = new URL(/src="(.*?)"/.exec(body)?.[1] ?? "", `https://proxy/ops${url}`);
+    expect(script.pathname).toMatch(/^\/ops\/muster\/v1\/dashboard\/[^/]+\.js$/);
   });
 
   test.each([{}, { accept: "*/*" }, { accept: "text/html, image/gif, */*" }, { "sec-fetch-dest": "empty" }])(

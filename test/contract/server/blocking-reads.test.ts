@@ -242,6 +242,7 @@ const NON_REGISTRY_ROUTES = [
   "/muster/v1/dashboard",
   "/muster/v1/dashboard/:file",
   "/muster/v1/doctor",
+  "/muster/v1/live-snapshot",
   "/muster/v1/settings/effective",
   "/muster/v1/events",
   "/muster/v1/events/recent",

@@ -94,6 +94,15 @@ export async function nextNotice(page: Page): Promise<string> {
 export const press = (within: Page | Locator, name: string): Promise<void> =>
   within.getByRole("button", { name, exact: true }).click();
 
+export async function logIn(
+  page: Page,
+  user: { readonly username: string; readonly password: string },
+): Promise<void> {
+  await page.getByLabel("User").fill(user.username);
+  await page.getByLabel("Password").fill(user.password);
+  await page.keyboard.press("Enter");
+}
+
 export const waitForText = (within: Page | Locator, text: string | RegExp): Promise<void> =>
   within.getByText(text).first().waitFor();
 

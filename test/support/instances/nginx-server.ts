@@ -26,13 +26,14 @@ export class WebServer {
     return JSON.stringify([{ binary: "nginx", cluster: "web", check, interval_s: 1 }]);
   }
 
-  async start(): Promise<void> {
+  /** @param server The directives of nginx's `server` block. */
+  async start(server = `listen ${new URL(this.url).host}; return 200 well;`): Promise<void> {
     await mkdir(join(this.#dir, "logs"), { recursive: true });
     const directories = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
       .map((name) => `${name}_temp_path ${this.#dir}/${name};`)
       .join(" ");
     const config = `daemon off; worker_processes 1; pid ${this.#dir}/pid; error_log stderr;
-      events {} http { access_log off; ${directories} server { listen ${new URL(this.url).host}; return 200 well; } }`;
+      events {} http { access_log off; ${directories} server { ${server} } }`;
     await writeFile(join(this.#dir, "nginx.conf"), config);
     const run = ["nginx", "-p", this.#dir, "-e", "stderr", "-c", join(this.#dir, "nginx.conf")];
     const [program, ...args] = [...this.#launcher, ...run] as [string];
