@@ -23,6 +23,7 @@ import { Job, Jobs } from "./pages/jobs.tsx";
 import { PreLoginLayout, Login } from "./pages/login.tsx";
 import { Overview } from "./pages/overview.tsx";
 import { Services } from "./pages/services.tsx";
+import { Settings } from "./pages/settings.tsx";
 import { Users } from "./pages/users.tsx";
 import { Page } from "./components/page-layout.tsx";
 import { Icon, type IconName } from "./components/icon.tsx";
@@ -54,9 +55,10 @@ const SECTIONS: readonly Section[] = [
     },
   },
   { name: "Services", icon: "service", pages: { services: () => <Services /> } },
-  { name: "Topology", icon: "configuration", pages: { configuration: () => <Configuration /> } },
+  { name: "Topology", icon: "topology", pages: { configuration: () => <Configuration /> } },
   { name: "Jobs", icon: "job", pages: { jobs: (id) => (id ? <Job id={id} /> : <Jobs />) } },
   { name: "Backups", icon: "backup", pages: { backups: () => <Backups /> } },
+  { name: "Settings", icon: "configuration", pages: { settings: () => <Settings /> } },
   { name: "Users", icon: "user", pages: { users: () => <Users /> } },
   { name: "Audit", icon: "audit", pages: { audit: () => <Audit /> } },
 ];

@@ -10,7 +10,7 @@ import { notifyOutcome, notify } from "#web/data/notifications.ts";
 import { readForm, type FormValues } from "./form-fields.tsx";
 import { LossList, useForecast, type ApiRequest } from "./data-loss-preview.tsx";
 
-type Role = "admin" | "operator";
+type Role = "admin" | "operator" | "viewer";
 
 interface Props {
   readonly label: string;
@@ -45,7 +45,7 @@ export function withLossPreview(
 
 export function useHasRole(needs: Role): boolean {
   const { role } = useSnapshot().user;
-  return role === "admin" || role === needs;
+  return role === "admin" || role === needs || needs === "viewer";
 }
 
 /** A button that performs a change. Hidden from users who lack the required role. */

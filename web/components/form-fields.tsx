@@ -49,6 +49,60 @@ export function Field(
   );
 }
 
+/** An optional text field for a list with one item per line; see `linesOf`. */
+export function LinesField(
+  props: Labelled & { readonly placeholder: string; readonly isAssignments?: true },
+) {
+  const { label, name, hint, placeholder, isAssignments } = props;
+  const id = useId();
+  return (
+    <div class="field">
+      <label for={id}>{label}</label>
+      <textarea
+        id={id}
+        name={name}
+        rows={3}
+        onInput={isAssignments && validateAssignments}
+        placeholder={placeholder}
+        autocapitalize="none"
+        spellcheck={false}
+        aria-describedby={`${id}-hint`}
+      />
+      <span id={`${id}-hint`} class="muted small">
+        {hint}
+      </span>
+    </div>
+  );
+}
+
+export function linesOf(text: string): string[] {
+  return text.split(/\r?\n/).filter((line) => line.trim() !== "");
+}
+
+const ASSIGNMENT = /^\s*([^=\s]+)\s*=(.*)$/;
+
+/** Reads a `LinesField` with `isAssignments`. Other lines are skipped: the form cannot be sent with them. */
+export function assignmentsOf(text: string): Record<string, string> {
+  const matches = linesOf(text).map((line) => ASSIGNMENT.exec(line) ?? []);
+  return Object.fromEntries(
+    matches.flatMap(([, name, value = ""]) => (name === undefined ? [] : [[name, value]])),
+  );
+}
+
+function validateAssignments({
+  currentTarget: field,
+}: {
+  readonly currentTarget: HTMLTextAreaElement;
+}): void {
+  const wrong = linesOf(field.value).find((line) => !ASSIGNMENT.test(line));
+  field.setCustomValidity(wrong === undefined ? "" : `“${wrong}” is not NAME=VALUE.`);
+}
+
+/** Returns a form's number, or undefined if its field is empty, which leaves it out of a request. */
+export function numberOrNone(text: string): number | undefined {
+  return text === "" ? undefined : Number(text);
+}
+
 export function SelectField(props: Labelled & { readonly children: ComponentChildren }) {
   const { label, name, hint, children } = props;
   const id = useId();

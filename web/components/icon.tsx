@@ -5,6 +5,7 @@ const PATHS = {
   instance: "M12 3l8 4.5v9L12 21l-8-4.5v-9zM4 7.5l8 4.5 8-4.5M12 12v9",
   service: "M3 12h4l3-7 4 14 3-7h4",
   configuration: "M4 7h9m4 0h3M4 17h3m4 0h9M13 4.5h4v5h-4zM7 14.5h4v5H7z",
+  topology: "M9 3h6v5H9zM3 16h6v5H3zM15 16h6v5h-6zM12 8v4M6 16v-4h12v4",
   job: "M4 6h9M8 12h12M6 18h8",
   backup: "M3 5h18v4H3zM5 9v10h14V9M10 13h4",
   user: "M8 8a4 4 0 1 0 8 0 4 4 0 1 0-8 0M5 20c1-6 13-6 14 0",

@@ -123,14 +123,10 @@ async function runRemedy({ calls }: NonNullable<Issue["action"]>): Promise<unkno
   for (const [at, { method, path: url, body, may_fail }] of calls.entries()) {
     response = await call(method, url, body);
     if (at === calls.length - 1) break;
-    const { status, operations } = await waitForJob((response as { job: number }).job);
-    if (status !== "success" && may_fail !== true) throw new Error(failureOf(operations));
+    const job = await waitForJob((response as { job: number }).job);
+    if (job.status !== "success" && may_fail !== true) throw new Error(failureOf(job));
   }
   return response;
-}
-
-export function setRole(host: string, role: "regular" | "drained"): Promise<unknown> {
-  return call("PUT", path`/2/nodes/${host}/role?auto-promote=1`, role);
 }
 
 export function BackUpButton({ name, target = name }: { readonly name: string; readonly target?: string }) {

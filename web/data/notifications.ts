@@ -28,24 +28,54 @@ export function notify(tone: Notice["tone"], text: string): number {
   return id;
 }
 
-/** Notifies the user of an action's outcome. If the API returned a job, waits for it to finish first. */
+/** An action of several requests, which goes on after its dialog has closed. */
+export class Ongoing {
+  readonly finished: Promise<unknown>;
+
+  constructor(finished: Promise<unknown>) {
+    this.finished = finished;
+  }
+}
+
+/** Notifies the user of an action's outcome. If the response is a job or `Ongoing`, waits for it to finish first. */
 export async function notifyOutcome(response: unknown, label: string, done: string): Promise<void> {
-  // Ganeti's API returns the job id as a bare number.
-  const job = Number(response instanceof Object && "job" in response ? response.job : (response ?? NaN));
-  if (!Number.isInteger(job)) return void notify("good", done);
+  if (!(response instanceof Ongoing) && jobOf(response) === null) return void notify("good", done);
   const busy = notify("busy", `${label}…`);
   try {
-    const { status, operations } = await waitForJob(job);
-    if (status === "success") notify("good", done);
-    else notify("bad", `${label} failed: ${failureOf(operations)}`);
+    await (response instanceof Ongoing ? response.finished : jobSuccess(response));
+    notify("good", done);
   } catch (error) {
-    if (appStage.value === "inside") notify("bad", `Job ${job} may still be running: ${errorMessage(error)}`);
+    const outcome = error instanceof JobUnknown ? "may still be running" : "failed";
+    if (appStage.value === "inside") notify("bad", `${label} ${outcome}: ${errorMessage(error)}`);
   }
   dismiss(busy);
 }
 
-export function failureOf(operations: Job["operations"]): string {
-  return operations.find(({ error }) => error !== null)?.error?.message ?? "the job was canceled";
+/** The job's status could not be read. */
+class JobUnknown extends Error {}
+
+/** Waits for the job that a response names, if any, and rejects unless it succeeds. */
+export async function jobSuccess(response: unknown): Promise<Job | null> {
+  const id = jobOf(response);
+  if (id === null) return null;
+  const job = await waitForJob(id).catch((error: unknown) => {
+    throw new JobUnknown(errorMessage(error));
+  });
+  if (job.status !== "success") throw new Error(failureOf(job));
+  return job;
+}
+
+/** Ganeti's API returns a job's id as a bare number. */
+function jobOf(response: unknown): number | null {
+  const id = response instanceof Object && "job" in response ? response.job : response;
+  return typeof id === "number" ? id : null;
+}
+
+/** A scaling group's operation says only that some instance failed, so the first failed step's error is added. */
+export function failureOf({ operations, times = [] }: Job): string {
+  const [outcome = "the job was canceled"] = operations.flatMap(({ error }) => error?.message ?? []);
+  const [cause = outcome] = times.flatMap(({ error }) => error?.message ?? []);
+  return outcome.includes(cause) ? outcome : `${outcome.replace(/\.$/, "")}: ${cause}`;
 }
 
 export function hasEnded({ status }: Pick<Job, "status">): boolean {

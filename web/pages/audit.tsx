@@ -1,7 +1,9 @@
 import { useState } from "preact/hooks";
 
 import type { AuditEntry } from "#shared/contract/audit.ts";
+import type { JobHead } from "#shared/contract/jobs.ts";
 import { NATIVE, path } from "#web/data/api-client.ts";
+import { linkTo } from "#web/data/hash-route.ts";
 import { useQuery } from "#web/data/query-hooks.ts";
 import { operationTitle } from "#web/data/operation-titles.ts";
 import { useHasRole } from "#web/components/action-button.tsx";
@@ -14,6 +16,7 @@ export function Audit() {
   const canRead = useHasRole("operator");
   const url = NATIVE + path`/audit?limit=${SHOWN_MAX}` + (about === "" ? "" : path`&about=${about}`);
   const query = useQuery<{ entries: AuditEntry[] }>(canRead ? url : null, ["audit"]);
+  const jobs = useQuery<{ jobs: JobHead[] }>(canRead ? `${NATIVE}/jobs` : null, ["jobs"]).value?.jobs ?? [];
   const dayOf = ({ at_ms }: AuditEntry) => new Date(at_ms).toLocaleDateString([], { dateStyle: "full" });
   return (
     <Page
@@ -42,7 +45,11 @@ export function Audit() {
                 <Card key={day} title={day}>
                   <ul class="list">
                     {all.map((entry) => (
-                      <Entry key={entry.id} {...entry} />
+                      <Entry
+                        key={entry.id}
+                        {...entry}
+                        job={jobs.find(({ id }) => entry.objects.includes(`jobs/${id}`))}
+                      />
                     ))}
                   </ul>
                 </Card>
@@ -59,19 +66,26 @@ export function Audit() {
   );
 }
 
-function Entry({ at_ms, user, host, request, action, objects }: AuditEntry) {
-  const what = operationTitle(action);
+/** `job` is the job that the change started or canceled, while it is still listed. */
+function Entry(props: AuditEntry & { readonly job: JobHead | undefined }) {
+  const { at_ms, user, host, request, action, objects, job } = props;
+  // Commands have lower-case names, such as `job.cancel`. An entry that started a job has its operation's name.
+  const hasStartedJob = job !== undefined && job.summary.includes(action);
   return (
     <Item
       title={
-        <>
-          {what}{" "}
-          {objects.map((name) => (
-            <span key={name} class="chip">
-              {name}
-            </span>
-          ))}
-        </>
+        hasStartedJob ? (
+          <a href={linkTo("jobs", job.id)}>{job.title}</a>
+        ) : (
+          <>
+            {operationTitle(action)}{" "}
+            {objects.map((name) => (
+              <span key={name} class="chip">
+                {name}
+              </span>
+            ))}
+          </>
+        )
       }
       about={[`${user} via ${host}`, action, request].filter(Boolean).join(" · ")}
     >

@@ -1,20 +1,26 @@
 import type { BackupList } from "#shared/contract/databases.ts";
 import type { AgentStatus } from "#shared/contract/native-api.ts";
-import { NATIVE, send } from "#web/data/api-client.ts";
+import type { InstanceList } from "#shared/contract/workloads.ts";
+import { call, NATIVE, path, send } from "#web/data/api-client.ts";
 import { useQuery, useWatched } from "#web/data/query-hooks.ts";
 import { bytes, capitalize, count, formatList } from "#web/data/formatting.ts";
-import { Action } from "#web/components/action-button.tsx";
+import { Action, withLossPreview } from "#web/components/action-button.tsx";
+import { Field } from "#web/components/form-fields.tsx";
 import { Card, Empty, Item, Loaded, Page } from "#web/components/page-layout.tsx";
 import { BackUpButton } from "#web/components/issue-list.tsx";
 import { RelativeTime } from "#web/components/small-display-components.tsx";
+import { useVmBackups, VmBackups } from "#web/components/vm-backups.tsx";
 
 const SHOWN_MAX = 10;
 
 export function Backups() {
   const status = useWatched<AgentStatus>(`${NATIVE}/status`);
   const query = useQuery<BackupList>(`${NATIVE}/databases/backups`, ["jobs"]);
+  const ofVms = useVmBackups().value?.backups ?? [];
+  const instances = useWatched<InstanceList>(ofVms.length > 0 ? `${NATIVE}/instances` : null).value
+    ?.instances;
   return (
-    <Page title="Backups" about="Backups of the cluster registry and of each database.">
+    <Page title="Backups" about="Backups of the cluster registry, of databases and of VMs.">
       <Card
         title="Registry"
         aside={
@@ -66,7 +72,7 @@ export function Backups() {
                 return (
                   <Card
                     key={id}
-                    title={name ?? id}
+                    title={name ? `Database ${name}` : `Deleted or unnamed database ${own[0]?.node}`}
                     aside={
                       <>
                         {count(own.length, "backup")} {name && <BackUpButton name={name} />}
@@ -81,6 +87,16 @@ export function Backups() {
           </>
         )}
       </Loaded>
+      {instances &&
+        [...Map.groupBy(ofVms, (one) => one.instance_uuid)].map(([uuid, own]) => (
+          <VmBackups
+            key={uuid}
+            title={`VM ${own[0]?.instance}`}
+            name={own[0]?.instance ?? uuid}
+            uuid={instances.some((one) => one.uuid === uuid) ? uuid : null}
+            backups={own.slice(0, SHOWN_MAX)}
+          />
+        ))}
     </Page>
   );
 }
@@ -96,7 +112,7 @@ export function BackupItems({ backups }: Pick<BackupList, "backups">) {
   if (backups.length === 0) return <p class="muted">None yet.</p>;
   return (
     <ul class="list">
-      {backups.map(({ id, at_ms, host, bytes: size }) => (
+      {backups.map(({ id, replicaset, called, node, at_ms, host, bytes: size }) => (
         <Item
           key={id}
           title={
@@ -104,9 +120,35 @@ export function BackupItems({ backups }: Pick<BackupList, "backups">) {
               <RelativeTime ms={at_ms} />, on {host}
             </span>
           }
-          about={id}
+          about={new Date(at_ms).toLocaleString()}
         >
           <span class="muted">{bytes(size)}</span>
+          {!called ? (
+            <Action
+              label="Restore"
+              needs="admin"
+              ask="Create a database from this backup"
+              run={(values) => call("POST", `${NATIVE}/databases`, { name: values("name"), from: id })}
+              done="The database is restored"
+            >
+              <Field label="Name" name="name" defaultValue={node} />
+            </Action>
+          ) : (
+            <Action
+              label="Restore"
+              kind="danger"
+              needs="admin"
+              ask={`Restore ${called}?`}
+              {...withLossPreview(() => ({
+                method: "POST",
+                path: NATIVE + path`/databases/${replicaset}/restore`,
+                body: { backup: id },
+              }))}
+              done={`${called} is restored`}
+            >
+              <p>All replicas return to the data of {new Date(at_ms).toLocaleString()}.</p>
+            </Action>
+          )}
         </Item>
       ))}
     </ul>

@@ -6,12 +6,24 @@ import { capitalize, count, type Tone } from "#web/data/formatting.ts";
 import { Action, withLossPreview } from "#web/components/action-button.tsx";
 import { TimeSeriesChart } from "#web/components/time-series-chart.tsx";
 import { Field, type FormValues } from "#web/components/form-fields.tsx";
-import { Card, Item, Loaded, Page } from "#web/components/page-layout.tsx";
-import { Badge } from "#web/components/small-display-components.tsx";
+import { Card, DefinitionList, Item, Loaded, Page } from "#web/components/page-layout.tsx";
+import { RolloutButtons } from "#web/components/rollout-buttons.tsx";
+import { Badge, CopyableText, HostLink } from "#web/components/small-display-components.tsx";
+import { imageLabel } from "#web/components/workload-fields.tsx";
 import type { ScalingGroupDetail, ScalingGroupSummary } from "#shared/contract/workloads.ts";
 
 export const ELASTIC_TOPICS = ["elasticClusters", "elasticNodes", "policies"];
 const TONES: Readonly<Record<string, Tone>> = { active: "good", warning: "warn", error: "bad" };
+const POLICY_TYPES: Readonly<Record<string, string>> = {
+  loadbalance: "Balances requests across the instances",
+  health: "Recovers instances that fail",
+  scaling: "Sets the steps in which the group grows or shrinks",
+  deletion: "Chooses the instances to delete",
+  batch: "Sets the batches of a rollout",
+  affinity: "Keeps the instances together or on separate hosts",
+  zone_placement: "Spreads the instances across host groups",
+};
+const ADDRESSES_SHOWN_MAX = 3;
 
 export function ElasticBadge({ status }: { readonly status: string }) {
   return <Badge tone={TONES[status] ?? "busy"}>{capitalize(status)}</Badge>;
@@ -23,9 +35,9 @@ export function limitsOf({ min, max }: ScalingGroupSummary): string {
 
 export function ElasticCluster({ id }: { readonly id: string }) {
   const url = NATIVE + path`/elastic-clusters/${id}`;
-  const query = useQuery<ScalingGroupDetail>(url, ELASTIC_TOPICS);
-  const sizes = useWatched<Sizes>(`${url}/sizes`);
+  const query = useQuery<ScalingGroupDetail>(url, [...ELASTIC_TOPICS, "instances", "members"]);
   const one = query.value;
+  const sizes = useWatched<Sizes>(one && NATIVE + path`/elastic-clusters/${one.id}/sizes`);
   const resize = (values: FormValues) => ({
     method: "POST",
     path: `${url}/resize`,
@@ -39,23 +51,25 @@ export function ElasticCluster({ id }: { readonly id: string }) {
       about={one && `Desired size: ${count(one.size, "instance")} (${limitsOf(one)})`}
       actions={
         one && (
-          <Action
-            label="Resize"
-            kind="primary"
-            needs="operator"
-            ask={`Resize ${one.name}`}
-            {...withLossPreview(resize)}
-            done={`${one.name} is resized`}
-          >
-            <Field
-              label="Instances"
-              name="size"
-              type="number"
-              min={one.min}
-              defaultValue={String(one.size)}
-              hint="Shrinking the group deletes instances and their disks."
-            />
-          </Action>
+          <>
+            <Action
+              label="Resize"
+              needs="operator"
+              ask={`Resize ${one.name}`}
+              {...withLossPreview(resize)}
+              done={`${one.name} is resized`}
+            >
+              <Field
+                label="Instances"
+                name="size"
+                type="number"
+                min={one.min}
+                defaultValue={String(one.size)}
+                hint="Shrinking the group deletes instances and their disks."
+              />
+            </Action>
+            <RolloutButtons group={one} />
+          </>
         )
       }
     >
@@ -65,6 +79,7 @@ export function ElasticCluster({ id }: { readonly id: string }) {
             {cluster.status !== "active" && (
               <p class={`note ${TONES[cluster.status] ?? "busy"}`}>{cluster.reason}</p>
             )}
+            <Details {...cluster} />
             <section class="card" aria-label="Size over time">
               <Loaded read={sizes}>
                 {(all) => (
@@ -92,7 +107,18 @@ export function ElasticCluster({ id }: { readonly id: string }) {
                           <a href={linkTo("instances", node.instance)}>{node.name}</a>
                         )
                       }
-                      about={node.reason}
+                      about={
+                        <>
+                          {[node.image && imageLabel(node.image), node.address].filter(Boolean).join(" · ")}
+                          {node.host && (
+                            <>
+                              {" "}
+                              · on <HostLink name={node.host} />
+                            </>
+                          )}
+                          {node.status !== "active" && <div>{node.reason}</div>}
+                        </>
+                      }
                     >
                       <ElasticBadge status={node.status} />
                     </Item>
@@ -105,7 +131,13 @@ export function ElasticCluster({ id }: { readonly id: string }) {
                 )}
                 <ul class="list">
                   {cluster.policies.map((policy) => (
-                    <Item key={policy.name} title={policy.name} about={policy.type}>
+                    <Item
+                      key={policy.name}
+                      title={policy.name}
+                      about={
+                        POLICY_TYPES[policy.type.replace(/^senlin\.policy\.|-[\d.]+$/g, "")] ?? policy.type
+                      }
+                    >
                       <Badge tone={policy.enabled ? "good" : "quiet"}>{policy.enabled ? "On" : "Off"}</Badge>
                     </Item>
                   ))}
@@ -116,5 +148,36 @@ export function ElasticCluster({ id }: { readonly id: string }) {
         )}
       </Loaded>
     </Page>
+  );
+}
+
+function Details({ image, previous_image: previous, addresses, instances }: ScalingGroupDetail) {
+  const hosts = [...new Set(instances.flatMap(({ host }) => host ?? []))].toSorted();
+  return (
+    <Card title="Details">
+      <DefinitionList
+        of={{
+          Image: image && imageLabel(image),
+          Previously: previous !== image && previous && imageLabel(previous),
+          Hosts: hosts.length > 0 && (
+            <span class="row">
+              {hosts.map((name) => (
+                <HostLink key={name} name={name} />
+              ))}
+            </span>
+          ),
+          Address:
+            addresses.length === 0 ? (
+              "No load balancer. Each instance has its own address."
+            ) : (
+              <div class="stack tight">
+                {addresses.slice(0, ADDRESSES_SHOWN_MAX).map((address) => (
+                  <CopyableText key={address} text={address} what={`the address ${address}`} />
+                ))}
+              </div>
+            ),
+        }}
+      />
+    </Card>
   );
 }

@@ -8,8 +8,9 @@ import { bytes, capitalize, count, duration, percent, hostStateOf, UNKNOWN } fro
 import { Action, withLossPreview } from "#web/components/action-button.tsx";
 import { TimeSeriesChart } from "#web/components/time-series-chart.tsx";
 import { Card, DefinitionList, Item, Loaded, Page } from "#web/components/page-layout.tsx";
+import { DrainButtons } from "#web/components/drain-buttons.tsx";
 import { Icon } from "#web/components/icon.tsx";
-import { Issues, setRole } from "#web/components/issue-list.tsx";
+import { Issues } from "#web/components/issue-list.tsx";
 import { Log } from "#web/components/log-viewer.tsx";
 import { Badge, Meter, RelativeTime } from "#web/components/small-display-components.tsx";
 
@@ -104,7 +105,8 @@ const CLOCK: Readonly<Record<string, string>> = {
   false: "The host's clock is not synchronized.",
 };
 
-function Actions({ name, role, liveness, out_of_service }: LiveHost) {
+function Actions(host: LiveHost) {
+  const { name, role, liveness } = host;
   if (liveness === "dead" || liveness === "left") {
     return (
       <Action
@@ -129,27 +131,7 @@ function Actions({ name, role, liveness, out_of_service }: LiveHost) {
           done={`${name} is now the leader`}
         />
       )}
-      {out_of_service === null ? (
-        <Action
-          label="Take out of service"
-          needs="operator"
-          ask={`Take ${name} out of service?`}
-          run={() => setRole(name, "drained")}
-          done={`${name} is drained`}
-        >
-          <p>
-            No new workloads are placed on this host. Existing workloads keep running; to move them, run{" "}
-            <code>muster drain</code>.
-          </p>
-        </Action>
-      ) : (
-        <Action
-          label="Put back in service"
-          needs="operator"
-          run={() => setRole(name, "regular")}
-          done={`${name} is back in service`}
-        />
-      )}
+      <DrainButtons host={host} />
     </>
   );
 }

@@ -1,6 +1,7 @@
 import type { UsageOfInstance } from "#shared/contract/instances.ts";
 import type { InstanceDetail } from "#shared/contract/workloads.ts";
 import { call, NATIVE, path } from "#web/data/api-client.ts";
+import { linkTo } from "#web/data/hash-route.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
 import { useWatched } from "#web/data/query-hooks.ts";
 import { bytes, capitalize, count, UNKNOWN, type Tone } from "#web/data/formatting.ts";
@@ -9,6 +10,10 @@ import { Console } from "#web/components/instance-console.tsx";
 import { Card, DefinitionList, Loaded, Page } from "#web/components/page-layout.tsx";
 import { Issues } from "#web/components/issue-list.tsx";
 import { Badge, HostLink, Stat, RelativeTime } from "#web/components/small-display-components.tsx";
+import { useVmBackups, VmBackups } from "#web/components/vm-backups.tsx";
+import { imageLabel, KIND_NAMES } from "#web/components/workload-fields.tsx";
+
+import { UnreachableHostsNote } from "./backups.tsx";
 
 const MIB = 2 ** 20;
 
@@ -38,6 +43,8 @@ export function Instance({ called }: { readonly called: string }) {
   const issues = useSnapshot().issues.filter(
     ({ kind, subject }) => kind.startsWith("instance_") && subject === name,
   );
+  const isVm = query.value?.kind === "vm";
+  const backups = useVmBackups(isVm);
   const actions =
     query.value?.state === "up" ? (
       <>
@@ -76,6 +83,9 @@ export function Instance({ called }: { readonly called: string }) {
       <Issues issues={issues} />
       <Loaded read={query}>
         {({
+          uuid,
+          scaling_group: group,
+          kind,
           vcpus,
           memory_mb,
           disks_mb,
@@ -98,12 +108,18 @@ export function Instance({ called }: { readonly called: string }) {
               <Stat
                 label="Memory"
                 value={bytes(usage?.memory_bytes)}
-                about={`of ${bytes(memory_mb * MIB)}`}
+                about={
+                  isVm ? `with QEMU; the VM has ${bytes(memory_mb * MIB)}` : `of ${bytes(memory_mb * MIB)}`
+                }
               />
               <Stat
                 label="Disk"
                 value={bytes(usage?.disk_used_bytes)}
-                about={disks_mb.map((size) => bytes(size * MIB)).join(" + ") || "no disks"}
+                about={
+                  disks_mb.length === 0
+                    ? "no disks"
+                    : `of ${disks_mb.map((size) => bytes(size * MIB)).join(" + ")}`
+                }
               />
               <Stat
                 label="Network sent"
@@ -119,8 +135,9 @@ export function Instance({ called }: { readonly called: string }) {
               <DefinitionList
                 of={{
                   Host: host && <HostLink name={host} />,
+                  "Scaling group": group && <a href={linkTo("elastic", group)}>{group}</a>,
                   "Disk replica": replica?.host && <HostLink name={replica.host} />,
-                  Image: image,
+                  Image: `${imageLabel(image)} (${KIND_NAMES[kind] ?? kind})`,
                   Addresses: addresses.join(", "),
                   Port: port,
                   Tags: tags.join(", "),
@@ -133,6 +150,21 @@ export function Instance({ called }: { readonly called: string }) {
                 }}
               />
             </Card>
+            {isVm && (
+              <Loaded read={backups}>
+                {(all) => (
+                  <>
+                    <UnreachableHostsNote hosts={all.not_reached} />
+                    <VmBackups
+                      title="Backups"
+                      name={name}
+                      uuid={uuid}
+                      backups={all.backups.filter((one) => one.instance_uuid === uuid)}
+                    />
+                  </>
+                )}
+              </Loaded>
+            )}
             <Console instance={name} />
           </>
         )}

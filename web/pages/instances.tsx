@@ -3,6 +3,9 @@ import { NATIVE } from "#web/data/api-client.ts";
 import { linkTo } from "#web/data/hash-route.ts";
 import { useQuery, useWatched } from "#web/data/query-hooks.ts";
 import { bytes, count } from "#web/data/formatting.ts";
+import { CreateInstanceButton, CreateScalingGroupButton } from "#web/components/create-workload-buttons.tsx";
+import { Images } from "#web/components/image-list.tsx";
+import { imageChoicesOf, imageLabel, useImages } from "#web/components/workload-fields.tsx";
 import { Card, Empty, Item, Loaded, Page } from "#web/components/page-layout.tsx";
 import { HostLink, Meter } from "#web/components/small-display-components.tsx";
 
@@ -13,10 +16,18 @@ export function Instances() {
   const query = useWatched<InstanceList>(`${NATIVE}/instances`);
   const clusters =
     useQuery<ScalingGroupList>(`${NATIVE}/elastic-clusters`, ELASTIC_TOPICS).value?.elastic_clusters ?? [];
+  const images = useImages().value;
+  const choices = imageChoicesOf(images);
   return (
     <Page
       title="Instances"
       about="Programs, containers and VMs that the cluster runs, individually or in scaling groups."
+      actions={
+        <>
+          <CreateScalingGroupButton images={choices} />
+          <CreateInstanceButton images={choices} />
+        </>
+      }
     >
       {clusters.length > 0 && (
         <section class="zone">
@@ -45,8 +56,7 @@ export function Instances() {
         {({ instances: all }) =>
           all.length === 0 ? (
             <Empty icon="instance" title="No instances yet">
-              Create an instance with <code>muster instances create</code>, or a scaling group with{" "}
-              <code>muster scaling-groups create</code>.
+              An instance runs an image. A scaling group runs an application as several identical instances.
             </Empty>
           ) : (
             <Card
@@ -54,13 +64,18 @@ export function Instances() {
               aside={`${all.filter(({ status }) => status === "running").length} of ${all.length} running`}
             >
               <ul class="list">
-                {all.map(({ name, image, host, status, vcpus, memory_mb }) => (
+                {all.map(({ name, image, host, status, vcpus, memory_mb, scaling_group: group }) => (
                   <Item
                     key={name}
-                    title={<a href={linkTo("instances", name)}>{name}</a>}
+                    title={
+                      <>
+                        <a href={linkTo("instances", name)}>{name}</a>
+                        {group && <span class="chip quiet">in {group}</span>}
+                      </>
+                    }
                     about={
                       <>
-                        {image} · {count(vcpus, "vCPU")}, {bytes(memory_mb * 2 ** 20)}
+                        {imageLabel(image)} · {count(vcpus, "vCPU")}, {bytes(memory_mb * 2 ** 20)}
                         {host && (
                           <>
                             {" "}
@@ -78,6 +93,7 @@ export function Instances() {
           )
         }
       </Loaded>
+      {images && <Images {...images} />}
     </Page>
   );
 }

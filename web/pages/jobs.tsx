@@ -6,12 +6,12 @@ import { linkTo } from "#web/data/hash-route.ts";
 import { useQuery } from "#web/data/query-hooks.ts";
 import { capitalize, duration, percent, type Tone } from "#web/data/formatting.ts";
 import { hasEnded } from "#web/data/notifications.ts";
-import { operationTitle } from "#web/data/operation-titles.ts";
 import { Action } from "#web/components/action-button.tsx";
 import { Card, Empty, Loaded, Page } from "#web/components/page-layout.tsx";
 import { Badge, Output, RelativeTime } from "#web/components/small-display-components.tsx";
 
 const SHOWN_MAX = 50;
+const BRIEF_MS_MAX = 1000;
 const STATES: Readonly<Record<JobHead["status"], readonly [Tone, string]>> = {
   queued: ["quiet", "Queued"],
   waiting: ["quiet", "Waiting"],
@@ -31,8 +31,15 @@ interface Span {
   readonly status: JobHead["status"];
 }
 
-function titleOf({ summary: [first = "job", ...more] }: JobHead): string {
-  return first.replace(/^[\w.]+/, operationTitle) + (more.length > 0 ? ` and ${more.length} more` : "");
+/** Planning and registry writes are bookkeeping, unless they fail or hold the job up. */
+function isWorthShowing({
+  kind,
+  error,
+  began_at_ms,
+  ended_at_ms,
+}: NonNullable<JobResponse["times"]>[number]): boolean {
+  const isBrief = ended_at_ms !== null && ended_at_ms - began_at_ms < BRIEF_MS_MAX;
+  return !(isBrief && error === null && (kind === "plan" || kind === "commands"));
 }
 
 export function Jobs() {
@@ -51,7 +58,7 @@ export function Jobs() {
                 .filter((job, at) => !hasEnded(job) || at >= jobs.length - SHOWN_MAX)
                 .toReversed()
                 .map((job) => ({
-                  title: <a href={linkTo("jobs", job.id)}>{titleOf(job)}</a>,
+                  title: <a href={linkTo("jobs", job.id)}>{job.title}</a>,
                   about: (
                     <>
                       {job.by} · <RelativeTime ms={job.received_at_ms} />
@@ -75,7 +82,7 @@ export function Job({ id }: { readonly id: string }) {
   const job = query.value;
   return (
     <Page
-      title={job === null ? `Job ${id}` : titleOf(job)}
+      title={job?.title ?? `Job ${id}`}
       under={["Jobs", "jobs"]}
       badge={job && <Badge tone={STATES[job.status][0]}>{STATES[job.status][1]}</Badge>}
       about={
@@ -110,15 +117,17 @@ export function Job({ id }: { readonly id: string }) {
                   </p>
                 ),
             )}
-            {times.length > 0 && (
+            {times.some(isWorthShowing) && (
               <Timeline
-                spans={times.map(({ text, host, began_at_ms, ended_at_ms, error }) => ({
-                  title: capitalize(text),
-                  about: error?.message ?? host,
-                  fromMs: began_at_ms,
-                  toMs: ended_at_ms,
-                  status: error !== null ? "error" : ended_at_ms === null ? "running" : "success",
-                }))}
+                spans={times
+                  .filter(isWorthShowing)
+                  .map(({ text, host, began_at_ms, ended_at_ms, error }) => ({
+                    title: capitalize(text),
+                    about: error?.message ?? host,
+                    fromMs: began_at_ms,
+                    toMs: ended_at_ms,
+                    status: error !== null ? "error" : ended_at_ms === null ? "running" : "success",
+                  }))}
               />
             )}
             {log.length > 0 && (

@@ -1,6 +1,7 @@
 import type { Service, ServiceCluster } from "#shared/contract/services.ts";
 import { call, NATIVE } from "#web/data/api-client.ts";
 import { useWatched } from "#web/data/query-hooks.ts";
+import { capitalize } from "#web/data/formatting.ts";
 import { Action } from "#web/components/action-button.tsx";
 import { Field } from "#web/components/form-fields.tsx";
 import { Card, Empty, Item, Loaded, Page } from "#web/components/page-layout.tsx";
@@ -26,10 +27,10 @@ export function Services() {
                 ...Map.groupBy(services, ({ cluster, binary }) =>
                   cluster === null ? binary : `${cluster} · ${binary}`,
                 ),
-              ].map(([title, all]) => (
+              ].map(([key, all]) => (
                 <Group
-                  key={title}
-                  title={title}
+                  key={key}
+                  title={titleOf(all[0] as Service)}
                   all={all}
                   cluster={clusters?.find(
                     ({ name, binary }) => name === all[0]?.cluster && binary === all[0].binary,
@@ -42,6 +43,12 @@ export function Services() {
       </Loaded>
     </Page>
   );
+}
+
+function titleOf({ cluster, database, binary }: Service): string {
+  if (database) return `Database ${database} · ${capitalize(binary)}`;
+  if (binary === "muster-agent") return "Agents";
+  return cluster === null ? binary : `${cluster} · ${binary}`;
 }
 
 function Group(props: {
@@ -66,7 +73,7 @@ function Group(props: {
         {all.map(({ host, name, up, state, output }) => (
           <Item key={`${host} ${name}`} title={<HostLink name={host} />} about={output}>
             <Badge tone={!up ? "bad" : state === "pass" ? "good" : "warn"}>
-              {!up ? "Down" : state === "pass" ? "Up" : "Warning"}
+              {state === "fail" ? "Down" : !up ? "Host is down" : state === "pass" ? "Up" : "Warning"}
             </Badge>
           </Item>
         ))}
@@ -75,7 +82,8 @@ function Group(props: {
   );
 }
 
-function EnableToggle({ id, name, disabled }: ServiceCluster) {
+function EnableToggle({ id, disabled, ...group }: ServiceCluster) {
+  const name = group.database ?? group.name;
   const change = (patch: object) => call("PATCH", `${NATIVE}/service-clusters/${id}`, patch);
   if (disabled)
     return (

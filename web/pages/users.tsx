@@ -1,15 +1,14 @@
-import type { LoginTokenList } from "#shared/contract/login-tokens.ts";
 import type { User, UserList } from "#shared/contract/users.ts";
-import { call, NATIVE, path } from "#web/data/api-client.ts";
+import { call, NATIVE } from "#web/data/api-client.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
 import { useQuery } from "#web/data/query-hooks.ts";
 import { Action } from "#web/components/action-button.tsx";
 import { SelectField, Field, type FormValues } from "#web/components/form-fields.tsx";
+import { LoginTokens } from "#web/components/login-tokens.tsx";
 import { Card, Item, Loaded, Page } from "#web/components/page-layout.tsx";
 import { Badge, RelativeTime } from "#web/components/small-display-components.tsx";
 
 const USERS = `${NATIVE}/users`;
-const TOKENS = `${NATIVE}/login-tokens`;
 const ROLES = [
   ["admin", "Administrator", "Full access"],
   ["operator", "Operator", "Can operate and repair existing resources"],
@@ -18,7 +17,6 @@ const ROLES = [
 
 export function Users() {
   const query = useQuery<UserList>(USERS, ["users"]);
-  const tokens = useQuery<LoginTokenList>(TOKENS, ["users", "loginTokens"]).value?.tokens ?? [];
   const add = (values: FormValues) =>
     call("POST", USERS, { name: values("name"), password: values("password"), role: values("role") });
   return (
@@ -58,32 +56,7 @@ export function Users() {
           })
         }
       </Loaded>
-      {tokens.length > 0 && (
-        <Card title="Login tokens">
-          <ul class="list">
-            {tokens.map(({ id, user, note, expires_at_ms }) => (
-              <Item
-                key={id}
-                title={note}
-                about={
-                  <>
-                    Logs in as {user} · expires <RelativeTime ms={expires_at_ms} />
-                  </>
-                }
-              >
-                <Action
-                  label="Revoke"
-                  kind="danger"
-                  needs="admin"
-                  ask={`Revoke the token “${note}”?`}
-                  run={() => call("DELETE", TOKENS + path`/${id}`)}
-                  done="The token is revoked"
-                />
-              </Item>
-            ))}
-          </ul>
-        </Card>
-      )}
+      <LoginTokens />
     </Page>
   );
 }

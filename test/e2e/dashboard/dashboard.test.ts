@@ -15,6 +15,7 @@ import {
   CHROMIUM,
   focused,
   auditPage,
+  logIn,
   nextNotice,
   press,
   waitForText,
@@ -55,15 +56,6 @@ const follow = (name: string | RegExp) => page.getByRole("main").getByRole("link
 const confirm = (name: string) => press(page.getByRole("dialog"), name);
 
 const expectNotice = async (text: string) => expect(await nextNotice(page)).toBe(text);
-
-async function logIn(
-  at: Page,
-  { username, password }: { username: string; password: string },
-): Promise<void> {
-  await at.getByLabel("User").fill(username);
-  await at.getByLabel("Password").fill(password);
-  await at.keyboard.press("Enter");
-}
 
 async function copyJoinCommand(button: string): Promise<string> {
   await press(page, button);
@@ -394,8 +386,8 @@ describe.skipIf(CHROMIUM === null)("in a running cluster", () => {
     await page.getByRole("img", { name: /^Memory in use over time: \d+%/ }).waitFor();
     await waitForText(page.getByRole("table"), /\d ms/);
     await auditPage(page, "host", VIEW_VARIANTS);
-    await press(page, "Take out of service");
-    await confirm("Take out of service");
+    await press(page, "Drain");
+    await confirm("Drain");
     await expectNotice(`${name} is drained`);
     await go("Overview");
     await waitForText(page, `${name} is drained`);
@@ -455,7 +447,7 @@ describe.skipIf(CHROMIUM === null)("in a running cluster", () => {
     await auditPage(other, "login");
     await logIn(other, eve);
     await waitForText(other, "Viewers");
-    expect(await other.getByRole("main").getByRole("button").count()).toBe(0);
+    expect(await other.getByRole("main").getByRole("button").allTextContents()).toEqual(["Create token"]);
     await press(page, "Delete");
     await confirm("Delete");
     await expectNotice("eve is deleted");

@@ -1,0 +1,135 @@
+import { errorMessage } from "#shared/lib/error-message.ts";
+import { call, NATIVE, path } from "#web/data/api-client.ts";
+import { useSnapshot } from "#web/data/live-state.ts";
+import { jobSuccess, Ongoing } from "#web/data/notifications.ts";
+
+import { Action } from "./action-button.tsx";
+import { Field, numberOrNone, SelectField, type FormValues } from "./form-fields.tsx";
+import { ImageField, ResourceFields, workloadOf, type ImageChoice } from "./workload-fields.tsx";
+
+interface Props {
+  readonly images: readonly ImageChoice[];
+}
+
+export function CreateInstanceButton({ images }: Props) {
+  const hosts = useSnapshot().hosts.filter((one) => one.liveness === "alive" && one.out_of_service === null);
+  const create = (values: FormValues) =>
+    call("POST", `${NATIVE}/instances`, {
+      name: values("name"),
+      ...workloadOf(values),
+      disks: values("disk") === "" ? undefined : [values("disk")],
+      host: values("host") || undefined,
+    });
+  return (
+    <Action
+      label="Create instance"
+      kind="primary"
+      needs="admin"
+      ask="Create an instance"
+      run={create}
+      done="The instance is created"
+    >
+      <Field label="Name" name="name" />
+      <ImageField choices={images} />
+      <ResourceFields placeholder="Default" />
+      <div class="pair">
+        <Field label="Disk" name="disk" required={false} placeholder="None" hint="Such as 10G." />
+        <SelectField label="Host" name="host">
+          <option value="">Any</option>
+          {hosts.map(({ name }) => (
+            <option key={name}>{name}</option>
+          ))}
+        </SelectField>
+      </div>
+    </Action>
+  );
+}
+
+export function CreateScalingGroupButton({ images }: Props) {
+  return (
+    <Action
+      label="Create scaling group"
+      needs="admin"
+      ask="Create a scaling group"
+      run={createScalingGroup}
+      done="The scaling group is created"
+    >
+      <p>A scaling group runs an application as identical instances, and rolls out its new versions.</p>
+      <div class="pair">
+        <Field label="Name" name="name" />
+        <Field label="Instances" name="size" type="number" min={0} defaultValue="2" />
+      </div>
+      <ImageField choices={images} />
+      <ResourceFields placeholder="Default" />
+      <div class="pair">
+        <Field
+          label="Load balancer port"
+          name="port"
+          type="number"
+          min={1}
+          max={65_535}
+          required={false}
+          placeholder="None"
+        />
+        <Field
+          label="Health check path"
+          name="health"
+          required={false}
+          placeholder="None"
+          hint="Such as /health."
+        />
+      </div>
+      <label class="row">
+        <input type="checkbox" name="heal" /> Replace instances that fail
+      </label>
+    </Action>
+  );
+}
+
+/** Policies can be set only on a group that exists, so they follow in a second job. */
+async function createScalingGroup(values: FormValues): Promise<Ongoing> {
+  const policies = policiesOf(values);
+  const body = { name: values("name"), size: Number(values("size")), ...workloadOf(values) };
+  const started = await call<{ id: string }>("POST", `${NATIVE}/elastic-clusters`, body);
+  const finish = async (): Promise<void> => {
+    await jobSuccess(started);
+    if (Object.keys(policies).length === 0) return;
+    try {
+      await jobSuccess(await call("PATCH", NATIVE + path`/elastic-clusters/${started.id}`, { policies }));
+    } catch (error) {
+      throw new Error(`${body.name} runs, but without its policies: ${errorMessage(error)}`, {
+        cause: error,
+      });
+    }
+  };
+  return new Ongoing(finish());
+}
+
+/** The policies that `muster scaling-groups create` sets for `--port`, `--health-path` and `--heal`. */
+function policiesOf(values: FormValues): object {
+  const port = numberOrNone(values("port"));
+  if (port === undefined && values("health") !== "")
+    throw new Error("a health check needs a load balancer port");
+  const check = values("health") !== "" && {
+    type: "HTTP",
+    url_path: values("health"),
+    expected_codes: "200-399",
+  };
+  const balance = {
+    vip: { protocol_port: port },
+    health_monitor: { delay: 2, ...check },
+    lb_status_timeout: 60,
+  };
+  const heal = {
+    detection: { detection_modes: [{ type: "NODE_STATUS_POLLING" }], node_update_timeout: 60 },
+    recovery: { actions: [{ name: "RECREATE" }] },
+  };
+  return {
+    ...(port !== undefined && {
+      balance: { type: "senlin.policy.loadbalance", version: "1.3", properties: balance },
+    }),
+    ...(values("heal") !== "" && {
+      heal: { type: "senlin.policy.health", version: "1.1", properties: heal },
+    }),
+  };
+}

@@ -1,0 +1,61 @@
+import type { ScalingGroupDetail } from "#shared/contract/workloads.ts";
+import { NATIVE, path } from "#web/data/api-client.ts";
+
+import { Action, withLossPreview } from "./action-button.tsx";
+import {
+  imageChoicesOf,
+  ImageField,
+  imageLabel,
+  ResourceFields,
+  useImages,
+  workloadOf,
+} from "./workload-fields.tsx";
+
+const nameOf = (image: string | null): string | undefined => image?.split("+")[0];
+
+/** Rolls out a new version of a scaling group, or undoes the last rollout. */
+export function RolloutButtons({ group }: { readonly group: ScalingGroupDetail }) {
+  const { id, name, image, previous_image: previous, instances, spec } = group;
+  const url = NATIVE + path`/elastic-clusters/${id}`;
+  const isOwn = (one: string): number => Number(nameOf(one) === nameOf(image));
+  // The newest version of the group's own image comes first, and so is preselected.
+  const choices = imageChoicesOf(useImages().value).toSorted((a, b) => isOwn(b.id) - isOwn(a.id));
+  const isUnfinished = instances.some((one) => one.image !== null && one.image !== image);
+  const target = isUnfinished ? image : previous;
+  return (
+    <>
+      {target !== null && (
+        <Action
+          label="Roll back"
+          needs="admin"
+          ask={`Roll back ${name}?`}
+          {...withLossPreview(() => ({ method: "POST", path: `${url}/rollback` }))}
+          done={`${name} is rolled back`}
+        >
+          <p>
+            The instances return in batches to {imageLabel(target)}, with the memory, vCPUs and variables from
+            before the last rollout.
+          </p>
+        </Action>
+      )}
+      {choices.length > 0 && (
+        <Action
+          label="Roll out"
+          kind="primary"
+          needs="admin"
+          ask={`Roll out a new version of ${name}`}
+          {...withLossPreview((values) => ({
+            method: "PATCH",
+            path: url,
+            body: workloadOf(values, spec["env"] ?? {}),
+          }))}
+          done={`${name} is rolled out`}
+        >
+          <p>The instances are replaced in batches. If a new one fails, the rollout is undone.</p>
+          <ImageField choices={choices} />
+          <ResourceFields placeholder="Unchanged" />
+        </Action>
+      )}
+    </>
+  );
+}

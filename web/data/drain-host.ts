@@ -1,0 +1,40 @@
+import type { LiveHost } from "#shared/contract/dashboard.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
+
+import { call, NATIVE, path } from "./api-client.ts";
+import { liveSnapshot } from "./live-state.ts";
+import { jobSuccess } from "./notifications.ts";
+
+export function setRole(host: string, role: "regular" | "drained"): Promise<unknown> {
+  return call("PUT", path`/2/nodes/${host}/role?auto-promote=1`, role);
+}
+
+export function moveInstancesRequest(host: string) {
+  return { method: "POST", path: path`/2/nodes/${host}/migrate`, body: {} };
+}
+
+/**
+ * Does what `muster drain` does: moves leadership, primaries and instances off a host. One failed move does not block
+ * the others, and draining again completes the rest.
+ */
+export async function drainHost(host: LiveHost, keepsInstances: boolean): Promise<void> {
+  const left: string[] = [];
+  const attempt = (what: string, response: Promise<unknown>) =>
+    response.then(jobSuccess).catch((error: unknown) => void left.push(`${what}: ${errorMessage(error)}`));
+  if (liveSnapshot.value?.leader === host.name) await call("POST", `${NATIVE}/leader`, {});
+  if (host.out_of_service === null) await jobSuccess(await setRole(host.name, "drained"));
+  for (const { name, replicaset, takes_writes: isPrimary } of host.databases) {
+    if (!isPrimary || replicaset === null) continue;
+    const switched = call("POST", NATIVE + path`/databases/sets/${replicaset}/switch`, {});
+    await attempt(`the primary of ${name} was not moved`, switched);
+  }
+  if (!keepsInstances && host.instances.length > 0) {
+    const { method, path: url, body } = moveInstancesRequest(host.name);
+    const job = await attempt("the instances were not moved", call(method, url, body));
+    const { jobs = [] } = (job?.operations[0]?.result ?? {}) as {
+      jobs?: [isSubmitted: boolean, id: number][];
+    };
+    for (const [, id] of jobs) await attempt("an instance was not moved", Promise.resolve(id));
+  }
+  if (left.length > 0) throw new Error(left.join("; "));
+}
