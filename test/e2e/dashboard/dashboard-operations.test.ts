@@ -354,8 +354,12 @@ describe.skipIf(CHROMIUM === null)("in the dashboard", () => {
       ["hosts/host-1", "Hardware"],
       ["settings", role === "operator" ? "data_dir" : "History"],
     ] as const) {
+      // A scaling group's page offers a rollout only once it has the images.
+      const images = route.startsWith("elastic/") ? own.waitForResponse(/\/images$/) : null;
       await go(route, own);
+      await (await images)?.finished();
       await waitForText(own, loaded);
+      await own.locator("[aria-busy]").first().waitFor({ state: "detached" });
       for (const text of await own.getByRole("main").getByRole("button").allTextContents()) buttons.add(text);
     }
     buttons.delete("Make leader");
