@@ -1,5 +1,6 @@
 import type { Command } from "commander";
 
+import type { Policies, PolicyOptions } from "#shared/contract/scaling-group-policies.ts";
 import { ScalingGroupDetail, ScalingGroupJob, ScalingGroupList } from "#shared/contract/workloads.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { isRecord } from "#shared/lib/json.ts";
@@ -19,12 +20,7 @@ import {
 import { NoWaitExit, waitForJobSuccess } from "./jobs.ts";
 import { forcedIf, reviewLosses } from "./confirm-data-loss.ts";
 import { patchAsManifest } from "./instance-changes.ts";
-import {
-  policiesWith,
-  withPolicyOptions,
-  type Policies,
-  type PolicyOptions,
-} from "./scaling-group-policies.ts";
+import { policiesFromFlags, withPolicyOptions } from "./scaling-group-policies.ts";
 import { keyValueTable, table } from "./format-table.ts";
 
 const PATH = "/muster/v1/elastic-clusters";
@@ -99,7 +95,7 @@ export function elasticCommands(program: Command): void {
     .action(async (name: string, options: ConnectionOptions & CreateOptions) => {
       const { image, size: count, memory, vcpus, env, min, max } = options;
       const target = await targetOf(options);
-      const policies = policiesWith({}, options);
+      const policies = policiesFromFlags({}, options);
       const hasPolicies = Object.keys(policies).length > 0;
       const body = { name, image, size: count, memory: memory && requireSize(memory), vcpus, env, min, max };
       const id = await run(hasPolicies ? { ...target, waitsForJobs: true } : target, "POST", PATH, body);
@@ -124,7 +120,7 @@ export function elasticCommands(program: Command): void {
         memory: memory && requireSize(memory),
         vcpus,
         env: (options.env ?? options.unset) && { ...Object.fromEntries(kept), ...options.env },
-        policies: policiesWith(spec["policies"] as Policies, options),
+        policies: policiesFromFlags(spec["policies"] as Policies, options),
       });
       await show(target, id, options);
     });

@@ -3,6 +3,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { membersByUid, nameOf, withHostNames } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
+import { databaseNameOf } from "#shared/services/service-cluster-views.ts";
 
 import { availabilityIssues } from "./instance-availability.ts";
 import {
@@ -174,7 +175,7 @@ function disabledServices({ registry }: IssueContext): DetectedIssue[] {
       subject: name,
       hosts: [],
       since: changedAt,
-      summary: `Service group ${name} is disabled${disabledReason === null ? "" : `: ${disabledReason}`}`,
+      summary: `Service group ${databaseNameOf(registry, name) ?? name} is disabled${disabledReason === null ? "" : `: ${disabledReason}`}`,
       meaning: "No new work is scheduled on the group's services.",
       remedy: "When maintenance is finished, enable the group:",
       ...enableServices({ name, id }, byName.get(name)?.length === 1 ? null : binary),

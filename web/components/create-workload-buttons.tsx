@@ -1,3 +1,4 @@
+import { policiesWith } from "#shared/contract/scaling-group-policies.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { call, NATIVE, path } from "#web/data/api-client.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
@@ -108,28 +109,12 @@ async function createScalingGroup(values: FormValues): Promise<Ongoing> {
 /** The policies that `muster scaling-groups create` sets for `--port`, `--health-path` and `--heal`. */
 function policiesOf(values: FormValues): object {
   const port = numberOrNone(values("port"));
-  if (port === undefined && values("health") !== "")
-    throw new Error("a health check needs a load balancer port");
-  const check = values("health") !== "" && {
-    type: "HTTP",
-    url_path: values("health"),
-    expected_codes: "200-399",
-  };
-  const balance = {
-    vip: { protocol_port: port },
-    health_monitor: { delay: 2, ...check },
-    lb_status_timeout: 60,
-  };
-  const heal = {
-    detection: { detection_modes: [{ type: "NODE_STATUS_POLLING" }], node_update_timeout: 60 },
-    recovery: { actions: [{ name: "RECREATE" }] },
-  };
-  return {
-    ...(port !== undefined && {
-      balance: { type: "senlin.policy.loadbalance", version: "1.3", properties: balance },
-    }),
-    ...(values("heal") !== "" && {
-      heal: { type: "senlin.policy.health", version: "1.1", properties: heal },
-    }),
-  };
+  return policiesWith(
+    {},
+    {
+      ...(port !== undefined && { port }),
+      ...(values("health") !== "" && { healthPath: values("health") }),
+      ...(values("heal") !== "" && { heal: true }),
+    },
+  );
 }

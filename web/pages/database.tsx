@@ -2,7 +2,7 @@ import type { BackupList, DatabaseAccess } from "#shared/contract/databases.ts";
 import { call, NATIVE, path } from "#web/data/api-client.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
 import { useQuery, useWatched } from "#web/data/query-hooks.ts";
-import { bytes, capitalize, count, UNKNOWN, type Tone } from "#web/data/formatting.ts";
+import { bytes, capitalize, count, duration, UNKNOWN, type Tone } from "#web/data/formatting.ts";
 import { Action, withLossPreview } from "#web/components/action-button.tsx";
 import { Field } from "#web/components/form-fields.tsx";
 import { Card, DefinitionList, Loaded, Page } from "#web/components/page-layout.tsx";
@@ -41,10 +41,10 @@ export function Database({ name }: { readonly name: string }) {
       </Page>
     );
   }
-  const primary = set.nodes.find(({ takes_writes }) => takes_writes);
+  const primary = set.nodes.find((node) => node.is_primary ?? node.takes_writes);
   const others = set.nodes.filter((node) => node !== primary);
   const healthy = set.nodes.filter(({ state }) => state === "writes" || state === "follows").length;
-  const tone = primary === undefined ? "bad" : healthy < set.nodes.length ? "warn" : "good";
+  const [tone, headline] = headlineOf(set, healthy);
   const own = issues.filter(
     ({ kind, subject }) => kind.startsWith("database_") && subject.split(/[ :]/)[0] === set.name,
   );
@@ -52,7 +52,7 @@ export function Database({ name }: { readonly name: string }) {
     <Page
       title={set.name}
       under={PARENT_PAGE}
-      badge={<Badge tone={tone}>{{ bad: "No primary", warn: "Degraded", good: "Serving" }[tone]}</Badge>}
+      badge={<Badge tone={tone}>{headline}</Badge>}
       about={`${capitalize(set.engine ?? "database")} ${primary?.version ?? ""} · ${set.promise === "safe" ? "Writes are acknowledged once a quorum of replicas has them" : "Writes are acknowledged immediately"}`}
       actions={<Actions {...set} />}
     >
@@ -67,7 +67,7 @@ export function Database({ name }: { readonly name: string }) {
         <Stat label="Data" value={bytes(primary?.data_bytes)} about="per replica" />
         <Stat
           label="Data at risk"
-          value={amount(set.at_risk, set.unit, "None")}
+          value={amount(set.at_risk, set.unit, set.promise === "safe" ? "None" : "Latest writes")}
           about="if the primary's host fails now"
         />
         <Stat
@@ -109,6 +109,18 @@ export function Database({ name }: { readonly name: string }) {
   );
 }
 
+function headlineOf({ writes, nodes }: DatabaseAccess, healthy: number): readonly [Tone, string] {
+  if (writes?.state === "unknown") return ["bad", "State unknown"];
+  if (!nodes.some(({ takes_writes }) => takes_writes)) return ["bad", "Not accepting writes"];
+  return healthy < nodes.length ? ["warn", "Degraded"] : ["good", "Serving"];
+}
+
+function stateOf({ state, is_primary: isPrimary, unseen_s: unseenS }: Node): readonly [Tone, string] {
+  if (unseenS !== undefined)
+    return ["bad", unseenS === null ? "Unknown" : `Unknown, last seen ${duration(unseenS * 1000)} ago`];
+  return isPrimary === true && state === "waits" ? ["bad", "Primary, refusing writes"] : STATES[state];
+}
+
 function amount(n: number | null, unit: DatabaseAccess["unit"], none: string): string {
   if (n === null) return UNKNOWN;
   if (n === 0) return none;
@@ -145,7 +157,7 @@ function Actions({ name, replicaset, nodes, copies }: DatabaseAccess) {
 
 function Replica({ set, node }: { readonly set: DatabaseAccess; readonly node: Node }) {
   const { host, address, state, lag, error, warning } = node;
-  const [tone, text] = STATES[state];
+  const [tone, text] = stateOf(node);
   const url = NATIVE + path`/databases/sets/${set.replicaset}/switch`;
   return (
     <div class={`tile ${tone}`} role="group" aria-label={`Replica on ${host}`}>

@@ -52,12 +52,17 @@ function Tile({ id, copies }: { readonly id: string; readonly copies: readonly D
   const primary = copies.find(({ takes_writes }) => takes_writes === true);
   const { called, name, engine = "", version } = primary ?? copies[0] ?? {};
   const isHealthy = copies.every(({ takes_writes, error }) => takes_writes !== null && error === null);
-  const tone = primary === undefined ? "bad" : isHealthy ? "good" : "warn";
+  // A primary may be writable and still refuse writes, as without its write quorum.
+  const isRefusing = useSnapshot().issues.some(
+    ({ kind, severity, subject }) =>
+      kind.startsWith("database_") && severity === "critical" && subject.split(" ")[0] === (called ?? id),
+  );
+  const tone = primary === undefined || isRefusing ? "bad" : isHealthy ? "good" : "warn";
   return (
     <a class={`tile ${tone}`} href={linkTo("databases", called ?? id)}>
       <div class="row">
         <h2 class="grow">{called ?? name}</h2>
-        <Badge tone={tone}>{{ bad: "No primary", warn: "Degraded", good: "Serving" }[tone]}</Badge>
+        <Badge tone={tone}>{{ bad: "Not accepting writes", warn: "Degraded", good: "Serving" }[tone]}</Badge>
       </div>
       <p class="muted small">
         {capitalize(engine)} {version} · {bytes(primary?.data_bytes)}

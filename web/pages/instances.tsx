@@ -42,7 +42,7 @@ export function Instances() {
                   <ElasticBadge status={one.status} />
                 </div>
                 <p class="muted small">
-                  {one.instance_count} of {count(one.size, "instance")} · {limitsOf(one)}
+                  {one.running_count} of {count(one.size, "instance")} running · {limitsOf(one)}
                 </p>
                 {one.max !== null && one.max > 0 && (
                   <Meter calm label="Share of maximum size" share={one.instance_count / one.max} />

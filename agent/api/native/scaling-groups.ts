@@ -35,7 +35,7 @@ import {
 } from "#shared/manifest/scaling-group-spec.ts";
 import { stepsOf } from "#shared/manifest/section.ts";
 import { requireReferences } from "#shared/manifest/workload-references.ts";
-import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
+import { nodesOfCluster, plainReasonOf } from "#shared/registry/queries/elastic-clusters.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import { ROLLOUTS_SINCE, type ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
@@ -217,7 +217,7 @@ function toSummary(
     id,
     name,
     status,
-    reason,
+    reason: plainReasonOf({ reason }),
     size: desired,
     min: minSize,
     max: maxSize < 0 ? null : maxSize,

@@ -3,7 +3,7 @@ import { mkdir, readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 
-import { policiesWith } from "#agent/cli/scaling-group-policies.ts";
+import { policiesWith } from "#shared/contract/scaling-group-policies.ts";
 import type { Network } from "#test/faults/netns/network.ts";
 import {
   untilJobSucceeds,
