@@ -42,7 +42,7 @@ export function issuesOf(context: IssueContext, before: readonly Issue[] = []): 
     }));
 }
 
-/** A recovery has several steps, and the hosts' reports of them arrive up to this much apart. */
+/** A recovery has several steps, and this much time may pass between the hosts' reports of them. */
 const RECOVERY_GAP_MS = 3000;
 const WORKLOAD_OUTAGE = /^(?:database|elastic|instance)_/;
 

@@ -59,7 +59,7 @@ export function clocksOff(
   const { self, membership, registry } = context;
   const others = [...registry.members.values()].flatMap(({ peer, name }) => {
     const { clockOffsetMs, clockAlarm, liveness } = membership.view(peer);
-    return peer === self || clockOffsetMs === null || liveness !== "alive"
+    return peer === self || clockOffsetMs === null || liveness === "dead" || liveness === "left"
       ? []
       : [{ host: name, offsetMs: clockOffsetMs, clockAlarm }];
   });

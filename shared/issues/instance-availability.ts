@@ -120,7 +120,7 @@ function unreachableIssues(
     hosts: fault === "removed" ? [] : [hostName],
     since,
     summary: `Instance ${name} is ${fault === "silent" ? "down or cut off" : "not running"}: ${why}`,
-    meaning: "The instance restarts by itself, once the cluster has quorum and a host has room for it.",
+    meaning: "The instance restarts by itself, once the cluster has quorum and a host has capacity for it.",
     remedy: "If that takes more than a minute, see why:",
     command: `muster instances show ${cliNameOrId(name, uuid)}`,
   } as const;

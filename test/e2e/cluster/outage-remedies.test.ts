@@ -174,7 +174,12 @@ async function copies(): Promise<DatabaseAccess["nodes"]> {
 
 async function untilReplicating(): Promise<void> {
   await vi.waitFor(
-    async () => expect((await copies()).map(({ state }) => state)).toEqual(["writes", "follows", "follows"]),
+    async () =>
+      expect((await copies()).map(({ state, is_primary }) => (is_primary ? "primary" : state))).toEqual([
+        "primary",
+        "follows",
+        "follows",
+      ]),
     LONG,
   );
 }
@@ -250,6 +255,7 @@ async function checkDebugBundle(): Promise<void> {
 async function repairCorruptReplica(broken: AgentProcess): Promise<void> {
   await untilListed("database_down", true);
   expect(await runOrFail(`muster logs shop --on ${broken.name}`, four)).toMatch(/Bad file format|signature/);
+  await vi.waitFor(async () => expect(await runOrFail("muster status")).toContain("databases resync"), LONG);
   await applyRemedy(
     "database_down",
     new RegExp(`Replica of shop on ${broken.name} is down: .*exited.* \\(a data file is corrupt\\)`),

@@ -18,7 +18,7 @@ import { netnsSkipReason } from "./requirements.ts";
 // no primary may have written after its successor, and no replicated write may be lost unless no disk had time to sync
 // it. With `-- --promise safe`, no acknowledged write may be lost.
 //
-// Meanwhile every agent's status is compared with what clients get: see databases/status-judge.ts.
+// Meanwhile every agent's status is compared with what clients get: see databases/status-check.ts.
 //
 // Uses the first Redis in PATH, which may be Valkey. A failure reports its seed and a directory with the timeline and
 // all logs.

@@ -29,9 +29,9 @@ export async function runFaultScenario(
     await injectFaults(world, steps);
     // The current primary may have missed the last removal of the filler values.
     for (const set of world.sets.values()) await set.freeMemory();
-    const { wrong, outages, calm } = await status.judge();
+    const { wrong, outages, calm } = await status.check();
     for (const { text, atMs } of wrong) world.record(`!!! ${text}`, atMs);
-    console.info(`${name}: judged ${calm} samples of status without an outage, and with one:`, outages);
+    console.info(`${name}: checked ${calm} samples of status without an outage, and with one:`, outages);
     const results = await checkReplicaSets(world);
     for (const [kind, { acknowledged, unseen, unsynced }] of results)
       world.record(

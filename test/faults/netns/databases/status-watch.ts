@@ -3,11 +3,11 @@ import { pause } from "#test/faults/netns/load-generator.ts";
 import { AUTH, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 
 import type { DatabaseFaultHarness } from "./harness.ts";
-import { judgeStatus, type Probe, type StatusSample, type StatusVerdict } from "./status-judge.ts";
+import { checkStatus, type Probe, type StatusSample, type StatusVerdict } from "./status-check.ts";
 
 const INTERVAL_MS = 400;
 const REQUEST_TIMEOUT_MS = 1000;
-/** Time allowed, after the last fault, for everything to work for as long as the judge requires. */
+/** Time allowed, after the last fault, for everything to work for as long as the check requires. */
 const CALM_TIMEOUT_MS = 150_000;
 
 const RECENT_SAMPLES = 60;
@@ -36,19 +36,19 @@ export class StatusWatch implements AsyncDisposable {
     }
   }
 
-  /** Waits until everything has worked for long enough that nothing may be critical, then judges all samples. */
-  async judge(): Promise<StatusVerdict> {
+  /** Waits until everything has worked for long enough that nothing may be critical, then checks all samples. */
+  async check(): Promise<StatusVerdict> {
     const healedMs = Date.now();
-    // Judging all samples would block the probes.
+    // Checking all samples would block the probes.
     const isCalm = (): boolean =>
-      judgeStatus(this.#allProbes(), this.#samples.slice(-RECENT_SAMPLES), healedMs).calm >=
+      checkStatus(this.#allProbes(), this.#samples.slice(-RECENT_SAMPLES), healedMs).calm >=
       2 * this.#world.agents.length;
     while (!isCalm()) {
       if (Date.now() - healedMs > CALM_TIMEOUT_MS) throw new Error(`not all probes recover: ${this.#ages()}`);
       await pause(1000);
     }
     await this[Symbol.asyncDispose]();
-    return judgeStatus(this.#allProbes(), this.#samples, this.#startMs);
+    return checkStatus(this.#allProbes(), this.#samples, this.#startMs);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

@@ -6,7 +6,7 @@ const STATUS_DELAY_MS = 15_000;
 const GAP_MS_MAX = 1500;
 /** A client may need this long to notice that an outage has ended: one timeout and a new connection. */
 const RETRY_MS = 2000;
-/** An agent is judged once it has responded for this long, since a new or thawed one has yet to hear its peers. */
+/** An agent is checked once it has responded for this long, since a new or thawed one has yet to hear its peers. */
 const WARM_UP_MS = 5000;
 
 /** The times at which one client's requests to a subject succeeded, in order. */
@@ -32,8 +32,8 @@ export interface StatusVerdict {
   readonly calm: number;
 }
 
-/** Judges status by what the probes experienced since `startMs`. */
-export function judgeStatus(
+/** Checks status by what the probes experienced since `startMs`. */
+export function checkStatus(
   probes: readonly Probe[],
   samples: readonly StatusSample[],
   startMs: number,

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { judgeStatus, type StatusSample } from "#test/faults/netns/databases/status-judge.ts";
+import { checkStatus, type StatusSample } from "#test/faults/netns/databases/status-check.ts";
 
 /** One time per second, in milliseconds, from one second to another. */
 const seconds = (from: number, to: number) =>
@@ -25,8 +25,8 @@ test.each([
   ["too late", status("shop", 27, 43), [26]],
   ["for too long", status("shop", 26, 44), [44]],
   ["under another name", status("shop2", 26, 43), [26, 27]],
-])("judges an outage that status names %s", (_how, samples, wrongAt) => {
-  expect(judgeStatus(OUTAGE, samples, 0).wrong.map(({ atMs }) => atMs / 1000)).toEqual(wrongAt);
+])("checks an outage that status names %s", (_how, samples, wrongAt) => {
+  expect(checkStatus(OUTAGE, samples, 0).wrong.map(({ atMs }) => atMs / 1000)).toEqual(wrongAt);
 });
 
 test("requires nothing while only some of a subject's clients succeed", () => {
@@ -34,5 +34,5 @@ test("requires nothing while only some of a subject's clients succeed", () => {
     { subject: "shop", successesMs: seconds(0, 60) },
     { subject: "shop", successesMs: [] },
   ];
-  expect(judgeStatus(probes, status("shop", 30, 60), 0)).toEqual({ wrong: [], outages: new Map(), calm: 0 });
+  expect(checkStatus(probes, status("shop", 30, 60), 0)).toEqual({ wrong: [], outages: new Map(), calm: 0 });
 });
