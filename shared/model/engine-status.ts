@@ -77,6 +77,8 @@ const EngineReport = Type.Object({
   generation: Type.Optional(Generation),
   /** Why a writable database still rejects writes: its memory or disk is full. */
   refuses: Type.Optional(Text),
+  /** Set if the cause of `refuses` is the memory limit. */
+  isMemoryFull: Type.Optional(Type.Literal(true)),
   /** Set if a Tarantool primary has too few replicas for its write quorum. */
   lacksQuorum: Type.Optional(Type.Literal(true)),
   /** Set if the primary is at work but does not respond. The other fields are then from its last response. */

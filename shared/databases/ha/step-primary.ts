@@ -182,12 +182,14 @@ function serve(now: Step, held: Held, tenure: Tenure): void {
   const own = state.reportMs >= tenure.sinceMs ? state.report : null;
   if (own?.takesWrites !== true) return;
   if (record !== undefined) announceInSync(now, record, tenure, own);
-  // A full disk or memory is no crash, so the role moves only to a replica that is ready.
+  // A full disk is no crash, so the role moves only to a replica that is ready. Full memory does not move it: every
+  // replica holds the same data, and would refuse writes too.
   if (own.refuses === undefined) tenure.refusesSinceMs = null;
   else {
     tenure.error = `the primary refuses writes: ${own.refuses}`;
     const isLasting = nowMs - (tenure.refusesSinceMs ??= nowMs) >= WRITE_ERROR_MS;
-    if (isLasting && held.hasOthers && start({ type: "handOver", reason: tenure.error }))
+    const mayHelp = held.hasOthers && own.isMemoryFull !== true;
+    if (isLasting && mayHelp && start({ type: "handOver", reason: tenure.error }))
       tenure.refusesSinceMs = nowMs;
   }
 }

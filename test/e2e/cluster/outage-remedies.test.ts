@@ -264,6 +264,7 @@ async function repairCorruptReplica(broken: AgentProcess): Promise<void> {
 }
 
 async function restoreWritesToFullDatabase(): Promise<void> {
+  expect(await runOrFail("muster databases show shop")).not.toMatch(/demoted .*OOM/);
   await applyRemedy("database_full", /shop refuses writes on host-\d: OOM/);
   expect(await vi.waitFor(() => write("more", "x"), LONG)).toBe("OK");
 }

@@ -53,7 +53,8 @@ describe("a primary", () => {
   const fillUntilReported = (one: RedisServer, reason: string) =>
     vi.waitFor(async () => {
       expect(String(await fill(one))).toContain(reason);
-      expect((await one.engine.report()).refuses).toContain(reason);
+      const { refuses, isMemoryFull = false } = await one.engine.report();
+      expect([refuses, isMemoryFull]).toEqual([expect.stringContaining(reason), reason === "OOM"]);
     }, LONG);
 
   const handOver = async (from: RedisServer, to: RedisServer): Promise<void> => {

@@ -65,7 +65,8 @@ test("a primary reports full memory and can be switched over", async () => {
   await vi.waitFor(
     async () => {
       await a.write("another", ballast).catch(() => {});
-      expect(await refusal(a)).toContain("the memory limit is reached");
+      const { refuses, isMemoryFull } = await a.engine.report();
+      expect([refuses, isMemoryFull]).toEqual([expect.stringContaining("the memory limit is reached"), true]);
     },
     { timeout: LONG_MS },
   );

@@ -92,7 +92,8 @@ export function reportOf(
   const takesWrites = primary === null && !known.fenced;
   // Report a replica's disk errors, but not its full memory: that mirrors the primary's and must not prevent a
   // switchover.
-  const isRefusing = takesWrites || known.refuses?.startsWith("MISCONF") === true;
+  const isMemoryFull = known.refuses?.startsWith("OOM") === true;
+  const refuses = isMemoryFull && !takesWrites ? null : known.refuses;
   const links = primary === null ? linksToReplicas(info) : [linkToPrimary(info, primary)];
   return {
     uuid: known.uuid,
@@ -104,7 +105,7 @@ export function reportOf(
     ...(start === null || start.atMost === null ? {} : { atMost: start.atMost }),
     ...(start?.isAll === true ? { isAll: true } : {}),
     ...(history.length > 0 ? { history: [...new Set(history)] } : {}),
-    ...(known.refuses && isRefusing ? { refuses: known.refuses } : {}),
+    ...(refuses ? { refuses, ...(isMemoryFull && { isMemoryFull }) } : {}),
     ...(known.warning ? { warning: known.warning } : {}),
     ...(info.has("used_memory_dataset") ? { dataBytes: numberOf(info, "used_memory_dataset") } : {}),
     counts: {

@@ -38,6 +38,7 @@ export function reportOf(state: InstanceState): EngineReport {
     ...(state.is_stuck && { stuck: true }),
     ...(state.has_data ? { history: [state.set_uuid] } : {}),
     ...(state.full === undefined ? {} : { refuses: WRITE_ERRORS[state.full] }),
+    ...(state.full === "memory" && { isMemoryFull: true }),
     ...(state.is_short && { lacksQuorum: true }),
     dataBytes: state.data_bytes,
     ...(state.keeps_promise ? { promise: "safe" } : {}),

@@ -29,6 +29,7 @@ let isRestarting: boolean;
 let isProcessActive: boolean;
 /** Why the database rejects writes, if it does. */
 let refuses: string | null;
+let isMemoryFull: boolean;
 let isBound: boolean;
 let isStuck: boolean;
 /** How long a lease takes to reach the database. */
@@ -65,6 +66,7 @@ async function startAgent(): Promise<void> {
       report: async () => ({
         ...(await report()),
         ...(refuses !== null && { refuses }),
+        ...(isMemoryFull && { isMemoryFull: true as const }),
         ...(isStuck && { stuck: true as const }),
       }),
     }),
@@ -105,6 +107,7 @@ beforeEach(async () => {
   isStuck = false;
   leaseDelayMs = 0;
   refuses = null;
+  isMemoryFull = false;
   beforeRenew = null;
   await startAgent();
 });
@@ -397,6 +400,15 @@ test("a primary that rejects writes switches over once there is a candidate", as
   candidate = "b";
   await clock.advance(4000);
   expect(primary()).toMatchObject({ node: "b", former: "a" });
+});
+
+test("a primary at its memory limit keeps its role, since a replica would be equally full", async () => {
+  await grant("a");
+  candidate = "b";
+  [refuses, isMemoryFull] = ["OOM", true];
+  await clock.advance(10_000);
+  expect(primary()).toMatchObject({ node: "a" });
+  expect(loop.state.tenure?.error).toBe("the primary refuses writes: OOM");
 });
 
 test("a primary that briefly rejected writes keeps its role", async () => {
