@@ -5,6 +5,7 @@ import { FAILOVER } from "./failover.ts";
 import type { MutationGroup } from "./mutation.ts";
 import { PERMISSIONS } from "./permissions.ts";
 import { STALE_INPUTS } from "./stale-inputs.ts";
+import { STATUS } from "./status.ts";
 
 export const MUTATION_GROUPS: readonly MutationGroup[] = [
   BACKUPS,
@@ -12,5 +13,6 @@ export const MUTATION_GROUPS: readonly MutationGroup[] = [
   FAILOVER,
   PERMISSIONS,
   STALE_INPUTS,
+  STATUS,
   CONSENSUS,
 ];
