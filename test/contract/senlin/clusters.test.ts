@@ -496,11 +496,11 @@ describe("webhook caller parameters", () => {
 
 describe("responses compared with Senlin recordings", () => {
   const ENTITIES = {
-    "GET /v1/clusters/{id}": "/v1/clusters/c1",
+    "GET /v1/clusters/{id}": "/v1/clusters/CLUSTER",
     "GET /v1/nodes/{id}": "/v1/nodes/NODE",
     "GET /v1/profiles/{id}": "/v1/profiles/p1",
     "GET /v1/policies/{id}": "/v1/policies/deletion",
-    "GET /v1/clusters/{id}/policies/{x}": "/v1/clusters/c1/policies/deletion",
+    "GET /v1/clusters/{id}/policies/{x}": "/v1/clusters/CLUSTER/policies/deletion",
     "GET /v1/actions/{id}": "/v1/actions/ACTION",
     "GET /v1/events": "/v1/events?limit=1",
     "GET /v1/services": "/v1/services",
@@ -516,7 +516,7 @@ describe("responses compared with Senlin recordings", () => {
       const own = path
         .replace("NODE", node?.id ?? "")
         .replace("ACTION", actions[0]?.id ?? "")
-        .replace("/c1", `/${id}`);
+        .replace("CLUSTER", id);
       expect(fieldsOf(await api.requestOk("GET", own)), name).toEqual(fieldsOf(responses[name]?.body));
     }
   });
