@@ -1,6 +1,7 @@
 import { Argument, type Command } from "commander";
 
 import { validOrNull } from "#shared/contract/schema-validation.ts";
+import { markDrained } from "#shared/contract/drain-role.ts";
 import { MovedInstances } from "#shared/contract/ganeti-responses.ts";
 import type { HostRow, Overview } from "#shared/contract/issues-and-diagnostics.ts";
 import { Host } from "#shared/contract/native-api.ts";
@@ -115,9 +116,12 @@ async function drain(target: Target, host: Host, row: HostRow, keepsInstances: b
         left.push(`${what}: ${error.message}`);
       },
     );
-  if ((await readStatus(target)).registry.leader === host.name)
-    done.push(`${(await transferLeadership(target, undefined)).leader} is now the leader`);
-  if (row.out_of_service === null) await setRole(target, host, "drained");
+  await markDrained({
+    isLeader: async () => (await readStatus(target)).registry.leader === host.name,
+    transferLeadership: async () =>
+      done.push(`${(await transferLeadership(target, undefined)).leader} is now the leader`),
+    setDrainedRole: async () => row.out_of_service ?? setRole(target, host, "drained"),
+  });
   for (const { name, replicaset, takes_writes: writes } of row.databases) {
     if (!writes || replicaset === null) continue;
     const path = `/muster/v1/databases/sets/${encodeURIComponent(replicaset)}/switch`;

@@ -1,8 +1,9 @@
 import type { LiveHost } from "#shared/contract/dashboard.ts";
+import { markDrained } from "#shared/contract/drain-role.ts";
+import type { AgentStatus } from "#shared/contract/native-api.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 
 import { call, NATIVE, path } from "./api-client.ts";
-import { liveSnapshot } from "./live-state.ts";
 import { jobSuccess } from "./notifications.ts";
 
 export function setRole(host: string, role: "regular" | "drained"): Promise<unknown> {
@@ -21,8 +22,11 @@ export async function drainHost(host: LiveHost, keepsInstances: boolean): Promis
   const left: string[] = [];
   const attempt = (what: string, response: Promise<unknown>) =>
     response.then(jobSuccess).catch((error: unknown) => void left.push(`${what}: ${errorMessage(error)}`));
-  if (liveSnapshot.value?.leader === host.name) await call("POST", `${NATIVE}/leader`, {});
-  if (host.out_of_service === null) await jobSuccess(await setRole(host.name, "drained"));
+  await markDrained({
+    isLeader: async () => (await call<AgentStatus>("GET", `${NATIVE}/status`)).registry.leader === host.name,
+    transferLeadership: () => call("POST", `${NATIVE}/leader`, {}),
+    setDrainedRole: async () => host.out_of_service ?? jobSuccess(await setRole(host.name, "drained")),
+  });
   for (const { name, replicaset, takes_writes: isPrimary } of host.databases) {
     if (!isPrimary || replicaset === null) continue;
     const switched = call("POST", NATIVE + path`/databases/sets/${replicaset}/switch`, {});
