@@ -98,8 +98,8 @@ export class ElasticClusterController implements Controller {
     );
     if (nodeUpdates.length + endedActions.length > 0)
       return [...nodeUpdates, ...endedActions, { type: "job.advance" }];
-    const failed = nodesToRecover(state, clock.now()).slice(0, RECOVERIES_MAX);
-    return failed.map((failedNode) => this.#recoveryCommand(state, failedNode));
+    const failed = nodesToRecover(state, clock.now()).filter(({ node }) => !all.awaitingAgent.has(node.id));
+    return failed.slice(0, RECOVERIES_MAX).map((failedNode) => this.#recoveryCommand(state, failedNode));
   }
 
   #recoveryCommand(

@@ -269,8 +269,6 @@ export class ReconcileSteps {
   ): Promise<ReconcileOutcome> {
     const { registry, leases, storage, self } = this.#deps;
     this.#stoppingSinceMs = null;
-    // Take a lease for an instance adopted from a previous agent run.
-    if (!isPinned(instance) && !leases.has(this.#uuid)) await leases.acquire(this.#uuid);
     const limits = { memory: instance.memory.max, vcpus: instance.vcpus };
     const isSame = status.memory === limits.memory && status.vcpus === limits.vcpus;
     const outcome =
@@ -278,6 +276,8 @@ export class ReconcileSteps {
         ? runningOutcome(status)
         : { ...runningOutcome(status), limits: status };
     try {
+      // An instance adopted from a previous agent run needs a new lease, but is up until the old one expires.
+      if (!isPinned(instance) && !leases.has(this.#uuid)) await leases.acquire(this.#uuid);
       await this.#deps.primary.detachIfNeeded(instance);
       try {
         if (instance.migration !== undefined) return outcome;

@@ -7,6 +7,7 @@ import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { Policy } from "#shared/registry/records/elastic-profile-and-policy.ts";
 import { effectivePolicies } from "./effective-policies.ts";
 import { parseBalancerSettings, type BalancerSettings } from "./balancer-policy-settings.ts";
+import { isHealthChecked } from "./node-status.ts";
 import { policyType, propertiesOf } from "./profile-policy-validation.ts";
 
 export interface Backend {
@@ -40,7 +41,8 @@ function isInZone({ registry }: ClusterView, peer: MemberId, zone: string | null
 
 /**
  * Returns a load balancer's backend addresses: routable nodes, unless their hosts report them as not running. If there
- * is none, nodes whose agents are silent are tried, since instances keep running while their agent restarts.
+ * is none, failed nodes are tried too: instances keep running while their agent restarts, and the leader records their
+ * recovery only after the agent is back. A node that failed a rollout's health check stays excluded.
  */
 function backendsOf(view: ClusterView, cluster: ElasticCluster): readonly Backend[] {
   const { registry } = view;
@@ -56,7 +58,9 @@ function backendsOf(view: ClusterView, cluster: ElasticCluster): readonly Backen
   const routable = all.filter(({ node }) => acceptsRequests(cluster, node));
   const unconfirmed = all.filter(
     ({ node, isSilent }) =>
-      isSilent && node.status === "error" && acceptsRequests(cluster, { ...node, status: "active" }),
+      node.status === "error" &&
+      (isSilent || !isHealthChecked(registry, node)) &&
+      acceptsRequests(cluster, { ...node, status: "active" }),
   );
   return (routable.length > 0 ? routable : unconfirmed).map(({ address, port }) => ({ address, port }));
 }

@@ -1,6 +1,7 @@
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { instanceViews, isRunning, type InstanceView } from "#shared/instances/status-views.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
+import { INSTANCE_LEASE_MS } from "#shared/lib/limits.ts";
 import { ROLLOUTS_SINCE } from "#shared/registry/records/elastic-cluster.ts";
 import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
@@ -45,6 +46,8 @@ interface NodeUpdates {
   readonly needsRecheck: boolean;
   readonly finished: CommandOf<"elasticnode.finished">["nodes"];
   readonly found: CommandOf<"elasticnode.found">["nodes"];
+  /** IDs of the nodes whose agent may be restarting. Their instances probably run, and must not be replaced yet. */
+  readonly awaitingAgent: ReadonlySet<string>;
 }
 
 /**
@@ -56,11 +59,13 @@ export function evaluateNodes(
   observations: Map<string, NodeObservation>,
   { nowMs, live, probe }: EvaluationOptions,
 ): NodeUpdates {
-  const { elasticNodes } = clusterView.registry;
+  const { registry } = clusterView;
+  const { elasticNodes } = registry;
   for (const id of observations.keys()) if (!elasticNodes.has(id)) observations.delete(id);
   const views = new Map(instanceViews(clusterView).map((view) => [view.instance.uuid, view]));
   const finished: NodeUpdates["finished"] = [];
   const found: NodeUpdates["found"] = [];
+  const awaitingAgent = new Set<string>();
   let needsRecheck = false;
   for (const node of elasticNodes.values()) {
     const view = views.get(node.instance);
@@ -71,9 +76,10 @@ export function evaluateNodes(
     const known = observations.get(node.id);
     if (known?.what !== what) observations.set(node.id, { what, sinceMs: nowMs });
     const forMs = known?.what === what ? nowMs - known.sinceMs : 0;
+    if (mayBeRestarting(clusterView, view, { observed, forMs })) awaitingAgent.add(node.id);
     if (node.work !== null || node.status !== "active" || observed !== "runs") needsRecheck = true;
     // A node that failed its health check still runs. It must not count as recovered before the action has seen that.
-    if (node.work === null && node.status === "error" && isChecked(clusterView, node)) continue;
+    if (node.work === null && node.status === "error" && isHealthChecked(registry, node)) continue;
     if (node.work === null) {
       const update = checkResultOf(node, { observed, forMs }, view?.instance.wanted === "up");
       const hasPortChanged = observed === "runs" && port !== undefined && port !== node.port;
@@ -88,7 +94,18 @@ export function evaluateNodes(
       isStarted && view && probe ? healthFailureOf(clusterView, node, { view, forMs, probe }) : ended;
     if (failure !== undefined) finished.push({ id: node.id, instance: node.instance, failure, ...portField });
   }
-  return { finished, found, needsRecheck };
+  return { finished, found, awaitingAgent, needsRecheck };
+}
+
+/** Whether an instance's agent has been silent for no longer than a restart takes, and is not known to have failed. */
+function mayBeRestarting(
+  { membership }: ClusterView,
+  view: InstanceView | undefined,
+  { observed, forMs }: Observation,
+): boolean {
+  const peer = view?.host?.peer;
+  if (peer === undefined || observed !== "unheard") return false;
+  return forMs < INSTANCE_LEASE_MS && membership.view(peer).liveness !== "dead";
 }
 
 function observedStateOf(view: InstanceView | undefined): ObservedState {
@@ -116,14 +133,14 @@ function failureOf(
 }
 
 /** Whether the node was last started by one of `CHECKED_ACTIONS` that is still in progress. */
-function isChecked({ registry }: ClusterView, node: ElasticNode): boolean {
+export function isHealthChecked(registry: ClusterView["registry"], node: ElasticNode): boolean {
   const { action, actionName = "" } = registry.elasticClusters.get(node.cluster ?? "") ?? {};
   return registry.level >= ROLLOUTS_SINCE && action === node.action && CHECKED_ACTIONS.includes(actionName);
 }
 
 /** Returns like `failureOf`, for a node whose instance has started. */
 function healthFailureOf(
-  clusterView: ClusterView,
+  { registry }: ClusterView,
   node: ElasticNode,
   {
     view,
@@ -131,8 +148,7 @@ function healthFailureOf(
     probe,
   }: { readonly view: InstanceView; readonly forMs: number; readonly probe: ProbeBackend },
 ): string | null | undefined {
-  if (!isChecked(clusterView, node)) return null;
-  const { registry } = clusterView;
+  if (!isHealthChecked(registry, node)) return null;
   const [balancing, host, port] = [
     balancingOf(registry, node.cluster),
     view.instance.host,

@@ -9,6 +9,7 @@ import {
   formCluster,
   TestFleet,
   untilSupportedLevel,
+  untilVoters,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
@@ -128,8 +129,11 @@ test("a drain drops no request, even of a group's only instance", async () => {
 });
 
 test("restarting the agents one by one, as a package upgrade does, drops no request", async () => {
+  const instances = async () => (await group()).instances.map(({ instance }) => instance);
+  const before = await instances();
   const restartAll = async () => {
     for (const agent of agents) {
+      await untilVoters(agents, agents.length);
       await agent.stop();
       const other = agents.find((one) => one !== agent) as AgentProcess;
       await other.until("the agent is missed", async () => {
@@ -141,4 +145,5 @@ test("restarting the agents one by one, as a package upgrade does, drops no requ
     }
   };
   expect(await responsesDuring(restartAll)).toEqual(["first"]);
+  expect(await instances()).toEqual(before);
 });

@@ -1,9 +1,10 @@
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test } from "vitest";
 
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { FakeDriver } from "#agent/instances/drivers/fake-driver.ts";
 import { StartTimings } from "#agent/instances/start-timings.ts";
 import { InstanceReconciler } from "#agent/instances/instance-reconciler.ts";
+import type { StepDeps } from "#agent/instances/reconcile-steps.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { forAllKinds, makeInstanceSpec } from "#test/support/instances/instance-builders.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
@@ -30,7 +31,8 @@ test("a slow start reports the duration of each phase", () => {
   );
 });
 
-test("a stop right after a restart shuts the instance down without waiting out the grace period", async () => {
+/** Starts the reconciler of a new instance on a one-host registry. */
+async function startReconciler(leases: Partial<StepDeps["leases"]> = {}) {
   const registry = new LocalRegistry();
   const submit = async (command: Command): Promise<void> => {
     expect((await registry.submit(command, { by: "agent" })).result).toMatchObject({ ok: true });
@@ -39,25 +41,42 @@ test("a stop right after a restart shuts the instance down without waiting out t
   await submit({ type: "level.raise", to: 2 });
   const { uuid, ...spec } = makeInstanceSpec(1, { kind: "fake" });
   await submit({ type: "instance.create", uuid, ...spec, nics: [], host: SELF });
-  await using reconciler = new InstanceReconciler(
+  const reconciler = new InstanceReconciler(
     {
       registry,
       clock: new SystemClock(),
       log: new RecordingLog(),
       self: SELF,
       drivers: forAllKinds(new FakeDriver()),
-      leases: { acquire: async () => Infinity, release: () => undefined, has: () => true },
+      leases: { acquire: async () => Infinity, release: () => undefined, has: () => true, ...leases },
       ...DISKLESS_STUBS,
       onChange: () => undefined,
       onGone: () => undefined,
     },
     uuid,
   );
+  onTestFinished(() => reconciler[Symbol.asyncDispose]());
   reconciler.start();
-  const settled = (): Promise<unknown> => reconciler.settled(new AbortController().signal);
+  return { reconciler, uuid, submit, settled: () => reconciler.settled(new AbortController().signal) };
+}
+
+test("a stop right after a restart shuts the instance down without waiting out the grace period", async () => {
+  const { uuid, submit, settled } = await startReconciler();
   expect(await settled()).toBe("up");
   await submit({ type: "instance.restart", uuid, grace_s: GRACE_S });
   expect(await settled()).toBe("up");
   await submit({ type: "instance.stop", uuid, grace_s: GRACE_S });
   expect(await settled()).toBe("down");
+});
+
+test("a running instance is reported as up while its agent cannot take over its lease", async () => {
+  let hasQuorum = true;
+  const { reconciler, settled } = await startReconciler({
+    has: () => hasQuorum,
+    acquire: () => (hasQuorum ? Promise.resolve(Infinity) : Promise.reject(new Error("no quorum"))),
+  });
+  expect(await settled()).toBe("up");
+  hasQuorum = false;
+  await expect(settled()).rejects.toThrow("no quorum");
+  expect(reconciler.report).toMatchObject({ state: "up", why: "no quorum" });
 });

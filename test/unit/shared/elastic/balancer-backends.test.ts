@@ -3,7 +3,8 @@ import { beforeEach, expect, test } from "vitest";
 import type { InstanceReport } from "#shared/model/instance-reports.ts";
 import { balancerSpecFor } from "#shared/elastic/balancer-backends.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
-import { makeHostView, clusterViewOf, withHosts } from "#test/support/instances/instance-builders.ts";
+import { makeHostView, clusterViewOf } from "#test/support/instances/instance-builders.ts";
+import { withScalingGroup } from "#test/support/instances/scaling-group.ts";
 import { makeMember, type RegistryLog } from "#test/support/registry-log.ts";
 import { moveInstance } from "#shared/instances/move-plans.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -11,44 +12,7 @@ import { versionOfLevel } from "#shared/registry/rules-level.ts";
 
 let log: RegistryLog;
 beforeEach(() => {
-  log = withHosts(2);
-  const own = { metadata: {}, by: "a" };
-  const sizes = { min_size: 0, max_size: -1, desired_capacity: 2, timeout_s: 60 };
-  const template = { kind: "fake", system: "none", memory: { min: 0, max: 0 }, vcpus: 1 } as const;
-  const spec = { type: "", version: "", properties: {} };
-  const policy = { id: "lb", name: "lb", kind: "senlin.policy.loadbalance-1.0", spec, by: "a" };
-  const place = { host: "peer-2", memory_room: 1000 };
-  log.must({ type: "profile.create", id: "p", name: "p", kind: "muster.instance-1.0", spec: {}, ...own });
-  log.must({
-    type: "elasticcluster.create",
-    id: "farm",
-    name: "farm",
-    profile: "p",
-    config: {},
-    ...sizes,
-    ...own,
-  });
-  const action = { id: "farm", action: "a" };
-  log.must({ type: "elasticcluster.begin", ...action, name: "A", status: "resizing", reason: "" });
-  log.must({
-    type: "elasticcluster.grow",
-    id: "farm",
-    next_index: 1,
-    template: { ...template, params: {}, disks: [], disk_template: "diskless" },
-    nodes: [{ count: 2, region: null, zone: null, place }],
-  });
-  const made = nodes().map(({ id, instance }, i) => ({ id, instance, failure: null, port: 15_001 + i }));
-  log.must({ type: "elasticnode.finished", nodes: made });
-  log.must({ type: "elasticcluster.end", ...action });
-  log.must({ type: "policy.create", ...policy });
-  log.must({
-    type: "elasticcluster.attach",
-    id: "farm",
-    binding: "b",
-    policy: "lb",
-    enabled: true,
-    address: "10.0.0.1",
-  });
+  log = withScalingGroup("senlin.policy.loadbalance-1.0");
 });
 
 const nodes = () => nodesOfCluster(log.state, "farm");
@@ -83,20 +47,40 @@ test("ignores the reports of a dead host", () => {
   expect(backendPorts("failed", "dead")).toEqual([15_001, 15_002]);
 });
 
+function markFailed(count: number): void {
+  for (const node of nodes().slice(0, count))
+    log.state.elasticNodes.set(node.id, { ...node, status: "error" });
+}
+
 test("falls back to the instances of a silent agent only if no other is healthy", () => {
-  const markFailed = (count: number): void => {
-    for (const node of nodes().slice(0, count))
-      log.state.elasticNodes.set(node.id, { ...node, status: "error" });
-  };
   markFailed(1);
   expect(backendPorts("up", "dead")).toEqual([15_002]);
   markFailed(2);
   expect(backendPorts("up", "dead")).toEqual([15_001, 15_002]);
-  expect(backendPorts("up", "alive")).not.toContain(15_001);
+});
+
+test("keeps an instance between its agent's return and the leader's record of it", () => {
+  markFailed(2);
+  expect(backendPorts("up")).toEqual([15_001, 15_002]);
+  expect(backendPorts("failed")).toEqual([15_002]);
+});
+
+test("does not fall back to an instance that failed a rollout's health check", () => {
+  const action = { id: "farm", action: "update" };
+  log.must({
+    type: "elasticcluster.begin",
+    ...action,
+    name: "CLUSTER_UPDATE",
+    status: "updating",
+    reason: "",
+  });
+  for (const node of nodes())
+    log.state.elasticNodes.set(node.id, { ...node, status: "error", action: "update" });
+  expect(backendPorts("up")).not.toContain(15_001);
 });
 
 test("a moved instance avoids the host of its sibling, even if that host has the most room", () => {
-  log.must({ type: "member.add", member: makeMember(3, { software_version: versionOfLevel(2) }) });
+  log.must({ type: "member.add", member: makeMember(3, { software_version: versionOfLevel(4) }) });
   log.must({ type: "member.activate", peer: "peer-3" });
   const [moved, sibling] = nodes().map(({ instance }) => log.state.instances.get(instance)) as [
     Instance,
