@@ -9,7 +9,7 @@ import type { Kind } from "#test/support/database-hosts.ts";
 const RESPONSE_TIMEOUT_MS = 1500;
 
 /**
- * Outcome of a database call. `refused`: definitely not applied. `unknown`: sent without a response. `away`: the
+ * Outcome of a database call. `refused`: definitely not applied. `unknown`: possibly applied. `away`: the
  * connection failed, so nothing was sent.
  */
 type CallResult<T> =
@@ -191,8 +191,12 @@ const CALL = `
   local ok, result = pcall(connection.eval, connection, code, values, {timeout = timeout})
   if ok then return {'done', result} end
   local errors = box.error
-  local is_refusal = type(result) == 'cdata' and result.type ~= 'TimedOut'
-    and result.code ~= errors.TIMEOUT and result.code ~= errors.NO_CONNECTION and result.code ~= errors.SYSTEM
+  -- A write that timed out waiting for its quorum is already in the log, so the next primary may confirm it.
+  local is_unknown = {
+    [errors.TIMEOUT] = true, [errors.NO_CONNECTION] = true, [errors.SYSTEM] = true,
+    [errors.SYNC_QUORUM_TIMEOUT] = true, [errors.SYNC_ROLLBACK] = true,
+  }
+  local is_refusal = type(result) == 'cdata' and result.type ~= 'TimedOut' and not is_unknown[result.code]
   if not is_refusal then connection:close() end
   return {is_refusal and 'refused' or 'unknown', tostring(result)}
 `;
