@@ -47,7 +47,12 @@ async function promote(): Promise<void> {
   const replicaSet: DesiredEngineState["replicaSet"] = { uuid: "s", master: redis.self, peers: [] };
   await redis.engine.configure({ user: APPLICATION, replUser: null, cfg: {}, replicaSet });
   await redis.startWatchdog();
-  await redis.engine.promote({ ...AT_ONCE, lease: lease() });
+  // Retry as an agent does: until the promotion, the watchdog closes the driver's connections from time to time.
+  await vi.waitFor(async () => {
+    await redis.engine.promote({ ...AT_ONCE, lease: lease() });
+    // Reopen the connection for renewals before a test adds its load.
+    await redis.engine.renewLease(lease());
+  }, LONG);
 }
 
 /** Renews the primary lease in the background, as a healthy agent does. */
