@@ -157,7 +157,7 @@ export class InstanceReconciler implements AsyncDisposable {
     return outcome.waitMs;
   }
 
-  #updateReport({ state, why = "", limits, port, lost = [] }: ReconcileOutcome): void {
+  #updateReport({ state, why = "", limits, port, isHeld, lost = [] }: ReconcileOutcome): void {
     const before = JSON.stringify(this.#report);
     const instance = this.#instance;
     const { memory, vcpus } = limits ?? { memory: instance?.memory.max ?? 0, vcpus: instance?.vcpus ?? 0 };
@@ -166,7 +166,7 @@ export class InstanceReconciler implements AsyncDisposable {
       ...(port === undefined ? {} : { port }),
       ...(this.#steps.lastExit === null ? {} : { end: this.#steps.lastExit }),
       ...(lost.length === 0 ? {} : { lost: [...lost] }),
-      ...(state === "down" && this.#holders.size > 0 && { isHeld: true as const }),
+      ...(isHeld && { isHeld }),
     };
     this.#report = state === null ? null : { uuid: this.#uuid, state, memory, vcpus, why: text, ...more };
     if (JSON.stringify(this.#report) !== before) this.#deps.onChange();

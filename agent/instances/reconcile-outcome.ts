@@ -30,6 +30,8 @@ export interface ReconcileOutcome {
   /** True if the start succeeded and the program then exited, so the failure is the program's own. */
   readonly hasRun?: boolean;
   readonly port?: number;
+  /** Set if the instance was stopped so that a job can use its disks. */
+  readonly isHeld?: true;
   /** Set if this host holds the disk replica: there is nothing to report, but the reconciler must stay. */
   readonly isStandby?: true;
 }

@@ -353,7 +353,7 @@ export class ReconcileSteps {
     await this.#deps.primary.release();
     // An instance stopped for access to its disks restarts afterwards. One that had exited on its own stays down.
     if (isEnding) await driver.clearState(this.#uuid);
-    return { state: "down", settled: true, waitMs: IDLE_MS };
+    return { state: "down", isHeld: true, settled: true, waitMs: IDLE_MS };
   }
 
   /** Stops and releases an instance no longer assigned to this host. Its next host waits for the release. */

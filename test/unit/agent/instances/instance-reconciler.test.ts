@@ -1,4 +1,4 @@
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { FakeDriver } from "#agent/instances/drivers/fake-driver.ts";
@@ -41,23 +41,32 @@ async function startReconciler(leases: Partial<StepDeps["leases"]> = {}) {
   await submit({ type: "level.raise", to: 2 });
   const { uuid, ...spec } = makeInstanceSpec(1, { kind: "fake" });
   await submit({ type: "instance.create", uuid, ...spec, nics: [], host: SELF });
-  const reconciler = new InstanceReconciler(
+  const driver = new FakeDriver();
+  const reports: InstanceReconciler["report"][] = [];
+  const reconciler: InstanceReconciler = new InstanceReconciler(
     {
       registry,
       clock: new SystemClock(),
       log: new RecordingLog(),
       self: SELF,
-      drivers: forAllKinds(new FakeDriver()),
+      drivers: forAllKinds(driver),
       leases: { acquire: async () => Infinity, release: () => undefined, has: () => true, ...leases },
       ...DISKLESS_STUBS,
-      onChange: () => undefined,
+      onChange: () => void reports.push(reconciler.report),
       onGone: () => undefined,
     },
     uuid,
   );
   onTestFinished(() => reconciler[Symbol.asyncDispose]());
   reconciler.start();
-  return { reconciler, uuid, submit, settled: () => reconciler.settled(new AbortController().signal) };
+  return {
+    reconciler,
+    driver,
+    reports,
+    uuid,
+    submit,
+    settled: () => reconciler.settled(new AbortController().signal),
+  };
 }
 
 test("a stop right after a restart shuts the instance down without waiting out the grace period", async () => {
@@ -79,4 +88,17 @@ test("a running instance is reported as up while its agent cannot take over its 
   hasQuorum = false;
   await expect(settled()).rejects.toThrow("no quorum");
   expect(reconciler.report).toMatchObject({ state: "up", why: "no quorum" });
+});
+
+test("an instance stays reported as held until it runs again, even if the hold ends during an iteration", async () => {
+  const { reconciler, driver, reports, settled } = await startReconciler();
+  await settled();
+  const hold = await reconciler.hold(new AbortController().signal);
+  vi.spyOn(driver, "inspect").mockImplementationOnce((uuid) => {
+    hold[Symbol.dispose]();
+    return driver.inspect(uuid);
+  });
+  await settled();
+  expect(await settled()).toBe("up");
+  expect(reports.filter((report) => report?.state === "down")).toMatchObject([{ isHeld: true }]);
 });
