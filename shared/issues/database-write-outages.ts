@@ -89,7 +89,7 @@ function refusedWrites(context: IssueContext, setInfo: SetInfo, primary: Replica
     ...about(setInfo),
     kind: "database_no_writer",
     since: refusal.since,
-    summary: `Database ${setInfo.name} refuses writes on ${primary.host}: ${refusal.why}`,
+    summary: `Database ${setInfo.name} refuses writes on ${primary.host}${refusal.why && `: ${refusal.why}`}`,
     meaning: NO_WRITES,
   } as const;
   const lost = setInfo.replicas.find((one) => isLost(context, one));

@@ -3,7 +3,7 @@ import { lockOf } from "#shared/instances/job-steps.ts";
 import { cliNameOrId } from "#shared/lib/human-readable-format.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
-import type { InstanceReport } from "#shared/model/instance-reports.ts";
+import { HOST_RESTARTED, type InstanceReport } from "#shared/model/instance-reports.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import { plainReasonOf } from "#shared/registry/queries/elastic-clusters.ts";
 import { assignedHostOf, isPinned } from "#shared/registry/queries/instances.ts";
@@ -96,7 +96,7 @@ function observerOf(context: IssueContext): (instance: Instance) => Availability
     const isNew = instance.former === null && now - instance.changedAt < PAUSE_MS_MAX;
     const isRequested =
       isNew || !instance.made || isHeld === true || locked.has(lockOf(instance.uuid).object);
-    if (isRequested || end !== undefined) return idle;
+    if (isRequested || (end !== undefined && end.why !== HOST_RESTARTED)) return idle;
     return faulty(
       "starting",
       instance.host === null ? "no host runs it" : `host ${name} has not started it yet`,

@@ -3,7 +3,7 @@ import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import type { CertificateOrigin } from "#shared/model/api-certificate.ts";
 import type { EngineStatus } from "#shared/model/engine-status.ts";
 import type { StoragePath } from "#shared/model/host-facts.ts";
-import type { InstanceReport } from "#shared/model/instance-reports.ts";
+import { HOST_RESTARTED, type InstanceReport } from "#shared/model/instance-reports.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
 import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -148,15 +148,16 @@ export function instanceRunId({ uuid, started, restarted }: Instance): string {
   return `${uuid}/${Math.max(started, restarted)}`;
 }
 
-/** Whether an instance's last failure is its own exit, as opposed to a start that failed. */
-export function failedByExit({
+/** Returns what last stopped an instance: its own exit, its host's reboot, or a start that failed. */
+export function failureCauseOf({
   why,
   end,
 }: {
   readonly why: string;
   readonly end: InstanceReport["end"];
-}): boolean {
-  return end !== undefined && (why === "" || why.startsWith(end.why));
+}): "exit" | "reboot" | "start" {
+  if (end === undefined || (why !== "" && !why.startsWith(end.why))) return "start";
+  return end.why === HOST_RESTARTED ? "reboot" : "exit";
 }
 
 export function detectInstanceIssues(
@@ -165,9 +166,9 @@ export function detectInstanceIssues(
 ): IssueObservation[] {
   return reports.flatMap(({ uuid, state, why, end }): IssueObservation[] => {
     const instance = instances.get(uuid);
-    const hasExited = failedByExit({ why, end });
-    return instance?.wanted === "up" && state === "failed"
-      ? [{ kind: "instance_failing", of: instanceRunId(instance), why: hasExited ? EXITED : "" }]
+    const cause = failureCauseOf({ why, end });
+    return instance?.wanted === "up" && state === "failed" && cause !== "reboot"
+      ? [{ kind: "instance_failing", of: instanceRunId(instance), why: cause === "exit" ? EXITED : "" }]
       : [];
   });
 }

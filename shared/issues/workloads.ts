@@ -14,7 +14,7 @@ import {
   type IssueContext,
 } from "./rule-types.ts";
 import { catchUp, enableServices, moveToReplica, recreateDisks, restart } from "./remedies.ts";
-import { failedByExit, instanceRunId } from "./local-detection.ts";
+import { failureCauseOf, instanceRunId } from "./local-detection.ts";
 
 /** Returns the issues of instances, elastic clusters and services. */
 export function workloadIssues(context: IssueContext): DetectedIssue[] {
@@ -59,8 +59,10 @@ function instanceIssues(context: IssueContext, { peer, name: host }: Member): De
           },
         ];
       if (report?.troubles === undefined ? state !== "failed" : since === null) return [];
+      const cause = failureCauseOf({ why, end });
+      if (cause === "reboot") return [];
       // After an exit, `why` is the cause followed by the instance's last line of output. Show only the cause.
-      const hasExited = failedByExit({ why, end });
+      const hasExited = cause === "exit";
       const reason = hasExited ? (end?.why ?? "") : withHostNames(context.registry, why);
       return [
         {

@@ -86,6 +86,9 @@ const OfferedSystem = Type.Object({
  */
 const InstanceState = Type.Enum(["making", "starting", "up", "stopping", "down", "ended", "failed"]);
 
+/** The `why` of an exit that a reboot caused. */
+export const HOST_RESTARTED = "the host was restarted";
+
 /** An unrequested exit of an instance's process. */
 export const InstanceExit = Type.Object({
   why: Type.String({ maxLength: INSTANCE_WHY_CHARS_MAX }),

@@ -12,6 +12,7 @@ import { Type, type Static } from "typebox";
 import { Value } from "typebox/value";
 
 import type { Log } from "#agent/ports/log.ts";
+import { HOST_RESTARTED } from "#shared/model/instance-reports.ts";
 import type { InstanceUsage, SystemSetting } from "#agent/ports/instances.ts";
 import { containerLaunchCommand } from "#agent/privileged/container-config.ts";
 import { OUTPUT_BYTES_MAX, childEnvironment } from "#agent/host/programs/child-environment.ts";
@@ -126,7 +127,7 @@ export class ProcessDriver implements Runner {
     const { run, memory, vcpus, port, boot = tracked.identity.bootId } = tracked.started;
     if (isAlive(tracked.identity)) return { state: "up", run, memory, vcpus, port };
     // Ignore the exit code after a reboot: a host shutdown stops all programs, and most then exit with 0.
-    if (!isThisBoot(boot)) return { state: "ended", run, well: false, why: "the host was restarted" };
+    if (!isThisBoot(boot)) return { state: "ended", run, well: false, why: HOST_RESTARTED };
     const code = (await readFile(this.#path(uuid, "exit"), "utf8").catch(() => "")).trim();
     const wasStopRequested = await exists(this.#path(uuid, "asked"));
     if (wasStopRequested) return { state: "ended", run, well: false, why: "stopped on request" };

@@ -7,6 +7,7 @@ import { Type, type Static } from "typebox";
 import { Value } from "typebox/value";
 
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
+import { HOST_RESTARTED } from "#shared/model/instance-reports.ts";
 import type { InstanceUsage, SystemSetting } from "#agent/ports/instances.ts";
 import { currentBoot, identify, isAlive, isThisBoot } from "#agent/host/supervision/process-identity.ts";
 import { whyNotShareable } from "#agent/host/supervision/unit-isolation-fallback.ts";
@@ -295,7 +296,7 @@ export class IsolatedDriver implements Runner {
   }
 
   async #exitStatusOf(uuid: string, record: StartRecord): Promise<Omit<ExitedStatus, "state" | "run">> {
-    if (!isThisBoot(record.boot)) return { well: false, why: "the host was restarted" };
+    if (!isThisBoot(record.boot)) return { well: false, why: HOST_RESTARTED };
     const directory = join(this.#options.directory, uuid);
     const exitCause = await collectUnitExit(directory, unitOf(uuid), this.#deps.privileged);
     if (await exists(this.#path(uuid, "asked"))) return { well: false, why: "stopped on request" };

@@ -4,7 +4,11 @@ import { IssueList } from "#agent/telemetry/issues/issue-list.ts";
 import type { HostReport } from "#agent/ports/membership.ts";
 import { findingsOf } from "#shared/issues/doctor-checks.ts";
 import { withStartTimes } from "#shared/issues/issue-tracking.ts";
-import { detectAgentIssues, type CertificateStatus } from "#shared/issues/local-detection.ts";
+import {
+  detectAgentIssues,
+  detectInstanceIssues,
+  type CertificateStatus,
+} from "#shared/issues/local-detection.ts";
 import type { ServiceReport } from "#shared/model/service-reports.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -78,6 +82,25 @@ describe("an instance", () => {
       instances: { systems: [], shared: null, limits: "rlimit", used: 0, instances: [failed] },
     });
     expect(listed(/^instance_failing/)).toMatchObject([{ summary: `Instance web on a ${expected}` }]);
+  });
+
+  test("whose host has rebooted is waiting for its start, not crash-looping", () => {
+    addInstance(null);
+    const why = "the host was restarted";
+    const failed = {
+      uuid: "u-1",
+      state: "failed",
+      memory: 128,
+      vcpus: 1,
+      why,
+      end: { ...end, why },
+    } as const;
+    reportFrom(A, { instances: { instances: [failed] } as never });
+    expect(listed(/^instance/)).toMatchObject([
+      { severity: "critical", summary: "Instance web is not running: host a has not started it yet" },
+    ]);
+    expect(detectInstanceIssues(api.registry.state, [failed])).toEqual([]);
+    expect(detectInstanceIssues(api.registry.state, [{ ...failed, why: "no free port" }])).toHaveLength(1);
   });
 
   test("whose outage ends stays listed for 3 s, without its remedy", async () => {
