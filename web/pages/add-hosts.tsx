@@ -71,7 +71,7 @@ export function AddHosts() {
               .map(({ id, state, used_by, created_by, created_at_ms, note }) => (
                 <Item
                   key={id}
-                  title={used_by?.name ? `Used by ${used_by.name}` : note || "Not used"}
+                  title={used_by ? `Used by ${used_by.name ?? "a former member"}` : note || "Not used"}
                   about={
                     <>
                       Created by {created_by}, <RelativeTime ms={created_at_ms} />
