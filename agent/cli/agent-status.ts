@@ -35,8 +35,9 @@ export function agentTable(status: AgentStatus, hosts: readonly HostRow[]): stri
 }
 
 function quorumText({ voters, quorum, missing }: AgentStatus["registry"], hosts: readonly HostRow[]): string {
+  // A host that is cut off takes long to declare the others dead, since none confirms its suspicion.
   const unresponsive = hosts
-    .filter(({ liveness }) => liveness === "dead" || liveness === "left")
+    .filter(({ liveness }) => (quorum ? liveness === "dead" || liveness === "left" : liveness !== "alive"))
     .map(({ name }) => name);
   const reachable = voters.filter(
     (name) => !unresponsive.includes(name) && (quorum || !missing.includes(name)),

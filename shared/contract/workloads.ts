@@ -127,7 +127,7 @@ export const ReplicaRequest = optionalBody({
 export const ScalingGroupSummary = Type.Object({
   id: Text,
   name: Text,
-  /** `active`, `warning`, `error`, or what is being done, such as `resizing`. */
+  /** `active`, `warning`, `error`, `unknown` without quorum, or what is being done, such as `resizing`. */
   status: Text,
   reason: Text,
   /** The desired number of instances. */

@@ -1,7 +1,7 @@
 import type { Sizes } from "#shared/contract/dashboard.ts";
 import { NATIVE, path } from "#web/data/api-client.ts";
 import { linkTo } from "#web/data/hash-route.ts";
-import { useQuery, useWatched } from "#web/data/query-hooks.ts";
+import { useWatched } from "#web/data/query-hooks.ts";
 import { capitalize, count, type Tone } from "#web/data/formatting.ts";
 import { Action, withLossPreview } from "#web/components/action-button.tsx";
 import { TimeSeriesChart } from "#web/components/time-series-chart.tsx";
@@ -12,8 +12,12 @@ import { Badge, CopyableText, HostLink } from "#web/components/small-display-com
 import { imageLabel } from "#web/components/workload-fields.tsx";
 import type { ScalingGroupDetail, ScalingGroupSummary } from "#shared/contract/workloads.ts";
 
-export const ELASTIC_TOPICS = ["elasticClusters", "elasticNodes", "policies"];
-const TONES: Readonly<Record<string, Tone>> = { active: "good", warning: "warn", error: "bad" };
+const TONES: Readonly<Record<string, Tone>> = {
+  active: "good",
+  warning: "warn",
+  unknown: "warn",
+  error: "bad",
+};
 const POLICY_TYPES: Readonly<Record<string, string>> = {
   loadbalance: "Balances requests across the instances",
   health: "Recovers instances that fail",
@@ -35,7 +39,7 @@ export function limitsOf({ min, max }: ScalingGroupSummary): string {
 
 export function ElasticCluster({ id }: { readonly id: string }) {
   const url = NATIVE + path`/elastic-clusters/${id}`;
-  const query = useQuery<ScalingGroupDetail>(url, [...ELASTIC_TOPICS, "instances", "members"]);
+  const query = useWatched<ScalingGroupDetail>(url);
   const one = query.value;
   const sizes = useWatched<Sizes>(one && NATIVE + path`/elastic-clusters/${one.id}/sizes`);
   const resize = (values: FormValues) => ({

@@ -1,7 +1,7 @@
 import type { InstanceList, ScalingGroupList } from "#shared/contract/workloads.ts";
 import { NATIVE } from "#web/data/api-client.ts";
 import { linkTo } from "#web/data/hash-route.ts";
-import { useQuery, useWatched } from "#web/data/query-hooks.ts";
+import { useWatched } from "#web/data/query-hooks.ts";
 import { bytes, count } from "#web/data/formatting.ts";
 import { CreateInstanceButton, CreateScalingGroupButton } from "#web/components/create-workload-buttons.tsx";
 import { Images } from "#web/components/image-list.tsx";
@@ -9,13 +9,12 @@ import { imageChoicesOf, imageLabel, useImages } from "#web/components/workload-
 import { Card, Empty, Item, Loaded, Page } from "#web/components/page-layout.tsx";
 import { HostLink, Meter } from "#web/components/small-display-components.tsx";
 
-import { ELASTIC_TOPICS, ElasticBadge, limitsOf } from "./elastic-cluster.tsx";
+import { ElasticBadge, limitsOf } from "./elastic-cluster.tsx";
 import { InstanceBadge } from "./instance.tsx";
 
 export function Instances() {
   const query = useWatched<InstanceList>(`${NATIVE}/instances`);
-  const clusters =
-    useQuery<ScalingGroupList>(`${NATIVE}/elastic-clusters`, ELASTIC_TOPICS).value?.elastic_clusters ?? [];
+  const clusters = useWatched<ScalingGroupList>(`${NATIVE}/elastic-clusters`).value?.elastic_clusters ?? [];
   const images = useImages().value;
   const choices = imageChoicesOf(images);
   return (

@@ -15,6 +15,10 @@ export interface RefreshTriggers {
 const DATABASES: readonly Topic[] = ["replicaSets", "masters", "configVersions", "jobs", "members"];
 const SERVICES: RefreshTriggers = { topics: ["serviceClusters", "members"], gossip: true, everyMs: 5000 };
 const INSTANCES: RefreshTriggers = { topics: ["instances", "jobs", "members"], gossip: true, everyMs: 5000 };
+const SCALING_GROUPS: RefreshTriggers = {
+  ...INSTANCES,
+  topics: ["elasticClusters", "elasticNodes", "policies", "instances", "members"],
+};
 
 /**
  * URLs that a stream may watch; `*` matches a name. Clients with the same role share a response, so a route must not
@@ -38,6 +42,8 @@ const WATCHABLE: Readonly<Record<string, RefreshTriggers>> = {
   "/2/instances?bulk=1": INSTANCES,
   "/2/instances/*": INSTANCES,
   "/muster/v1/instances/*/usage": { topics: ["instances"], everyMs: 5000 },
+  "/muster/v1/elastic-clusters": SCALING_GROUPS,
+  "/muster/v1/elastic-clusters/*": SCALING_GROUPS,
   "/muster/v1/elastic-clusters/*/sizes": { topics: ["elasticClusters", "elasticNodes"], everyMs: 10_000 },
   "/muster/v1/logs/*?kind=agent&host=*&lines=100": { topics: [], logged: true, everyMs: 10_000 },
   "/muster/v1/logs/*?kind=database&host=*&lines=100": { topics: [], everyMs: 3000 },

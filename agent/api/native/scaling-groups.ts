@@ -22,6 +22,7 @@ import { computeResize, exactSize } from "#shared/elastic/resize-calculation.ts"
 import { AppError } from "#shared/errors/app-error.ts";
 import { instanceViews, isRunning } from "#shared/instances/status-views.ts";
 import { pinImage } from "#shared/instances/image-offers.ts";
+import { isRegistryStale, isResponding } from "#shared/issues/rule-types.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
@@ -80,7 +81,9 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
       const nodes = Map.groupBy(elasticNodes.values(), ({ cluster }) => cluster);
       const groups = [...elasticClusters.values()].toSorted((a, b) => byText(a.name, b.name));
       const running = runningInstances(queries);
-      return { elastic_clusters: groups.map((one) => toSummary(one, nodes.get(one.id) ?? [], running)) };
+      return {
+        elastic_clusters: groups.map((one) => toSummary(queries, one, nodes.get(one.id) ?? [], running)),
+      };
     });
 
   route("GET /elastic-clusters/:id", READ_GROUPS, { response: { 200: ScalingGroupDetail } })
@@ -204,11 +207,26 @@ function requireGroup({ registry: { elasticClusters } }: Queries, text: string):
 
 function runningInstances(queries: Queries): ReadonlySet<string> {
   return new Set(
-    instanceViews(queries).flatMap((view) => (isRunning(view) === true ? [view.instance.uuid] : [])),
+    instanceViews(queries).flatMap((view) =>
+      isRunning(view) === true && view.host !== null && isResponding(queries.membership.view(view.host.peer))
+        ? [view.instance.uuid]
+        : [],
+    ),
   );
 }
 
+/** Only a leader records the status of a group or node, so a stale registry says nothing about the present. */
+function currentStatus(queries: Queries, status: string, reason: string) {
+  return isRegistryStale(queries.status())
+    ? {
+        status: "unknown",
+        reason: `this host has no quorum or is behind; the last known status is ${status}`,
+      }
+    : { status, reason };
+}
+
 function toSummary(
+  queries: Queries,
   { id, name, status, reason, desired, minSize, maxSize }: ElasticCluster,
   nodes: readonly ElasticNode[],
   running: ReadonlySet<string>,
@@ -216,8 +234,7 @@ function toSummary(
   return {
     id,
     name,
-    status,
-    reason: plainReasonOf({ reason }),
+    ...currentStatus(queries, status, plainReasonOf({ reason })),
     size: desired,
     min: minSize,
     max: maxSize < 0 ? null : maxSize,
@@ -234,8 +251,7 @@ function toDetail(queries: Queries, group: ElasticCluster): ScalingGroupDetail {
     const address = host === undefined || port === null ? null : `${hostInUrl(host.addr)}:${port}`;
     return {
       name,
-      status,
-      reason,
+      ...currentStatus(queries, status, reason),
       instance: instance?.uuid ?? null,
       host: host?.name ?? null,
       image: instance?.system ?? null,
@@ -249,7 +265,7 @@ function toDetail(queries: Queries, group: ElasticCluster): ScalingGroupDetail {
   }));
   const spec = editableMapsOf(queries, group);
   return {
-    ...toSummary(group, nodesOfCluster(registry, group.id), runningInstances(queries)),
+    ...toSummary(queries, group, nodesOfCluster(registry, group.id), runningInstances(queries)),
     image: imageOf(queries, registry.profiles.get(group.profile)),
     previous_image: imageOf(queries, group.previous),
     addresses: balancerAddressesOf(queries, group).map(
