@@ -26,8 +26,9 @@ const HOSTS = ["h1", "h2"] as const;
 let commandCount = 0;
 
 /**
- * Returns a script that runs a command in the guest's console once it is ready and prints the output line. Empty quotes
- * keep the terminal echo from matching, and a sequence number excludes late output of earlier commands.
+ * Returns a script that runs a command once in the guest's console and prints the output line. A probe is repeated
+ * first, because a booting guest loses input. A backslash keeps the terminal echo from matching, and a sequence number
+ * excludes the output of earlier commands.
  */
 function inGuest(command: string, name = "vm", opening = `muster instances console ${name}`): string {
   commandCount += 1;
@@ -35,11 +36,13 @@ function inGuest(command: string, name = "vm", opening = `muster instances conso
   return `
     rm -f /tmp/said; touch /tmp/said
     (for n in $(seq 0 599); do
-      grep -aq ${response} && break
-      [ $((n % 10)) != 0 ] || echo 'echo sa""id:$(${command}):all-${commandCount}:'
+      grep -aq ready-${commandCount}: /tmp/said && break
+      [ $((n % 10)) != 0 ] || echo 'echo rea\\dy-${commandCount}:'
       sleep 0.2
-    done) | ${opening} >/tmp/said
-    grep -am1 ${response}`;
+    done
+    echo 'echo sa\\id:$(${command}):all-${commandCount}:'
+    for _ in $(seq 600); do grep -aq ${response} && break; sleep 0.2; done) | ${opening} >/tmp/said
+    grep -am1 ${response} || { cat /tmp/said; exit 1; }`;
 }
 const curl = (path: string, body: object, method = "PUT"): string =>
   `curl -sf --unix-socket /run/muster/muster.sock -X ${method} -H 'Content-Type: application/json' -d '${JSON.stringify(body)}' http://localhost${path}`;
