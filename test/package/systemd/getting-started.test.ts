@@ -4,7 +4,7 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
 import { blocksIn, mentioned, printed, readPage } from "#test/support/manual/doc-commands.ts";
 
-import { SystemdHosts } from "./hosts.ts";
+import { REDIS_PIDS, SystemdHosts } from "./hosts.ts";
 import { NAMES, untilAlive } from "./wait-for-members.ts";
 import { uncompressedPackage } from "./package-setup.ts";
 import type { ScalingGroupDetail } from "#shared/contract/workloads.ts";
@@ -77,7 +77,7 @@ describe.skipIf(deb === "")("the getting started guide", () => {
     const visible =
       "ps -eww -o args=; journalctl --no-pager; muster jobs show 1 --json; systemctl show 'muster-instance-*'";
     for (const text of await onAll(visible)) expect(text).not.toContain(password);
-    for (const users of await onAll("ps -o user= -C redis-server,app.py"))
+    for (const users of await onAll(`ps -o user= -C app.py -p "$(${REDIS_PIDS} | xargs)"`))
       expect(users).toMatch(/^(?:(?!root\n|muster\n).+\n){2,}$/);
     await hosts.run(
       "h1",

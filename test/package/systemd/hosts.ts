@@ -10,6 +10,9 @@ const SCRIPT = new URL("hosts.sh", import.meta.url).pathname;
 const CACHE = "/var/tmp/muster-hosts";
 const BOOT_MS_MAX = 120_000;
 
+/** Prints the pids of a host's Redis servers. The name alone would also match the agent's `redis-server --version`. */
+export const REDIS_PIDS = "pgrep --full '^[^ ]*redis-server [^ ]+:[0-9]'";
+
 /** Returns why this machine cannot boot systemd test hosts, or null if it can. */
 export function hostsSkipReason(): string | null {
   if (process.getuid?.() !== 0) return "only root can boot hosts";

@@ -5,7 +5,7 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { IS_EXTENDED } from "#test/support/extended.ts";
 import { mentioned, printed } from "#test/support/manual/doc-commands.ts";
 
-import { SystemdHosts } from "./hosts.ts";
+import { REDIS_PIDS, SystemdHosts } from "./hosts.ts";
 import { NAMES, untilAlive } from "./wait-for-members.ts";
 import { uncompressedPackage } from "./package-setup.ts";
 
@@ -162,9 +162,9 @@ describe.skipIf(deb === "")("Debian package", () => {
        systemctl daemon-reload; muster config check
        systemctl reset-failed muster; systemctl start muster
        curl -sk --fail -u jack:choose-a-long-one https://127.0.0.1/2/info
-       until pgrep --exact redis-server; do sleep 0.1; done > /srv/before
+       until ${REDIS_PIDS}; do sleep 0.1; done > /srv/before
        systemctl restart muster
-       pgrep --exact redis-server | diff /srv/before -`,
+       ${REDIS_PIDS} | diff /srv/before -`,
     );
     await untilAlive(hosts, 4);
   }
