@@ -1,6 +1,6 @@
 import { basename } from "node:path";
 
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, onTestFailed, test } from "vitest";
 
 import { IS_EXTENDED } from "#test/support/extended.ts";
 import { mentioned, printed } from "#test/support/manual/doc-commands.ts";
@@ -192,6 +192,10 @@ describe.skipIf(deb === "")("Debian package", () => {
       "h4",
       `muster join 10.88.0.1 --admin admin --admin-password-file - <<< '${adminPassword}'`,
     );
+    // Later tests expect three members.
+    onTestFailed(async () => {
+      await hosts.run("h4", "muster leave || true");
+    });
     await untilCertified("h4");
     // The overrides add a running database and a drop-in, which removal and purge must clean up.
     await applyPrintedOverrides();

@@ -3,7 +3,7 @@ import { mkdtemp, mkdtempDisposable, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
 
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 
 import {
   CONTAINER_COMMAND,
@@ -148,6 +148,8 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
     await untilOffered("small");
   });
   afterAll(() => hosts?.[Symbol.asyncDispose]());
+  // The manual's examples share this name, so a failed test must not leave it taken.
+  afterEach(() => hosts.run("h1", `! muster instances show vm1 || ${forceDelete("vm1")}`));
 
   async function createBridgedVm(): Promise<void> {
     expect(await hosts.run("h1", "muster config check")).toContain("the settings are valid");
@@ -284,7 +286,6 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
        timeout 60 head -n 1 </dev/tcp/127.0.0.1/5900; wait $!`,
     );
     expect(greeting).toBe("RFB 003.008\n");
-    await hosts.run("h1", forceDelete("vm1"));
   });
 
   test("a VM replicates its disk to a separate unit and live-migrates to the replica", async () => {
@@ -341,7 +342,6 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
     expect(await hosts.run(await instanceField("vm1", "host"), `head -n 1 $(${disk})`)).toBe(
       "0 vm1 default ext4\n",
     );
-    await hosts.run("h1", forceDelete("vm1"));
   });
 
   describe.skipIf(CONTAINER_SKIP_REASON !== null)("a container", () => {
