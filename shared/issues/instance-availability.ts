@@ -136,6 +136,14 @@ function unreachableIssues(
       },
     ];
   }
+  if (fault === "silent" && isRegistryStale(context.consensus))
+    return [
+      {
+        ...issue,
+        meaning: "This host has no quorum or is behind, so it is unknown whether the instance runs.",
+        remedy: "Fix the issues above first. To see what is known about the instance:",
+      },
+    ];
   const waits =
     fault === "silent" && instance.host !== null ? whyNoFailover(context.registry, instance) : null;
   if (waits === null) return [issue];

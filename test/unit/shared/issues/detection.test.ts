@@ -354,6 +354,13 @@ describe("an unresponsive host", () => {
       { severity: "critical", subject: "farm", command: "muster scaling-groups show farm" },
       { severity: "critical", subject: "alone", run_on: "b" },
     ]);
+    // Without quorum, this host may be the one that is cut off.
+    const cutOff = issuesOf({ ...known(), consensus: { ...consensus, quorum: false } });
+    expect(cutOff.find(({ subject }) => subject === "alone")).toMatchObject({
+      severity: "critical",
+      command: "muster instances show alone",
+      run_on: null,
+    });
     const { members } = api.registry.state;
     const member = members.get(B) as Member;
     members.delete(B);
