@@ -222,7 +222,7 @@ function currentStatus(queries: Queries, status: string, reason: string) {
         status: "unknown",
         reason: `this host has no quorum or is behind; the last known status is ${status}`,
       }
-    : { status, reason };
+    : { status, reason: plainReasonOf({ reason }) };
 }
 
 function toSummary(
@@ -234,7 +234,7 @@ function toSummary(
   return {
     id,
     name,
-    ...currentStatus(queries, status, plainReasonOf({ reason })),
+    ...currentStatus(queries, status, reason),
     size: desired,
     min: minSize,
     max: maxSize < 0 ? null : maxSize,

@@ -30,11 +30,21 @@ export function idleClusterStatus(
   return { status: "warning", reason: formatReason(`above max_size (${maxSize})`) };
 }
 
-/** Rewords a reason from `idleClusterStatus`, which is in Senlin's terms. Other reasons are unchanged. */
+/** The fixed reasons that Senlin's API prescribes, in which "cluster" means scaling group and "node" means instance. */
+const PLAIN_REASONS = new Map([
+  ["Check: Node is ACTIVE.", "Running"],
+  ["Check: Node is not ACTIVE.", "Not known to be running"],
+  ["Node adopted successfully", "Adopted"],
+  ["Cluster resize started.", "Resize in progress"],
+  ["Cluster scale out started.", "Adding instances"],
+  ["Cluster scale in started.", "Removing instances"],
+]);
+
+/** Rewords the reason of a group or node that is recorded in Senlin's terms. Other reasons are unchanged. */
 export function plainReasonOf({ reason }: Pick<ElasticCluster, "reason">): string {
   const [, relation, bound, count] =
     /^\w*: number of active nodes is ([a-z ]+) (\w+) \((\d+)\)\.$/.exec(reason) ?? [];
-  if (relation === undefined) return reason;
+  if (relation === undefined) return PLAIN_REASONS.get(reason) ?? reason;
   if (relation === "equal or above") return "all instances are active";
   if (relation === "above") return `more instances are active than the maximum of ${count}`;
   return `fewer instances are active than the ${bound === "min_size" ? "minimum of" : "desired"} ${count}`;
