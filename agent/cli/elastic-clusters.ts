@@ -3,6 +3,7 @@ import type { Command } from "commander";
 import type { Policies, PolicyOptions } from "#shared/contract/scaling-group-policies.ts";
 import { ScalingGroupDetail, ScalingGroupJob, ScalingGroupList } from "#shared/contract/workloads.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
+import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import { isRecord } from "#shared/lib/json.ts";
 
 import { call, callAndParse, CliError, parserOf, responseError, type Target } from "./api-client.ts";
@@ -190,7 +191,7 @@ async function runAction(
 
 async function show(target: Target, text: string, options: ConnectionOptions): Promise<void> {
   const group = await fetchGroup(target, text);
-  const { id, name, status, reason, instances, min, max } = group;
+  const { id, name, status, reason, instances, min, max, addresses } = group;
   if (options.json) {
     const nodes = await readSenlin(target, "nodes", `/nodes?cluster_id=${id}`);
     return print(options, { ...(await readSenlin(target, "cluster", `/clusters/${id}`)), nodes }, () => "");
@@ -202,6 +203,7 @@ async function show(target: Target, text: string, options: ConnectionOptions): P
       "instances",
       `${group.running_count} of ${group.size} running; at least ${min}${max === null ? "" : `, at most ${max}`}`,
     ],
+    ...(addresses.length === 0 ? [] : [["load balancers", formatNameList(addresses)]]),
   ]);
   const rows = instances.map((one) => [
     one.name,

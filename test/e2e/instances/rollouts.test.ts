@@ -96,6 +96,11 @@ beforeAll(async () => {
 });
 afterAll(() => stack.disposeAsync());
 
+test("`scaling-groups show` prints the load balancer's address", async () => {
+  const { out } = await cli.run("scaling-groups", "show", "farm");
+  expect(out.split("\n")).toContain(`load balancers  ${balancer.address}:8080`);
+});
+
 test("an update and its rollback drop no request, and keep the instances on different hosts", async () => {
   const before = await hosts();
   expect(new Set(before).size).toBe(2);
