@@ -142,6 +142,11 @@ function jobsTable(jobs: readonly JobHead[]): string {
   );
 }
 
+/** An operation's host tasks yield a list with one result each, which is null if the task has nothing to report. */
+function resultText(result: unknown): string {
+  return [result].flat().every((one) => one === null) ? "-" : JSON.stringify(result);
+}
+
 function jobTable(job: Job): string {
   const { id, status, by, dry_run, received_at_ms, started_at_ms, ended_at_ms } = job;
   const { operations, times = [], log } = job;
@@ -160,7 +165,7 @@ function jobTable(job: Job): string {
     operations.map(({ name, title, status: state, result, error }) => [
       title ?? name,
       state,
-      error?.message ?? (result === null ? "-" : JSON.stringify(result)),
+      error?.message ?? resultText(result),
     ]),
   );
   const lines = log.map(({ at_ms, text }) => `${formatTime(at_ms)}  ${escapeControls(text)}`);

@@ -19,7 +19,7 @@ const JOB = {
   ...HEAD,
   index: 12,
   operations: [
-    { name: "GROUP_ADD", params: {}, status: "running", result: null, error: null as object | null },
+    { name: "GROUP_ADD", params: {}, status: "running", result: [null], error: null as object | null },
   ],
   priority: 0,
   dry_run: false,
