@@ -126,11 +126,17 @@ export function operationTitle(state: Readonly<RegistryState>, { name, params }:
 
 function subjectOf(state: Readonly<RegistryState>, params: Params): string {
   const named = SUBJECT_PARAMS.map((key) => [params[key]].flat()[0]).find((one) => typeof one === "string");
-  if (named !== undefined) return state.instances.get(named)?.name ?? named;
+  if (named !== undefined) return nameByUuid(state, named) ?? named;
   // An operation on one replica has only that replica's UUID, which has no name once the replica is deleted.
   const { replicaSets = [], nodes = [] } = appliedConfiguration(state) ?? {};
   const isSubject = ({ uuid }: { readonly uuid: string }): boolean => uuid === params["node"];
   return replicaSets.find((set) => set.nodes.some(isSubject))?.name ?? nodes.find(isSubject)?.name ?? "";
+}
+
+/** Clients may give a subject's UUID instead of its name. */
+function nameByUuid(state: Readonly<RegistryState>, uuid: string): string | undefined {
+  const record = state.instances.get(uuid) ?? state.groups.get(uuid) ?? state.networks.get(uuid);
+  return (record ?? state.members.values().find((member) => member.uuid === uuid))?.name;
 }
 
 function hostChangeTitle({ drained, offline, master, master_candidate: mayVote }: Params): string {

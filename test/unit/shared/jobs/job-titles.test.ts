@@ -3,6 +3,7 @@ import { expect, test } from "vitest";
 import { DATABASE_ORDERS } from "#shared/databases/plans/plan-dispatch.ts";
 import { operationTitle } from "#shared/jobs/job-titles.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
+import { withHosts } from "#test/support/instances/instance-builders.ts";
 import { read, repositoryFiles } from "#test/tidy/repository-files.ts";
 
 const { state } = new LocalRegistry();
@@ -44,4 +45,15 @@ test.each([
   ["APPLY", { changes: 3 }, "Apply a manifest"],
 ])("%s with %j is called %s", (name, params, title) => {
   expect(operationTitle(state, { name, params })).toBe(title);
+});
+
+test("a host or host group that was given by its UUID is called by its name", () => {
+  const log = withHosts(1);
+  const uuid = "0c1f6f0e-5c1b-4d3a-9f55-2f6f1a7c9b10";
+  log.state.groups.set(uuid, { uuid, name: "edge" } as never);
+  const [host] = log.state.members.values();
+  const titleOf = (name: string, params: Record<string, unknown>) =>
+    operationTitle(log.state, { name, params });
+  expect(titleOf("OP_NODE_REMOVE", { node_name: host?.uuid })).toBe(`Remove host ${host?.name}`);
+  expect(titleOf("OP_GROUP_REMOVE", { group_name: uuid })).toBe("Delete host group edge");
 });
