@@ -62,7 +62,7 @@ export function summarizeHealth({ hosts, voters, quorum, leader, issues, more }:
   const spare = reachable - needed;
   const margin =
     voters.length === 1
-      ? "With three hosts, the cluster would survive the loss of one."
+      ? "With three hosts in service, the cluster would survive the loss of one."
       : spare === 0
         ? "If one more voter fails, the cluster loses quorum."
         : `The cluster survives the loss of ${spare === 1 ? "any one voter" : `any ${spare} voters`}.`;

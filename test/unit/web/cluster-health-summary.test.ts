@@ -32,7 +32,7 @@ test.each([
     pictureOf("a"),
     "good",
     "The cluster is healthy",
-    "1 of 1 voter is reachable, and a is the leader. With three hosts",
+    "1 of 1 voter is reachable, and a is the leader. With three hosts in service",
   ],
   [pictureOf("abcde"), "good", "The cluster is healthy", "survives the loss of any 2 voters."],
   [pictureOf("abcdE"), "warn", "e is not responding", "survives the loss of any one voter."],
