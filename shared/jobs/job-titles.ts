@@ -111,6 +111,9 @@ const SUBJECT_PARAMS = [
   "nodes",
 ];
 
+/** The subject parameters that can name a host. Only for these is the member list searched. */
+const HOST_PARAMS = ["node_name", "nodes", "name"];
+
 /** Says in plain words what a job does, such as `Drain host web-1`. */
 export function jobTitle(state: Readonly<RegistryState>, { ops }: Pick<Job, "ops">): string {
   const [first = "", ...others] = new Set(ops.map((op) => operationTitle(state, op)));
@@ -125,8 +128,10 @@ export function operationTitle(state: Readonly<RegistryState>, { name, params }:
 }
 
 function subjectOf(state: Readonly<RegistryState>, params: Params): string {
-  const named = SUBJECT_PARAMS.map((key) => [params[key]].flat()[0]).find((one) => typeof one === "string");
-  if (named !== undefined) return nameByUuid(state, named) ?? named;
+  for (const key of SUBJECT_PARAMS) {
+    const [named] = [params[key]].flat();
+    if (typeof named === "string") return nameByUuid(state, key, named) ?? named;
+  }
   // An operation on one replica has only that replica's UUID, which has no name once the replica is deleted.
   const { replicaSets = [], nodes = [] } = appliedConfiguration(state) ?? {};
   const isSubject = ({ uuid }: { readonly uuid: string }): boolean => uuid === params["node"];
@@ -134,9 +139,10 @@ function subjectOf(state: Readonly<RegistryState>, params: Params): string {
 }
 
 /** Clients may give a subject's UUID instead of its name. */
-function nameByUuid(state: Readonly<RegistryState>, uuid: string): string | undefined {
+function nameByUuid(state: Readonly<RegistryState>, key: string, uuid: string): string | undefined {
   const record = state.instances.get(uuid) ?? state.groups.get(uuid) ?? state.networks.get(uuid);
-  return (record ?? state.members.values().find((member) => member.uuid === uuid))?.name;
+  if (record !== undefined || !HOST_PARAMS.includes(key)) return record?.name;
+  return state.members.values().find((member) => member.uuid === uuid)?.name;
 }
 
 function hostChangeTitle({ drained, offline, master, master_candidate: mayVote }: Params): string {
