@@ -19,7 +19,8 @@ const JOB = {
   ...HEAD,
   index: 12,
   operations: [
-    { name: "GROUP_ADD", params: {}, status: "running", result: [null], error: null as object | null },
+    { name: "GROUP_ADD", params: {}, status: "running", result: null, error: null as object | null },
+    { name: "GROUP_SET", params: {}, status: "success", result: [null], error: null },
   ],
   priority: 0,
   dry_run: false,
@@ -85,6 +86,7 @@ test("`jobs show` escapes terminal control characters in the log", async () => {
   const text = (await muster("show", "7")).join("\n");
   expect(text).toMatch(/^status +running$/m);
   expect(text).toMatch(/^GROUP_ADD +running +-$/m);
+  expect(text).toMatch(/^GROUP_SET +success +-$/m);
   expect(text).toContain("at it\\u001b[2J");
 });
 
