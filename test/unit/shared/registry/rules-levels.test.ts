@@ -82,7 +82,7 @@ describe("the rules level", () => {
     expect(["0.1.0", "0.1.9", "0.2.0", "0.2.9", "0.3.0", "1.0.0", "", "x"].map(levelOfVersion)).toEqual([
       1, 1, 2, 2, 3, 4, 1, 1,
     ]);
-    expect([1, 2, 3, 4].map(versionOfLevel)).toEqual(["0.1.0", "0.2.0", "0.3.0", "0.4.0"]);
+    expect([1, 2, 3, 4, 5].map(versionOfLevel)).toEqual(["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"]);
   });
 
   test("rises once every member supports the next level, and never falls", () => {
