@@ -3,6 +3,7 @@ import { promisify } from "node:util";
 
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 
+import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { RedisClient, TarantoolClient, type TestClient } from "#test/integration/engines/database-clients.ts";
 import {
   formCluster,
@@ -181,7 +182,10 @@ async function untilNewestRules({ agents }: Cluster): Promise<void> {
   const { socketPath } = agents[0] as AgentProcess;
   const status = [MUSTER, "status", "--url", `unix:${socketPath}`];
   await vi.waitFor(
-    async () => expect((await run(process.execPath, status)).stdout).toMatch(/^rules level +4$/m),
+    async () =>
+      expect((await run(process.execPath, status)).stdout).toMatch(
+        new RegExp(`^rules level +${SUPPORTED_LEVEL}$`, "m"),
+      ),
     LONG,
   );
 }

@@ -1,5 +1,6 @@
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
+import { SUPPORTED_LEVEL, versionOfLevel } from "#shared/registry/rules-level.ts";
 import { checkConsistency } from "#test/faults/netns/consistency-check.ts";
 import { Load } from "#test/faults/netns/load-generator.ts";
 import { IS_EXTENDED } from "#test/support/extended.ts";
@@ -132,7 +133,7 @@ describe.runIf(IS_EXTENDED)("upgrading the leader last", () => {
     expect((await late.join(agents)).status).toBe(200);
     const { error_details } = (await late.untilState("error")).json.bootstrap_status;
     expect(error_details.message).toMatch(
-      /runs muster 0\.1\.0, the cluster needs 0\.4\.0 or newer; upgrade it/,
+      `runs muster 0.1.0, the cluster needs ${versionOfLevel(SUPPORTED_LEVEL)} or newer; upgrade it`,
     );
   }
 });

@@ -79,9 +79,9 @@ test.each([
 describe("the rules level", () => {
   test("maps to and from software versions", () => {
     expect(levelOfVersion(SOFTWARE_VERSION)).toBe(SUPPORTED_LEVEL);
-    expect(["0.1.0", "0.1.9", "0.2.0", "0.2.9", "0.3.0", "1.0.0", "", "x"].map(levelOfVersion)).toEqual([
-      1, 1, 2, 2, 3, 4, 1, 1,
-    ]);
+    expect(
+      ["0.1.0", "0.1.9", "0.2.0", "0.2.9", "0.3.0", "0.4.0", "1.0.0", "", "x"].map(levelOfVersion),
+    ).toEqual([1, 1, 2, 2, 3, 4, 5, 1, 1]);
     expect([1, 2, 3, 4, 5].map(versionOfLevel)).toEqual(["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"]);
   });
 
