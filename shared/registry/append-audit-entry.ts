@@ -62,7 +62,8 @@ function describeChange(state: RegistryState, command: Command, touched: readonl
   const objects = new Set(subject === undefined ? [] : [subject.slice(0, AUDIT_NAME_CHARS_MAX)]);
   for (const one of touched) {
     if (objects.size === AUDIT_OBJECTS_MAX) break;
-    objects.add(nameOf(state, one).slice(0, AUDIT_NAME_CHARS_MAX));
+    // The record of a removed image version only repeats the change of the image.
+    if (one.topic !== "removedImages") objects.add(nameOf(state, one).slice(0, AUDIT_NAME_CHARS_MAX));
   }
   return { action: op?.name ?? command.type, objects };
 }

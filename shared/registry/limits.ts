@@ -168,5 +168,6 @@ export const SETTINGS_MAX = 4096;
 export const SETTINGS_REVISIONS_MAX = 100;
 
 export const IMAGE_VERSIONS_MAX = 4096;
+export const REMOVED_IMAGE_VERSIONS_MAX = 4096;
 export const SECRETS_MAX = 1024;
 export const ENCRYPTED_SECRET_CHARS_MAX = 64 * 1024;

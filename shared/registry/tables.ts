@@ -26,7 +26,12 @@ import { JoinToken } from "#shared/registry/records/join-token.ts";
 import { User } from "#shared/registry/records/user.ts";
 import { Zone } from "#shared/registry/records/zone.ts";
 import { Setting, SETTINGS_SINCE, SettingsRevision } from "#shared/registry/records/setting.ts";
-import { IMAGES_SINCE, ImageVersion } from "#shared/registry/records/image.ts";
+import {
+  IMAGES_SINCE,
+  REMOVED_IMAGES_SINCE,
+  RemovedImageVersion,
+  ImageVersion,
+} from "#shared/registry/records/image.ts";
 import { Secret, SECRETS_SINCE } from "#shared/registry/records/secret.ts";
 
 interface Table {
@@ -129,6 +134,7 @@ const TABLES = {
   images: { record: ImageVersion, key: "id", unique: [], since: IMAGES_SINCE },
   secrets: { record: Secret, key: "name", unique: [], since: SECRETS_SINCE },
   jobStages: { record: JobStages, key: "job", unique: [], since: STAGES_SINCE },
+  removedImages: { record: RemovedImageVersion, key: "id", unique: [], since: REMOVED_IMAGES_SINCE },
 } as const satisfies Record<string, Table>;
 
 type Tables = typeof TABLES;

@@ -15,7 +15,12 @@ import {
   type ImageFile,
 } from "#shared/model/images.ts";
 import type { CommandOf } from "#shared/registry/command-catalog.ts";
-import { allImageVersions, findImageVersion, versionsOfImage } from "#shared/registry/queries/images.ts";
+import {
+  allImageVersions,
+  findImageVersion,
+  nextImageVersion,
+  versionsOfImage,
+} from "#shared/registry/queries/images.ts";
 
 /** Hides the query of a URL, which may be a signature, and passwords in the command. */
 export function maskedDefinition(definition: ImageDefinition): ImageDefinition {
@@ -84,10 +89,8 @@ export function imageAddition(
       `the settings of ${names} define an image ${name}, which would win; choose another name`,
     );
   }
-  const version =
-    explicit === undefined
-      ? (existing?.version ?? 0) + Number(!isSame(stored, definition))
-      : Number(explicit);
+  const unchanged = isSame(stored, definition) ? existing?.version : undefined;
+  const version = Number(explicit ?? unchanged ?? nextImageVersion(view.registry, name, definition));
   return { type: "image.add", name, version, definition };
 }
 

@@ -1,4 +1,6 @@
-import { byText } from "#shared/lib/canonical-json.ts";
+import { byText, canonicalJson } from "#shared/lib/canonical-json.ts";
+import type { ImageDefinition } from "#shared/model/images.ts";
+import { fnv1a64 } from "#shared/registry/fnv-hash.ts";
 import type { ImageVersion } from "#shared/registry/records/image.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
@@ -16,4 +18,22 @@ export function versionsOfImage({ images }: State, name: string): readonly Image
 /** Finds `NAME+VERSION`, or the newest version of `NAME`. */
 export function findImageVersion(state: State, text: string): ImageVersion | undefined {
   return state.images.get(text) ?? versionsOfImage(state, text).at(-1);
+}
+
+export function definitionDigest(definition: ImageDefinition): string {
+  return fnv1a64(canonicalJson(definition));
+}
+
+/** Returns the number for an image's next version: an unused one, unless it restores a removed newer version. */
+export function nextImageVersion(
+  state: Pick<RegistryState, "images" | "removedImages">,
+  name: string,
+  definition: ImageDefinition,
+): number {
+  const newest = versionsOfImage(state, name).at(-1)?.version ?? 0;
+  const removed = [...state.removedImages.values()]
+    .filter((one) => one.name === name && one.version > newest)
+    .toSorted((a, b) => b.version - a.version);
+  const digest = definitionDigest(definition);
+  return removed.find((one) => one.digest === digest)?.version ?? (removed[0]?.version ?? newest) + 1;
 }

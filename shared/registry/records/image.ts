@@ -16,3 +16,17 @@ export const ImageVersion = Type.Object({
   createdAt: Timestamp,
 });
 export type ImageVersion = Readonly<Static<typeof ImageVersion>>;
+
+export const REMOVED_IMAGES_SINCE = 5;
+
+/** Reserves the number of a removed version for its definition. Backups, exports and manifests may still name it. */
+export const RemovedImageVersion = Type.Object({
+  /** `NAME+VERSION`. */
+  id: Id,
+  name: Id,
+  version: Count,
+  /** See `definitionDigest`. */
+  digest: Id,
+  removedAt: Timestamp,
+});
+export type RemovedImageVersion = Readonly<Static<typeof RemovedImageVersion>>;

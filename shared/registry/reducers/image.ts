@@ -1,27 +1,44 @@
 import { Type } from "typebox";
 
-import { canonicalJson } from "#shared/lib/canonical-json.ts";
+import { byText, canonicalJson } from "#shared/lib/canonical-json.ts";
 import { ImageDefinition, imageId, ImageName, ImageVersionNumber } from "#shared/model/images.ts";
-import { IMAGE_VERSIONS_MAX, REFUSAL_NAMES_MAX } from "#shared/registry/limits.ts";
+import {
+  IMAGE_VERSIONS_MAX,
+  REFUSAL_NAMES_MAX,
+  REMOVED_IMAGE_VERSIONS_MAX,
+} from "#shared/registry/limits.ts";
 import { usersOfImages } from "#shared/registry/queries/workload-references.ts";
-import { IMAGES_SINCE } from "#shared/registry/records/image.ts";
+import {
+  IMAGES_SINCE,
+  REMOVED_IMAGES_SINCE,
+  type ImageVersion,
+  type RemovedImageVersion,
+} from "#shared/registry/records/image.ts";
+import { definitionDigest } from "#shared/registry/queries/images.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
 import { ruleSince } from "./define-command.ts";
-import { done, recordDeleted, recordSet, refuse } from "./result-types.ts";
+import { done, recordDeleted, recordSet, refuse, type Touched } from "./result-types.ts";
 
 const addImage = ruleSince(
   IMAGES_SINCE,
   { name: ImageName, version: ImageVersionNumber, definition: ImageDefinition },
-  ({ images }, { name, version, definition }, { at, by }) => {
+  ({ images, removedImages }, { name, version, definition }, { at, by }) => {
     const id = imageId(name, version);
     const existing = images.get(id);
     if (existing !== undefined)
       return canonicalJson(existing.definition) === canonicalJson(definition)
         ? done([])
         : refuse("change_refused", { what: `add the image ${id}`, reason: "that version already exists" });
+    const removed = removedImages.get(id);
+    if (removed !== undefined && removed.digest !== definitionDigest(definition)) {
+      const reason = "a removed version with other contents had that number; choose another number";
+      return refuse("change_refused", { what: `add the image ${id}`, reason });
+    }
     if (images.size >= IMAGE_VERSIONS_MAX)
       return refuse("limit_reached", { what: "image versions", limit: IMAGE_VERSIONS_MAX });
     images.set(id, { id, name, version, definition, by, createdAt: at });
-    return done([recordSet("images", id)]);
+    const restored = removedImages.delete(id) ? [recordDeleted("removedImages", id)] : [];
+    return done([recordSet("images", id), ...restored]);
   },
 );
 
@@ -37,9 +54,32 @@ const removeImages = ruleSince(
       const reason = `it is used by ${users.get(used)?.slice(0, REFUSAL_NAMES_MAX).join(", ")}`;
       return refuse("change_refused", { what: `remove the image ${used}`, reason });
     }
+    const versions = ids.flatMap((id) => state.images.get(id) ?? []);
     for (const id of ids) state.images.delete(id);
-    return done(ids.map((id) => recordDeleted("images", id)));
+    const reserved = state.level < REMOVED_IMAGES_SINCE ? [] : reserveNumbers(state, versions);
+    return done([...ids.map((id) => recordDeleted("images", id)), ...reserved]);
   },
 );
+
+/** Records removed versions. Over the limit, the oldest records are dropped, and each image's highest number last. */
+function reserveNumbers(
+  { images, removedImages, at }: RegistryState,
+  versions: readonly ImageVersion[],
+): Touched[] {
+  for (const { id, name, version, definition } of versions)
+    removedImages.set(id, { id, name, version, digest: definitionDigest(definition), removedAt: at });
+  const highest = new Map<string, number>();
+  for (const { name, version } of [...images.values(), ...removedImages.values()])
+    highest.set(name, Math.max(version, highest.get(name) ?? 0));
+  const rank = ({ name, version }: RemovedImageVersion): number => Number(highest.get(name) === version);
+  const dropped = [...removedImages.values()]
+    .toSorted((a, b) => rank(b) - rank(a) || b.removedAt - a.removedAt || byText(a.id, b.id))
+    .slice(REMOVED_IMAGE_VERSIONS_MAX);
+  for (const { id } of dropped) removedImages.delete(id);
+  return [
+    ...versions.map(({ id }) => recordSet("removedImages", id)),
+    ...dropped.map(({ id }) => recordDeleted("removedImages", id)),
+  ];
+}
 
 export const imageRules = { "image.add": addImage, "image.remove": removeImages };

@@ -34,6 +34,19 @@ test("a changed image is a new version, and an instance stays on its own", async
   expect([...cluster.state.images.keys()]).toEqual(["web+1", "web+3"]);
 });
 
+test("a removed version's number returns only with its contents, also after the whole image is removed", async () => {
+  const release = async (word: string) => (await add({ kind: "fake", command: [word] })).id;
+  for (const word of ["one", "two"]) await release(word);
+  await cluster.send("DELETE", "images/web+2");
+  expect(await release("three")).toBe("web+3");
+  await cluster.send("DELETE", "images/web");
+  expect([await release("one"), await release("four"), await release("two")]).toEqual([
+    "web+1",
+    "web+4",
+    "web+5",
+  ]);
+});
+
 test.each([
   [{}, "needs a command"],
   [{ kind: "container", command: ["sh"] }, "needs a file"],
