@@ -45,6 +45,7 @@ interface CreateOptions extends Settings, NewPassword {
 interface ChangeOptions extends Settings {
   readonly name?: string;
   readonly readPort?: string;
+  readonly refuseDirectWrites?: true;
   readonly newPassword?: true;
   readonly force?: true;
 }
@@ -206,6 +207,7 @@ export function databaseLifecycleCommands(databases: Command): void {
     )
     .option("--option <name=value>", "set an engine option; NAME= resets it to its default", collectOption)
     .addOption(tlsOption())
+    .option("--refuse-direct-writes", "make a `safe` Redis from 0.3.0 accept writes only on its port")
     .option("--new-password", "replace the application's password at once; see also `logins rotate`")
     .option("--force", "apply the new memory limit even if the data does not fit")
     .action(async (name: string, more: readonly string[], options: ConnectionOptions & ChangeOptions) => {
@@ -214,7 +216,10 @@ export function databaseLifecycleCommands(databases: Command): void {
         throw new CliError("no changes were specified; see `muster databases change --help`");
       const target = await targetOf(options);
       if (options.tls !== undefined) await requireCurrentCluster(target);
-      const { replicaset } = await fetchDatabaseAccess(target, name);
+      const { replicaset, keeps_direct_writes } = await fetchDatabaseAccess(target, name);
+      // An older agent would ignore the field.
+      if (options.refuseDirectWrites === true && keeps_direct_writes === undefined)
+        throw new CliError("--refuse-direct-writes needs muster 0.5 or later on all hosts");
       const path = setPathOf(replicaset);
       const { force } = options;
       const isAccepted = await reviewLosses(target, options, { method: "PATCH", path, body, force });
@@ -258,6 +263,7 @@ function buildChangeRequest(options: ChangeOptions): object {
     ...(readPort !== undefined && { read_port: readPort === "none" ? null : Number(readPort) }),
     ...(tls !== undefined && { tls }),
     ...(settings.length > 0 && { options: Object.fromEntries(settings) }),
+    ...(options.refuseDirectWrites === true && { direct_writes: false }),
     ...(newPassword === true && { new_password: true }),
   };
 }

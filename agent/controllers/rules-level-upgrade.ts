@@ -3,7 +3,7 @@ import type { ClusterView, Controller } from "#agent/ports/controllers.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
-import { membersBlockingLevel } from "#shared/registry/queries/rules-level-blockers.ts";
+import { membersBlockingLevel, nextLevelOf } from "#shared/registry/queries/rules-level-blockers.ts";
 
 interface Deps {
   readonly registry: Pick<Registry, "submit">;
@@ -22,7 +22,7 @@ export class RulesLevelController implements Controller {
 
   run({ state }: ClusterView): void {
     const { clock, log, registry } = this.#deps;
-    const to = state.level + 1;
+    const to = nextLevelOf(state);
     if (to > SUPPORTED_LEVEL || this.#raising || state.cluster === null) return;
     if (membersBlockingLevel(state, to, clock.now()).length > 0) return;
     this.#raising = true;

@@ -195,6 +195,12 @@ export const DatabaseChange = Type.Object({
   /** Engine options by name; a null value restores the engine's default. */
   options: Type.Optional(Options),
   tls: Type.Optional(Tls),
+  direct_writes: Type.Optional(
+    Type.Literal(false, {
+      description:
+        "Makes a `safe` Redis from 0.3.0 refuse writes that bypass its port, permanently. Since 0.5.0.",
+    }),
+  ),
   /** Rotates the application password; a GET returns the new one. */
   new_password: Type.Optional(Type.Literal(true)),
 });
@@ -281,6 +287,8 @@ export const DatabaseAccess = Type.Object({
     ),
   ),
   tls: Type.Optional(Tls),
+  /** Whether this is a `safe` Redis from 0.3.0 that still accepts writes that bypass its port. Absent before 0.5.0. */
+  keeps_direct_writes: Type.Optional(Type.Boolean()),
   /** The Redis that the database follows until its cut-over; null for none. */
   source: Type.Optional(Nullable(Type.String())),
   /** Connection URLs for database clients; any one is sufficient. */

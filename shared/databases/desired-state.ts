@@ -62,6 +62,8 @@ export interface DesiredEngineState {
     readonly promise?: "safe";
     /** Redis: the application may write only through the replica set's proxy port. See proxy-user-variants.ts. */
     readonly writesViaPort?: true;
+    /** Despite `writesViaPort`, applications may also write at the primary's own address. */
+    readonly keepsDirectWrites?: true;
     readonly hasReadPort?: true;
     /** Redis: accept only TLS, and replicate over it. */
     readonly tls?: ReplicaTrust;

@@ -30,6 +30,7 @@ export const ISSUE_KINDS = {
   database_adrift: "warning",
   database_faulty: "warning",
   database_port_closed: "warning",
+  database_direct_writes: "warning",
   database_no_failover: "warning",
   database_not_backed_up: "warning",
   instance_unmirrored: "warning",

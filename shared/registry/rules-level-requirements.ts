@@ -6,7 +6,7 @@ import { laterFieldsOf, laterValuesOf } from "./decode-command.ts";
 import type { Expectation } from "./command-envelope.ts";
 import { commandsIn } from "./nested-commands.ts";
 import { SUPPORTED_LEVEL } from "./rules-level.ts";
-import { membersBlockingLevel } from "#shared/registry/queries/rules-level-blockers.ts";
+import { membersToUpgrade } from "#shared/registry/queries/rules-level-blockers.ts";
 import type { RegistryState } from "./state.ts";
 import { levelOfTopic } from "./tables.ts";
 
@@ -34,14 +34,14 @@ export function checkRulesLevel(
       : [{ needs: `a version of ${expect.topic}`, since: levelOfTopic(expect.topic) }]),
   ].find(({ since }) => since > state.level);
   if (needed === undefined) return null;
-  const members = membersBlockingLevel(state, needed.since, now).map(({ name }) => name);
+  const members = membersToUpgrade(state, needed.since, now);
   return { kind: "upgrade_required", facts: { needs: needed.needs, members } };
 }
 
 /** Throws `upgrade_required` unless the cluster has reached a rules level. `needs` names the feature. */
 export function requireRulesLevel(state: Readonly<RegistryState>, level: number, needs: string): void {
   if (state.level >= level) return;
-  const members = membersBlockingLevel(state, level, state.at).map(({ name }) => name);
+  const members = membersToUpgrade(state, level, state.at);
   throw new AppError("upgrade_required", { needs, members });
 }
 

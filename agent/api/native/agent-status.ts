@@ -7,7 +7,7 @@ import { byText } from "#shared/lib/canonical-json.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import type { MemberRole } from "#shared/cluster/voters/roles.ts";
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
-import { membersBlockingLevel } from "#shared/registry/queries/rules-level-blockers.ts";
+import { membersBlockingLevel, nextLevelOf } from "#shared/registry/queries/rules-level-blockers.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 
 import { READ_STATUS, defineRoutes } from "./route-access.ts";
@@ -102,7 +102,7 @@ function nextLevel(
   registry: Queries["registry"],
   now: EpochMs,
 ): { level: number; held_back_by: string[] } | null {
-  const level = registry.level + 1;
+  const level = nextLevelOf(registry);
   if (level > SUPPORTED_LEVEL) return null;
   return { level, held_back_by: membersBlockingLevel(registry, level, now).map(({ name }) => name) };
 }

@@ -22,6 +22,7 @@ import { backupJobOnBestNode } from "./database-list-and-backups.ts";
 import { READ_CLUSTER, WRITE, defineRoutes, OPERATE } from "./route-access.ts";
 import { JOB_NOTE } from "./jobs.ts";
 import { DATABASE_ACCESS_SINCE } from "#shared/registry/records/replica-set.ts";
+import { DIRECT_WRITES_SINCE } from "#shared/registry/queries/direct-writes.ts";
 import { jobStarter, requireSet, SetParams } from "./database-lookup.ts";
 
 const MIB = 2 ** 20;
@@ -79,6 +80,8 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
       const { copies: count, memory_mb: memory, ...changes } = withStoredNames(request.body);
       if (changes.tls !== undefined)
         requireRulesLevel(queries.registry, DATABASE_ACCESS_SINCE, "TLS for databases");
+      if (changes.direct_writes !== undefined)
+        requireRulesLevel(queries.registry, DIRECT_WRITES_SINCE, "ending direct writes");
       changes.options &&= restoreMaskedSecrets(
         changes.options,
         queries.registry.nodes.get(nodes[0]?.uuid ?? "")?.cfg ?? {},

@@ -13,6 +13,7 @@ import type { DecryptedNode, RegisteredNode } from "#shared/registry/records/dat
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { connectionUrlOf } from "#shared/databases/connection-url.ts";
 import { extraLoginsOf, loginOf } from "#shared/databases/logins.ts";
+import { keepsDirectWrites } from "#shared/registry/queries/direct-writes.ts";
 
 type NodeView = DatabaseAccess["nodes"][number];
 
@@ -139,6 +140,7 @@ export async function databaseView(
     password,
     logins: all,
     tls: set.tls ?? "off",
+    keeps_direct_writes: promise === "safe" && keepsDirectWrites(registry, uuid),
     source: set.source ?? null,
     urls:
       engine === null

@@ -98,6 +98,7 @@ export function changeSetHandler(deps: Deps): TaskHandler {
       ...(port === undefined ? {} : { port }),
       ...(change.read_port === undefined ? {} : { read_port: change.read_port }),
       ...(change.tls === undefined ? {} : { tls: change.tls }),
+      ...(change.direct_writes === undefined ? {} : { direct_writes: change.direct_writes }),
       ...(change.cutover === undefined ? {} : { source: null }),
     });
     await commitSet(deps, task, [...commands, { type: "config.apply_set", uuid }]);

@@ -13,7 +13,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
-import { membersBlockingLevel } from "#shared/registry/queries/rules-level-blockers.ts";
+import { membersBlockingLevel, nextLevelOf } from "#shared/registry/queries/rules-level-blockers.ts";
 
 /** Request latency buckets. Most reads take under 1 ms, most writes under 10 ms. */
 const SECONDS_BUCKETS = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10];
@@ -239,7 +239,7 @@ export class AgentMetrics implements Metrics {
       (gauge) => {
         const { state } = registry;
         if (state.level >= SUPPORTED_LEVEL) return;
-        for (const { name } of membersBlockingLevel(state, state.level + 1, state.at))
+        for (const { name } of membersBlockingLevel(state, nextLevelOf(state), state.at))
           gauge.set({ member: name }, 1);
       },
     );

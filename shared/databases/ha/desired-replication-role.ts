@@ -9,6 +9,7 @@ import type { Peer, DesiredEngineState } from "#shared/databases/desired-state.t
 import { confirmsAtPort, quorumOf } from "./write-quorum.ts";
 import { extraLoginsOf, furtherLoginsOf, loginOf } from "#shared/databases/logins.ts";
 import { replicaTrustOf } from "#shared/databases/tls.ts";
+import { keepsDirectWrites } from "#shared/registry/queries/direct-writes.ts";
 
 type State = Readonly<RegistryState>;
 
@@ -86,6 +87,7 @@ export function assignmentOf(
           ...(known?.node === uuid && inSync !== undefined && { inSync }),
           ...(set.promise === undefined ? {} : { promise: set.promise }),
           ...(state.level >= PORT_USERS_LEVEL && confirmsAtPort(applied, set) && { writesViaPort: true }),
+          ...(keepsDirectWrites(state, set.uuid) && { keepsDirectWrites: true }),
           ...(state.level >= PORT_USERS_LEVEL && set.readPort !== undefined && { hasReadPort: true }),
           ...(tls !== null && { tls }),
           ...(set.source !== undefined && {

@@ -55,6 +55,7 @@ export const SetChange = Type.Object({
   user: Type.Optional(EncryptedLogin),
   login: Type.Optional(LoginChange),
   tls: Type.Optional(Type.Enum(["off", "optional", "required"])),
+  direct_writes: Type.Optional(Type.Literal(false)),
   /** Stops following the set's source. With `force`, writes that the replicas lack are lost. */
   cutover: Type.Optional(Type.Object({ force: Type.Boolean() })),
 });

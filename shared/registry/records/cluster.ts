@@ -74,6 +74,8 @@ export const ClusterInfo = Type.Object({
   instancePolicy: Type.Optional(InstancePolicyOverrides),
   hostParameters: Type.Optional(HostParameterOverrides),
   authority: Type.Optional(Authority),
+  /** UUIDs of the replica sets that `keepsDirectWrites`. They are not in the topology, so that no rollback changes them. */
+  directWriteSets: Type.Optional(Type.Array(Id)),
 });
 export type ClusterInfo = Readonly<Static<typeof ClusterInfo>>;
 

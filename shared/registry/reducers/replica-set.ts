@@ -13,10 +13,12 @@ import {
   type EmptyResult,
   type Outcome,
   type Refused,
+  type Touched,
 } from "./result-types.ts";
 import { newSince, ruleSince } from "./define-command.ts";
 import { nextUid } from "./replica-set-uids.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { DIRECT_WRITES_SINCE, keepsDirectWrites } from "#shared/registry/queries/direct-writes.ts";
 
 const Role = { master: Type.Optional(Type.Boolean()), off: Type.Optional(Type.Boolean()) };
 const Nodes = Type.Array(Type.Object({ uuid: Uuid, ...Role }), { maxItems: 1024 });
@@ -61,12 +63,24 @@ const createSet = ruleSince(2, SetFields, (state, command) => {
   return put(state, command);
 });
 
+/** Ends the replica set's exemption at once, without staging: see `keepsDirectWrites`. */
+const DirectWrites = newSince(DIRECT_WRITES_SINCE, Type.Optional(Type.Literal(false)));
+
 /** Updates a replica set, replacing its whole node list. */
-const updateSet = ruleSince(2, SetFields, (state, command) => {
+const updateSet = ruleSince(2, { ...SetFields, direct_writes: DirectWrites }, (state, command) => {
   const { uuid } = command;
   if (!state.replicaSets.has(uuid)) return refuse("replicaset_not_found", { replicaset: uuid });
-  return put(state, command);
+  const outcome = put(state, command);
+  if (!outcome.ok || command.direct_writes === undefined) return outcome;
+  return done([...outcome.touched, ...endDirectWrites(state, uuid)]);
 });
+
+function endDirectWrites(state: RegistryState, uuid: string): Touched[] {
+  if (state.cluster === null || !keepsDirectWrites(state, uuid)) return [];
+  const { directWriteSets = [] } = state.cluster;
+  state.cluster = { ...state.cluster, directWriteSets: directWriteSets.filter((one) => one !== uuid) };
+  return [recordSet("cluster", "")];
+}
 
 /** Reserves the uid for a replica set about to be created, so that the API can return it immediately. */
 const reserveUid = ruleSince(

@@ -1,6 +1,7 @@
 import { Type } from "typebox";
 
-import { membersBlockingLevel } from "#shared/registry/queries/rules-level-blockers.ts";
+import { membersBlockingLevel, nextLevelOf } from "#shared/registry/queries/rules-level-blockers.ts";
+import { DIRECT_WRITES_SINCE, setsToExempt } from "#shared/registry/queries/direct-writes.ts";
 import { done, refuse, recordSet } from "./result-types.ts";
 import { rule } from "./define-command.ts";
 import { backfillSetUids } from "./replica-set-uids.ts";
@@ -8,16 +9,18 @@ import { backfillSetUids } from "./replica-set-uids.ts";
 /**
  * Submitted by the leader once all members support the next rules level, which applies from the next entry on. Agents
  * without it halt before this entry (see shared/registry/decode-command.ts). Levels rise one at a time, so each starts from its predecessor's
- * state.
+ * state. shared/registry/queries/direct-writes.ts describes the one exception.
  */
 const raiseLevel = rule({ to: Type.Integer({ minimum: 2 }) }, (state, { to }, { at }) => {
   if (state.cluster === null) return refuse("not_in_cluster", {});
   if (to <= state.level) return done([]);
-  if (to > state.level + 1) {
+  if (to > nextLevelOf(state)) {
     return refuse("bad_request", { field: "to", rule: `must be ${state.level + 1}, the next level` });
   }
   const members = membersBlockingLevel(state, to, at).map(({ name }) => name);
   if (members.length > 0) return refuse("upgrade_required", { needs: `level ${to}`, members });
+  const directWriteSets = to === DIRECT_WRITES_SINCE ? setsToExempt(state) : [];
+  if (directWriteSets.length > 0) state.cluster = { ...state.cluster, directWriteSets };
   state.level = to;
   // The hash of a configuration version depends on the rules level.
   const versions = [...state.configVersions.keys()].map((version) =>

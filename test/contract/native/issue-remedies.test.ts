@@ -98,6 +98,7 @@ beforeEach(async () => {
     reinitializeReplica: remedies.reinitializeReplica(copy, { uuid: copy.uuid, name: "shop" }),
     switchPrimary: remedies.switchPrimary(shop),
     raiseMemoryLimit: remedies.raiseMemoryLimit(shop, 64),
+    refuseDirectWrites: remedies.refuseDirectWrites(shop),
     backUp: remedies.backUp(shop),
     recreateDisks: remedies.recreateDisks(web),
     moveToReplica: remedies.moveToReplica(web),
@@ -145,6 +146,7 @@ test("remedies that can lose data carry a warning", () => {
     "allowFailover",
     "recoverNodes",
     "recreateDisks",
+    "refuseDirectWrites",
     "reinitializeReplica",
     "yieldTo",
   ]);

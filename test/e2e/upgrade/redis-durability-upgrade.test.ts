@@ -1,7 +1,12 @@
-import { expect, test, vi } from "vitest";
+import { spawn } from "node:child_process";
+import { writeFile } from "node:fs/promises";
+import { join } from "node:path";
+
+import { expect, onTestFinished, test, vi } from "vitest";
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
+import type { Issue } from "#shared/model/issues.ts";
+import { levelOfVersion, SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { RedisClient } from "#test/integration/engines/database-clients.ts";
 import {
   formCluster,
@@ -10,60 +15,131 @@ import {
   untilJobSucceeds,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
+import { IS_EXTENDED } from "#test/support/extended.ts";
+import { runShellOn } from "#test/support/host-shell.ts";
+import { mentioned } from "#test/support/manual/doc-commands.ts";
 import { RecordingWriter } from "#test/support/instances/recording-writer.ts";
 import { ReleasedAgent } from "#test/support/fleet/released-agent.ts";
 
 import { untilClusterHealthy } from "#test/e2e/cluster/cluster-helpers.ts";
+import { expectAgreement, makeLeader } from "./upgrade-helpers.ts";
 
 const LONG = { timeout: 60_000, interval: 200 };
 
-test("a `safe` Redis loses no writes in an upgrade from 0.3.0, then accepts writes only through its proxy", async () => {
-  await using released = await ReleasedAgent.unpack("0.3.0");
-  await using fleet = await TestFleet.create({ main: released.main });
-  for (let n = 0; n < 3; n += 1) await fleet.add();
-  const { agents } = fleet;
-  const [asked] = agents as [AgentProcess];
-  const untilLevel = (level: number) =>
-    asked.until(`is at level ${level}`, async () => {
-      return (await asked.get("/muster/v1/status")).json.cluster.level === level;
+const BALANCER_PORT = 16_379;
+
+/** Starts HAProxy as the manual of 0.3.0 describes it, in front of the replicas' own addresses. Returns its address. */
+async function startBalancer({ root, agents }: TestFleet, { name, nodes }: DatabaseAccess): Promise<string> {
+  const [file, address] = [join(root, "haproxy.cfg"), `${agents[0]?.address}:${BALANCER_PORT}`];
+  const lines = [
+    "listen database",
+    "mode tcp",
+    `bind ${address}`,
+    `option httpchk GET /${name}/primary`,
+    "default-server check port 8008 on-marked-down shutdown-sessions inter 200",
+    ...nodes.map((node) => `server ${node.host} ${node.address}`),
+  ];
+  await writeFile(file, `${lines.join("\n")}\n`);
+  const haproxy = spawn("haproxy", ["-db", "-f", file], { stdio: "ignore" });
+  onTestFinished(() => void haproxy.kill("SIGKILL"));
+  return address;
+}
+
+// By default, test/unit/shared/registry/direct-writes.test.ts covers a database that 0.4.0 has restricted.
+test.each(IS_EXTENDED ? (["0.3.0", "0.4.0"] as const) : (["0.3.0"] as const))(
+  "a `safe` Redis from %s loses no writes in an upgrade, and treats direct writes as before",
+  async (version) => {
+    await using released = await ReleasedAgent.unpack(version);
+    await using restricting = await ReleasedAgent.unpack("0.4.0");
+    await using fleet = await TestFleet.create({ main: released.main });
+    for (let n = 0; n < 3; n += 1) await fleet.add();
+    const { agents } = fleet;
+    const [asked, second, third] = agents as [AgentProcess, AgentProcess, AgentProcess];
+    const untilCluster = (expected: object) =>
+      vi.waitFor(
+        async () => expect((await asked.get("/muster/v1/status")).json.cluster).toMatchObject(expected),
+        LONG,
+      );
+    const create = async (name: string): Promise<DatabaseAccess> => {
+      const spec = { name, engine: "redis", copies: 3, promise: "safe" };
+      await untilJobSucceeds(asked, await asked.post("/muster/v1/databases", spec));
+      return (await asked.get(`/muster/v1/databases/sets/${name}`)).json as DatabaseAccess;
+    };
+    const warnings = async () =>
+      ((await asked.get("/muster/v1/issues")).json.issues as Issue[]).filter(
+        ({ kind }) => kind === "database_direct_writes",
+      );
+    await Promise.all(agents.map((agent) => agent.start()));
+    await formCluster(agents);
+    await untilCluster({ level: levelOfVersion(version) });
+
+    const shop = await create("shop");
+    await using client = clientOf(shop);
+    const balancer = await startBalancer(fleet, shop);
+    let refusals = 0;
+    const writeDirectly = (key = "direct") =>
+      client.write(balancer, key, "x").catch((error: unknown) => {
+        if (String(error).includes("NOPERM")) refusals += 1;
+        throw error;
+      });
+    // One writer per host, to cover each combination of old and new proxies and primaries.
+    await using writers = new AsyncDisposableStack();
+    const ledgers = agents.map(({ name, address }) =>
+      writers.use(
+        new RecordingWriter(name, [
+          { name, write: (key) => client.write(`${address}:${shop.port}`, key, "x") },
+        ]),
+      ),
+    );
+    const direct = writers.use(new RecordingWriter("direct", [{ name: "haproxy", write: writeDirectly }]));
+    const untilAllWrite = () => Promise.all(ledgers.map((ledger) => ledger.untilMore(10)));
+    const replace = async (agent: AgentProcess, main: string): Promise<void> => {
+      await untilAllWrite();
+      if (version === "0.3.0") await direct.untilMore(3);
+      await agent.stop();
+      agent.main = main;
+      await agent.start();
+      await untilClusterHealthy(agent, agents.length);
+    };
+
+    await replace(asked, MAIN);
+    if (version === "0.3.0") await replace(second, restricting.main);
+    await makeLeader(asked);
+    await replace(third, MAIN);
+    await untilCluster({
+      level: levelOfVersion(version),
+      next_level: { level: 5, held_back_by: [second.name] },
     });
-  await Promise.all(agents.map((agent) => agent.start()));
-  await formCluster(agents);
-  await untilLevel(3);
-  const spec = { name: "ledger", engine: "redis", copies: 3, promise: "safe" };
-  await untilJobSucceeds(asked, await asked.post("/muster/v1/databases", spec));
+    await replace(second, MAIN);
+    await untilCluster({ level: SUPPORTED_LEVEL });
 
-  const access = async () => (await asked.get("/muster/v1/databases/sets/ledger")).json as DatabaseAccess;
-  const { user, password, port, nodes } = await access();
-  await using client = new RedisClient({ name: user ?? "", password: password ?? "" });
-  const writeDirectly = async (): Promise<void> => {
-    const primary = (await access()).nodes.find(({ takes_writes }) => takes_writes);
-    if (primary === undefined) throw new Error("there is no primary");
-    await client.write(primary.address, "direct", "x");
-  };
-  // One writer per host, to cover each combination of old and new proxies and primaries.
-  await using writers = new AsyncDisposableStack();
-  const ledgers = agents.map(({ name, address }) =>
-    writers.use(
-      new RecordingWriter(name, [{ name, write: (key) => client.write(`${address}:${port}`, key, "x") }]),
-    ),
-  );
-  const untilAllWrite = () => Promise.all(ledgers.map((ledger) => ledger.untilMore(10)));
+    if (version === "0.3.0") {
+      const run = (script: string) => runShellOn(asked, script, fleet.root);
+      await run("muster databases change shop --memory 64M; muster databases switchover shop");
+      await direct.untilMore(10);
+      await untilAllWrite();
+      expect(refusals).toBe(0);
 
-  for (const agent of agents) {
+      const fresh = await create("fresh");
+      await using freshClient = clientOf(fresh);
+      await expect(freshClient.write(fresh.nodes[0]?.address ?? "", "direct", "x")).rejects.toThrow("NOPERM");
+
+      const command = mentioned("muster databases change shop --refuse-direct-writes");
+      expect(await warnings()).toMatchObject([{ command }]);
+      await run(command);
+    } else expect(direct.keys).toEqual([]);
+    await vi.waitFor(() => expect(writeDirectly()).rejects.toThrow("NOPERM"), LONG);
+    await vi.waitFor(async () => expect(await warnings()).toEqual([]), LONG);
     await untilAllWrite();
-    await vi.waitFor(writeDirectly, LONG);
-    await agent.stop();
-    agent.main = MAIN;
-    await agent.start();
-    await untilClusterHealthy(agent, agents.length);
-  }
-  await untilLevel(SUPPORTED_LEVEL);
-  await vi.waitFor(() => expect(writeDirectly()).rejects.toThrow("NOPERM"), LONG);
-  await untilAllWrite();
 
-  await writers.disposeAsync();
-  const keys = ledgers.flatMap((ledger) => ledger.keys);
-  for (const { address } of nodes)
-    await vi.waitFor(async () => expect(await client.missing(address, keys)).toEqual([]), LONG);
-});
+    await writers.disposeAsync();
+    const keys = ledgers.flatMap((ledger) => ledger.keys);
+    for (const { address } of shop.nodes)
+      await vi.waitFor(async () => expect(await client.missing(address, keys)).toEqual([]), LONG);
+    await expectAgreement(agents);
+  },
+);
+
+function clientOf({ user, password }: DatabaseAccess): RedisClient {
+  return new RedisClient({ name: user ?? "", password: password ?? "" });
+}

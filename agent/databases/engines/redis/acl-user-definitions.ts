@@ -57,6 +57,10 @@ export interface AclUser {
   readonly rules: readonly string[];
 }
 
+export function refusesDirectWrites(replicaSet: DesiredEngineState["replicaSet"]): boolean {
+  return replicaSet?.writesViaPort === true && replicaSet.keepsDirectWrites !== true;
+}
+
 /** Returns the desired ACL users; `ownUser` is the agent's. Throws `CfgRefused` for invalid logins. */
 export function usersOf(
   { user, replUser, logins = [], previousPasswords = [], replicaSet }: Omit<DesiredEngineState, "cfg">,
@@ -96,7 +100,7 @@ export function usersOf(
     return [
       ...(writesViaPort ? [aclUser(login, rules, portUser(login.name, "safe"))] : []),
       ...(hasReadPort ? [aclUser(login, [...rules, NO_WRITES], portUser(login.name, "read"))] : []),
-      aclUser(login, [...rules, ...(writesViaPort ? [NO_WRITES] : []), ...more]),
+      aclUser(login, [...rules, ...(refusesDirectWrites(replicaSet) ? [NO_WRITES] : []), ...more]),
     ];
   };
   return [

@@ -18,7 +18,7 @@ import {
 import type { Options } from "./options.ts";
 import type { RedisStateFile } from "./local-state.ts";
 import type { RedisContext } from "./driver-context-type.ts";
-import { passwordRule, type AclUser } from "./acl-user-definitions.ts";
+import { passwordRule, refusesDirectWrites, type AclUser } from "./acl-user-definitions.ts";
 import { randomPassword } from "#agent/lib/random-password.ts";
 
 const PROTECTED = "protected-mode";
@@ -158,7 +158,7 @@ export async function redirectOtherWriters(
   { replicaSet }: DesiredEngineState,
   { names, agent }: { readonly names: readonly string[]; readonly agent: Login | null },
 ): Promise<string | null> {
-  const isSafe = replicaSet?.writesViaPort === true;
+  const isSafe = refusesDirectWrites(replicaSet);
   if (isSafe && !(await localState.read()).sentToPort)
     for (const name of names) if (name !== agent?.name) await redis.disconnect(name);
   await localState.change({ sentToPort: isSafe });
