@@ -247,10 +247,10 @@ test("upgrading agents during a switchover loses no writes", async () => {
 });
 
 // By default, the two tests above cover role changes between versions.
-test.runIf(IS_EXTENDED)(
-  "agents of three versions switch over and fail over without losing writes",
-  async () => {
-    await using later = await ReleasedAgent.unpack("0.3.0");
+test.runIf(IS_EXTENDED).each(["0.3.0", "0.4.0"] as const)(
+  "agents of 0.2.0, %s and this version switch over and fail over without losing writes",
+  async (version) => {
+    await using later = await ReleasedAgent.unpack(version);
     await using cluster = await Cluster.startUnderLoad({ tarantool: 0, redis: 0 });
     const { agents, sets } = cluster;
     await replace(agents[1] as AgentProcess, later.main, cluster);

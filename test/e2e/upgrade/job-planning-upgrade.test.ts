@@ -4,9 +4,9 @@ import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { formCluster, MAIN, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { ReleasedAgent } from "#test/support/fleet/released-agent.ts";
 
-import { expectAgreement, expectNoDivergence, makeLeader } from "./upgrade-helpers.ts";
+import { expectAgreement, expectNoDivergence, makeLeader, untilLevel } from "./upgrade-helpers.ts";
 
-// Tests that a cluster mixing three agent versions plans and runs jobs throughout a rolling upgrade.
+// Tests that a cluster mixing several agent versions plans and runs jobs throughout a rolling upgrade.
 
 const SYSTEMS = JSON.stringify([{ name: "nothing", kind: "fake" }]);
 const PROFILE = { type: "muster.instance", version: "1.0", properties: { system: "nothing", memory: 16 } };
@@ -45,18 +45,10 @@ async function expectOrders(agents: readonly AgentProcess[], round: string): Pro
   );
 }
 
-async function levelOf(agent: AgentProcess): Promise<number> {
-  return (await agent.get("/muster/v1/status")).json?.cluster?.level as number;
-}
-
-async function untilLevel(agents: readonly AgentProcess[], level: number): Promise<void> {
-  for (const agent of agents)
-    await agent.until(`goes by level ${level}`, async () => (await levelOf(agent)) === level);
-}
-
 test("agents of each version execute orders submitted through any other version", async () => {
   await using oldest = await ReleasedAgent.unpack("0.1.0");
   await using older = await ReleasedAgent.unpack("0.2.0");
+  await using newest = await ReleasedAgent.unpack("0.4.0");
   await using fleet = await TestFleet.create({ main: oldest.main });
   const agents = await Promise.all([1, 2, 3].map(() => fleet.add()));
   const [first, second, third] = agents as [AgentProcess, AgentProcess, AgentProcess];
@@ -94,6 +86,10 @@ test("agents of each version execute orders submitted through any other version"
   );
   await replace(first, MAIN);
   await expectOrders(agents, "with-one-of-0-2");
+  await replace(second, newest.main);
+  await untilLevel(agents, 4);
+  await makeLeader(second);
+  await expectOrders(agents, "led-by-0-4");
   await replace(second, MAIN);
   await untilLevel(agents, SUPPORTED_LEVEL);
   await expectOrders(agents, "with-none");

@@ -60,11 +60,12 @@ test.each(IS_EXTENDED ? (["0.3.0", "0.4.0"] as const) : (["0.3.0"] as const))(
         async () => expect((await asked.get("/muster/v1/status")).json.cluster).toMatchObject(expected),
         LONG,
       );
-    const create = async (name: string): Promise<DatabaseAccess> => {
-      const spec = { name, engine: "redis", copies: 3, promise: "safe" };
+    const create = async (name: string, from?: string): Promise<DatabaseAccess> => {
+      const spec = { name, engine: "redis", copies: 3, promise: "safe", from };
       await untilJobSucceeds(asked, await asked.post("/muster/v1/databases", spec));
       return (await asked.get(`/muster/v1/databases/sets/${name}`)).json as DatabaseAccess;
     };
+    const run = (script: string) => runShellOn(asked, script, fleet.root);
     const warnings = async () =>
       ((await asked.get("/muster/v1/issues")).json.issues as Issue[]).filter(
         ({ kind }) => kind === "database_direct_writes",
@@ -102,6 +103,9 @@ test.each(IS_EXTENDED ? (["0.3.0", "0.4.0"] as const) : (["0.3.0"] as const))(
       await untilClusterHealthy(agent, agents.length);
     };
 
+    await untilAllWrite();
+    const backedUp = ledgers.flatMap((ledger) => ledger.keys);
+    await run("muster databases backup shop");
     await replace(asked, MAIN);
     if (version === "0.3.0") await replace(second, restricting.main);
     await makeLeader(asked);
@@ -113,16 +117,17 @@ test.each(IS_EXTENDED ? (["0.3.0", "0.4.0"] as const) : (["0.3.0"] as const))(
     await replace(second, MAIN);
     await untilCluster({ level: SUPPORTED_LEVEL });
 
+    // A new database is restricted, even if it comes from the older version's backup.
+    const fresh = await create("fresh", "shop");
+    await using freshClient = clientOf(fresh);
+    await expect(freshClient.write(fresh.nodes[0]?.address ?? "", "direct", "x")).rejects.toThrow("NOPERM");
+    expect(await freshClient.missing(`${asked.address}:${fresh.port}`, backedUp)).toEqual([]);
+
     if (version === "0.3.0") {
-      const run = (script: string) => runShellOn(asked, script, fleet.root);
       await run("muster databases change shop --memory 64M; muster databases switchover shop");
       await direct.untilMore(10);
       await untilAllWrite();
       expect(refusals).toBe(0);
-
-      const fresh = await create("fresh");
-      await using freshClient = clientOf(fresh);
-      await expect(freshClient.write(fresh.nodes[0]?.address ?? "", "direct", "x")).rejects.toThrow("NOPERM");
 
       const command = mentioned("muster databases change shop --refuse-direct-writes");
       expect(await warnings()).toMatchObject([{ command }]);

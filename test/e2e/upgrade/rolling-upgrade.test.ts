@@ -5,7 +5,7 @@ import { checkConsistency } from "#test/faults/netns/consistency-check.ts";
 import { Load } from "#test/faults/netns/load-generator.ts";
 import { IS_EXTENDED } from "#test/support/extended.ts";
 import { leaderOf, MAIN, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
-import { ReleasedAgent } from "#test/support/fleet/released-agent.ts";
+import { ReleasedAgent, type ReleasedVersion } from "#test/support/fleet/released-agent.ts";
 
 import { untilClusterHealthy } from "#test/e2e/cluster/cluster-helpers.ts";
 import {
@@ -16,21 +16,24 @@ import {
   makeLeader,
   untilLogCompacted,
   untilGroup,
+  untilLevel,
   untilSnapshot,
 } from "./upgrade-helpers.ts";
 
 // Tests a rolling agent upgrade while clients write through every agent. No acknowledged write may be lost, and old and
 // new agents must hold the same state throughout.
 
+const OLDEST_AND_NEWEST = ["0.1.0", "0.4.0"] as const;
+
 let released: ReleasedAgent;
 
-beforeAll(async () => {
-  released = await ReleasedAgent.unpack();
-});
-
-afterAll(async () => {
-  await released[Symbol.asyncDispose]();
-});
+/** Makes `released` the given version for the enclosing suite. */
+function useRelease(version: ReleasedVersion): void {
+  beforeAll(async () => {
+    released = await ReleasedAgent.unpack(version);
+  });
+  afterAll(() => released[Symbol.asyncDispose]());
+}
 
 /** Starts a cluster of three old-version agents with a write load on each. */
 async function startUnderLoad(): Promise<{ fleet: TestFleet; agents: AgentProcess[]; load: Load }> {
@@ -80,7 +83,8 @@ async function expectNoLostWrites(load: Load, agents: readonly AgentProcess[]): 
 }
 
 // By default, the other order runs, and test/unit/shared/registry/rules-levels.test.ts covers rejecting old agents.
-describe.runIf(IS_EXTENDED)("upgrading the leader last", () => {
+describe.runIf(IS_EXTENDED).each(OLDEST_AND_NEWEST)("upgrading from %s, the leader last", (version) => {
+  useRelease(version);
   let fleet: TestFleet;
   let agents: AgentProcess[];
   let load: Load;
@@ -103,10 +107,11 @@ describe.runIf(IS_EXTENDED)("upgrading the leader last", () => {
   async function upgradeAllAgents(): Promise<void> {
     const leader = await leaderOf(agents);
     for (const agent of [...others(agents, leader), leader]) {
-      await expectNoGroups(agents, released.main);
+      if (version === "0.1.0") await expectNoGroups(agents, released.main);
       await replace(agent, MAIN);
       await load.untilMore(3, [agent]);
     }
+    await untilLevel(agents, SUPPORTED_LEVEL);
     await untilGroup(agents);
     await expectNoLostWrites(load, agents);
     expectNoDivergence(agents);
@@ -133,12 +138,16 @@ describe.runIf(IS_EXTENDED)("upgrading the leader last", () => {
     expect((await late.join(agents)).status).toBe(200);
     const { error_details } = (await late.untilState("error")).json.bootstrap_status;
     expect(error_details.message).toMatch(
-      `runs muster 0.1.0, the cluster needs ${versionOfLevel(SUPPORTED_LEVEL)} or newer; upgrade it`,
+      `runs muster ${version}, the cluster needs ${versionOfLevel(SUPPORTED_LEVEL)} or newer; upgrade it`,
     );
   }
 });
 
-describe("upgrading the leader first, with a long mixed-version phase", () => {
+// By default, redis-durability-upgrade.test.ts and job-planning-upgrade.test.ts cover agents of 0.4.0.
+const VERSIONS = IS_EXTENDED ? OLDEST_AND_NEWEST : OLDEST_AND_NEWEST.slice(0, 1);
+
+describe.each(VERSIONS)("upgrading from %s, the leader first, with a long mixed-version phase", (version) => {
+  useRelease(version);
   let fleet: TestFleet;
   let load: Load;
   /** The agents in upgrade order. */
@@ -198,7 +207,7 @@ describe("upgrading the leader first, with a long mixed-version phase", () => {
       await load.writeOnce(agent, `through ${agent.name}`);
       expect(load.newest([agent]).name).toBe(`through ${agent.name}`);
     }
-    await expectNoGroups(fleet.agents, released.main);
+    if (version === "0.1.0") await expectNoGroups(fleet.agents, released.main);
     await expectAgreement(fleet.agents);
   }
 
@@ -210,6 +219,7 @@ describe("upgrading the leader first, with a long mixed-version phase", () => {
 
   async function finishUpgrade(): Promise<void> {
     for (const agent of fleet.agents.filter(({ main }) => main !== MAIN)) await replace(agent, MAIN);
+    await untilLevel(fleet.agents, SUPPORTED_LEVEL);
     await untilGroup(fleet.agents);
     await expectNoLostWrites(load, fleet.agents);
     expectNoDivergence(fleet.agents);

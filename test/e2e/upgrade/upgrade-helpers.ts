@@ -8,6 +8,15 @@ export async function makeLeader(agent: AgentProcess): Promise<void> {
   });
 }
 
+async function levelOf(agent: AgentProcess): Promise<number> {
+  return (await agent.get("/muster/v1/status")).json?.cluster?.level as number;
+}
+
+export async function untilLevel(agents: readonly AgentProcess[], level: number): Promise<void> {
+  for (const agent of agents)
+    await agent.until(`goes by level ${level}`, async () => (await levelOf(agent)) === level);
+}
+
 /** Padding for a command that will be rejected, so that it grows the log but not the registry state. */
 const PADDING_CHARS = 450_000;
 const CONCURRENT_WRITES = 4;
