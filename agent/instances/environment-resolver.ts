@@ -3,7 +3,7 @@ import { isUtf8 } from "node:buffer";
 import type { Logins, Secrets } from "#agent/ports/database-logins.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { proxyAccessOf } from "#shared/databases/connection-url.ts";
-import { MASK } from "#shared/lib/mask-secrets.ts";
+import { maskedOutput } from "#shared/lib/mask-output.ts";
 import {
   databasesIn,
   ENVIRONMENT_BYTES_MAX,
@@ -13,8 +13,6 @@ import {
 import { secretContext } from "#shared/registry/records/secret.ts";
 import type { Provisions } from "./drivers/driver-interface.ts";
 
-/** Shorter texts are too common in output to be masked. */
-const MASKED_CHARS_MIN = 4;
 const DELIVERED_MAX = 1024;
 
 interface Deps {
@@ -59,11 +57,7 @@ export class EnvironmentResolver {
   redact(env: Environment | undefined, output: string): string {
     if (env === undefined) return output;
     try {
-      return [...this.#delivered, ...this.#secretValuesIn(env)]
-        .flatMap((value) => value.split("\n").map((line) => line.trim()))
-        .filter((line) => line.length >= MASKED_CHARS_MIN)
-        .toSorted((a, b) => b.length - a.length)
-        .reduce((text, line) => text.replaceAll(line, MASK), output);
+      return maskedOutput(output, [...this.#delivered, ...this.#secretValuesIn(env)]);
     } catch {
       return ""; // The output may hold a secret that this host cannot read now.
     }

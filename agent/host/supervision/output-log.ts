@@ -16,12 +16,17 @@ export async function openOutput(directory: string): Promise<FileHandle> {
   return path.open("append");
 }
 
+/**
+ * Returns the last lines of a process's output. A line that the limit cuts is dropped, unless it is the only one:
+ * its start may be what marks it as secret.
+ */
 export async function readOutputTail(directory: string): Promise<string> {
   try {
     await using file = await WorkloadPath.entry(outputLogPath(directory)).open();
     const from = Math.max(0, (await file.stat()).size - TAIL_BYTES);
     const { buffer, bytesRead } = await file.read(Buffer.alloc(TAIL_BYTES), 0, TAIL_BYTES, from);
-    return buffer.toString("utf8", 0, bytesRead);
+    const text = buffer.toString("utf8", 0, bytesRead);
+    return from === 0 ? text : text.slice(text.trimEnd().indexOf("\n") + 1);
   } catch {
     return "";
   }

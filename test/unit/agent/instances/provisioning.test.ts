@@ -66,3 +66,15 @@ test("a value that an instance was started with stays masked after the secret is
   secrets.set("rotated", { ciphertext: btoa("current") });
   expect(environment.redact(env, "former was refused")).toBe(`${MASK} was refused`);
 });
+
+test.each([
+  ["begins inside a secret", "cdefgh-1234 was refused", `${MASK} was refused`],
+  ["begins inside a character of a secret", "\uFFFDbcdefgh-1234 was refused", `${MASK} was refused`],
+  ["ends inside a secret", "using äbcdef\n", `using ${MASK}`],
+  ["lies inside a secret", "cdefgh-12\n", MASK],
+  ["has overlapping secrets", "use äbcdefgh-1234-wxyz now", `use ${MASK} now`],
+  ["only resembles a secret", "cdefgh is not äbcdX", "cdefgh is not äbcdX"],
+])("masks output that %s", (_, output, expected) => {
+  secrets.set("cut", { ciphertext: Buffer.from("äbcdefgh-1234\n1234-wxyz").toString("base64") });
+  expect(environment.redact({ A: { secret: "cut" } }, output)).toBe(expected);
+});

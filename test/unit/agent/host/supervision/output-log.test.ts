@@ -6,7 +6,7 @@ import { expect, test } from "vitest";
 
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { OUTPUT_BYTES_MAX } from "#agent/host/programs/child-environment.ts";
-import { rotateOutput } from "#agent/host/supervision/output-log.ts";
+import { readOutputTail, rotateOutput } from "#agent/host/supervision/output-log.ts";
 import { start } from "#agent/host/supervision/start-or-adopt-process.ts";
 
 async function tempDirectory(): Promise<AsyncDisposable & { readonly path: string }> {
@@ -22,6 +22,15 @@ test("rotates oversized output and keeps only its tail up to the limit", async (
   expect(await readFile(path, "utf8")).toBe("0123456789");
   await rotateOutput(own.path, 4);
   expect([await readFile(path, "utf8"), await readFile(`${path}.1`, "utf8")]).toEqual(["", "6789"]);
+});
+
+test("the tail of the output has no cut line, unless that is all of it", async () => {
+  await using own = await tempDirectory();
+  const long = `>>> requirepass ${"x".repeat(OUTPUT_BYTES_MAX.lastWords)}\n`;
+  await writeFile(join(own.path, "output.log"), `${long}Bad directive\n`);
+  expect(await readOutputTail(own.path)).toBe("Bad directive\n");
+  await writeFile(join(own.path, "output.log"), long);
+  expect(await readOutputTail(own.path)).toHaveLength(OUTPUT_BYTES_MAX.lastWords);
 });
 
 test("bounds the output of a short-lived process when it starts", async () => {
