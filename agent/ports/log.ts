@@ -1,10 +1,12 @@
-/** The subset of pino's logger that the agent uses: fields first, then a short constant message. */
+/** The agent's logger, called like pino's: fields first, then a short constant message. */
 export interface Log {
   trace(fields: object, text: string): void;
   debug(fields: object, text: string): void;
   info(fields: object, text: string): void;
   warn(fields: object, text: string): void;
   error(fields: object, text: string): void;
+  /** Writes an audit entry, with the message `audit` at level `info`, whatever the minimum level is. */
+  audit(fields: object): void;
   child(fields: Record<string, unknown>): Log;
 }
 

@@ -32,7 +32,7 @@ interface Event {
  * consoles and reads must work without a quorum.
  */
 export function recordEvent({ registry, log }: AuditDeps, event: Event): void {
-  log.info(journalFields(event), "audit");
+  log.audit(journalFields(event));
   if (registry.state.level < AUDIT_EVENTS_SINCE) return;
   const { action, by, via } = event;
   const objects = event.objects

@@ -74,8 +74,13 @@ export async function createLog(options: LogOptions, destination?: DestinationSt
     lines.flush();
     prettyOutput = output;
   };
+  // Pino replaces the methods of disabled levels, so `info` is taken before the level is set. Children inherit `audit`.
+  const { info } = logger;
+  const audit = function (this: Logger, fields: object): void {
+    info.call(this, fields, "audit");
+  };
   await configure(options);
-  return Object.assign(logger, { recent, configure });
+  return Object.assign(logger, { recent, configure, audit }) as Omit<RootLog, "child"> as RootLog;
 }
 
 /** Maximum characters buffered while stdout is not writable; further lines are dropped. */

@@ -6,6 +6,7 @@ export class SilentLog implements Log {
   info(): void {}
   warn(): void {}
   error(): void {}
+  audit(): void {}
   child(): Log {
     return this;
   }

@@ -165,6 +165,14 @@ function traceLog({ world, name }: Machine): Log {
     { err, reason = err, to }: { err?: unknown; reason?: unknown; to?: string },
     text: string,
   ): void => world.record(`${name}: ${to ?? text}${reason === undefined ? "" : `: ${errorMessage(reason)}`}`);
-  const log: Log = { trace() {}, debug() {}, info: record, warn: record, error: record, child: () => log };
+  const log: Log = {
+    trace() {},
+    debug() {},
+    audit() {},
+    info: record,
+    warn: record,
+    error: record,
+    child: () => log,
+  };
   return log;
 }

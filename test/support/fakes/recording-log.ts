@@ -23,6 +23,7 @@ export class RecordingLog implements Log {
   info = (fields: object, text: string): void => this.#add("info", fields, text);
   warn = (fields: object, text: string): void => this.#add("warn", fields, text);
   error = (fields: object, text: string): void => this.#add("error", fields, text);
+  audit = (fields: object): void => this.#add("info", fields, "audit");
 
   child(fields: Record<string, unknown>): Log {
     return new RecordingLog(this.lines, { ...this.#bindings, ...fields });

@@ -99,7 +99,7 @@ export class StateMachine {
       // occurred.
       const audited = this.#state.audit.get(nextAuditId);
       if (audited !== undefined && !isAuditEvent(audited.action))
-        this.#deps.log.info(journalFields(audited), "audit");
+        this.#deps.log.audit(journalFields(audited));
       this.#deps.onResponse(envelope.seq, applied.effectIndex, result);
     }
     this.#deps.waiters.applied(entry.index);

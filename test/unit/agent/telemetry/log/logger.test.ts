@@ -43,6 +43,18 @@ test("writes one JSON object per line with level, time, host and child fields", 
   });
 });
 
+test.each(["info", "error"] as const)(
+  "writes audit entries at any level, when started at %s",
+  async (level) => {
+    const { log, text } = await record({ level });
+    const child = log.child({ part: "registry" });
+    await log.configure({ level: "warn", format: "json" });
+    child.info({}, "too light for this level");
+    child.audit({ by: "ann" });
+    expect(JSON.parse(text())).toMatchObject({ level: "info", part: "registry", by: "ann", msg: "audit" });
+  },
+);
+
 test("redacts secrets in fields, nested objects, arrays and child loggers", async () => {
   const { log, text } = await record();
   const secret = "correct horse";
