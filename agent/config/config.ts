@@ -35,6 +35,8 @@ export interface Config {
     readonly systems: readonly SystemSetting[];
     readonly directory: string;
     readonly exports: string;
+    /** Why this host stores no new exports. */
+    readonly exportRefusal?: string;
     /** Storage quota per instance, excluding its disks; 0 means unlimited. */
     readonly homeMb: number;
     /** Directory for instance disks on shared storage; null if there is none. */

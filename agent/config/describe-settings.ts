@@ -2,16 +2,19 @@ import { hash } from "node:crypto";
 
 import type { HostSettings } from "#shared/contract/settings.ts";
 import { SETTINGS_REPORT_CHARS_MAX, type SettingsReport, type SettingValue } from "#shared/model/settings.ts";
+import type { Merged } from "./merge-assigned-settings.ts";
 import type { Resolved } from "./raw-settings.ts";
 import { SETTING_KEYS, SETTINGS, type SettingKey } from "./schema.ts";
-import { TRAITS } from "./setting-traits.ts";
+import { TRAITS, unitOf } from "./setting-traits.ts";
 
 export interface SettingsStatus {
-  readonly desired: Resolved;
+  readonly desired: Merged;
   readonly running: Resolved;
   /** The settings in which the two differ. */
   readonly pending: readonly SettingKey[];
   readonly problems: readonly string[];
+  /** The features that are off because their settings were rejected. */
+  readonly disabled: readonly string[];
 }
 
 export function describeSettings({ desired, pending, problems }: SettingsStatus): HostSettings {
@@ -34,7 +37,13 @@ export function describeSettings({ desired, pending, problems }: SettingsStatus)
   return { settings, problems: [...problems] };
 }
 
-export function settingsReport({ desired, running, pending, problems }: SettingsStatus): SettingsReport {
+export function settingsReport({
+  desired,
+  running,
+  pending,
+  problems,
+  disabled,
+}: SettingsStatus): SettingsReport {
   const uniform: SettingsReport["uniform"] = {};
   for (const [key, { value, source }] of desired.raw) {
     if (TRAITS[key].isUniform !== true) continue;
@@ -42,6 +51,9 @@ export function settingsReport({ desired, running, pending, problems }: Settings
     // Hosts may keep the same file in different places.
     else if (value !== SETTINGS[key].fallback) uniform[key] = TRAITS[key].path ? "set" : String(value);
   }
+  // A rejection is an issue of its own, with another remedy than a difference.
+  for (const key of SETTING_KEYS)
+    if (TRAITS[key].isUniform === true && desired.rejected.has(unitOf(key))) uniform[key] = null;
   const images = running.config.instances.systems.map(
     ({ name, kind, command, boot }) =>
       [name, hash("sha256", JSON.stringify([kind, command, boot?.image?.checksum])).slice(0, 8)] as const,
@@ -50,6 +62,7 @@ export function settingsReport({ desired, running, pending, problems }: Settings
   return {
     pending: [...pending],
     ...(problem !== "" && { problem }),
+    ...(disabled.length > 0 && { disabled: [...disabled] }),
     uniform,
     images: Object.fromEntries(images),
   };

@@ -1,63 +1,60 @@
-import { readFile } from "node:fs/promises";
-import { join } from "node:path";
 import { isDeepStrictEqual } from "node:util";
 
-import { Value } from "typebox/value";
-
-import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { LocalSettingsReport } from "#agent/ports/settings.ts";
-import { errorMessage } from "#shared/lib/error-message.ts";
-import { tryParseJson } from "#shared/lib/json.ts";
-import { AssignedSettings, PROCESS_SETTINGS, type SettingsReport } from "#shared/model/settings.ts";
+import { type AssignedSettings, PROCESS_SETTINGS, type SettingsReport } from "#shared/model/settings.ts";
 import type { Config } from "./config.ts";
 import { settingsReport, type SettingsStatus } from "./describe-settings.ts";
+import { featureOf, withFeaturesDisabled } from "./disabled-features.ts";
 import { mergeAssigned, type CheckChange, type Merged } from "./merge-assigned-settings.ts";
 import type { LocalSettings, Resolved } from "./raw-settings.ts";
 import { resolveConfig } from "./resolve-config.ts";
 import { SETTING_KEYS, type SettingKey } from "./schema.ts";
-import { TRAITS } from "./setting-traits.ts";
-
-/** A copy of the accepted settings, because the agent needs some of them before it can open the registry. */
-const CACHE_FILE = "cluster-settings.json";
+import { TRAITS, unitOf } from "./setting-traits.ts";
+import { lastAssigned, SettingsCache, type CachedSettings } from "./settings-cache.ts";
 
 /** The settings of a running agent: its own over those that the registry assigns to it. */
 export class LiveSettings implements LocalSettingsReport {
   readonly #log: Log;
+  readonly #cache: SettingsCache;
   readonly #listeners = new Set<() => void>();
   #local: LocalSettings;
   #desired: Merged;
   #running: Resolved;
-  #saved: AssignedSettings;
+  #cached: CachedSettings = { accepted: {}, rejected: {} };
+  #isProvisional = true;
   #fileProblems: readonly string[] = [];
   #saveProblems: readonly string[] = [];
   #announced: unknown;
 
-  private constructor(log: Log, local: LocalSettings, desired: Merged) {
+  private constructor(log: Log, cache: SettingsCache, local: LocalSettings, desired: Merged) {
     this.#log = log;
     this.#local = local;
     this.#desired = desired;
     this.#running = desired;
-    this.#saved = desired.accepted;
+    this.#cache = cache;
   }
 
   static async open({ log }: { readonly log: Log }, local: LocalSettings): Promise<LiveSettings> {
-    const path = join(local.resolved.config.dataDir, CACHE_FILE);
-    const cached = tryParseJson(await readFile(path, "utf8").catch(() => "{}"));
-    const assigned = Value.Check(AssignedSettings, cached) ? cached : {};
-    if (assigned !== cached) log.warn({ path }, "ignoring a damaged copy of the cluster's settings");
-    const settings = new LiveSettings(
-      log,
+    const cache = new SettingsCache(local.resolved.config.dataDir);
+    const cached = await cache.read(log);
+    const sources = { assigned: lastAssigned(cached), previous: cached.accepted };
+    const desired = await mergeAssigned(
       local,
-      await mergeAssigned(local, { assigned, previous: assigned }, async () => null),
+      sources,
+      async () => "was rejected before the agent restarted",
     );
-    settings.#saved = assigned;
+    const settings = new LiveSettings(log, cache, local, desired);
+    settings.#cached = cached;
     return settings;
   }
 
   /** The configuration in effect. */
   get config(): Config {
-    return this.#running.config;
+    const config = withFeaturesDisabled(this.#running.config, this.#desired.rejected);
+    if (!this.#isProvisional) return config;
+    const backups = { ...config.database.backups, isProvisional: true };
+    return { ...config, database: { ...config.database, backups } };
   }
 
   get local(): LocalSettings {
@@ -67,7 +64,8 @@ export class LiveSettings implements LocalSettingsReport {
   get status(): SettingsStatus {
     const [desired, running] = [this.#desired, this.#running];
     const problems = [...this.#fileProblems, ...[...desired.rejected.values()].flat(), ...this.#saveProblems];
-    return { desired, running, pending: differingKeys(desired, running), problems };
+    const disabled = [...desired.rejected.keys()].flatMap((unit) => featureOf(unit) ?? []);
+    return { desired, running, pending: differingKeys(desired, running), problems, disabled };
   }
 
   get report(): SettingsReport {
@@ -107,18 +105,30 @@ export class LiveSettings implements LocalSettingsReport {
     return mergeAssigned(this.#local, { assigned, previous: this.#desired.accepted }, check);
   }
 
-  /** Applies what needs no restart. Null keeps the assigned settings. Calls must not overlap. */
-  async apply(assigned: AssignedSettings | null, check: CheckChange): Promise<void> {
-    const desired = await this.preview(assigned ?? this.#desired.accepted, check);
-    await this.#save(desired.accepted);
+  /**
+   * Applies what needs no restart. Null keeps the assigned settings. Calls must not overlap.
+   *
+   * @param isProvisional Whether the registry may be about to assign other settings.
+   */
+  async apply(assigned: AssignedSettings | null, check: CheckChange, isProvisional: boolean): Promise<void> {
+    const given = assigned ?? lastAssigned(this.#cached);
+    const desired = await this.preview(given, check);
+    const rejected = Object.entries(given).filter(
+      ([key]) => desired.rejected.has(unitOf(key)) && featureOf(unitOf(key)) !== undefined,
+    );
+    this.#cached = { accepted: desired.accepted, rejected: Object.fromEntries(rejected) };
+    // Only the registry can replace a damaged copy.
+    const isKnown = assigned !== null || this.#cache.isIntact;
+    if (isKnown) this.#saveProblems = await this.#cache.write(this.#cached);
+    this.#isProvisional = isProvisional || !isKnown;
     this.#desired = desired;
     this.#advance((key) => TRAITS[key].isLive === true);
-    const { pending, problems } = this.status;
-    const outcome = [desired.raw, problems];
+    const { pending, problems, disabled } = this.status;
+    const outcome = [desired.raw, problems, this.#isProvisional];
     if (isDeepStrictEqual(outcome, this.#announced)) return;
     this.#announced = outcome;
     if (pending.length > 0) this.#log.warn({ settings: pending }, "changed settings need a restart");
-    if (problems.length > 0) this.#log.warn({ problems }, "cannot apply some settings");
+    if (problems.length > 0) this.#log.warn({ problems, disabled }, "cannot apply some settings");
     for (const listener of this.#listeners) listener();
   }
 
@@ -140,17 +150,6 @@ export class LiveSettings implements LocalSettingsReport {
     const settings = differingKeys(next, this.#running);
     if (settings.length > 0) this.#log.info({ settings }, "applied changed settings");
     this.#running = next;
-  }
-
-  async #save(accepted: AssignedSettings): Promise<void> {
-    const path = join(this.config.dataDir, CACHE_FILE);
-    try {
-      if (!isDeepStrictEqual(accepted, this.#saved))
-        await writeFileAtomic(path, JSON.stringify(accepted), 0o600);
-      [this.#saved, this.#saveProblems] = [accepted, []];
-    } catch (error) {
-      this.#saveProblems = [`cannot write ${path}: ${errorMessage(error)}`];
-    }
   }
 }
 

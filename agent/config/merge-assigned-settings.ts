@@ -18,7 +18,7 @@ export type CheckChange = (key: SettingKey, next: Resolved) => Promise<string | 
 
 /**
  * Puts the registry's settings under the host's own. A unit that is invalid on this host keeps its `previous` values,
- * or else its defaults, so the result is always a valid configuration.
+ * or else its defaults, so the result is always a valid configuration. disabled-features.ts keeps those values from use.
  */
 export async function mergeAssigned(
   local: LocalSettings,

@@ -19,6 +19,8 @@ import { TRAITS, unitOf } from "./setting-traits.ts";
 
 const PATH_CHECK_MS_MAX = 3000;
 const CATCH_UP_POLL_MS = 250;
+/** How long scheduled backups wait for the registry after a start. They must go on in a cluster without quorum. */
+const CATCH_UP_MS_MAX = 60_000;
 /** Interval at which rejected settings are tried again: root may have created a directory meanwhile. */
 const RETRY_MS = 5000;
 /** The disk template of the instances whose disks a setting locates. */
@@ -43,6 +45,8 @@ export class SettingsReconciler implements AsyncDisposable {
   /** Set while a restarted member's registry may be older than the settings that it has already applied. */
   #isReplaying = true;
   #isStarted = false;
+  #catchUpDeadlineMs = Infinity;
+  #wasProvisional = true;
   #assigned: AssignedSettings | null = null;
   #current: Promise<void> = Promise.resolve();
   #isQueued = false;
@@ -55,6 +59,7 @@ export class SettingsReconciler implements AsyncDisposable {
   /** Call once all components watch the settings. */
   start({ isMember }: { readonly isMember: boolean }): void {
     [this.#isStarted, this.#isReplaying] = [true, isMember];
+    this.#catchUpDeadlineMs = this.#deps.clock.monotonicMs() + CATCH_UP_MS_MAX;
     this.#stack.use(
       this.#deps.registry.watch(["settings", "members", "groups"], () => void this.reconcile()),
     );
@@ -63,7 +68,10 @@ export class SettingsReconciler implements AsyncDisposable {
 
   /** Resolves once the settings reflect the local registry. */
   reconcile(): Promise<void> {
-    return isDeepStrictEqual(this.#fromRegistry(), this.#assigned) ? this.#current : this.#schedule();
+    const isSame =
+      isDeepStrictEqual(this.#fromRegistry(), this.#assigned) &&
+      this.#isProvisional() === this.#wasProvisional;
+    return isSame ? this.#current : this.#schedule();
   }
 
   /** Applies the host's settings file again. */
@@ -103,6 +111,14 @@ export class SettingsReconciler implements AsyncDisposable {
     return member === undefined ? {} : assignedSettings(registry.state, member);
   }
 
+  /** Whether the host has yet to learn its cluster's settings, because it is joining or catching up. */
+  #isProvisional(): boolean {
+    const { registry, self, clock } = this.#deps;
+    return this.#isReplaying
+      ? clock.monotonicMs() < this.#catchUpDeadlineMs
+      : !registry.state.members.has(self);
+  }
+
   #schedule(): Promise<void> {
     if (!this.#isQueued) this.#current = this.#current.then(() => this.#apply());
     this.#isQueued = true;
@@ -115,7 +131,8 @@ export class SettingsReconciler implements AsyncDisposable {
     if (this.#stack.disposed) return;
     this.#retry?.[Symbol.dispose]();
     this.#assigned = this.#fromRegistry();
-    await settings.apply(this.#assigned, this.#check);
+    this.#wasProvisional = this.#isProvisional();
+    await settings.apply(this.#assigned, this.#check, this.#wasProvisional);
     if (this.#assigned !== null && settings.status.problems.length === 0) return;
     this.#retry = startTimer(
       clock,

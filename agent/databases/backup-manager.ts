@@ -109,6 +109,7 @@ export class BackupManager implements Disposable {
     return refusingOnError("export the database", signal, async () => {
       if (kind !== "redis")
         throw new Error(`only Redis has RDB files; a backup of ${kind} holds its plain files`);
+      if (path !== undefined && this.#setting?.refusal !== undefined) throw new Error(this.#setting.refusal);
       return this.#scheduler?.export(uuid, signal, async ({ directory, files: [name = ""] }) => {
         const file = join(directory, name);
         if (path === undefined) return { checksum: await this.#dumps.offer(file, signal) };

@@ -103,6 +103,8 @@ interface Options {
   readonly homeMb?: number;
   /** Directory for instance exports. */
   readonly exports: string;
+  /** Why this host stores no new exports. It changes while the agent runs. */
+  readonly exportRefusal?: string | null;
   /** Directory for disks shared between hosts, if any. */
   readonly shared: string | null;
   readonly volumeGroup?: string | null;
@@ -191,7 +193,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     this.#transfers = this.#stack.use(new DiskTransfers({ ...deps, ...disks, exportOf }));
     this.#exports = new Exports(
       { registry, transfers: this.#transfers, ...disks, ...replacing },
-      { directory: options.exports, dataDir },
+      { directory: options.exports, dataDir, refusal: () => options.exportRefusal ?? null },
     );
     const { self } = deps.transport;
     const receiverDeps = { registry, clock, self, storage: this.#storage, ...disks, ...replacing };

@@ -22,6 +22,10 @@ export interface BackupStoreSetting {
   /** File with the backup encryption keys. If absent, backups are not encrypted. */
   readonly encryptionKeyFile?: string;
   readonly keepMs: number;
+  /** Why the host neither writes nor expires backups. The other fields then serve only to read existing ones. */
+  readonly refusal?: string;
+  /** Set while these settings may be outdated. Scheduled backups and expiry wait meanwhile. */
+  readonly isProvisional?: boolean;
 }
 
 /** A backup and a host that can reach it. */

@@ -107,6 +107,7 @@ export async function openInstances(
     dataDir,
     backups: database.backups,
     ...instances,
+    exportRefusal: instances.exportRefusal ?? null,
     secretPath: ganeti.domainSecret,
     ...balancer,
   }));

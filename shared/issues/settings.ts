@@ -22,7 +22,7 @@ export function settingsIssues({ registry, membership }: IssueContext): Detected
   ];
 }
 
-function rejectedSettings({ name, problem }: Host): DetectedIssue[] {
+function rejectedSettings({ name, problem, disabled }: Host): DetectedIssue[] {
   if (problem === undefined) return [];
   return [
     {
@@ -31,7 +31,10 @@ function rejectedSettings({ name, problem }: Host): DetectedIssue[] {
       hosts: [name],
       since: null,
       summary: `Host ${name} cannot apply its settings: ${problem}`,
-      meaning: "The host keeps the previous values of these settings.",
+      meaning:
+        disabled === undefined
+          ? "The host keeps the previous values of these settings."
+          : `Until it can, these are disabled on ${name}: ${disabled.join(", ")}.`,
       remedy: "Fix the cause, or change the setting. To see the values in effect:",
       command: "muster config get",
       on: name,

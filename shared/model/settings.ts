@@ -27,7 +27,9 @@ export const SettingsReport = Type.Object({
   pending: Type.Array(Line, { maxItems: 256 }),
   /** Why the host does not apply some of its settings. */
   problem: Type.Optional(Line),
-  /** The settings on which hosts should agree, except defaults. Null if set for this host or its group on purpose. */
+  /** The features that are off because of that problem. */
+  disabled: Type.Optional(Type.Array(Line, { maxItems: 256 })),
+  /** The settings on which hosts should agree, except defaults. Null if rejected, or set for this host or its group. */
   uniform: Type.Record(Type.String(), Type.Union([Line, Type.Null()]), { maxProperties: 256 }),
   /** A digest of each image's definition, by name. */
   images: Type.Record(Type.String(), Line, { maxProperties: 256 }),

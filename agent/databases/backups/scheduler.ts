@@ -22,6 +22,7 @@ import { verifyDump } from "./verify-dump.ts";
 import { chooseStagingDirectory, stageDump, type StagingSource } from "./dump-staging.ts";
 import type { BackupStore, NewBackup } from "#agent/lib/backup-store/store-interface.ts";
 import { saveAndPrune } from "#agent/lib/backup-store/retention.ts";
+import type { BackupStoreSetting } from "#agent/ports/backup-store.ts";
 
 // Backups prefer replicas: nodes with `replica-priority` 0 first, the primary last. If the chosen host fails, another
 // takes over 15 minutes later.
@@ -63,11 +64,9 @@ interface Deps {
   readonly statusOf: (uuid: string) => Promise<EngineStatus | null>;
 }
 
-interface Options {
+interface Options extends Omit<BackupStoreSetting, "place" | "bucket"> {
   /** Interval between backups of a replica set. 0 disables scheduled backups. */
   readonly intervalMs: number;
-  readonly keepMs: number;
-  readonly encryptionKeyFile?: string;
 }
 
 type StagedDump = EngineDump & Pick<DatabaseBackup, "at" | "checked">;
@@ -97,7 +96,7 @@ export class BackupScheduler implements AsyncDisposable {
     this.#options = options;
     this.#loop = new Loop(deps, async () => {
       this.#hasUnhealthySet = false;
-      await this.#runDueBackups();
+      if (this.#options.isProvisional !== true) await this.#runDueBackups();
       return this.#hasUnhealthySet ? UNHEALTHY_CHECK_INTERVAL_MS : CHECK_INTERVAL_MS;
     });
   }
@@ -265,7 +264,8 @@ export class BackupScheduler implements AsyncDisposable {
   ): Promise<DatabaseBackup> {
     const { uuid, name, kind } = source;
     const { registry, self, clock, log, store } = this.#deps;
-    const { encryptionKeyFile } = this.#options;
+    const { encryptionKeyFile, refusal } = this.#options;
+    if (refusal !== undefined) throw new Error(refusal);
     const keys = encryptionKeyFile === undefined ? null : await readKeys(encryptionKeyFile);
     const host = nameOf(registry.state, self);
     const fromMs = clock.monotonicMs();

@@ -29,6 +29,8 @@ interface Deps {
   readonly backUp: (instance: Instance, signal: AbortSignal) => Promise<{ readonly at: number }>;
   /** Deletes expired backups, including those of VMs that have been deleted or moved. */
   readonly prune: (signal: AbortSignal) => Promise<void>;
+  /** Whether backups and their expiry must wait. */
+  readonly isPaused: () => boolean;
   /** Called when `errorOf` changes. */
   readonly onChange: () => void;
 }
@@ -93,7 +95,8 @@ export class BackupSchedule implements AsyncDisposable {
 
   /** Takes the backups that are due, and returns the delay until the next check. */
   async #runDue(stopped: AbortSignal): Promise<number> {
-    const { registry, clock, log, prune, onChange } = this.#deps;
+    const { registry, clock, log, prune, onChange, isPaused } = this.#deps;
+    if (isPaused()) return CHECK_INTERVAL_MS;
     const scheduled = [...registry.state.instances.keys()].filter((uuid) => this.#isScheduled(uuid));
     for (const uuid of this.#known.keys()) if (!scheduled.includes(uuid)) this.#known.delete(uuid);
     for (const uuid of this.#failures.keys())

@@ -83,6 +83,7 @@ export class InstanceBackups implements AsyncDisposable {
         return backups === undefined ? null : Math.max(...backups.map(({ at }) => at));
       },
       backUp: (instance, signal) => this.#backUp(instance, { job: null, signal, appendLog: () => undefined }),
+      isPaused: () => this.#setting.isProvisional === true,
       prune: (signal) => this.#pruneOwn(signal),
     });
   }
@@ -163,10 +164,12 @@ export class InstanceBackups implements AsyncDisposable {
   /** Deletes the expired backups that this host made. */
   async #pruneOwn(signal: AbortSignal): Promise<void> {
     const { registry, transport } = this.#deps;
+    const { keepMs, refusal } = this.#setting;
+    if (refusal !== undefined) return;
     const [store, host] = [await this.#store, nameOf(registry.state, transport.self)];
     for (const backups of (await this.#scheduled(store, signal)).values())
       if (backups.some((one) => one.host === host))
-        await prune({ ...this.#deps, store }, { ...this.#setting, list: async () => backups }, 0, signal);
+        await prune({ ...this.#deps, store }, { keepMs, list: async () => backups }, 0, signal);
   }
 
   #backUp(instance: Instance, request: Request): Promise<InstanceBackup> {
@@ -177,10 +180,12 @@ export class InstanceBackups implements AsyncDisposable {
     const { registry, transport, clock, log, storage } = this.#deps;
     const { uuid, name } = instance;
     signal.throwIfAborted();
+    const { encryptionKeyFile, keepMs, refusal } = this.#setting;
+    if (refusal !== undefined) throw new Error(refusal);
     const reason =
       instance.host === transport.self ? whyNoBackups(instance) : "the VM has moved to another host";
     if (reason !== null) throw new Error(reason);
-    const [store, { encryptionKeyFile, keepMs }] = [await this.#store, this.#setting];
+    const store = await this.#store;
     const keys = encryptionKeyFile === undefined ? null : await readKeys(encryptionKeyFile);
     const taken = new Set((await store.list(signal)).map(({ id }) => id));
     const [at, host] = [clock.now(), nameOf(registry.state, transport.self)];

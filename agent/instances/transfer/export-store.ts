@@ -57,13 +57,22 @@ interface Deps {
   readonly ownerOf: (system: string) => Promise<SystemUser | null>;
 }
 
+interface Options {
+  readonly directory: string;
+  readonly dataDir: string;
+  /** Returns why no export may be written now, or null. */
+  readonly refusal?: () => string | null;
+}
+
 /** Instance exports stored on this host: one directory per instance name, with its disks and a manifest. */
 export class Exports {
   readonly #deps: Deps;
   readonly #rootDirectory: string;
   readonly #directory: BackupDirectory;
+  readonly #refusal: Options["refusal"];
 
-  constructor(deps: Deps, options: { readonly directory: string; readonly dataDir: string }) {
+  constructor(deps: Deps, options: Options) {
+    this.#refusal = options.refusal;
     this.#deps = deps;
     this.#rootDirectory = options.directory;
     this.#directory = new BackupDirectory({ path: options.directory, dataDir: options.dataDir });
@@ -114,10 +123,12 @@ export class Exports {
     return null;
   }
 
-  /** Rejects if the share is not mounted, or if the export would replace anything but an earlier export of this cluster. */
+  /** Rejects if exports are disabled, if the share is not mounted, or if the export would replace anything but an earlier export of this cluster. */
   async #requireReplaceable(name: string): Promise<void> {
     const directory = this.directoryOf(name);
     try {
+      const refusal = this.#refusal?.() ?? null;
+      if (refusal !== null) throw new Error(refusal);
       await this.#directory.requireMounted();
       if (((await readdir(directory).catch(ignoreMissing)) ?? []).length === 0) return;
       const found = await readManifest(directory).catch(() => null);

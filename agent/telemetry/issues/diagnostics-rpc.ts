@@ -155,7 +155,8 @@ export class MeshDiagnostics implements Diagnostics {
 
   async #backupDirectory(): Promise<DoctorMeasurements["backups"]> {
     const { dataDir, database } = this.#options;
-    const { place: path, bucket } = database.backups;
+    const { place: path, bucket, refusal } = database.backups;
+    if (refusal !== undefined) return { path, fault: refusal };
     if (bucket !== undefined) return undefined;
     this.#backupProbe ??= new BackupDirectory({ path, dataDir })
       .checkWritable()

@@ -7,7 +7,6 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 import { LiveSettings } from "#agent/config/live-settings.ts";
 import { readConfig } from "#agent/config/read-config-sources.ts";
 import { SettingsReconciler } from "#agent/config/settings-reconciler.ts";
-import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import type { RegistryStatus } from "#agent/ports/registry.ts";
 import type { SettingValue } from "#shared/model/settings.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
@@ -15,7 +14,9 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
+import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 
+let clock: FakeClock;
 let root: string;
 let state: RegistryState;
 let ageMs: number | null;
@@ -32,7 +33,7 @@ async function start(): Promise<void> {
   if (outcome.type !== "run") throw new Error(JSON.stringify(outcome));
   settings = await LiveSettings.open({ log: new RecordingLog() }, outcome.local);
   const registry = { state, status: () => ({ ageMs }) as RegistryStatus, watch: () => new DisposableStack() };
-  reconciler = new SettingsReconciler({ self: "self", registry, settings, clock: new SystemClock() });
+  reconciler = new SettingsReconciler({ self: "self", registry, settings, clock });
   reconciler.start({ isMember: true });
   await reconciler.reconcile();
 }
@@ -50,7 +51,7 @@ beforeEach(async () => {
   root = await mkdtemp(join(tmpdir(), "muster-settings-"));
   for (const name of ["etc", "share", "data/persist/instances", "data/store"])
     await mkdir(join(root, name), { recursive: true });
-  [state, ageMs] = [emptyState(), 0];
+  [state, ageMs, clock] = [emptyState(), 0, new FakeClock()];
   state.members.set("self", { uid: 1 } as Member);
   await writeOwn({});
   await start();
@@ -105,17 +106,63 @@ test("a damaged copy of the settings is replaced from the registry", async () =>
   expect(settings.config.log.level).toBe("warn");
 });
 
-test("rejected backup settings keep all their previous values, and do not hold up other settings", async () => {
+test("rejected backup settings disable backups, also over a restart without quorum, until they apply", async () => {
+  const share = join(root, "late");
   await assign({ "database.backup_keep_days": 30 });
-  const before = settings.config.database.backups;
-  await assign({
-    "database.backup_path": join(root, "share"),
-    "database.backup_encryption_key_file": "/etc/passwd",
-    "log.level": "warn",
+  await assign({ "database.backup_path": share, "database.backup_keep_days": 365, "log.level": "warn" });
+  expect(settings.config.database.backups.refusal).toContain(`${share} is not a directory`);
+  expect(settings.config.log.level).toBe("warn");
+  const starting = await LiveSettings.open({ log: new RecordingLog() }, settings.local);
+  expect(starting.config.database.backups.refusal).toBeDefined();
+  ageMs = null;
+  await restart();
+  expect(settings.report.disabled).toEqual(["backups of databases and VMs"]);
+  expect(settings.report.uniform["database.backup_keep_days"]).toBeNull();
+  await mkdir(share);
+  await reconciler.reload();
+  expect(settings.config.database.backups).toEqual({
+    place: share,
+    keepMs: 365 * 86_400_000,
+    intervalMs: 86_400_000,
+    isProvisional: true,
   });
-  expect([settings.config.database.backups, settings.config.log.level]).toEqual([before, "warn"]);
-  expect(settings.report.problem).toContain("/etc/passwd is not in");
 });
+
+test.for<[string, SettingValue, object]>([
+  ["sentinel.password_file", "/elsewhere/password", { sentinel: { listen: [] } }],
+  ["database.health_listen", ["0.0.0.0:9443"], { database: { healthListen: [] } }],
+  ["database.port_listen", ["no address"], { database: { portListen: [] } }],
+  ["exports_path", "/elsewhere", { instances: { exportRefusal: expect.stringContaining("disabled") } }],
+  ["ganeti.users", "/elsewhere/users", { ganeti: { users: null } }],
+  ["ganeti.domain_secret", "/elsewhere/secret", { ganeti: { domainSecret: null } }],
+])("a rejected %s disables its feature", async ([key, value, disabled]) => {
+  const files = { "ganeti.users": join(root, "etc/users"), "ganeti.domain_secret": join(root, "etc/secret") };
+  await assign(files);
+  expect(settings.config).not.toMatchObject(disabled);
+  await assign({ ...files, [key]: value });
+  expect(settings.config).toMatchObject(disabled);
+  expect(settings.report.disabled).toHaveLength(1);
+});
+
+test.for([
+  ["an intact", "{}", undefined],
+  ["a damaged", "{", true],
+] as const)(
+  "scheduled backups wait for the registry, with %s copy of the settings",
+  async ([, copy, afterMinute]) => {
+    const isWaiting = () => reconciler.reconcile().then(() => settings.config.database.backups.isProvisional);
+    await writeFile(join(root, "data/cluster-settings.json"), copy);
+    ageMs = null;
+    await restart();
+    expect(await isWaiting()).toBe(true);
+    await clock.advance(60_000);
+    expect(await isWaiting()).toBe(afterMinute);
+    ageMs = 0;
+    expect(await isWaiting()).toBeUndefined();
+    state.members.clear();
+    expect(await isWaiting()).toBe(true);
+  },
+);
 
 test("a host ignores host-only and unknown settings, whatever a member wrote to the registry", async () => {
   const before = settings.config;

@@ -23,7 +23,7 @@ const START = Date.UTC(2026, 5, 1);
 const REPORT = { position: '{"1":9}', history: ["x"] } as unknown as EngineReport;
 
 /** Backs up the primary "a" to a store in memory, with a retention of seven days. */
-async function setUp({ intervalMs = DAY, nodes = ["a"], capacity = Infinity } = {}) {
+async function setUp({ intervalMs = DAY, nodes = ["a"], capacity = Infinity, options = {} } = {}) {
   const directory = await mkdtemp(join(tmpdir(), "muster-schedule-"));
   onTestFinished(() => rm(directory, { recursive: true }));
   await writeFile(join(directory, "1.snap"), "x");
@@ -64,7 +64,7 @@ async function setUp({ intervalMs = DAY, nodes = ["a"], capacity = Infinity } = 
   const remote: { ownMs: number | null } = { ownMs: null };
   const statusOf = async () => ({ report: REPORT, error: null, backup: remote }) as EngineStatus;
   const deps = { registry, self: "peer-1", clock, log: new RecordingLog(), store, statusOf };
-  const scheduler = new BackupScheduler(deps, [source], { intervalMs, keepMs: 7 * DAY });
+  const scheduler = new BackupScheduler(deps, [source], { intervalMs, keepMs: 7 * DAY, ...options });
   onTestFinished(() => scheduler[Symbol.asyncDispose]());
 
   const storedTimes = () => [...stored.values()].map(({ at }) => at - START);
@@ -108,6 +108,16 @@ describe("the schedule", () => {
     await runAt(0, 30 * DAY);
     expect(storedTimes()).toEqual([]);
   });
+
+  test.each([{ refusal: "disabled" }, { isProvisional: true }])(
+    "neither takes nor expires backups with %j",
+    async (options) => {
+      const { runAt, storedTimes, addBackup } = await setUp({ options });
+      for (const days of [30, 20]) addBackup(-days * DAY);
+      await runAt(0, DAY);
+      expect(storedTimes()).toEqual([-30 * DAY, -20 * DAY]);
+    },
+  );
 
   test("continues from the newest stored backup after a restart", async () => {
     const { runAt, storedTimes, addBackup } = await setUp();

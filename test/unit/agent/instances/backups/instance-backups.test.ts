@@ -6,6 +6,7 @@ import { setImmediate } from "node:timers/promises";
 import { expect, test, vi } from "vitest";
 
 import { BackupSchedule } from "#agent/instances/backups/backup-schedule.ts";
+import { DirectoryStore } from "#agent/lib/backup-store/directory-store.ts";
 import { InstanceBackups } from "#agent/instances/backups/instance-backups.ts";
 import { SnapshotInterrupted } from "#agent/instances/drivers/qemu/disk-snapshots.ts";
 import { newBackupId } from "#shared/registry/queries/backup-ids.ts";
@@ -36,6 +37,7 @@ async function startSchedule(deps: ReturnType<typeof setUp>, newestMs: number | 
   const schedule = new BackupSchedule({
     ...deps,
     newestOf: async () => newestMs,
+    isPaused: () => false,
     prune: async () => undefined,
     backUp: async ({ uuid }) => {
       attempts.push(`${uuid} ${Math.floor((deps.clock.now() - startMs) / MINUTE)}`);
@@ -87,6 +89,16 @@ test("no scheduled backup starts while a job may be replacing the VM's disks", a
   expect(attempts).toEqual([]);
 });
 
+test("a host that has rejected its backup settings reports that instead of backing up a VM", async () => {
+  await using directory = await mkdtempDisposable(join(tmpdir(), "muster-backups-"));
+  const transport = { self: "peer-1", request: vi.fn(), onRequest: vi.fn() };
+  const setting = { place: directory.path, dataDir: directory.path, keepMs: DAY, refusal: "disabled" };
+  const { schedule } = new InstanceBackups({ ...setUp(), transport } as never, setting);
+  schedule.start();
+  await expect.poll(() => schedule.errorOf("i-1"), { timeout: 60_000 }).toBeDefined();
+  expect(schedule.errorOf("i-1")).toBe("disabled");
+});
+
 test("a deleted VM's scheduled backups expire, except the newest; snapshots and other clusters' backups stay", async () => {
   await using directory = await mkdtempDisposable(join(tmpdir(), "muster-backups-"));
   const deps = setUp();
@@ -105,7 +117,16 @@ test("a deleted VM's scheduled backups expire, except the newest; snapshots and 
   await store(20, null);
   const transport = { self: deps.self, request: vi.fn(), onRequest: vi.fn() };
   const setting = { place: directory.path, dataDir: directory.path, keepMs: 7 * DAY };
-  new InstanceBackups({ ...deps, transport } as never, setting).start();
+  const backups = new InstanceBackups({ ...deps, transport } as never, setting);
+  backups.start();
+  using listing = vi.spyOn(DirectoryStore.prototype, "list");
+  for (const obstacle of [{ refusal: "disabled" }, { isProvisional: true }]) {
+    backups.configure({ ...setting, ...obstacle });
+    await setImmediate();
+    await deps.clock.advance(7 * HOUR);
+    expect(listing, "nothing expires under settings that may be wrong").not.toHaveBeenCalled();
+  }
+  backups.configure(setting);
   await setImmediate();
   await deps.clock.advance(6 * HOUR);
   await expect.poll(() => readdir(join(directory.path, "instances")), { timeout: 60_000 }).toEqual(kept);

@@ -11,8 +11,10 @@ let directory: string;
 let exports: Exports;
 /** Content of the instance's disk. Null makes the transfer fail midway. */
 let content: string | null;
+let refusal: string | null;
 
 beforeEach(async () => {
+  refusal = null;
   directory = await mkdtemp(join(tmpdir(), "muster-exports-"));
   const log = withHosts(1);
   const disks = [{ uuid: "d-1", name: null, size: 64 }];
@@ -37,7 +39,7 @@ beforeEach(async () => {
       hold: () => Promise.reject(new Error("nothing is to stand still here")),
       ownerOf: async () => null,
     },
-    { directory, dataDir: directory },
+    { directory, dataDir: directory, refusal: () => refusal },
   );
 });
 afterEach(() => rm(directory, { recursive: true }));
@@ -78,4 +80,10 @@ test("an export replaces one of an older version, but not another cluster's or o
   await writeFile(path, JSON.stringify({ ...manifest, cluster: undefined, settings: undefined }));
   await write();
   expect(await disk()).toBe("second");
+});
+
+test("a host that has rejected its exports_path stores no export", async () => {
+  [content, refusal] = ["data", "instance exports are disabled"];
+  await expect(write()).rejects.toThrow("instance exports are disabled");
+  expect(await readdir(directory)).toEqual([]);
 });
