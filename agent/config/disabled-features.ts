@@ -1,3 +1,4 @@
+import { BACKUPS_FEATURE } from "#shared/model/settings.ts";
 import type { Config } from "./config.ts";
 import type { Merged } from "./merge-assigned-settings.ts";
 
@@ -14,7 +15,7 @@ interface Feature {
 const FEATURES: ReadonlyMap<string, Feature> = new Map(
   Object.entries<Feature>({
     "database.backup_": {
-      name: "backups of databases and VMs",
+      name: BACKUPS_FEATURE,
       disable: ({ database }, refusal) => ({
         database: { ...database, backups: { ...database.backups, refusal } },
       }),

@@ -18,6 +18,9 @@ export const PROCESS_SETTINGS: readonly string[] = ["name", "data_dir", "api_lis
 
 export const BACKUP_KEEP_DAYS_DEFAULT = 7;
 
+/** How `SettingsReport.disabled` names backups. Agents of other versions compare this text. */
+export const BACKUPS_FEATURE = "backups of databases and VMs";
+
 export const SETTINGS_REPORT_CHARS_MAX = 1024;
 const Line = Type.String({ maxLength: SETTINGS_REPORT_CHARS_MAX });
 

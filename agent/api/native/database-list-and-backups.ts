@@ -33,6 +33,7 @@ import { READ_CLUSTER, WRITE, defineRoutes, OPERATE } from "./route-access.ts";
 import { JOB_NOTE } from "./jobs.ts";
 import type { ImageFiles } from "#agent/ports/images.ts";
 import { DATABASE_ACCESS_SINCE } from "#shared/registry/records/replica-set.ts";
+import { BACKUPS_FEATURE } from "#shared/model/settings.ts";
 import { listAllBackups, pickBackup } from "./backup-lookup.ts";
 
 /** Route config for reads that include live data reported by hosts, which is not in the registry. */
@@ -168,14 +169,15 @@ export async function backupJobOnBestNode(queries: Queries, node: string): Promi
   return backupJobSpec(peer, uuid);
 }
 
-/** Chooses a healthy replica of a node's set, or else the primary. Rejects with `not_found`. */
-async function bestNodeToDump({ registry, engines }: Queries, node: string) {
+/** Chooses a healthy replica of a node's set, or else the primary, on a host that takes backups if possible. Rejects with `not_found`. */
+async function bestNodeToDump({ registry, engines, membership }: Queries, node: string) {
   const members = activeSetMembers(registry, node);
   const statuses = await engines?.of(members.map(({ peer }) => peer));
   const rankOf = ({ peer, uuid }: (typeof members)[number]): number => {
     const status = statuses?.get(peer)?.find((one) => one.uuid === uuid);
-    if (status === undefined || status.report === null) return 3;
-    return status.error === null ? Number(status.report.takesWrites) : 2;
+    if (status === undefined || status.report === null) return 4;
+    if (membership.view(peer).report?.settings?.disabled?.includes(BACKUPS_FEATURE) === true) return 2;
+    return status.error === null ? Number(status.report.takesWrites) : 3;
   };
   const [best] = members.toSorted((a, b) => rankOf(a) - rankOf(b));
   if (best === undefined)

@@ -85,6 +85,19 @@ test("backups, listeners, logins and the log follow their settings without a res
   );
   expect([await login(), await keystone()]).toEqual([200, 400]);
 
+  // A host that uses the share for something else rejects the backup settings.
+  const conflicting = { exports_path: join(fleet.root, "share") };
+  const rejection = { meaning: expect.stringMatching(/disabled on host-\d: backups/) };
+  for (const agent of fleet.agents) await reload(agent, conflicting);
+  await untilIssues("settings_rejected", [rejection, rejection, rejection]);
+  await expect(run("muster databases backup shop")).rejects.toThrow("are disabled on host-");
+  const [{ host: primary }] = (await one.get("/muster/v1/databases/sets/shop")).json.nodes;
+  for (const agent of fleet.agents) if (agent.name === primary) await reload(agent, {});
+  await untilIssues("settings_rejected", [rejection, rejection]);
+  expect(await run("muster databases backup shop")).toContain(primary);
+  for (const agent of fleet.agents) await reload(agent, {});
+  await untilIssues("settings_rejected", []);
+
   await run("muster config set database.backup_keep_days=30");
   await expect(run("muster config rollback")).rejects.toThrow(
     "deletes the backups that are older than 7 days",
