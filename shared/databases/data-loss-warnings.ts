@@ -23,6 +23,7 @@ import {
 } from "#shared/databases/plans/backup-restore-reinitialize.ts";
 import type { NodeLocation } from "#shared/databases/ha/replica-set-members.ts";
 import { UPGRADE_TASK, type ReplicaUpgradeParams } from "#shared/databases/plans/upgrade-engine.ts";
+import { keepsDirectWrites } from "#shared/registry/queries/direct-writes.ts";
 
 /** The state of the databases before a proposed change. */
 export interface DatabaseFacts {
@@ -137,6 +138,12 @@ function bypassLosses(
   return users.size > 0 ? [sideEffectLoss(text)] : [];
 }
 
+function directWriteLosses({ registry }: DatabaseFacts, set: ReplicaSet, change: SetChange): Loss[] {
+  const isClosing = change.direct_writes === false && keepsDirectWrites(registry, set.uuid);
+  const text = `Clients and load balancers that bypass the port of database ${nameOf(set)} are disconnected, and can no longer write. This cannot be undone.`;
+  return isClosing && (change.promise ?? set.promise) === "safe" ? [requestedLoss("writes", text)] : [];
+}
+
 function isLoaded({ history }: EngineReport): boolean {
   return history?.length !== 0;
 }
@@ -166,6 +173,7 @@ function changeLosses(facts: DatabaseFacts, change: SetChange): Loss[] {
   const text = `Applications that use the former ${outdated.join(" or ")} of database ${nameOf(set)} can no longer connect.`;
   return [
     ...memoryLosses(facts, set, nodes),
+    ...directWriteLosses(facts, set, change),
     ...bypassLosses(facts, set, change.promise ?? set.promise),
     ...(outdated.length > 0 ? [requestedLoss("writes", text)] : []),
     ...accessLosses(set, change),

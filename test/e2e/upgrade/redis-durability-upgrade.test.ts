@@ -131,6 +131,7 @@ test.each(IS_EXTENDED ? (["0.3.0", "0.4.0"] as const) : (["0.3.0"] as const))(
 
       const command = mentioned("muster databases change shop --refuse-direct-writes");
       expect(await warnings()).toMatchObject([{ command }]);
+      expect(await run(`${command} --dry-run`)).toContain("can no longer write");
       await run(command);
     } else expect(direct.keys).toEqual([]);
     await vi.waitFor(() => expect(writeDirectly()).rejects.toThrow("NOPERM"), LONG);
