@@ -82,7 +82,7 @@ class PackageTree {
 
 function modeOf(name: string, mode: number): number {
   if ((mode & 0o100) !== 0 && !name.endsWith(".node")) return 0o755;
-  return name.startsWith("etc/") ? 0o640 : 0o644;
+  return name.startsWith("etc/muster/") ? 0o640 : 0o644;
 }
 
 /** Returns the directory of the Node build for an architecture, downloading it with npm when cross-building. */
@@ -149,6 +149,7 @@ async function build(arch: string): Promise<{ readonly deb: string; readonly sta
 
   tree.copy("packaging/deb/muster", "usr/bin/muster", 0o755);
   tree.copy("packaging/deb/muster.json", "etc/muster/muster.json", 0o640);
+  tree.copy("packaging/deb/needrestart.conf", "etc/needrestart/conf.d/muster.conf");
   for (const unit of ["muster.service", "muster-privileged.socket", "muster-privileged@.service"])
     tree.copy(`systemd/${unit}`, `lib/systemd/system/${unit}`);
   tree.copy("systemd/muster.sysusers", "usr/lib/sysusers.d/muster.conf");
@@ -178,7 +179,10 @@ async function build(arch: string): Promise<{ readonly deb: string; readonly sta
   });
   tree.write("DEBIAN/control", control(SOFTWARE_VERSION, architecture, kib));
   tree.write("DEBIAN/md5sums", checksums.join(""));
-  tree.write("DEBIAN/conffiles", "/etc/muster/muster.json\n");
+  tree.write(
+    "DEBIAN/conffiles",
+    files.flatMap((file) => (file.startsWith("etc/") ? `/${file}\n` : [])).join(""),
+  );
   for (const script of ["preinst", "postinst", "prerm", "postrm"])
     tree.copy(`packaging/deb/${script}`, `DEBIAN/${script}`, 0o755);
   tree.normalizeMetadata(time);

@@ -2,6 +2,9 @@
 export const IMAGE_MOUNT_POINT = "/run/image";
 export const SECRETS_MOUNT_POINT = "/run/secrets";
 
+/** The exit status of a unit that was restarted through systemd, whatever its program's exit code. */
+export const UNIT_RESTARTED = "its systemd unit was restarted";
+
 /** A directory owned by the agent's user that a workload may write to. */
 export interface SharedDirectory {
   readonly path: string;

@@ -75,6 +75,8 @@ copy)
 	;;
 esac
 
+# A unit that is restarted through systemd has lost its variables, and the scripts must not run without them.
+[ -n "${OS_API_VERSION-}" ] || exit 125
 echo begun >&2
 exec 2>&1
 limit=$1 directory=$2 scripts=$3 uid=$4 gid=$5

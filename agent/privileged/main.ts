@@ -4,12 +4,13 @@ import { readFile } from "node:fs/promises";
 import { constants } from "node:os";
 import { promisify } from "node:util";
 
-import type {
-  InstallOsRequest,
-  LvmRequest,
-  PrivilegedResponse,
-  PrivilegedRequest,
-  StartUnitRequest,
+import {
+  UNIT_RESTARTED,
+  type InstallOsRequest,
+  type LvmRequest,
+  type PrivilegedResponse,
+  type PrivilegedRequest,
+  type StartUnitRequest,
 } from "#agent/ports/privileged.ts";
 import {
   BRIDGE_ALLOWLIST,
@@ -167,7 +168,8 @@ async function handleRequest(request: PrivilegedRequest): Promise<PrivilegedResp
       });
       const [output = "", cursor] = stdout.slice(-OUTPUT_CHARS_MAX).split(/-- cursor: (\S+)\n$/);
       return {
-        ended: exitCauseOf(state),
+        ended: (await wasRestarted(service, state)) ? UNIT_RESTARTED : exitCauseOf(state),
+        pid: Number(state["MainPID"]),
         output,
         ...(cursor !== undefined && { cursor }),
         ...exitTimeOf(state),
@@ -241,6 +243,8 @@ type State = Readonly<Record<string, string>>;
 async function stateOf(service: string): Promise<State> {
   const properties = [
     "ActiveState",
+    "Job",
+    "Result",
     "KillMode",
     "MainPID",
     "ExecMainCode",
@@ -253,6 +257,14 @@ async function stateOf(service: string): Promise<State> {
 
 function isActive({ ActiveState = "" }: State): boolean {
   return !["inactive", "failed"].includes(ActiveState);
+}
+
+/** Whether a unit was restarted through systemd. Such a start lacks the unit's stage, so its result is `resources`. */
+async function wasRestarted(service: string, { Job, Result }: State): Promise<boolean> {
+  if (!Job) return Result === "resources";
+  // A restart waits for the unit's remaining processes. Its job may end between these queries.
+  const { stdout } = await run("systemctl", ["list-jobs", "--no-legend", "--full", service]);
+  return /\s(?:re)?start\s/.test(stdout) || (await stateOf(service))["Result"] === "resources";
 }
 
 /** Describes how a unit exited. systemd reports signal numbers and exit codes in the same field. */

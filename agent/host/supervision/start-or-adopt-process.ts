@@ -3,7 +3,7 @@ import { mkdir, stat, utimes } from "node:fs/promises";
 
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import type { PrivilegedResponse, StartUnitRequest } from "#agent/ports/privileged.ts";
+import { UNIT_RESTARTED, type PrivilegedResponse, type StartUnitRequest } from "#agent/ports/privileged.ts";
 import { childEnvironment } from "#agent/host/programs/child-environment.ts";
 import { identify, isAlive, type ProcessIdentity } from "./process-identity.ts";
 import { whyNotShareable, type IsolationTrial } from "./unit-isolation-fallback.ts";
@@ -70,20 +70,23 @@ async function waitForExit(
   signal: AbortSignal,
 ): Promise<string> {
   while (isAlive(identity)) await clock.sleep(POLL_INTERVAL_MS, signal);
-  const { unit } = identity;
-  return unit === undefined || privileged === null ? "ended" : collectUnitExit(directory, unit, privileged);
+  const { unit, pid } = identity;
+  return unit === undefined || privileged === null
+    ? "ended"
+    : collectUnitExit(directory, { unit, pid }, privileged);
 }
 
 /** Returns a unit's exit reason, and saves its output to the usual log file with the exit time as mtime. */
 export async function collectUnitExit(
   directory: string,
-  unit: string,
+  { unit, pid: exited }: { readonly unit: string; readonly pid: number },
   privileged: Privileged,
 ): Promise<string> {
-  const { ended = "ended", output = "", at = Date.now() } = await privileged({ do: "tell", unit });
+  const { ended = "ended", output = "", at = Date.now(), pid = 0 } = await privileged({ do: "tell", unit });
   await writeFileAtomic(outputLogPath(directory), output, 0o600);
   await utimes(outputLogPath(directory), at / 1000, at / 1000);
-  return ended;
+  // A restart through systemd can succeed right after the unit's first start.
+  return pid === 0 || pid === exited ? ended : UNIT_RESTARTED;
 }
 
 /** Returns why a command cannot be isolated although the root helper is present, or null. Creates its directory. */
@@ -144,7 +147,7 @@ async function startIsolated(
   // Reuse a unit that is still running after a previous agent lost track of it.
   const { pid = (await begin()).pid ?? 0 } = await privileged({ do: "take", unit, folders: directories });
   const identity = identify(pid);
-  if (identity === null) throw new Error(await collectUnitExit(workDir, unit, privileged));
+  if (identity === null) throw new Error(await collectUnitExit(workDir, { unit, pid }, privileged));
   const known = { ...identity, unit };
   writePidFile(workDir, known);
   return { pid, isIsolated: true, ended: waitForExit(workDir, known, deps, signal) };

@@ -4,7 +4,7 @@ import { connect, type NetConnectOpts } from "node:net";
 
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import type { SharedDirectory } from "#agent/ports/privileged.ts";
+import { UNIT_RESTARTED, type SharedDirectory } from "#agent/ports/privileged.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
 import { isSafeUnitPath } from "#shared/lib/file-path-checks.ts";
 
@@ -57,7 +57,7 @@ export class IsolationTrial {
   }
 
   ended(reason: string, { wasIsolated }: { readonly wasIsolated: boolean }): void {
-    this.#exit = wasIsolated ? reason : null;
+    this.#exit = wasIsolated && reason !== UNIT_RESTARTED ? reason : null;
   }
 
   /** Monitors an isolated process. Returns false if it fails the trial and must be stopped. */

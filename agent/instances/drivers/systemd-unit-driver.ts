@@ -31,7 +31,7 @@ import { resolveProgram, instanceEnvironment, ownVariables, requestedPort } from
 import { UnitTraffic } from "./systemd-network-usage.ts";
 import { usageOf, type UsageTarget } from "./resource-usage.ts";
 import { exists } from "./file-exists.ts";
-import { SECRETS_MOUNT_POINT } from "#agent/ports/privileged.ts";
+import { SECRETS_MOUNT_POINT, UNIT_RESTARTED } from "#agent/ports/privileged.ts";
 
 const BEGIN_FILE = fileURLToPath(new URL("./begin.sh", import.meta.url));
 const CGROUP_ROOT = "/sys/fs/cgroup";
@@ -298,12 +298,17 @@ export class IsolatedDriver implements Runner {
   async #exitStatusOf(uuid: string, record: StartRecord): Promise<Omit<ExitedStatus, "state" | "run">> {
     if (!isThisBoot(record.boot)) return { well: false, why: HOST_RESTARTED };
     const directory = join(this.#options.directory, uuid);
-    const exitCause = await collectUnitExit(directory, unitOf(uuid), this.#deps.privileged);
+    const exitCause = await collectUnitExit(
+      directory,
+      { unit: unitOf(uuid), pid: record.pid },
+      this.#deps.privileged,
+    );
     if (await exists(this.#path(uuid, "asked"))) return { well: false, why: "stopped on request" };
     const outputTail = await readOutputTail(directory);
     const reason = await readFile(this.#path(uuid, "reason"), "utf8").catch(() => null);
     if (reason !== null) return { well: true, why: reason || "stopped by muster", outputTail };
     const at = Math.round((await stat(outputLogPath(directory))).mtimeMs);
+    if (exitCause === UNIT_RESTARTED) return { well: false, why: exitCause, at, outputTail };
     const [, code] = /^exit code (\d+)$/.exec(exitCause) ?? [];
     if (code === undefined) return { well: false, why: `killed by ${exitCause}`, at, outputTail };
     return { well: code === "0", why: `exited with code ${code}`, code: Number(code), at, outputTail };

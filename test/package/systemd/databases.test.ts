@@ -4,7 +4,7 @@ import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 
 import { SystemdHosts } from "./hosts.ts";
 import { untilAlive } from "./wait-for-members.ts";
-import { uncompressedPackage, reinstallAgentScript } from "./package-setup.ts";
+import { uncompressedPackage, reinstallAgentScript, restartUnitsScript } from "./package-setup.ts";
 
 // Tests databases under the installed package, each in its own systemd unit with its own user.
 
@@ -106,6 +106,10 @@ describe.skipIf(deb === "")("a database under systemd", () => {
        ${ONLINE}`,
     );
     expect(await hosts.run("h1", PIDS)).toBe(before);
+  });
+
+  test("runs again after its unit is restarted through systemd", async () => {
+    await hosts.run("h2", `${restartUnitsScript("muster-database-*")}; ${ONLINE}`);
   });
 
   test("has its journal shown by `muster logs`, and its host passes `muster doctor`", async () => {

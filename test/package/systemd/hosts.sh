@@ -13,7 +13,7 @@
 set -euo pipefail
 
 verb=$1 dir=$2
-programs=systemd,systemd-sysv,dbus,iproute2,curl,procps,python3,python3-redis,redis-server,tarantool,lvm2,e2fsprogs,qemu-system-x86,qemu-utils,runc,crun,catatonit,skopeo,fakeroot,quota,haproxy,ganeti-instance-debootstrap
+programs=systemd,systemd-sysv,dbus,iproute2,curl,procps,python3,python3-redis,redis-server,tarantool,lvm2,e2fsprogs,qemu-system-x86,qemu-utils,runc,crun,catatonit,skopeo,fakeroot,quota,haproxy,needrestart,ganeti-instance-debootstrap
 
 # Quickly probes the kernel features needed to boot a host.
 probe() {
@@ -37,6 +37,7 @@ tree() {
 		: >"$dir/system.part/etc/machine-id"
 		chroot "$dir/system.part" systemctl --quiet enable systemd-networkd.service
 		chroot "$dir/system.part" systemctl --quiet disable redis-server.service haproxy.service # The agent starts both itself.
+		rm "$dir/system.part/etc/apt/apt.conf.d/99needrestart" # It would slow down every installation.
 		mv "$dir/system.part" "$tree"
 	fi
 	echo "$tree"

@@ -5,7 +5,7 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { mentioned, printed } from "#test/support/manual/doc-commands.ts";
 
 import { SystemdHosts } from "./hosts.ts";
-import { uncompressedPackage, reinstallAgentScript } from "./package-setup.ts";
+import { uncompressedPackage, reinstallAgentScript, restartUnitsScript } from "./package-setup.ts";
 
 // Tests instances under the installed package, each in its own systemd unit with its own user.
 // Every test leaves `polite` running as the only instance.
@@ -14,6 +14,7 @@ const deb = uncompressedPackage();
 const SETTINGS = JSON.stringify({
   images: [
     { name: "polite", command: ["/bin/sh", "-c", 'trap "exit 0" TERM; while :; do sleep 0.1; done'] },
+    { name: "parent", command: ["/bin/sh", "-c", `trap "" TERM; sleep 1000 & trap "exit 0" TERM; wait`] },
     {
       name: "broken",
       command: ["/bin/sh", "-c", "head -c 3m /dev/zero | base64 -w 0; echo; echo no /etc/shop; exit 78"],
@@ -78,6 +79,27 @@ describe.skipIf(deb === "")("an instance under systemd", () => {
        ( ${until("polite", "running")} )`,
     );
     expect(await hosts.run("h1", PID)).toBe(before);
+  });
+
+  test("is skipped by needrestart after a library update", async () => {
+    const before = await hosts.run("h1", PID);
+    const output = await hosts.run(
+      "h1",
+      `libc=$(realpath /usr/lib/*/libc.so.6); cp -p $libc $libc.new; mv $libc.new $libc
+       needrestart -l -r a 2>&1; ${until("polite", "running")}`,
+    );
+    expect(output).toMatch(/deferred:[^]*muster-instance-/);
+    expect(await hosts.run("h1", PID)).toBe(before);
+  });
+
+  test("stays down if its unit is stopped, and runs again if it is restarted, even with a process left", async () => {
+    await hosts.run("h1", "muster instances create parent --image parent --memory 128M --vcpus 1");
+    await hosts.run("h1", restartUnitsScript("muster-instance-*"));
+    await hosts.run(
+      "h1",
+      `systemctl stop muster-instance-${await uuidOf("parent")}; ${until("parent", "USER_down")}`,
+    );
+    await hosts.run("h1", `muster instances delete parent; ${until("polite", "running")}`);
   });
 
   test("can access its own directory but not the agent's files", async () => {

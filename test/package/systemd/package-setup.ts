@@ -54,3 +54,15 @@ export function reinstallAgentScript(deb: string): string {
     systemctl restart muster
     apt-get install -y --reinstall /srv/${basename(deb)}`;
 }
+
+/** Returns a script that restarts the matching units through systemd, and waits until each has a new process. */
+export function restartUnitsScript(pattern: string): string {
+  return `
+    pids() { systemctl show --value --property=MainPID '${pattern}' | grep '^[1-9]'; }
+    before=$(pids)
+    systemctl restart '${pattern}' || true
+    until [ "$(pids | grep -cvxF "$before")" = "$(wc -l <<<"$before")" ]; do
+      [ $SECONDS -lt 90 ] || { systemctl list-units --all '${pattern}'; exit 1; }
+      sleep 0.2
+    done`;
+}
