@@ -22,6 +22,7 @@ const ENTRIES = {
   "forwarder-child": "agent/databases/proxy/forwarder-child.ts",
   "watchdog-child": "agent/databases/engines/redis/watchdog/watchdog-child.ts",
   "verify-worker": "agent/cluster/backup/verify-worker.ts",
+  "copy-volume": "agent/privileged/copy-volume.ts",
   privileged: "agent/privileged/main.ts",
 };
 

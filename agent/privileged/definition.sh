@@ -71,7 +71,9 @@ script)
 	exec env "${others[@]}" "$1/$2" "${arguments[@]}"
 	;;
 copy)
-	exec setpriv --reuid="$1" --regid="$2" --init-groups --no-new-privs cp --sparse=always -T -- /dev/stdin "$4" <"$3"
+	as=(setpriv --reuid="$1" --regid="$2" --init-groups --no-new-privs)
+	"${as[@]}" cp --sparse=always -T -- /dev/stdin "$4" <"$3" && "${as[@]}" cmp -- - "$4" <"$3"
+	exit
 	;;
 esac
 

@@ -4,6 +4,7 @@ import type { VolumeRequest } from "#agent/ports/privileged.ts";
 import { requireListed, VOLUME_GROUP_ALLOWLIST } from "./allowlists.ts";
 
 const SCRIPT = fileURLToPath(new URL("./volume.sh", import.meta.url));
+const COPIER = [process.execPath, fileURLToPath(new URL("./copy-volume.ts", import.meta.url))];
 /** Holds a directory per volume group, with a device node per volume that only its VM can open. */
 export const VOLUME_DEVICE_ROOT = "/dev/muster-volumes";
 
@@ -53,7 +54,8 @@ export function volumeCommand(
     case "fill":
     case "dump": {
       const from = requireMatch(String(request.from), /^(?:0|[1-9]\d{0,9})$/);
-      return [...script, name, from, requireMatch(request.file, FILE), String(agent.uid), String(agent.gid)];
+      const file = requireMatch(request.file, FILE);
+      return [...script, name, from, file, String(agent.uid), String(agent.gid), ...COPIER];
     }
     default:
       throw new Error("invalid root helper request: unknown volume operation");

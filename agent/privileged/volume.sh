@@ -6,7 +6,7 @@
 # - list PREFIX: prints the name and usable size of each matching volume.
 # - make NAME SIZE USER UNIT: prints its progress. At SIZE, USER can open NODES/NAME, also in UNIT.
 # - remove NAME
-# - fill|dump NAME FROM FILE UID GID: copies from or to that user's file; prints its progress or `done`.
+# - fill|dump NAME FROM FILE UID GID COPIER...: copies from or to that user's file; see copy-volume.ts.
 #
 # Volumes without the tag `muster` are ignored. A second tag records how far a volume was zeroed; nothing beyond that
 # is exposed. Long operations work for a few seconds and must be called again.
@@ -135,26 +135,10 @@ remove)
 	;;
 fill | dump)
 	hold
-	at=$5 file=$6 as=()
+	as=()
 	# Root opens only the volume. The file named by the caller is opened as the given user.
 	[ "$7" = "$EUID" ] || as=(setpriv --reuid="$7" --regid="$8" --clear-groups --no-new-privs)
-	end=$zeroed
-	if [ "$verb" = fill ]; then
-		bytes=$("${as[@]}" stat --format=%s -- "$file")
-		end=$(((bytes + (1 << 20) - 1) >> 20))
-		((end <= zeroed)) || fail "$volume is too small for $end MiB"
-	fi
-	while ((at < end)); do
-		length=$((end - at < STEP ? end - at : STEP))
-		part=(dd status=none bs=64K "skip=$((at * 16))" "seek=$((at * 16))" "count=$((length * 16))" conv=sparse,notrunc,nocreat,fsync)
-		if [ "$verb" = fill ]; then
-			"${as[@]}" "${part[@]}" iflag=fullblock,nofollow "if=$file" 1<>"$device" 9<&-
-		else
-			"${as[@]}" "${part[@]}" iflag=fullblock oflag=nofollow "of=$file" <"$device" 9<&-
-		fi
-		at=$((at + length))
-		((SECONDS < TURN_S)) || break
-	done
-	if ((at < end)); then echo "$at"; else echo done; fi
+	if [ "$verb" = fill ]; then exec 3<>"$device"; else exec 3<"$device"; fi
+	"${as[@]}" "${@:9}" "$verb" "$6" "$zeroed" "$5" $TURN_S 9<&-
 	;;
 esac

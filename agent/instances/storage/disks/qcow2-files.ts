@@ -66,14 +66,21 @@ export function qcow2Files(stopped: AbortSignal): DiskStore {
       read: (owner, { uuid, size }, from) =>
         createAtomically(pathOf(owner, uuid), async (file) => {
           await qemuImg(["convert", "-f", "raw", "-O", "qcow2", from, file], stopped);
+          await requireSameContent(from, file, stopped);
           await grow(file, size);
         }),
       async write(owner, disk, file, signal) {
         await readVirtualSize(pathOf(owner, disk));
         await qemuImg(["convert", "-f", "qcow2", "-O", "raw", pathOf(owner, disk), file], signal);
+        await requireSameContent(file, pathOf(owner, disk), signal);
       },
     },
   };
+}
+
+/** Verifies a converted disk, because its source may be deleted next. */
+async function requireSameContent(raw: string, qcow2: string, signal: AbortSignal): Promise<void> {
+  await qemuImg(["compare", "-f", "raw", "-F", "qcow2", raw, qcow2], signal);
 }
 
 /**

@@ -17,7 +17,7 @@ const FILL = {
 const USERS = { agent: { uid: 7, gid: 8 } };
 
 test("copies a file with the permissions of the agent's user", () => {
-  expect(volumeCommand(FILL, USERS).slice(3)).toEqual([
+  expect(volumeCommand(FILL, USERS).slice(3, -2)).toEqual([
     "guests",
     "fill",
     "i-1.d-1",
