@@ -17,17 +17,19 @@ import { IMAGES_OPT_IN_FILE } from "#shared/model/images.ts";
 import type { Hypervisor } from "#shared/instances/qemu-config.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { INSTANCE_KINDS, InstanceKind, type HostInstances } from "#shared/model/instance-reports.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
 import { ContainerDriver } from "./drivers/container/driver.ts";
 import { findWorkingRuntime } from "./drivers/container/runtime-probe.ts";
 import { expandOsVariants, type OsVariant } from "./definitions/os-variants.ts";
 import { IsolatedDriver } from "./drivers/systemd-unit-driver.ts";
 import { ControlGroups } from "./drivers/control-groups.ts";
-import type { Driver, Drivers, Runner } from "./drivers/driver-interface.ts";
+import type { DesiredInstance, Driver, Drivers, Runner } from "./drivers/driver-interface.ts";
 import { FakeDriver } from "./drivers/fake-driver.ts";
 import { InstancePortAllocator } from "./drivers/port-allocator.ts";
 import { ProcessDriver } from "./drivers/process-driver.ts";
 import { ImageCache } from "./drivers/guest/image-cache.ts";
 import { TapDevices } from "./drivers/guest/tap-devices.ts";
+import { exposureOf } from "./exposure-warning.ts";
 import { FENCE_FILE } from "./leases.ts";
 import { QemuDriver } from "./drivers/qemu/driver.ts";
 import { hasRootAllowedImages } from "./images/image-opt-in.ts";
@@ -66,6 +68,7 @@ export interface HostDrivers extends Pick<HostInstances, "systems" | "limits">, 
   /** The kinds of images from the registry that this host runs. Undefined unless root has allowed them. */
   readonly registryImages: HostInstances["registryImages"];
   readonly cpu: HostInstances["cpu"];
+  readonly exposureOf: (instance: Instance, desired: DesiredInstance) => Promise<string | null>;
   /** Rereads root's opt-in, and probes again for what was unavailable. Calls must not overlap. */
   probeRegistryImages(): Promise<void>;
   /** Connects to a container to run a command. That is code of an API user's choice, so it needs root's opt-in. */
@@ -168,6 +171,7 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
     get cpu() {
       return typeof hypervisor === "string" ? undefined : hypervisor.cpu;
     },
+    exposureOf: (instance, desired) => exposureOf(instance, desired, driverOptions.systems),
     async probeRegistryImages() {
       if (!isService || !hasRootAllowedImages()) {
         registryImages = undefined;

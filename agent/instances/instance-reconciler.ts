@@ -157,7 +157,7 @@ export class InstanceReconciler implements AsyncDisposable {
     return outcome.waitMs;
   }
 
-  #updateReport({ state, why = "", limits, port, isHeld, lost = [] }: ReconcileOutcome): void {
+  #updateReport({ state, why = "", limits, port, isHeld, exposure, lost = [] }: ReconcileOutcome): void {
     const before = JSON.stringify(this.#report);
     const instance = this.#instance;
     const { memory, vcpus } = limits ?? { memory: instance?.memory.max ?? 0, vcpus: instance?.vcpus ?? 0 };
@@ -167,6 +167,7 @@ export class InstanceReconciler implements AsyncDisposable {
       ...(this.#steps.lastExit === null ? {} : { end: this.#steps.lastExit }),
       ...(lost.length === 0 ? {} : { lost: [...lost] }),
       ...(isHeld && { isHeld }),
+      ...(exposure && { exposure: exposure.slice(0, INSTANCE_WHY_CHARS_MAX) }),
     };
     this.#report = state === null ? null : { uuid: this.#uuid, state, memory, vcpus, why: text, ...more };
     if (JSON.stringify(this.#report) !== before) this.#deps.onChange();

@@ -15,12 +15,13 @@ interface Deps {
 export interface Provisioning {
   readonly provide: Provide;
   readonly redact: EnvironmentResolver["redact"];
+  readonly exposureOf: HostDrivers["exposureOf"];
 }
 
 /** Collects what an instance gets from the registry at its start. Root's opt-in is enforced here, on the host. */
 export function provisioningOf(
   { registry, images, environment }: Deps,
-  host: Pick<HostDrivers, "systems" | "registryImages">,
+  host: Pick<HostDrivers, "systems" | "registryImages" | "exposureOf">,
 ): Provisioning {
   return {
     async provide({ uuid, system, kind, env }, signal) {
@@ -35,6 +36,7 @@ export function provisioningOf(
       const resolved = environment?.resolve(env) ?? { environment: {}, secretFiles: {} };
       return { ...resolved, needsIsolation, ...(imageDirectory !== undefined && { imageDirectory }) };
     },
+    exposureOf: host.exposureOf,
     redact: (env, output) => environment?.redact(env, output) ?? output,
   };
 }

@@ -19,6 +19,8 @@ export interface ReconcileOutcome {
   /** The instance's state to report, or null if it is not on this host. */
   readonly state: InstanceReport["state"] | null;
   readonly why?: string;
+  /** See `InstanceReport`. */
+  readonly exposure?: string;
   /** Uuids of disks that are lost. */
   readonly lost?: readonly string[];
   /** True if the instance matches the registry, or reconciling it has failed. */

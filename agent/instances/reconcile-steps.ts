@@ -271,17 +271,20 @@ export class ReconcileSteps {
     this.#stoppingSinceMs = null;
     const limits = { memory: instance.memory.max, vcpus: instance.vcpus };
     const isSame = status.memory === limits.memory && status.vcpus === limits.vcpus;
-    const outcome =
-      isSame || (await driver.setLimits(this.#uuid, limits))
-        ? runningOutcome(status)
-        : { ...runningOutcome(status), limits: status };
+    const isApplied = isSame || (await driver.setLimits(this.#uuid, limits));
+    const desired = desiredInstanceOf(registry.state, self, instance);
+    const exposure = await this.#deps.provisioning?.exposureOf(instance, desired);
+    const outcome = {
+      ...runningOutcome(status),
+      ...(!isApplied && { limits: status }),
+      ...(exposure && { exposure }),
+    };
     try {
       // An instance adopted from a previous agent run needs a new lease, but is up until the old one expires.
       if (!isPinned(instance) && !leases.has(this.#uuid)) await leases.acquire(this.#uuid);
       await this.#deps.primary.detachIfNeeded(instance);
       try {
         if (instance.migration !== undefined) return outcome;
-        const desired = desiredInstanceOf(registry.state, self, instance);
         const confirm = (): Promise<void> => this.#requireCurrentDevices(instance);
         const ensureDisks = (): Promise<InstancePaths> => storage.ensureWhileRunning(instance, confirm);
         await driver.hotPlug?.(desired, instance.disks, { ensureDisks, confirm });

@@ -35,6 +35,7 @@ export const ISSUE_KINDS = {
   database_not_backed_up: "warning",
   instance_unmirrored: "warning",
   instance_backup_failed: "warning",
+  instance_exposed: "warning",
   elastic_degraded: "warning",
   service_failing: "warning",
   host_behind: "warning",

@@ -25,6 +25,7 @@ export function workloadIssues(context: IssueContext): DetectedIssue[] {
     ...members.flatMap((member) => [
       ...instanceIssues(context, member),
       ...backupIssues(context, member),
+      ...exposureIssues(context, member),
       ...serviceIssues(context, member),
     ]),
     ...unmirroredIssues(context),
@@ -110,6 +111,30 @@ function backupIssues({ registry, membership }: IssueContext, { peer, name: host
           meaning: "The VM's latest data is not backed up. Its host tries again every 15 minutes.",
           remedy: "Fix the cause. To see the backups that exist:",
           command: `muster instances backups ${cliNameOrId(instance.name, uuid)}`,
+        },
+      ];
+    },
+  );
+}
+
+function exposureIssues(
+  { registry, membership }: IssueContext,
+  { peer, name: host }: Member,
+): DetectedIssue[] {
+  return (membership.view(peer).report?.instances?.instances ?? []).flatMap(
+    ({ uuid, exposure }): DetectedIssue[] => {
+      const instance = registry.instances.get(uuid);
+      if (exposure === undefined || instance?.host !== peer) return [];
+      return [
+        {
+          kind: "instance_exposed",
+          subject: instance.name,
+          hosts: [host],
+          since: null,
+          summary: `Instance ${instance.name} on ${host} is exposed: ${exposure}`,
+          meaning: "The instance works, but others can see data that is meant to be private.",
+          remedy: "Fix the cause when it suits you. To see the instance's settings:",
+          command: `muster instances show ${cliNameOrId(instance.name, uuid)}`,
         },
       ];
     },

@@ -117,6 +117,8 @@ export const InstanceReport = Type.Object({
   isHeld: Type.Optional(Type.Literal(true)),
   /** Uuids of disks that have gone missing. Absent if there are none. */
   lost: Type.Optional(Type.Array(Text, { maxItems: 64 })),
+  /** An unsafe setup that the instance runs with, and its remedy. Absent if there is none. */
+  exposure: Type.Optional(Type.String({ maxLength: INSTANCE_WHY_CHARS_MAX })),
   /** Why the VM's last scheduled backup failed. Absent if it did not. */
   backupError: Type.Optional(Type.String({ maxLength: INSTANCE_WHY_CHARS_MAX })),
 });

@@ -149,7 +149,7 @@ export class ProcessDriver implements Runner {
     const { uuid, memory, vcpus, home, untilMs, secretFiles = {} } = launch;
     if (launch.needsIsolation === true) throw new Error(NOT_ISOLATED);
     const { directory, systems, groups } = this.#options;
-    const offered = await resolveProgram(launch, systems);
+    const offered = await resolveProgram(launch, systems, join(directory, uuid));
     const user = await userOf(offered.user);
     if (user !== null) await chownToUser(user, offered.user ?? "", launch);
 

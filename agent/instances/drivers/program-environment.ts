@@ -2,34 +2,48 @@ import type { SystemSetting } from "#agent/ports/instances.ts";
 import { mountPointOf } from "#agent/privileged/container-config.ts";
 import { childEnvironment } from "#agent/host/programs/child-environment.ts";
 import { hasProgram } from "#agent/host/programs/find-program.ts";
+import { expandCommand } from "#shared/instances/command-expansion.ts";
 import type { LaunchSpec } from "./driver-interface.ts";
 import { IMAGE_MOUNT_POINT } from "#agent/ports/privileged.ts";
 
 type ResolvedProgram = Pick<NonNullable<LaunchSpec["program"]>, "command" | "user">;
 
 export async function resolveProgram(
-  { system: desired, program: given, imageDirectory }: LaunchSpec,
+  launch: LaunchSpec,
   systems: readonly SystemSetting[],
+  directory: string,
 ): Promise<ResolvedProgram> {
+  const { system: desired, program: given, imageDirectory, environment, secretFiles } = launch;
   if (given !== undefined) return given;
   const { command = null, user = null } =
     systems.find(({ name, kind }) => name === desired && kind === "process") ?? {};
   if (command === null) throw new Error(`this host does not offer image ${desired}`);
-  const [program, ...args] = command;
+  const [program] = command;
   const path =
     imageDirectory === undefined
       ? program
       : program.replace(`${IMAGE_MOUNT_POINT}/`, () => `${imageDirectory}/`);
   if (!(await hasProgram(path))) throw new Error(`the executable ${program} was not found on this host`);
-  return { command: (port) => [program, ...args.map((arg) => withPort(arg, port))], user };
+  const own = withheld({ ...environment, ...secretFiles });
+  return {
+    command: (port) =>
+      expandCommand(command, { ...instanceEnvironment(launch, { directory, port }), ...own }),
+    user,
+  };
 }
 
-/**
- * Expands `$PORT`, except in an argument with whitespace, which may be a script that expands its own variables. No
- * other variable is expanded, because its value could be run as code.
- */
-function withPort(arg: string, port: number): string {
-  return /\s/.test(arg) ? arg : arg.replaceAll(/^\$PORT$|\$\{PORT\}/g, String(port));
+/** Keeps the variables of an instance's `env` out of its command: they may be secrets, and all users see arguments. */
+export function withheld(env: Readonly<Record<string, unknown>>): Record<string, null> {
+  return Object.fromEntries(Object.keys(env).map((name) => [name, null]));
+}
+
+export function parameterVariables(params: LaunchSpec["params"]): Record<string, string> {
+  return Object.fromEntries(
+    Object.entries(params).map(([key, value]) => [
+      `OSP_${key.toUpperCase().replaceAll(/[^A-Z0-9]/g, "_")}`,
+      value.replaceAll("\0", ""),
+    ]),
+  );
 }
 
 export function requestedPort({ params }: LaunchSpec): number | null {
@@ -42,10 +56,6 @@ export function instanceEnvironment(
   { uuid, name, system: os, home, disks, nics, params, program }: LaunchSpec,
   { directory, port }: { readonly directory: string; readonly port: number },
 ): Record<string, string> {
-  const paramVariables = Object.entries(params).map(([key, value]) => [
-    `OSP_${key.toUpperCase().replaceAll(/[^A-Z0-9]/g, "_")}`,
-    value.replaceAll("\0", ""),
-  ]);
   const devices = [
     ...disks.flatMap(({ path, size }, i) => [
       [`DISK_${i}_PATH`, program?.container === undefined ? path : mountPointOf(i)],
@@ -57,7 +67,8 @@ export function instanceEnvironment(
     ]),
   ];
   return childEnvironment("hosted", {
-    ...(Object.fromEntries([...paramVariables, ...devices]) as Record<string, string>),
+    ...parameterVariables(params),
+    ...(Object.fromEntries(devices) as Record<string, string>),
     HOME: home,
     PORT: String(port),
     INSTANCE_NAME: name,

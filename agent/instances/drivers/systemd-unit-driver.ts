@@ -110,7 +110,7 @@ export class IsolatedDriver implements Runner {
     const { uuid, run, memory, vcpus, home, disks, untilMs, secretFiles = {}, imageDirectory } = launch;
     const { privileged, unisolated, ports } = this.#deps;
     const { directory, local, systems, homeMb = 0 } = this.#options;
-    const { command, user } = await resolveProgram(launch, systems);
+    const { command, user } = await resolveProgram(launch, systems, join(directory, uuid));
     const own = dirname(home);
     const isGuestOrUntrusted = launch.program !== undefined || launch.needsIsolation === true;
     if (!(await this.#runsIsolated(home, user, isGuestOrUntrusted))) return unisolated.start(launch);

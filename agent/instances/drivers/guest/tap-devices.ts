@@ -2,14 +2,18 @@ import { createHash } from "node:crypto";
 import { readFile } from "node:fs/promises";
 
 import type { Owner } from "#agent/instances/drivers/driver-interface.ts";
+import { exists } from "#agent/instances/drivers/file-exists.ts";
 import type { InstanceUsage } from "#agent/ports/instances.ts";
 import type { BridgePort, TapRequest } from "#agent/ports/privileged.ts";
+import { linesOf } from "#agent/privileged/os-definitions.ts";
 import { tapCommands } from "#agent/privileged/tap-devices.ts";
 import { runTool, toolErrorMessage } from "#agent/host/programs/run-tool.ts";
 import type { Privileged } from "#agent/host/supervision/root-helper-client.ts";
 import type { ResolvedNic } from "#shared/instances/nics.ts";
 
 const COMMAND_TIMEOUT_MS = 20_000;
+/** Lists the bridges on which a guest with a VLAN may start although they do not filter. See packaging/deb/preinst. */
+const UNFILTERED_BRIDGES = "/etc/muster/allow-unfiltered-vlans";
 
 /** Connects guest NICs to this host's bridges. */
 export class TapDevices {
@@ -33,10 +37,9 @@ export class TapDevices {
       throw new Error(`a NIC can have only one VLAN; ${vlan} was requested`);
     if (!(await hasDevice(bridge))) throw new Error(`this host has no bridge ${bridge}`);
     const { mtu, linkinfo } = await describeDevice(bridge);
-    if (vlan !== "" && linkinfo?.info_data?.vlan_filtering !== 1)
-      throw new Error(
-        `bridge ${bridge} would not separate VLAN ${vlan}; run \`ip link set ${bridge} type bridge vlan_filtering 1\``,
-      );
+    const isOpen = vlan !== "" && linkinfo?.info_data?.vlan_filtering !== 1;
+    if (isOpen && !linesOf(UNFILTERED_BRIDGES).includes(bridge))
+      throw new Error(openVlanMessage(bridge, vlan));
     return { bridge, vlan: vlan === "" ? null : Number(vlan.replace(".", "")), mtu };
   }
 
@@ -81,6 +84,18 @@ export class TapDevices {
     for (const command of tapCommands(tap, "uid" in owner ? owner.uid : 0))
       await runTool(command, { timeout: COMMAND_TIMEOUT_MS });
   }
+}
+
+/** Returns a warning if a NIC's bridge ignores its VLAN. It is called often, so it starts no program. */
+export async function whyVlanIsOpen({ link: bridge, vlan }: ResolvedNic): Promise<string | null> {
+  const settings = `/sys/class/net/${bridge}/bridge`;
+  if (vlan === "" || !(await exists(settings))) return null;
+  const filtering = await readFile(`${settings}/vlan_filtering`, "utf8").catch(() => "0");
+  return Number(filtering) === 1 ? null : openVlanMessage(bridge, vlan);
+}
+
+function openVlanMessage(bridge: string, vlan: string): string {
+  return `bridge ${bridge} does not separate VLAN ${vlan}; run \`ip link set ${bridge} type bridge vlan_filtering 1\``;
 }
 
 /** Returns the devices in the agent's network namespace, which /sys may not show, with their proc_net(5) counters. */

@@ -4,10 +4,16 @@ import type { LaunchSpec } from "#agent/instances/drivers/driver-interface.ts";
 import { resolveProgram } from "#agent/instances/drivers/program-environment.ts";
 import type { SystemSetting } from "#agent/ports/instances.ts";
 
-test("substitutes the port in a command and leaves other arguments unchanged", async () => {
-  const literal = ["PORT=1; echo ${PORT}", "${OSP_WHO}", "$PORTS", "$$"];
-  const command = ["/bin/echo", "$PORT", "--listen=:${PORT}", ...literal] as const;
+test("a command gets the instance's variables, but none from its `env`, which may hold secrets", async () => {
+  const command = ["/bin/echo", "$PORT", "${DISK_0_PATH}", "${OSP_WHO}", "${OSP_KEY}", "$KEY"] as const;
   const system = { name: "web", kind: "process", user: null, command } as SystemSetting;
-  const offered = await resolveProgram({ system: "web" } as LaunchSpec, [system]);
-  expect(offered.command(15_000, "")).toEqual(["/bin/echo", "15000", "--listen=:15000", ...literal]);
+  const launch = {
+    system: "web",
+    disks: [{ path: "/a b" }],
+    nics: [],
+    params: { who: "me" },
+    environment: { OSP_KEY: "hunter2", KEY: "hunter2" },
+  } as unknown as LaunchSpec;
+  const offered = await resolveProgram(launch, [system], "/state");
+  expect(offered.command(15_000, "")).toEqual(["/bin/echo", "15000", "/a b", "me", "${OSP_KEY}", "$KEY"]);
 });
