@@ -65,7 +65,7 @@ export function parseEngine(item: unknown, number: number): EngineSetting | read
     listen: parseSocketAddress(entry.listen) ?? { address: "", port: 0 },
     command: entry.command ?? null,
     managed: entry.managed ?? true,
-    ...(entry.isolated === false && { isolated: false }),
+    ...(entry.isolated !== undefined && { isolated: entry.isolated }),
     ...filesOf(entry),
   };
 }

@@ -49,7 +49,7 @@ export interface EngineSetting {
   readonly command: readonly [string, ...string[]] | null;
   /** Whether the agent keeps the database running. */
   readonly managed: boolean;
-  /** If false, the database runs as the agent's user instead of in its own systemd unit. Defaults to true. */
+  /** Whether the database runs in its own systemd unit. If omitted, it does unless its `command` predates isolation. */
   readonly isolated?: boolean;
   readonly files?: RedisFiles;
 }
