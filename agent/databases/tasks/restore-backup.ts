@@ -171,18 +171,24 @@ async function fetchDump(
   const directory = await reinitializer.staged.begin();
   const path = new WorkloadPath(directory).below(IMPORTED_FILE);
   await using file = await open(path.text, "wx", 0o600);
+  const whyTooLarge = (memoryBytes: number): string | null =>
+    whyNotRestorable(
+      { engine: kind, engineVersion: "", memoryBytes },
+      { engine: kind, version: null, cfg },
+      "the file",
+    );
   let [bytes, checkedBytes] = [0, 0];
   for await (const chunk of dumps.read(location, signal)) {
     // The size of a compressed file's content is not known in advance.
     if (bytes >= checkedBytes) await reinitializer.requireSpaceFor((checkedBytes += SPACE_CHECK_BYTES));
     await file.writeFile(chunk);
     bytes += chunk.length;
+    if (whyTooLarge(bytes) !== null) break;
   }
   const recorded = await memoryOfDump(path);
   if (recorded === null) throw new Error("it is not an RDB file; create one with `redis-cli --rdb dump.rdb`");
   const memoryBytes = Math.max(recorded, bytes);
-  const origin = { engine: kind, engineVersion: "", memoryBytes };
-  const incompatibility = whyNotRestorable(origin, { engine: kind, version: null, cfg }, "the file");
+  const incompatibility = whyTooLarge(memoryBytes);
   if (incompatibility !== null) throw new Error(incompatibility);
   return { directory, files: [IMPORTED_FILE], memoryBytes };
 }

@@ -4,11 +4,12 @@ import { chmod, copyFile, mkdir, readdir, readFile, rename, rm, writeFile } from
 import { join } from "node:path";
 
 import { runTool } from "#agent/host/programs/run-tool.ts";
-import { runInSandbox } from "#agent/host/supervision/sandbox.ts";
 import { exists } from "#agent/instances/drivers/file-exists.ts";
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { raceAbort } from "#agent/lib/timeouts.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import { isArchive, type ImageFile } from "#shared/model/images.ts";
+import { expandInSandbox } from "./expand-in-sandbox.ts";
 
 const SYNC_TIMEOUT_MS = 600_000;
 /** Suffix of the file that names the directory with which an instance was last started. */
@@ -90,8 +91,9 @@ export class ImageDirectories implements Disposable {
 /** An archive is untrusted, so tar runs in a sandbox. Modes are opened up, as an instance does not own the files. */
 async function unpack({ name }: ImageFile, cwd: string, signal: AbortSignal): Promise<void> {
   const script = "tar --extract --no-same-owner --file archive --directory tree && chmod -R u+rwX,go+rX tree";
-  const { succeeded, output } = await runInSandbox(["sh", "-c", script], { cwd, signal });
-  if (!succeeded) throw new Error(`${name} cannot be unpacked: ${output.trim().split("\n")[0]}`);
+  await expandInSandbox(["sh", "-c", script], { cwd, signal }).catch((error: unknown) => {
+    throw new Error(`${name} cannot be unpacked: ${errorMessage(error).split("\n")[0]}`, { cause: error });
+  });
 }
 
 function keyOf(files: readonly ImageFile[]): string {

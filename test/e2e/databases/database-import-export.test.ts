@@ -126,6 +126,15 @@ test("a file that cannot be loaded is refused with the reason, and changes nothi
   expect(await ask(await urlOf("shop"), "DBSIZE")).toBe(20_002);
 });
 
+test("a gzip file is expanded only up to the database's memory limit", async () => {
+  // The file is cut short, which would be reported at its end.
+  const file = await saveOld("large.rdb.gz", (bytes) =>
+    gzipSync(Buffer.concat([bytes], 128 * 2 ** 20)).subarray(0, -100),
+  );
+  const { err } = await cli.run("databases", "create", "small", "--memory", "64M", "--from", file);
+  expect(err).toContain("limits this database to 64 MiB");
+});
+
 test("the Redis Enterprise API exports to and imports from the backup share only", async () => {
   const [{ uid }] = (await own.get("/v1/bdbs")).json;
   const act = async (what: "import" | "export", body: object) => {

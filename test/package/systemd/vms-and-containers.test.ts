@@ -458,15 +458,16 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
     );
 
     const env = { API_KEY: { secret: "api-key" }, KEY_FILE: { secret_file: "api-key" }, PLAIN: 'a "$b"\nc' };
+    await inSrv("printf uploaded >upload; qemu-img convert -f raw -O qcow2 upload upload.qcow2");
     const kernel = { kernel: "kernel", initrd: "initrd", kernel_args: kernelArgs };
     const manifest = {
       images: {
-        guest: { kind: "vm", ...kernel },
+        guest: { kind: "vm", file: "upload.qcow2", ...kernel },
         jail: { kind: "container", file: "root.tar.gz", command: ["sh", "-c", REPORTER] },
       },
       instances: {
         app1: { image: "app", env },
-        guest: { image: "guest", env },
+        guest: { image: "guest", disks: ["1G"], env },
         jail: { image: "jail", disks: ["1G"], env },
       },
     };
@@ -481,6 +482,9 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
     }
     const credential = "cat /sys/firmware/qemu_fw_cfg/by_name/opt/io.systemd.credentials/API_KEY/raw";
     expect(await hosts.run("h1", inGuest(credential, "guest"))).toContain("said:hunter2:");
+    expect(await hosts.run("h1", inGuest("head -c 8 /dev/vda", "guest"))).toContain("said:uploaded:");
+    // The archives of `app` and `jail`, and the disk of `guest`.
+    expect(await hosts.run("h2", "journalctl --output=cat | grep -c '^Started muster-sandbox-'")).toBe("3\n");
     const visible =
       "ps -eww -o args=; journalctl --no-pager -u muster; grep -rsa hunte[r]2 /run/muster-privileged /var/lib/muster/*.json || true";
     expect(await hosts.run("h2", visible)).not.toContain("hunter2");

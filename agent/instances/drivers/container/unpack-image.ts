@@ -6,12 +6,15 @@ import { fileURLToPath } from "node:url";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { CONTAINER_IDS } from "#agent/privileged/container-config.ts";
 import { runTool, toolErrorMessage } from "#agent/host/programs/run-tool.ts";
-import { runInSandbox, type SandboxOptions } from "#agent/host/supervision/sandbox.ts";
+import { expandInSandbox } from "#agent/instances/images/expand-in-sandbox.ts";
+import type { SandboxOptions } from "#agent/host/supervision/sandbox.ts";
 import { imageProcessOf, type ImageProcess } from "#shared/instances/oci-config.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 
 const UNPACK_FILE = fileURLToPath(new URL("./unpack.sh", import.meta.url));
 const ARCHITECTURE = process.arch === "x64" ? "amd64" : process.arch;
+/** An upload may expand to this multiple of its disk's size, since zeros and replaced files take no space there. */
+const EXPANSION_MAX = 4;
 
 interface Options {
   /** A temporary directory, which is created and removed. */
@@ -67,13 +70,15 @@ async function unpackInSandbox(archive: string, disk: string, options: SandboxOp
   // The sandbox removes the tree, or the root helper would have to return each of its files to the agent.
   const script =
     '"$@"; code=$?; { chmod -R u+rwx tree layer; rm -rf tree layer image; } 2>/dev/null; exit $code';
-  const { succeeded, output } = await runInSandbox(
-    ["sh", "-c", script, "sh", ...unpackCommand("archive", "disk")],
+  await expandInSandbox(
+    ["sh", "-c", script, "sh", ...unpackCommand("archive", "disk"), String(size * EXPANSION_MAX)],
     options,
   );
   const result = await lstat(built);
-  if (!succeeded || !result.isFile() || result.size !== (size || result.size)) throw new Error(output.trim());
+  if (!result.isFile() || result.size !== (size || result.size))
+    throw new Error("its file system has the wrong size");
   await runTool(["cp", "--sparse=always", built, disk], options);
+  await runTool(["cmp", built, disk], options);
   await WorkloadPath.entry(disk).syncFiles();
 }
 

@@ -2,14 +2,17 @@
 # Builds a file system from an archive: of a root file system, of an OCI layout, or from `docker save`. Runs under
 # fakeroot, so it needs no privileges. For an image with layers, it leaves the files config, passwd and group in the
 # working directory.
-# Arguments: archive, disk (one of 0 bytes is sized to fit), first host ID for container users, number of IDs.
+# Arguments: archive, disk (one of 0 bytes is sized to fit), first host ID for container users, number of IDs, and
+# optionally the bytes to which the archive or a layer may expand (0 for any).
 set -euo pipefail
 archive=$1 disk=$2 first=$3 count=$4
 SPARE_MIB=1024
+RECORD_BYTES=10240 limit=()
+((${5:-0} == 0)) || limit=(--checkpoint=$(($5 / RECORD_BYTES)) --checkpoint-action='exec=echo Not enough space >&2; kill $PPID')
 
 extract() {
 	mkdir -m 755 "$2"
-	tar --extract --numeric-owner --same-owner --same-permissions --xattrs --xattrs-include=security.capability \
+	tar --extract "${limit[@]}" --numeric-owner --same-owner --same-permissions --xattrs --xattrs-include=security.capability \
 		--anchored --exclude='./dev/*' --exclude='dev/*' --file "$1" --directory "$2"
 	# tar creates a file with capabilities by mknod(2), for which fakeroot records no file type. A copy has one again.
 	find "$2" ! -type d -printf '%M %p\0' | sed -zn 's/^?[^ ]* //p' | while IFS= read -r -d '' path; do

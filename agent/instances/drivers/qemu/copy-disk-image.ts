@@ -1,11 +1,25 @@
-// oxlint-disable-next-line no-restricted-imports -- reads the operator's image
-import { open } from "node:fs/promises";
+// oxlint-disable-next-line no-restricted-imports -- reads images, and converts them in a private directory
+import {
+  chmod,
+  constants,
+  copyFile,
+  lstat,
+  mkdtempDisposable,
+  open,
+  rename,
+  truncate,
+  writeFile,
+} from "node:fs/promises";
+import { dirname, join } from "node:path";
 
 import { Type } from "typebox";
 import { Value } from "typebox/value";
 
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { redactImageSource } from "#agent/instances/drivers/guest/image-cache.ts";
+import { expandInSandbox } from "#agent/instances/images/expand-in-sandbox.ts";
+import { SCRATCH_PREFIX } from "#agent/instances/storage/disks/disk-store-interface.ts";
+import type { Image } from "#agent/ports/instances.ts";
 import { runTool, toolErrorMessage } from "#agent/host/programs/run-tool.ts";
 
 const MIB = 1024 * 1024;
@@ -36,25 +50,49 @@ const SECTOR_BYTES = 512;
 const BOOT_CODE_BYTES = 440;
 
 /** Offsets in a qcow2 header (QEMU's docs/interop/qcow2), and the feature bit of an external data file. */
-const QCOW2 = { version: 4, backingFile: 8, incompatibleFeatures: 72 };
+const QCOW2 = { version: 4, backingFile: 8, size: 24, incompatibleFeatures: 72 };
 const EXTERNAL_DATA_FILE = 0b100n;
 
 const Info = Type.Object({ "virtual-size": Type.Integer() });
 
-/** Copies an image file to an empty disk and syncs it. */
+type Format = "qcow2" | "raw";
+
+/** Copies an image file to an empty disk and syncs it. An image that API users chose is parsed only in a sandbox. */
 export async function copyImage(
-  { path, source }: { readonly path: string; readonly source: string },
+  { path, source, stored }: Pick<Image, "source" | "stored"> & { readonly path: string },
   disk: { readonly path: string; readonly size: number },
   signal: AbortSignal,
 ): Promise<void> {
-  const format = await formatOf(path, source);
-  const { stdout } = await qemuImg(["info", "--output=json", "-f", format, path], signal);
-  const info = Value.Parse(Info, JSON.parse(stdout));
-  const needed = Math.ceil(info["virtual-size"] / MIB);
+  const { format, bytes } = await describeImage(path, source, signal);
+  const needed = Math.ceil(bytes / MIB);
   if (needed > disk.size)
     throw new Error(`the image needs a first disk of at least ${needed} MiB; the disk has ${disk.size} MiB`);
-  await qemuImg(["convert", "-n", "--target-is-zero", "-f", format, "-O", "raw", path, disk.path], signal);
+  if (format === "raw" || stored === undefined)
+    await qemuImg(convertArguments(format, path, disk.path), signal);
+  else await convertInSandbox(path, disk.path, signal);
   await WorkloadPath.entry(disk.path).syncFiles();
+}
+
+function convertArguments(format: Format, image: string, disk: string): readonly string[] {
+  return ["convert", "-n", "--target-is-zero", "-f", format, "-O", "raw", image, disk];
+}
+
+/** Converts a qcow2 image in a directory beside the disk, and replaces the disk with the result. */
+async function convertInSandbox(image: string, disk: string, signal: AbortSignal): Promise<void> {
+  await using scratch = await mkdtempDisposable(join(dirname(disk), SCRATCH_PREFIX));
+  const built = join(scratch.path, "disk");
+  const { size, mode } = await lstat(disk);
+  await copyFile(image, join(scratch.path, "image"), constants.COPYFILE_FICLONE);
+  await writeFile(built, "");
+  await truncate(built, size);
+  await expandInSandbox(["qemu-img", ...convertArguments("qcow2", "image", "disk")], {
+    cwd: scratch.path,
+    signal,
+  });
+  const result = await lstat(built);
+  if (!result.isFile() || result.size !== size) throw new Error("the converted image has the wrong size");
+  await chmod(built, mode);
+  await rename(built, disk);
 }
 
 /** Whether a raw disk has a GPT and no code for a BIOS. */
@@ -65,7 +103,12 @@ export async function bootsOnlyWithUefi(disk: string): Promise<boolean> {
   return hasGpt && buffer.subarray(0, BOOT_CODE_BYTES).every((byte) => byte === 0);
 }
 
-async function formatOf(path: string, source: string): Promise<"qcow2" | "raw"> {
+/** Returns an image's format and the size of the disk in it. */
+async function describeImage(
+  path: string,
+  source: string,
+  signal: AbortSignal,
+): Promise<{ readonly format: Format; readonly bytes: number }> {
   await using file = await open(path);
   const { buffer: header } = await file.read(Buffer.alloc(SECTOR_BYTES), { position: 0 });
   const head = header.toString("hex");
@@ -82,12 +125,16 @@ async function formatOf(path: string, source: string): Promise<"qcow2" | "raw"> 
     throw new Error(
       `${redactImageSource(source)} is a ${other} image; convert it with \`qemu-img convert -O qcow2\``,
     );
-  if (!head.startsWith("514649fb")) return "raw";
-  // This is checked before qemu-img sees the image, because even `qemu-img info` may open the files that it names.
+  if (!head.startsWith("514649fb")) {
+    // A raw image is not parsed. It may be a block device, whose size stat(2) does not report.
+    const { stdout } = await qemuImg(["info", "--output=json", "-f", "raw", path], signal);
+    return { format: "raw", bytes: Value.Parse(Info, JSON.parse(stdout))["virtual-size"] };
+  }
+  // This is checked before qemu-img sees the image, because it would open the files that it names.
   const features =
     header.readUInt32BE(QCOW2.version) < 3 ? 0n : header.readBigUInt64BE(QCOW2.incompatibleFeatures);
   if (header.readBigUInt64BE(QCOW2.backingFile) === 0n && (features & EXTERNAL_DATA_FILE) === 0n)
-    return "qcow2";
+    return { format: "qcow2", bytes: Number(header.readBigUInt64BE(QCOW2.size)) };
   throw new Error(
     `${redactImageSource(source)} depends on a backing or data file; flatten it with \`qemu-img convert\``,
   );

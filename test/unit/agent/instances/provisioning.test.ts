@@ -19,6 +19,7 @@ const environment = new EnvironmentResolver({
 
 function provide(system: string, env: Environment, isAllowed: boolean) {
   const host = {
+    exposureOf: async () => null,
     systems: [{ name: "own", kind: "process" as const }],
     registryImages: isAllowed ? [] : undefined,
   };

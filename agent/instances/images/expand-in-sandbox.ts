@@ -1,0 +1,34 @@
+import { statfs } from "node:fs/promises";
+
+import { runInSandbox, type SandboxOptions } from "#agent/host/supervision/sandbox.ts";
+import { usableBytes } from "#agent/instances/drivers/guest/image-cache.ts";
+import { spaceOf } from "#agent/lib/files/disk-space.ts";
+import { IMPORT_RESERVE_RATIO } from "#shared/lib/limits.ts";
+
+const CHECK_MS = 50;
+
+/**
+ * Runs a program that unpacks an uploaded file, and stops it when only the host's reserve of space or inodes is left.
+ * On a host that is already that full, it may use half of the rest. Rejects with the program's output if it fails.
+ */
+export async function expandInSandbox(
+  command: readonly string[],
+  { cwd, signal }: SandboxOptions,
+): Promise<void> {
+  const before = await statfs(cwd);
+  const space = spaceOf(before);
+  const bytesMin = Math.min(space.freeBytes - usableBytes(space), space.freeBytes / 2);
+  const filesMin = Math.min(before.files * IMPORT_RESERVE_RATIO, before.ffree / 2);
+  const full = new AbortController();
+  const check = async (): Promise<void> => {
+    const now = await statfs(cwd).catch(() => before);
+    if (spaceOf(now).freeBytes < bytesMin || now.ffree < filesMin)
+      full.abort(new Error("the unpacked image would fill this host's disk; free up space there"));
+  };
+  using _checking = setInterval(() => void check(), CHECK_MS);
+  const options = { cwd, signal: AbortSignal.any([signal, full.signal]) };
+  const { succeeded, output } = await runInSandbox(command, options).finally(() =>
+    full.signal.throwIfAborted(),
+  );
+  if (!succeeded) throw new Error(output.trim());
+}
