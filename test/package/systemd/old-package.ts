@@ -3,6 +3,7 @@ import { chmod, cp, mkdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { promisify } from "node:util";
 
+import { isOlder } from "#shared/lib/compare-versions.ts";
 import { ReleasedAgent, type ReleasedVersion } from "#test/support/fleet/released-agent.ts";
 
 const SERVICE = `[Unit]
@@ -62,7 +63,7 @@ export async function packReleased(directory: string, version: ReleasedVersion =
     await writeFile(file, text);
     await chmod(file, mode);
   }
-  if (version === "0.3.0")
+  if (!isOlder(version, "0.3.0"))
     for (const [directory, names] of Object.entries(RELEASED_FILES))
       for (const name of names) {
         const source = new URL(`../released/package-${version}/${name}`, import.meta.url);

@@ -56,13 +56,14 @@ export function reinstallAgentScript(deb: string): string {
 }
 
 /** Returns a script that restarts the matching units through systemd, and waits until each has a new process. */
-export function restartUnitsScript(pattern: string): string {
+export function restartUnitsScript(...patterns: readonly string[]): string {
+  const units = patterns.map((pattern) => `'${pattern}'`).join(" ");
   return `
-    pids() { systemctl show --value --property=MainPID '${pattern}' | grep '^[1-9]'; }
+    pids() { systemctl show --value --property=MainPID ${units} | grep '^[1-9]'; }
     before=$(pids)
-    systemctl restart '${pattern}' || true
+    systemctl restart ${units} || true
     until [ "$(pids | grep -cvxF "$before")" = "$(wc -l <<<"$before")" ]; do
-      [ $SECONDS -lt 90 ] || { systemctl list-units --all '${pattern}'; exit 1; }
+      [ $SECONDS -lt 90 ] || { systemctl list-units --all ${units}; exit 1; }
       sleep 0.2
     done`;
 }

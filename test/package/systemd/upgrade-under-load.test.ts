@@ -4,9 +4,11 @@ import { basename, join } from "node:path";
 
 import { expect, test } from "vitest";
 
+import { IS_EXTENDED } from "#test/support/extended.ts";
+
 import { SystemdHosts } from "./hosts.ts";
 import { packReleased } from "./old-package.ts";
-import { uncompressedPackage } from "./package-setup.ts";
+import { restartUnitsScript, uncompressedPackage } from "./package-setup.ts";
 import { NAMES, untilAlive } from "./wait-for-members.ts";
 
 // Upgrades the package on three hosts while clients send requests through each host's HAProxy. None may fail.
@@ -30,14 +32,18 @@ const senlin = (path: string, body: object): string =>
 /** Records the HTTP status of each request to a load balancer. */
 const client = (host: string): string =>
   `systemd-run --quiet --unit client-${host} sh -c 'while :; do curl -s -m 20 -o /dev/null -w "%{http_code}\\n" ${host}:8080; sleep 0.02; done >>/srv/statuses'`;
+const UNTIL_SERVED = `for host in ${NAMES.join(" ")}; do curl -sf --retry 60 --retry-all-errors --retry-delay 1 $host:8080; done`;
 const UNTIL_MORE_REQUESTS =
   "n=$(wc -l </srv/statuses); while [ $(wc -l </srv/statuses) -lt $((n + 100)) ]; do sleep 0.1; done";
 
-test.skipIf(deb === "")(
-  "an upgrade from 0.3.0, and then of the current package, drops no request",
-  async () => {
+// upgrade-workloads.test.ts also upgrades from 0.3.0.
+const VERSIONS = IS_EXTENDED ? (["0.4.0", "0.3.0"] as const) : (["0.4.0"] as const);
+
+test.skipIf(deb === "").each(VERSIONS)(
+  "an upgrade from %s, and then of the current package, drops no request, and its units survive a restart",
+  async (version) => {
     await using directory = await mkdtempDisposable(join(tmpdir(), "muster-old-"));
-    const old = await packReleased(directory.path, "0.3.0");
+    const old = await packReleased(directory.path, version);
     await using hosts = await SystemdHosts.boot(NAMES.length);
     const install = (file: string): string =>
       `apt-get install -y --reinstall -o Dpkg::Options::=--force-confold /srv/${basename(file)}`;
@@ -61,7 +67,7 @@ test.skipIf(deb === "")(
       `muster elastic create farm --system web --size 2 --memory 128M
      ${senlin("policies", { policy: POLICY })}
      ${senlin("clusters/farm/actions", { policy_attach: { policy_id: POLICY.name } })}
-     for host in ${NAMES.join(" ")}; do curl -sf --retry 60 --retry-all-errors --retry-delay 1 $host:8080; done
+     ${UNTIL_SERVED}
      touch /srv/statuses; ${NAMES.map(client).join("; ")}`,
     );
 
@@ -74,5 +80,11 @@ test.skipIf(deb === "")(
       await hosts.run("h1", UNTIL_MORE_REQUESTS);
     }
     expect(await hosts.run("h1", "sort /srv/statuses | uniq -c")).toMatch(/^ *\d+ 200\n$/);
+
+    // These units were started by the earlier version.
+    await Promise.all(
+      NAMES.map((host) => hosts.run(host, restartUnitsScript("muster-instance-*", "muster-balancer-*"))),
+    );
+    await hosts.run("h1", UNTIL_SERVED);
   },
 );

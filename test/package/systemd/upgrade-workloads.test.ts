@@ -23,8 +23,17 @@ const ENGINES = [
   // This script is outside the paths visible to a sandboxed database unit.
   { name: "hidden", engine: "tarantool", command: ["tarantool", `${DATA}/app.lua`] },
 ].map((one, index) => ({ work_dir: `${DATA}/${one.name}`, listen: `127.0.0.1:${7000 + index}`, ...one }));
+const ARGUMENTS = [
+  "--name=${INSTANCE_NAME}",
+  "--data",
+  "${DISK_0_PATH}",
+  "$OSP_FLAGS",
+  "$OSP_UNSET",
+  "${OSP_TOKEN}",
+];
 const DIRECTORIES = ENGINES.map(({ work_dir }) => `'${work_dir}'`).join(" ");
 const DATABASE_PIDS = `for directory in ${DIRECTORIES}; do grep -oP '^{"pid":\\K\\d+' "$directory/muster.pid"; done`;
+const DATABASE_USERS = `for pid in $(${DATABASE_PIDS}); do ps -o user:12= $pid; done | xargs`;
 const PIDS = `${DATABASE_PIDS}; systemctl show --value --property=MainPID 'muster-instance-*' | grep . | sort`;
 const CURL =
   "curl -sf --unix-socket /run/muster/muster.sock -H Content-Type:application/json http://muster/2";
@@ -52,7 +61,7 @@ describe.skipIf(deb === "" || (VM_SKIP_REASON ?? CONTAINER_SKIP_REASON) !== null
         .trim();
       const serve = "stat -c %u /etc/note >>/etc/starts; exec httpd -f -h /etc";
       const systems = [
-        { name: "program", command: ["sh", "-c", "echo started >>starts; exec sleep 1000"] },
+        { name: "program", command: ["sh", "-c", 'echo "$@" >>starts; exec sleep 1000', "sh", ...ARGUMENTS] },
         { name: "box", image: "/srv/root.tar.gz", command: ["sh", "-c", serve] },
         { name: "vm", kernel: "/srv/kernel", initrd: "/srv/initrd", kernel_args },
       ];
@@ -70,22 +79,26 @@ describe.skipIf(deb === "" || (VM_SKIP_REASON ?? CONTAINER_SKIP_REASON) !== null
         `chmod 666 /dev/net/tun; mknod /dev/loop-control c 10 237; for n in $(seq 0 63); do mknod /dev/loop$n b 7 $n; done
        vgcreate former ${device}
        ip link add br0 up type bridge; ip address add 192.0.2.1/24 dev br0
+       ip link add br1 up type bridge
+       # A kernel without VLAN filtering cannot tag a port either.
+       unshare --net ip link add br0 type bridge vlan_filtering 1 || ln -s /bin/true /usr/local/sbin/bridge
        mkdir -p /etc/muster /etc/systemd/system/muster.service.d; touch /etc/muster/allow-containers
        echo '${JSON.stringify({ systems, engines: ENGINES })}' >/etc/muster/muster.json
        printf '[Service]\\nReadWritePaths=/srv\\n' >/etc/systemd/system/muster.service.d/local.conf
        dpkg --unpack /srv/${basename(old)}; systemd-sysusers
-       ( umask 077; mkdir -p ${DIRECTORIES}; echo 'port 7002' >${DATA}/custom/redis.conf
-         echo "require('console').listen('unix/:./admin.sock')" | tee ${DATA}/app.lua >${DATA}/app/app.lua )
-       chown -R muster: ${DATA} '/srv/private data'
+       ( umask 077; mkdir -p ${DIRECTORIES} /srv/granted; echo 'port 7002' >${DATA}/custom/redis.conf
+         echo "os.execute('echo ran >>/srv/granted/log') require('console').listen('unix/:./admin.sock')" | tee ${DATA}/app.lua >${DATA}/app/app.lua )
+       chown -R muster: ${DATA} '/srv/private data' /srv/granted
        dpkg --configure muster; muster up
        cd /root; umask 077; printf shop:a-long-secret >login; printf copier:a-long-secret >repl
        muster zones create a
        ${register.join("\n")}
        muster version apply
        muster networks create lan 192.0.2.0/24 --gateway 192.0.2.1; muster networks connect lan --bridge br0
-       muster instances create program --system program --memory 128M
+       muster networks create tagged 198.51.100.0/24; muster networks connect tagged --bridge br1 --vlan 7
+       muster instances create program --system program --memory 128M --disk 1G --param 'flags=-a  -b' --param token=t
        muster instances create box --system box --disk 1G --network lan
-       muster instances create vm --system vm --disk 1G --bridge br0`,
+       muster instances create vm --system vm --disk 1G --network tagged`,
       );
     });
     afterAll(async () => {
@@ -112,8 +125,12 @@ describe.skipIf(deb === "" || (VM_SKIP_REASON ?? CONTAINER_SKIP_REASON) !== null
        done`,
       );
       await eventually("curl -sf 192.0.2.2/starts").toBe("33\n33\n");
-      await eventually(`find ${DATA} -name starts -exec cat {} +`).toBe("started\nstarted\n");
-      expect(await run("ip -oneline link show master br0 | wc -l")).toBe("2\n");
+      await eventually(`find ${DATA} -name starts -exec cat {} +`).toMatch(
+        /^(--name=program --data \/\S+ -a -b t\n)\1$/,
+      );
+      for (const warning of [/program .* shows OSP_TOKEN/, /vm .* br1 does not separate VLAN 7/])
+        await eventually("muster status --all || true").toMatch(warning);
+      expect(await run("ip -oneline link show | grep -c 'master br[01]'")).toBe("2\n");
     }
 
     async function maintainExistingVolumeGroup(): Promise<void> {
@@ -123,21 +140,30 @@ describe.skipIf(deb === "" || (VM_SKIP_REASON ?? CONTAINER_SKIP_REASON) !== null
       expect(await run(`pvs --noheadings -o pv_attr ${device}`)).not.toContain("a");
     }
 
+    async function restartDatabasesWithGrantedDirectory(): Promise<void> {
+      await run(`rm /srv/granted/log; kill $(${DATABASE_PIDS})`);
+      await eventually("cat /srv/granted/log").toBe("ran\nran\n");
+      await eventually(DATABASE_USERS).toMatch(/^(?:\d{10} ){2}muster muster muster\n$/);
+      await eventually(`${NOT_ISOLATED} | grep -c 'set .isolated. to true'`).toBe("3\n");
+    }
+
     async function restartDatabasesIntoUnits(): Promise<void> {
-      await run(`kill $(${DATABASE_PIDS})`);
-      await eventually(`for pid in $(${DATABASE_PIDS}); do ps -o user:12= $pid; done | xargs`).toMatch(
-        /^(?:\d{10} ){4}muster\n$/,
+      await run(
+        `sed -i 's/"engine":/"isolated":true,&/g' /etc/muster/muster.json; systemctl restart muster
+         kill $(${DATABASE_PIDS})`,
       );
+      await eventually(DATABASE_USERS).toMatch(/^(?:\d{10} ){4}muster\n$/);
       await eventually(NOT_ISOLATED).toMatch(/^.*the command failed in an isolated systemd unit.*\n$/);
       await eventually("muster replicasets | grep -c ' online '").toBe("5\n");
       await eventually(redis("get kept")).toBe("1\n1\n1\n");
       await run("for name in blank custom app hidden; do muster databases backup $name; done");
     }
 
-    test("keep their processes, files and permissions, and are isolated from their next start", async () => {
+    test("keep their processes, files, arguments and permissions, and custom commands are isolated on request", async () => {
       await upgradeWithoutRestartingWorkloads();
       await restartInstancesWithFilesAndBridges();
       await maintainExistingVolumeGroup();
+      await restartDatabasesWithGrantedDirectory();
       await restartDatabasesIntoUnits();
     });
   },
