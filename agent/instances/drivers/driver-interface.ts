@@ -5,6 +5,9 @@ import type { MigrationRole } from "#shared/instances/migration-outcome.ts";
 import type { DiskForm, InstanceKind } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
+/** Prefix of agent-owned temporary directories of an instance. The guest's user cannot plant files there. */
+export const SCRATCH_PREFIX = "scratch-";
+
 /** An instance's resource limits. Memory is in MiB. */
 export interface Limits {
   readonly memory: number;

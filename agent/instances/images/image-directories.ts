@@ -9,7 +9,7 @@ import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { raceAbort } from "#agent/lib/timeouts.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { isArchive, type ImageFile } from "#shared/model/images.ts";
-import { expandInSandbox } from "./expand-in-sandbox.ts";
+import { expandInSandbox } from "#agent/instances/drivers/guest/expand-in-sandbox.ts";
 
 const SYNC_TIMEOUT_MS = 600_000;
 /** Suffix of the file that names the directory with which an instance was last started. */

@@ -1,6 +1,7 @@
 import { lstat, mkdir, mkdtemp, mkdtempDisposable, readdir, rename } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 
+import { SCRATCH_PREFIX, type InstancePaths } from "#agent/instances/drivers/driver-interface.ts";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
@@ -16,8 +17,7 @@ import { pack, type ArchiveStream } from "#agent/instances/storage/archives/tar-
 import { qcow2Files } from "./disks/qcow2-files.ts";
 import { DISK_FILE_PREFIX, RAW_FILES, rawFileOf, allocatedBytesOf } from "./disks/raw-files.ts";
 import { pruneRetired, retire, RETIRED_DIRECTORY, retiredEntries } from "./disks/retired-disks.ts";
-import { SCRATCH_PREFIX, type DiskStore, type DiskOwner } from "./disks/disk-store-interface.ts";
-import type { InstancePaths } from "#agent/instances/drivers/driver-interface.ts";
+import type { DiskStore, DiskOwner } from "./disks/disk-store-interface.ts";
 import { requirePlainUuid } from "#agent/instances/path-component-validation.ts";
 import { INSTALL_MARKER, readMarker, writeMarker, type InstallMarker } from "./install-marker.ts";
 

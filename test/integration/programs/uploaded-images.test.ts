@@ -32,7 +32,7 @@ test.skipIf(!canMount).each([
 ])("unpacking is stopped when it reaches the host's reserve of %s", async (_, fill) => {
   await using directory = await temporary();
   const script = `
-    import { expandInSandbox } from "#agent/instances/images/expand-in-sandbox.ts";
+    import { expandInSandbox } from "#agent/instances/drivers/guest/expand-in-sandbox.ts";
     const options = { cwd: "${directory.path}", signal: AbortSignal.timeout(20_000) };
     console.log(await expandInSandbox(["sh", "-c", "${fill}; exec sleep infinity"], options).catch(String));`;
   const setup = `mount -t tmpfs -o size=1m,nr_inodes=100 small ${directory.path}; exec "$@"`;

@@ -6,7 +6,7 @@ import { fileURLToPath } from "node:url";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { CONTAINER_IDS } from "#agent/privileged/container-config.ts";
 import { runTool, toolErrorMessage } from "#agent/host/programs/run-tool.ts";
-import { expandInSandbox } from "#agent/instances/images/expand-in-sandbox.ts";
+import { expandInSandbox } from "#agent/instances/drivers/guest/expand-in-sandbox.ts";
 import type { SandboxOptions } from "#agent/host/supervision/sandbox.ts";
 import { imageProcessOf, type ImageProcess } from "#shared/instances/oci-config.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";

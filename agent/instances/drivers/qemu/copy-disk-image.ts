@@ -1,15 +1,5 @@
 // oxlint-disable-next-line no-restricted-imports -- reads images, and converts them in a private directory
-import {
-  chmod,
-  constants,
-  copyFile,
-  lstat,
-  mkdtempDisposable,
-  open,
-  rename,
-  truncate,
-  writeFile,
-} from "node:fs/promises";
+import { constants, copyFile, lstat, mkdtempDisposable, open, rename } from "node:fs/promises";
 import { dirname, join } from "node:path";
 
 import { Type } from "typebox";
@@ -17,8 +7,8 @@ import { Value } from "typebox/value";
 
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { redactImageSource } from "#agent/instances/drivers/guest/image-cache.ts";
-import { expandInSandbox } from "#agent/instances/images/expand-in-sandbox.ts";
-import { SCRATCH_PREFIX } from "#agent/instances/storage/disks/disk-store-interface.ts";
+import { expandInSandbox } from "#agent/instances/drivers/guest/expand-in-sandbox.ts";
+import { SCRATCH_PREFIX } from "#agent/instances/drivers/driver-interface.ts";
 import type { Image } from "#agent/ports/instances.ts";
 import { runTool, toolErrorMessage } from "#agent/host/programs/run-tool.ts";
 
@@ -83,15 +73,16 @@ async function convertInSandbox(image: string, disk: string, signal: AbortSignal
   const built = join(scratch.path, "disk");
   const { size, mode } = await lstat(disk);
   await copyFile(image, join(scratch.path, "image"), constants.COPYFILE_FICLONE);
-  await writeFile(built, "");
-  await truncate(built, size);
+  await using file = await open(built, "wx");
+  await file.truncate(size);
   await expandInSandbox(["qemu-img", ...convertArguments("qcow2", "image", "disk")], {
     cwd: scratch.path,
     signal,
   });
   const result = await lstat(built);
-  if (!result.isFile() || result.size !== size) throw new Error("the converted image has the wrong size");
-  await chmod(built, mode);
+  if (result.ino !== (await file.stat()).ino || result.size !== size)
+    throw new Error("the converted image was replaced or resized");
+  await file.chmod(mode);
   await rename(built, disk);
 }
 

@@ -1,8 +1,5 @@
 import type { Instance } from "#shared/registry/records/instance.ts";
 
-/** Prefix of agent-owned temporary directories of an instance. The guest's user cannot plant files there. */
-export const SCRATCH_PREFIX = "scratch-";
-
 /** An instance disk's UUID and its size in MiB. */
 export type Disk = Pick<Instance["disks"][number], "uuid" | "size">;
 

@@ -1,11 +1,12 @@
 import { mkdtemp, rename } from "node:fs/promises";
 import { dirname, join } from "node:path";
 
+import { SCRATCH_PREFIX } from "#agent/instances/drivers/driver-interface.ts";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { syncDirectory } from "#agent/lib/files/atomic-write.ts";
 import { qemuImg } from "#agent/instances/drivers/qemu/copy-disk-image.ts";
 import { listDiskFiles, rawFileOf, allocatedBytesOf } from "./raw-files.ts";
-import { SCRATCH_PREFIX, type DiskStore, type DiskOwner } from "./disk-store-interface.ts";
+import type { DiskStore, DiskOwner } from "./disk-store-interface.ts";
 
 const MIB = 1024 * 1024;
 /** Extension of qcow2 disk files, which an imported archive cannot contain; see `ArchiveExtractor`. */

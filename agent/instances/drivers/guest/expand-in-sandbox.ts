@@ -1,9 +1,9 @@
 import { statfs } from "node:fs/promises";
 
 import { runInSandbox, type SandboxOptions } from "#agent/host/supervision/sandbox.ts";
-import { usableBytes } from "#agent/instances/drivers/guest/image-cache.ts";
 import { spaceOf } from "#agent/lib/files/disk-space.ts";
 import { IMPORT_RESERVE_RATIO } from "#shared/lib/limits.ts";
+import { usableBytes } from "./image-cache.ts";
 
 const CHECK_MS = 50;
 
