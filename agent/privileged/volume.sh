@@ -81,7 +81,7 @@ offer() {
 	if [ "$(numbersOf "$node")" != "$(numbersOf "$device")" ]; then
 		rm -f "$node"
 		# shellcheck disable=SC2046
-		mknod --mode=600 "$node" b $(numbersOf "$device")
+		mknod --mode=600 "$node" b $(printf '%d ' $(numbersOf "$device"))
 	fi
 	[ "$2" != - ] || return 0
 	chown "$1:$1" "$node"
