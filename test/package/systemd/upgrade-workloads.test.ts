@@ -9,7 +9,7 @@ import { makeGuest, VM_SKIP_REASON } from "#test/support/instances/vm-guest.ts";
 
 import { SystemdHosts } from "./hosts.ts";
 import { packReleased } from "./old-package.ts";
-import { uncompressedPackage } from "./package-setup.ts";
+import { restartUnitsScript, uncompressedPackage } from "./package-setup.ts";
 
 // Upgrades a 0.3.0 host with every kind of workload by only installing the current package.
 
@@ -119,11 +119,8 @@ describe.skipIf(deb === "" || (VM_SKIP_REASON ?? CONTAINER_SKIP_REASON) !== null
     }
 
     async function restartInstancesWithFilesAndBridges(): Promise<void> {
-      await run(
-        `for name in program box vm; do
-         muster jobs wait $(${CURL}/instances/$name/shutdown -X PUT -d '{"timeout": 0}'); muster instances start $name
-       done`,
-      );
+      await run(restartUnitsScript("muster-instance-*"));
+      await eventually("muster instances | grep -c ' running '").toBe("3\n");
       await eventually("curl -sf 192.0.2.2/starts").toBe("33\n33\n");
       await eventually(`find ${DATA} -name starts -exec cat {} +`).toMatch(
         /^(--name=program --data \/\S+ -a -b t\n)\1$/,
