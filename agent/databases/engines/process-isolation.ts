@@ -53,7 +53,7 @@ export function isolationOf(
 
 /**
  * Whether a command was first found running as the agent's user. It may then use any of the agent's directories, such
- * as those in `ReadWritePaths=`, long after a trial has passed. The answer is stored, because the pid file changes.
+ * as those in `ReadWritePaths=`, long after a trial has passed. The result is stored, because the pid file changes.
  */
 async function predatesIsolation(workDir: string, directory: string): Promise<boolean> {
   const file = join(directory, "predates-isolation");
