@@ -14,6 +14,9 @@ import { EXPORT_TASK, RECREATE_DISKS_TASK } from "./operation-plans.ts";
 import { DELETE_BACKUP_TASK, RESTORE_TASK } from "./backup-plans.ts";
 
 const MIB = 2 ** 20;
+/** The rules levels of the first agents that retain superseded files, and removed disks. */
+const FILES_KEPT_SINCE = 4;
+const REMOVED_DISKS_KEPT_SINCE = 5;
 
 type State = Readonly<RegistryState>;
 
@@ -31,12 +34,14 @@ export function instanceLosses(before: Instance, state: State): Loss[] {
       : `Instance ${name} is deleted with ${contentOf(disks)}.`;
     return [dataLoss(text)];
   }
-  if (after.installed > before.installed) return [reinstallLoss(state, before, after)];
   const removed = disks.flatMap((disk, i) =>
     after.disks.some((one) => one.uuid === disk.uuid)
       ? []
-      : dataLoss(`Disk ${i} of instance ${name} (${formatBytes(disk.size * MIB)}) is deleted.`),
+      : dataLoss(
+          `Disk ${disk.name ?? i} of instance ${name} (${formatBytes(disk.size * MIB)}) is deleted. ${retention(state, before, REMOVED_DISKS_KEPT_SINCE)}`,
+        ),
   );
+  if (after.installed > before.installed) return [reinstallLoss(state, before, after), ...removed];
   return [...removed, ...replicaLosses(state, before, after), ...downtime(before, after)];
 }
 
@@ -119,12 +124,12 @@ function contentOf(disks: Instance["disks"]): string {
   return disks.length === 1 ? `its disk (${size})` : `its ${disks.length} disks (${size})`;
 }
 
-function retention(state: State, instance: Instance): string {
-  return keepsFiles(state, instance) && !DISK_TEMPLATES[instance.diskTemplate].inVolumes
+function retention(state: State, instance: Instance, since?: number): string {
+  return keepsFiles(state, instance, since) && !DISK_TEMPLATES[instance.diskTemplate].inVolumes
     ? "The previous files stay on the host for a day, if there is free space."
-    : "The instance's previous data is not kept.";
+    : "The previous data is not kept.";
 }
 
-function keepsFiles({ members }: State, instance: Instance): boolean {
-  return levelOfVersion(members.get(assignedHostOf(instance) ?? "")?.software_version ?? "") >= 4;
+function keepsFiles({ members }: State, instance: Instance, since = FILES_KEPT_SINCE): boolean {
+  return levelOfVersion(members.get(assignedHostOf(instance) ?? "")?.software_version ?? "") >= since;
 }

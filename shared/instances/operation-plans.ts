@@ -172,6 +172,17 @@ export function reinstallInstance(
   return { ...plan, steps };
 }
 
+/**
+ * Lets a plan pass although the host cannot install the present image, which the reinstall is about to replace. Any
+ * other failure of the host recurs in the reinstall.
+ */
+export function beforeReinstall(plan: InstancePlan): InstancePlan {
+  return {
+    ...plan,
+    steps: plan.steps.map((step) => (step.do === "hosts" ? { ...step, lenient: true } : step)),
+  };
+}
+
 /** Plans renaming an instance, which must be stopped. */
 export function renameInstance(view: ClusterView, instance: Instance, name: string): InstancePlan {
   const { uuid } = instance;

@@ -13,6 +13,7 @@ import { validateDiskOptions, withRoundedDiskSizes } from "#shared/registry/quer
 import { policyOf } from "#shared/registry/queries/instance-policy.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { sortedTags } from "#shared/registry/records/shared-field-schemas.ts";
+import { matchDevices } from "./device-matching.ts";
 import { invalid } from "./draft.ts";
 import { compact, formatSize, mibOf, unmask } from "./section.ts";
 import { findGroup, findHost } from "./sections/cluster-and-hosts.ts";
@@ -88,13 +89,17 @@ export function maskedInstance<T extends Pick<InstanceDescription, "env" | "para
   return { ...one, env: maskedEnvironment(one.env), params: withoutSecrets(one.params) };
 }
 
+type Disk = Instance["disks"][number];
+
 interface Context {
   readonly view: ClusterView;
   readonly path: DocumentPath;
   readonly newUuid: () => string;
+  /** Whether the disks that a description omits are removed. */
+  readonly prunes?: boolean;
 }
 
-/** Fills in a description's defaults. Disks and NICs are matched with those of `existing` by position. */
+/** Fills in a description's defaults. Disks and NICs keep the identity that they have in `existing`. */
 export function defineInstance(
   context: Context,
   name: string,
@@ -107,11 +112,7 @@ export function defineInstance(
   const { system, kind } = isSameImage ? existing : pinImage(view, spec.image);
   const { std } = policyOf(view.registry);
   const max = mibOf(spec.memory ?? std["memory-size"]);
-  const disks = (spec.disks ?? []).map((disk, index) => ({
-    uuid: existing?.disks[index]?.uuid ?? newUuid(),
-    name: typeof disk === "object" ? disk.name : null,
-    size: mibOf(typeof disk === "object" ? disk.size : disk),
-  }));
+  const disks = defineDisks(context, spec.disks ?? [], existing);
   const diskTemplate =
     spec.disk_template ?? existing?.diskTemplate ?? (disks.length > 0 ? "file" : "diskless");
   const format = (spec.disk_format ?? existing?.diskFormat) === "qcow2" && ({ diskFormat: "qcow2" } as const);
@@ -143,7 +144,7 @@ export function defineInstance(
     disks,
     diskTemplate,
     ...format,
-    nics: (spec.nics ?? [{}]).map((nic, index) => defineNic(context, index, nic, existing?.nics[index])),
+    nics: defineNics(context, spec.nics ?? [{}], existing?.nics ?? []),
     params,
     ...compact({ hvparams, env, backupIntervalH }),
     tags: sortedTags(spec.tags ?? []),
@@ -152,32 +153,69 @@ export function defineInstance(
   });
 }
 
+function defineDisks(
+  { path, newUuid, prunes = false }: Context,
+  specs: NonNullable<InstanceSpec["disks"]>,
+  instance?: Instance,
+): Instance["disks"] {
+  const existing = instance?.disks ?? [];
+  const listed = specs.map((disk) =>
+    typeof disk === "object"
+      ? { name: disk.name, size: mibOf(disk.size) }
+      : { name: null, size: mibOf(disk) },
+  );
+  const matches = matchDevices<Omit<Disk, "uuid">, Disk>(listed, existing, {
+    path: [...path, "disks"],
+    noun: "disk",
+    keys: ["name"],
+    traits: ["size"],
+    removes: prunes,
+  });
+  const disks: Disk[] = listed.map((disk, index) => ({ uuid: matches[index]?.uuid ?? newUuid(), ...disk }));
+  // An omitted disk that is kept also keeps its index, by which the workload finds it.
+  for (const [index, disk] of existing.entries())
+    if (!prunes && !matches.includes(disk)) disks.splice(index, 0, disk);
+  const [[first], [system]] = [disks, existing];
+  if (instance && INSTANCE_KINDS[instance.kind].isGuest && first && system && first.uuid !== system.uuid)
+    throw invalid(
+      [...path, "disks"],
+      `must begin with ${system.name ?? "the present first disk"}, which holds the system`,
+    );
+  return disks;
+}
+
 /** A NIC keeps its MAC address, and within its network its IP address. */
-function defineNic(
-  { view, path, newUuid }: Context,
-  index: number,
-  spec: NicSpec,
-  existing?: NicRequest,
-): NicRequest {
-  const { name = null, mode = null, link = null, vlan = null } = spec;
-  const network =
-    spec.network === undefined
-      ? null
-      : (findNetwork(view.registry, spec.network) ?? view.registry.networks.get(spec.network))?.uuid;
-  if (network === undefined)
-    throw invalid([...path, "nics", String(index), "network"], `the network ${spec.network} does not exist`);
-  const pooled = existing?.network === network ? existing.ip : POOL;
-  const ip = spec.ip !== undefined && spec.ip !== POOL ? spec.ip : network === null ? null : pooled;
-  return {
-    uuid: existing?.uuid ?? newUuid(),
-    name,
-    mac: spec.mac ?? existing?.mac ?? null,
-    ip,
-    mode,
-    link,
-    vlan,
-    network,
-  };
+function defineNics(
+  { view: { registry }, path, newUuid }: Context,
+  specs: readonly NicSpec[],
+  existing: readonly NicRequest[],
+): readonly NicRequest[] {
+  const listed = specs.map((spec, index): Omit<NicRequest, "uuid"> => {
+    const { name = null, mac = null, ip = POOL, mode = null, link = null, vlan = null } = spec;
+    const network =
+      spec.network === undefined
+        ? null
+        : (findNetwork(registry, spec.network) ?? registry.networks.get(spec.network))?.uuid;
+    if (network === undefined)
+      throw invalid(
+        [...path, "nics", String(index), "network"],
+        `the network ${spec.network} does not exist`,
+      );
+    return { name, mac, ip: ip === POOL ? null : ip, mode, link, vlan, network };
+  });
+  const matches = matchDevices(listed, existing, {
+    path: [...path, "nics"],
+    noun: "NIC",
+    keys: ["name", "mac", "ip", "network", "link"],
+    traits: ["network", "link", "vlan"],
+    removes: true,
+  });
+  return listed.map((nic, index) => {
+    const before = matches[index];
+    const pooled = before?.network === nic.network ? before.ip : POOL;
+    const ip = nic.ip ?? (nic.network === null ? null : pooled);
+    return { uuid: before?.uuid ?? newUuid(), ...nic, mac: nic.mac ?? before?.mac ?? null, ip };
+  });
 }
 
 /** Returns the order with which the leader places and creates an instance. */

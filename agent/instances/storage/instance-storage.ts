@@ -271,16 +271,26 @@ export class InstanceStorage {
   /** Clears the first disk and the home directory for a reinstall. Resolves with the uuids of the data disks, which stay. */
   async #retireSystem(instance: StoredInstance, { installed }: InstallMarker): Promise<readonly string[]> {
     const [store, owner] = [this.#storeOf(instance), this.#ownerOf(instance)];
-    const { uuid, directory } = owner;
+    const { directory } = owner;
     const [first] = instance.disks;
-    const files = first === undefined ? [] : [store, RAW_FILES].map((one) => one.pathOf(owner, first.uuid));
-    const paths = (await readdir(directory)).map((name) => join(directory, name));
-    const system = paths.filter((path) => path === join(directory, HOME) || files.includes(path));
-    await retire(dirname(directory), { uuid, installed }, system);
-    // A logical volume is not a file in the instance's directory, so it is deleted instead of moved aside.
-    if (first !== undefined) await store.remove(owner, first.uuid);
+    await this.#retireDisks({ ...instance, installed }, first ? [first.uuid] : [], [join(directory, HOME)]);
     await pruneRetired(dirname(directory), (first?.size ?? 0) * MIB);
     return [...(await store.list(owner)).keys(), ...(await RAW_FILES.list(owner)).keys()];
+  }
+
+  /** Moves disks aside, together with `otherPaths` of the instance's directory. */
+  async #retireDisks(
+    instance: StoredInstance,
+    disks: readonly string[],
+    otherPaths: readonly string[] = [],
+  ): Promise<void> {
+    const [store, owner] = [this.#storeOf(instance), this.#ownerOf(instance)];
+    const files = disks.flatMap((disk) => [store, RAW_FILES].map((one) => one.pathOf(owner, disk)));
+    const present = (await readdir(owner.directory)).map((name) => join(owner.directory, name));
+    const paths = present.filter((path) => files.includes(path) || otherPaths.includes(path));
+    await retire(dirname(owner.directory), instance, paths);
+    // A logical volume is not a file in the instance's directory, so it is deleted instead of moved aside.
+    for (const disk of disks) await store.remove(owner, disk);
   }
 
   /**
@@ -327,11 +337,12 @@ export class InstanceStorage {
     if (lost.length > 0) throw new DisksLostError(directory, lost);
     const isDesired = (disk: string): boolean => instance.disks.some(({ uuid }) => uuid === disk);
     const arrived = store.raw === undefined ? [] : (await RAW_FILES.list(owner)).keys();
-    if (![...existing.keys(), ...arrived].every(isDesired)) await confirm?.();
+    const removed = [...existing.keys(), ...arrived].filter((disk) => !isDesired(disk));
+    if (removed.length > 0) await confirm?.();
     await makeHome(directory);
     for (const name of await readdir(directory))
       if (name.startsWith(SCRATCH_PREFIX)) await WorkloadPath.entry(join(directory, name)).remove();
-    for (const disk of existing.keys()) if (!isDesired(disk)) await store.remove(owner, disk);
+    if (removed.length > 0) await this.#retireDisks(instance, removed);
     const imported = isInUse ? [] : await importRawFiles(store, owner, instance.disks);
     for (const disk of instance.disks) {
       const usable = existing.get(disk.uuid);

@@ -3,6 +3,7 @@ import { resolveImage } from "#shared/instances/image-offers.ts";
 import { planOnLeader } from "#shared/instances/leader-placement-steps.ts";
 import { withAddresses } from "#shared/instances/nics.ts";
 import {
+  beforeReinstall,
   changeInstance,
   deleteInstance,
   reinstallInstance,
@@ -52,12 +53,10 @@ function planInstance(draft: Draft, name: string, spec: InstanceSpec): void {
   const { image } = spec;
   if (image !== undefined && image !== existing?.system && resolveImage(view, image) === null)
     throw invalid([...path, "image"], `the image ${image} does not exist; see \`muster images\``);
-  const context = { view, path, newUuid: options.newUuid };
-  const defined = defineInstance(context, name, spec, existing);
-  const keptDisks = options.prunes ? [] : (existing?.disks.slice(defined.disks.length) ?? []);
-  if (keptDisks.length > 0)
+  const context = { view, path, newUuid: options.newUuid, prunes: options.prunes };
+  const desired = defineInstance(context, name, spec, existing);
+  if (desired.disks.length > (spec.disks?.length ?? 0))
     draft.notes.push(`Instance ${name} keeps the disks that are not listed; --prune deletes them.`);
-  const desired = { ...defined, disks: [...defined.disks, ...keptDisks] };
   const after = describeInstance(view, desired);
   const fields =
     existing === undefined
@@ -126,16 +125,29 @@ function changeSteps({ view }: Draft, before: Instance, desired: DefinedInstance
   const needsRestart =
     differs("system", "params", "env", "hvparams") ||
     (isVm ? differs("memory", "vcpus") : differs("disks", "nics"));
-  const plans = [
+  const preparation = [
     (stops || (before.wanted === "offline" && state !== "offline")) && stopInstance(view, before),
     changeInstance(view, before, changes),
+  ];
+  const plans = [
+    ...preparation.map((plan) => (plan && reinstalls ? beforeReinstall(plan) : plan)),
     reinstalls && reinstallInstance(view, before, { system, params }),
+    stops && state === "up" && { steps: [startAfterFailure(before)] },
     isUp && needsRestart && restartInstance(view, before),
     !isUp && state === "up" && startInstance(view, before),
     before.wanted !== "offline" && state === "offline" && stopInstance(view, before, { offline: true }),
   ];
   const tags = tagCommands({ of: "instance", id: before.uuid }, before.tags, desired.tags);
   return [...stepsOf(tags), ...plans.flatMap((plan) => (plan === false ? [] : plan.steps))];
+}
+
+/**
+ * Keeps a failed change from leaving an instance stopped, which a corrected manifest would take for the operator's
+ * choice. The host may yet complete the reinstall, so the disks count as holding data again.
+ */
+function startAfterFailure({ uuid, made }: Instance): StepSpec {
+  const types = made ? (["instance.made", "instance.start"] as const) : (["instance.start"] as const);
+  return { do: "commands", commands: types.map((type) => ({ type, uuid })), only: "rollback" };
 }
 
 export const instancesSection: Section = {

@@ -51,7 +51,9 @@ describe.skipIf(SKIP_REASON !== null)(SKIP_REASON ?? "OCI images", () => {
     layout = makeOciLayout(root);
     execFileSync("skopeo", ["copy", `oci:${layout}:1`, `docker-archive:${root}/saved.tar:shop:1`]);
     execFileSync("tar", ["-czf", "oci.tgz", "-C", layout, "."], { cwd: root });
+    execFileSync("sh", ["-c", "head -c 20000 oci.tgz >truncated.tgz"], { cwd: root });
     const images = [
+      { name: "broken", kind: "container", image: join(root, "truncated.tgz") },
       { name: "shop", kind: "container", image: join(root, "oci.tgz") },
       { name: "saved", image: join(root, "saved.tar"), command: ["migrate", "up"] },
     ];
@@ -131,6 +133,16 @@ describe.skipIf(SKIP_REASON !== null)(SKIP_REASON ?? "OCI images", () => {
     await expect(typed(reinstall)).rejects.toThrow("use --force");
     await typed(`${reinstall} --force`);
     await untilPrinted("copy", "runs serve as 1000:");
+  });
+
+  test("a manifest or a reinstall repairs a container whose image could not be unpacked", async () => {
+    const apply = (image: string) =>
+      `echo 'instances: {app: {image: ${image}, disks: [1G]}}' | muster apply -f - --force`;
+    for (const repair of [apply("shop"), "muster instances reinstall app --image shop --force"]) {
+      await expect(typed(apply("broken"))).rejects.toThrow("desired state");
+      await typed(repair);
+      await vi.waitFor(async () => expect((await shown("app")).status).toBe("running"), LONG);
+    }
   });
 
   test("a container without disks restarts on another host when its own is lost", async () => {

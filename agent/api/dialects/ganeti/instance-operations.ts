@@ -9,6 +9,7 @@ import {
   changeInstance,
   deleteInstance,
   growDisk,
+  beforeReinstall,
   reinstallInstance,
   renameInstance,
   restartInstance,
@@ -233,7 +234,7 @@ export const instanceOperationRoutes = defineRoutes("Instances", (route, { queri
       return submit(
         jobs,
         request,
-        part("OP_INSTANCE_SHUTDOWN", params, (one) => stopInstance(queries, one)),
+        part("OP_INSTANCE_SHUTDOWN", params, (one) => beforeReinstall(stopInstance(queries, one))),
         part("OP_INSTANCE_REINSTALL", summary, (one) => {
           const system = os === undefined ? {} : { system: pinImage(queries, os).system };
           return reinstallInstance(queries, one, { ...system, params: mergedParams(one, osparams) });

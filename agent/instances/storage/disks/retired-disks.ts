@@ -7,7 +7,7 @@ import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
 import { syncDirectory } from "#agent/lib/files/atomic-write.ts";
 import { isRetiredKept } from "#shared/instances/disk-space-reserve.ts";
 
-/** The directory, beside those of the instances, for files that a reinstall or a replacement has superseded. */
+/** The directory, beside those of the instances, for removed disks, and files that a reinstall or a replacement has superseded. */
 export const RETIRED_DIRECTORY = "muster-retired";
 
 /** Superseded instance files are kept under `UUID.INSTALLATION`. Entries with other names are never removed. */

@@ -71,6 +71,18 @@ test("retains the previous system after a reinstall, even if an attempt fails", 
   expect(await storage.list()).toEqual(["i-1"]);
 });
 
+test("retains a removed disk, and leaves the others in place", async () => {
+  const [logs, data] = [
+    { ...disk, uuid: "logs" },
+    { ...disk, uuid: "data" },
+  ];
+  await storage.ensure({ ...instance, disks: [disk, logs, data] });
+  await writeFile(path("disk-logs"), "logs");
+  await storage.ensure({ ...instance, disks: [disk, data] });
+  expect(await readdir(path())).toEqual(["disk-d-1", "disk-data", "home", "installed"]);
+  expect(await readFile(retired("i-1.7", "disk-logs"), "utf8")).toBe("logs");
+});
+
 test("prunes expired retired files and keeps unrelated files", async () => {
   await storage.ensure({ ...instance, disks: [disk] });
   await storage.retire({ ...instance, disks: [disk] });
