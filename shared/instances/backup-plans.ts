@@ -1,4 +1,5 @@
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
+import { isRecord } from "#shared/lib/json.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { InstanceBackup } from "#shared/model/instance-backups.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
@@ -34,7 +35,7 @@ const HOUR_MS = 3_600_000;
 
 type State = Readonly<RegistryState>;
 /** A backup and a host that can read it. */
-type Located = Pick<InstanceBackup, "id" | "disks"> & { readonly peer: MemberId };
+type Located = Pick<InstanceBackup, "id" | "disks" | "spec"> & { readonly peer: MemberId };
 
 /** Returns why an instance can have no backups, or null if it can. */
 export function whyNoBackups({ kind, disks }: Pick<Instance, "kind" | "disks">): string | null {
@@ -65,9 +66,13 @@ export function restoreInstance(view: ClusterView, instance: Instance, backup: L
 
 /** Returns why a backup does not fit a VM's disks, or null if it does. Disks are matched by position. */
 export function whyDisksDiffer(
-  { id, disks }: Pick<InstanceBackup, "id" | "disks">,
+  { id, disks, spec }: Pick<InstanceBackup, "id" | "disks" | "spec">,
   instance: Pick<Instance, "disks">,
 ): string | null {
+  const names = [spec["disks"]].flat().map((disk) => (isRecord(disk) ? disk["name"] : undefined));
+  const moved = instance.disks.find(({ name }, i) => names.includes(name) && names[i] !== name);
+  if (moved !== undefined)
+    return `backup ${id} has the disk ${moved.name} at index ${names.indexOf(moved.name)}; put the VM's disks in that order`;
   const sizes = instance.disks.map(({ size }) => size);
   if (sizes.length === disks.length && disks.every((size, i) => size <= (sizes[i] ?? 0))) return null;
   return `backup ${id} has disks of ${disks.join(", ")} MiB, and needs as many, at least that large`;
