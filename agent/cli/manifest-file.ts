@@ -1,4 +1,14 @@
-import { isAlias, isMap, isNode, isScalar, isSeq, LineCounter, parseDocument, type Document } from "yaml";
+import {
+  isMap,
+  isNode,
+  isScalar,
+  isSeq,
+  LineCounter,
+  parseDocument,
+  type Document,
+  type Pair,
+  type YAMLMap,
+} from "yaml";
 
 import { checkDocument, type DocumentProblem, type DocumentPath } from "#shared/contract/check-document.ts";
 import { Manifest } from "#shared/contract/manifest.ts";
@@ -8,12 +18,11 @@ import { HTTP_BODY_BYTES_MAX } from "#shared/lib/limits.ts";
 import { CliError } from "./api-client.ts";
 import { readText } from "./read-text-file.ts";
 import { printError } from "./terminal-output.ts";
-
-const PROBLEMS_SHOWN_MAX = 20;
-/** Bounds how far aliases may multiply the document. */
-const ALIASES_MAX = 10_000;
+import { inlineAliases } from "./yaml-aliases.ts";
 
 export interface ManifestFile {
+  /** The path of the file, or `stdin`. */
+  readonly name: string;
   readonly manifest: Manifest;
   /** Formats a problem as `FILE:LINE:COLUMN: PATH: RULE`. */
   readonly locate: (problem: DocumentProblem) => string;
@@ -24,7 +33,14 @@ export async function readManifest(file: string): Promise<ManifestFile> {
   const name = file === "-" ? "stdin" : file;
   const lineCounter = new LineCounter();
   const text = await readText(file, HTTP_BODY_BYTES_MAX);
-  const document = parseDocument(text, { lineCounter, merge: true, stringKeys: true, prettyErrors: false });
+  // The library's check for repeated keys takes quadratic time.
+  const document = parseDocument(text, {
+    lineCounter,
+    merge: true,
+    stringKeys: true,
+    uniqueKeys: false,
+    prettyErrors: false,
+  });
   const placeOf = (offset: number): string => {
     const { line, col } = lineCounter.linePos(offset);
     return `${name}:${line}:${col}`;
@@ -35,6 +51,7 @@ export async function readManifest(file: string): Promise<ManifestFile> {
       syntax.code === "MULTIPLE_DOCS" ? "a manifest is one document; remove this separator" : syntax.message;
     throw new CliError(`${placeOf(syntax.pos[0])}: ${message}`);
   }
+  inlineAliases(document, (offset, rule) => new CliError(`${placeOf(offset)}: ${rule}`));
   const locate = ({ path, rule, isKey }: DocumentProblem): string => {
     const { key, value } = find(document, path);
     const node = isKey || !isScalar(value) || value.value === null ? (key ?? value) : value;
@@ -46,8 +63,8 @@ export async function readManifest(file: string): Promise<ManifestFile> {
     return isExact && isScalar(value) ? value.source : undefined;
   };
   const checked = checkDocument(Manifest, toJson(name, document), textAt);
-  if ("value" in checked) return { manifest: checked.value, locate };
-  const [last = "", ...earlier] = checked.problems.slice(0, PROBLEMS_SHOWN_MAX).map(locate).toReversed();
+  if ("value" in checked) return { name, manifest: checked.value, locate };
+  const [last = "", ...earlier] = checked.problems.map(locate).toReversed();
   for (const line of earlier.toReversed()) printError(line);
   throw new CliError(last);
 }
@@ -55,12 +72,21 @@ export async function readManifest(file: string): Promise<ManifestFile> {
 function toJson(name: string, document: Document): unknown {
   let value: unknown;
   try {
-    value = JSON.parse(JSON.stringify(document.toJS({ maxAliasCount: ALIASES_MAX })));
+    value = JSON.parse(JSON.stringify(document.toJS()));
   } catch (error) {
     throw new CliError(`${name}: its aliases cannot be resolved: ${errorMessage(error).split("\n")[0]}`);
   }
   if (value === null) throw new CliError(`${name} is empty`);
   return value;
+}
+
+const indexes = new WeakMap<YAMLMap, ReadonlyMap<unknown, Pair>>();
+
+function pairsOf(map: YAMLMap): ReadonlyMap<unknown, Pair> {
+  const index =
+    indexes.get(map) ?? new Map(map.items.map((pair) => [isScalar(pair.key) && pair.key.source, pair]));
+  indexes.set(map, index);
+  return index;
 }
 
 interface Found {
@@ -69,18 +95,17 @@ interface Found {
   readonly isExact: boolean;
 }
 
-/** Finds the node at a path, through aliases and merge keys, or else its nearest ancestor. */
+/** Finds the node at a path, through merge keys, or else its nearest ancestor. */
 function find(document: Document, path: DocumentPath): Found {
-  const resolve = (node: unknown): unknown => (isAlias(node) ? node.resolve(document) : node);
   const childOf = (parent: unknown, name: string): Omit<Found, "isExact"> | undefined => {
     if (isSeq(parent))
-      return Number(name) in parent.items ? { value: resolve(parent.items[Number(name)]) } : undefined;
+      return Number(name) in parent.items ? { value: parent.items[Number(name)] } : undefined;
     if (!isMap(parent)) return undefined;
-    const named = (text: string) => parent.items.find(({ key }) => isScalar(key) && key.source === text);
-    const own = named(name);
-    if (own !== undefined) return { key: own.key, value: resolve(own.value) };
-    const merged = resolve(named("<<")?.value);
-    return (isSeq(merged) ? merged.items : [merged]).flatMap((one) => childOf(resolve(one), name) ?? [])[0];
+    const pairs = pairsOf(parent);
+    const own = pairs.get(name);
+    if (own !== undefined) return { key: own.key, value: own.value };
+    const merged = pairs.get("<<")?.value;
+    return (isSeq(merged) ? merged.items : [merged]).flatMap((one) => childOf(one, name) ?? [])[0];
   };
   let found: Found = { value: document.contents, isExact: true };
   for (const name of path) {

@@ -4,7 +4,10 @@ import { Value } from "typebox/value";
 import { closestMatch } from "#shared/lib/closest-match.ts";
 import { isRecord, tryParseJson } from "#shared/lib/json.ts";
 
-// Checks a document that a person wrote. Unlike a plain validator, it reports every problem once, at its place.
+// Checks a document that a person wrote. Unlike a plain validator, it reports each problem once, at its place.
+
+/** Checking stops after this many problems, because describing one costs far more than writing it. */
+const PROBLEMS_MAX = 20;
 
 export type DocumentPath = readonly string[];
 
@@ -15,7 +18,7 @@ export interface DocumentProblem {
   readonly isKey?: true;
 }
 
-interface Schema {
+export interface Schema {
   readonly type?: string;
   readonly description?: string;
   readonly enum?: readonly unknown[];
@@ -54,7 +57,7 @@ export function checkDocument<T extends TSchema>(
 ): { readonly value: Static<T> } | { readonly problems: readonly DocumentProblem[] } {
   const problems: DocumentProblem[] = [];
   const value = check({ problems, textAt }, schema, document, []);
-  return problems.length > 0 ? { problems } : { value: value as Static<T> };
+  return problems.length > 0 ? { problems: problems.slice(0, PROBLEMS_MAX) } : { value: value as Static<T> };
 }
 
 /** Formats a path as a JSON Pointer (RFC 6901) without the leading slash. */
@@ -65,6 +68,7 @@ export const parsePath = (text: string): DocumentPath =>
 
 function check(context: Context, schema: Schema, given: unknown, path: DocumentPath): unknown {
   const before = context.problems.length;
+  if (before >= PROBLEMS_MAX) return given;
   const value = normalize(context, schema, given, path);
   if (context.problems.length === before && !Value.Check(schema, value))
     context.problems.push({ path, rule: `${ruleFor(schema, value)}${hintFor(value)}` });
@@ -104,6 +108,7 @@ function checkEntries(
   const { properties = {}, patternProperties = {}, required = [] } = schema;
   const [[pattern, entry] = []] = Object.entries(patternProperties);
   const entries = Object.entries(map).flatMap(([key, value]) => {
+    if (context.problems.length >= PROBLEMS_MAX) return [];
     const at = [...path, key];
     const field = Object.hasOwn(properties, key) ? properties[key] : undefined;
     if (field !== undefined) return value === null ? [] : [[key, check(context, field, value, at)] as const];

@@ -3,6 +3,8 @@ export function closestMatch(given: string, candidates: readonly string[]): stri
   let best: string | null = null;
   let least = Math.max(2, Math.floor(given.length / 4)) + 1;
   for (const candidate of candidates) {
+    // The difference in length is a lower bound, which keeps a huge input cheap.
+    if (Math.abs(given.length - candidate.length) >= least) continue;
     const edits = editDistance(given.toLowerCase(), candidate.toLowerCase());
     if (edits < least) [best, least] = [candidate, edits];
   }
