@@ -1,21 +1,26 @@
-import { DryRunEnded } from "#agent/api/http/dry-run.ts";
+import { enforceReview, needsReview } from "#agent/api/http/dry-run.ts";
 import type { ApiDeps, Commands, Jobs, WriteContext } from "./ports.ts";
+import { describeHosts } from "./settings-changes.ts";
+import type { ClusterSettings } from "#agent/ports/settings.ts";
+import { extraLoginsOf } from "#shared/databases/logins.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { Prng } from "#shared/lib/prng.ts";
-import type { EngineStatus } from "#shared/model/engine-status.ts";
-import { forecast, type Forecast, type Intent } from "#shared/planner/data-loss-forecast.ts";
-import type { Loss } from "#shared/model/data-loss-warning.ts";
+import { forecast, type HostReports, type Intent } from "#shared/planner/data-loss-forecast.ts";
 
 const BARRIER_MS_MAX = 10_000;
+/** The origins of a setting that take precedence over the registry. */
+const HOST_ORIGINS: readonly string[] = ["file", "environment", "flag"];
 
-type Deps = Pick<ApiDeps, "commands" | "queries" | "registry" | "clock">;
+type Deps = Pick<ApiDeps, "commands" | "queries" | "registry" | "clock"> & {
+  readonly settings: ClusterSettings;
+};
 
 /** Wraps the APIs' write ports with the dry run or data loss check that a `WriteContext` requests. */
 export function withLossReview(deps: Deps, jobs: Jobs): { readonly commands: Commands; readonly jobs: Jobs } {
   const { commands, queries } = deps;
   const reviewed = <T>(intent: Intent, context: WriteContext, write: () => Promise<T>): Promise<T> =>
-    context.review === undefined ? write() : review(deps, intent, context).then(write);
+    needsReview(context) ? review(deps, intent, context).then(write) : write();
   return {
     commands: {
       ...commands,
@@ -34,32 +39,61 @@ export function withLossReview(deps: Deps, jobs: Jobs): { readonly commands: Com
 }
 
 /** Runs a write's dry run or data loss check, and resolves if the write may go ahead. */
-async function review(deps: Deps, intent: Intent, { review: mode, signal }: WriteContext): Promise<void> {
-  await deps.registry.readBarrier({ timeoutMs: BARRIER_MS_MAX, ...(signal && { signal }) });
-  const { losses, refusal } = await forecastWithReports(deps, intent);
-  if (mode === "dry_run") throw refusal === null ? new DryRunEnded(losses) : AppError.of(refusal);
-  requireForce(losses);
-}
-
-/** Throws if a loss is a side effect that the caller has to accept. */
-export function requireForce(losses: readonly Loss[]): void {
-  const needingForce = losses.filter((loss) => loss.needs_force).map(({ text }) => text);
-  if (needingForce.length === 0) return;
-  const reason = `${needingForce.join(" ")} To accept this, repeat with --force (API: force=true).`;
-  throw new AppError("change_refused", { what: "make this change without losing data", reason });
-}
-
-/** Forecasts data loss. A first pass finds the relevant databases, so only their hosts are asked for reports. */
-async function forecastWithReports({ queries, registry, clock }: Deps, intent: Intent): Promise<Forecast> {
-  const run = (statusOf: (node: string) => EngineStatus | undefined): Forecast => {
+async function review(deps: Deps, intent: Intent, context: WriteContext): Promise<void> {
+  const { registry, queries, clock } = deps;
+  const { signal } = context;
+  await registry.readBarrier({ timeoutMs: BARRIER_MS_MAX, ...(signal && { signal }) });
+  const { losses, refusal } = await withHostReports(deps, (reports) => {
     const clusterView = { registry: registry.state, membership: queries.membership };
-    return forecast({ clusterView, at: clock.now(), random: new Prng(0) }, intent, statusOf);
+    return forecast({ clusterView, at: clock.now(), random: new Prng(0) }, intent, reports);
+  });
+  if (context.review === "dry_run" && refusal !== null) throw AppError.of(refusal);
+  enforceReview(context, { cluster: registry.state.cluster, losses });
+}
+
+/** Runs a forecast. A first pass finds the reports that it reads, so that only their hosts are asked. */
+export async function withHostReports<T>(deps: Deps, run: (reports: HostReports) => T): Promise<T> {
+  const [nodes, hosts] = [new Set<string>(), new Set<string>()];
+  const first = run({
+    isInGrace: (node, login) => isInGrace(deps, node, login),
+    statusOf: (node) => void nodes.add(node),
+    isOverridden(host) {
+      hosts.add(host);
+      return false;
+    },
+  });
+  return nodes.size + hosts.size === 0 ? first : run(await fetchHostReports(deps, nodes, hosts));
+}
+
+/** Fetches the status of database nodes, and the settings of hosts. */
+export async function fetchHostReports(
+  deps: Deps,
+  nodes: Iterable<string>,
+  hosts: Iterable<string> = [],
+): Promise<HostReports> {
+  const { state } = deps.registry;
+  const locations = nodeLocationsOf(state);
+  const peers = new Set([...nodes].flatMap((node) => locations.get(node)?.peer ?? []));
+  const [engines, described] = await Promise.all([
+    deps.queries.engines?.of(peers),
+    describeHosts(
+      deps,
+      [...hosts].flatMap((peer) => state.members.get(peer) ?? []),
+    ),
+  ]);
+  const statuses = [...(engines?.values() ?? [])].flat();
+  const settingsOf = (peer: string) =>
+    described.hosts.find(({ host }) => host === state.members.get(peer)?.name)?.settings ?? [];
+  return {
+    isInGrace: (node, login) => isInGrace(deps, node, login),
+    statusOf: (node) => statuses.find(({ uuid }) => uuid === node),
+    isOverridden: (peer, key) =>
+      settingsOf(peer).some((one) => one.key === key && HOST_ORIGINS.includes(one.origin)),
   };
-  const nodes = new Set<string>();
-  const first = run((node) => void nodes.add(node));
-  if (nodes.size === 0) return first;
-  const locations = nodeLocationsOf(registry.state);
-  const peers = [...nodes].flatMap((node) => locations.get(node)?.peer ?? []);
-  const statuses = [...((await queries.engines?.of(peers))?.values() ?? [])].flat();
-  return run((node) => statuses.find(({ uuid }) => uuid === node));
+}
+
+function isInGrace({ queries, clock }: Deps, uuid: string, login: string): boolean {
+  const node = queries.registry.nodes.get(uuid);
+  const previous = node === undefined ? [] : extraLoginsOf(queries.logins.open(node)).previous;
+  return previous.some(({ name, untilMs }) => name === login && untilMs > clock.now());
 }

@@ -59,6 +59,8 @@ export interface WriteContext {
   readonly signal?: AbortSignal;
   /** `dry_run`: skip the write and return what it would lose. `guard`: reject it if it loses data as a side effect. */
   readonly review?: "dry_run" | "guard";
+  /** The digest of the dry run that the caller has confirmed. The write is rejected if it would lose something else. */
+  readonly acceptedLosses?: string;
 }
 
 interface Committed<C extends Command = Command> {

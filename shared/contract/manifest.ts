@@ -1,6 +1,5 @@
 import { Type, type Static } from "typebox";
 
-import { Loss } from "#shared/model/data-loss-warning.ts";
 import { IMAGE_NAME } from "#shared/model/images.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import * as limits from "#shared/registry/limits.ts";
@@ -9,6 +8,7 @@ import { HostParameters, InstancePolicy } from "#shared/registry/records/instanc
 import { LinkMode } from "#shared/registry/records/network.ts";
 import { Address, Tags } from "#shared/registry/records/shared-field-schemas.ts";
 import { UserRole } from "#shared/registry/records/user.ts";
+import { Losses } from "./dry-run.ts";
 import {
   about,
   byName,
@@ -104,6 +104,13 @@ const UserSpec = fields({
 
 export const Manifest = fields({
   $schema: Type.String(),
+  exported_from: Type.Object(
+    { name: Type.String({ maxLength: 1024 }), id: Type.String({ maxLength: 128 }) },
+    {
+      additionalProperties: false,
+      description: "The cluster that the file describes. Deleting from another one needs force.",
+    },
+  ),
   cluster: ClusterSpec,
   settings: Settings,
   groups: byName(PlainName, GroupSpec, WORD),
@@ -152,7 +159,7 @@ export type ManifestChange = Static<typeof ManifestChange>;
 
 export const ManifestDiff = Type.Object({
   changes: Type.Array(ManifestChange),
-  losses: Type.Array(Loss),
+  ...Losses.properties,
   notes: Type.Array(Type.String()),
   /** The checksums of the image files that must be uploaded before the manifest is applied. */
   missing_files: Type.Array(Type.String()),

@@ -2,7 +2,7 @@ import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import { formatBytes, formatNameList } from "#shared/lib/human-readable-format.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts";
-import { requestedLoss, sideEffectLoss, type Loss } from "#shared/model/data-loss-warning.ts";
+import { identifiedBy, requestedLoss, sideEffectLoss, type Loss } from "#shared/model/data-loss-warning.ts";
 import {
   appliedConfiguration,
   appliedSetOf,
@@ -31,7 +31,12 @@ export interface DatabaseFacts {
   readonly places: ReadonlyMap<string, NodeLocation>;
   /** Returns a node's reported status, or undefined if its host is unresponsive. */
   readonly statusOf: (node: string) => EngineStatus | undefined;
+  /** Whether a node still accepts a login's replaced password. */
+  readonly isInGrace: (node: string, login: string) => boolean;
 }
+
+/** The facts about databases that the registry lacks, or holds encrypted. */
+export type DatabaseReports = Pick<DatabaseFacts, "statusOf" | "isInGrace">;
 
 type Params = Readonly<Record<string, unknown>>;
 
@@ -120,7 +125,7 @@ function memoryLosses(facts: DatabaseFacts, set: ReplicaSet, nodes: readonly Reg
     ];
   const used = Math.max(0, ...reports.filter(({ counts }) => counts?.keys !== 0).map(memoryInUse));
   const text = `Database ${nameOf(set)} uses ${formatBytes(used)} of memory. With a limit of ${formatBytes(limit)} it evicts data or refuses writes.`;
-  return used > limit ? [sideEffectLoss(text)] : [];
+  return used > limit ? [identifiedBy(sideEffectLoss(text), "memory", set.uuid, limit)] : [];
 }
 
 /** A running database that becomes `safe` would still acknowledge unconfirmed writes of users that muster does not manage. */
@@ -168,6 +173,9 @@ function changeLosses(facts: DatabaseFacts, change: SetChange): Loss[] {
     ...(["name", "port"] as const).filter(
       (key) => set[key] !== undefined && (change[key] ?? set[key]) !== set[key],
     ),
+    ...(set.readPort !== undefined && change.read_port !== undefined && change.read_port !== set.readPort
+      ? ["read port"]
+      : []),
     ...((change.new_password ?? change.user) ? ["password"] : []),
   ];
   const text = `Applications that use the former ${outdated.join(" or ")} of database ${nameOf(set)} can no longer connect.`;
@@ -176,17 +184,24 @@ function changeLosses(facts: DatabaseFacts, change: SetChange): Loss[] {
     ...directWriteLosses(facts, set, change),
     ...bypassLosses(facts, set, change.promise ?? set.promise),
     ...(outdated.length > 0 ? [requestedLoss("writes", text)] : []),
-    ...accessLosses(set, change),
+    ...accessLosses(facts, set, change),
   ];
 }
 
-function accessLosses(set: ReplicaSet, { login, tls, cutover }: SetChange): Loss[] {
+function accessLosses(
+  { isInGrace }: DatabaseFacts,
+  set: ReplicaSet,
+  { login, tls, cutover }: SetChange,
+): Loss[] {
   const database = `database ${nameOf(set)}`;
   if (cutover?.force === true)
     return [
       requestedLoss("data", `Writes that ${database} has not yet received from ${set.source} are lost.`),
     ];
   const texts = [
+    login?.action === "rotate" &&
+      isInGrace(set.master, login.name) &&
+      `The grace period of the last rotation ends now: clients of ${database} that still use the password that ${login.name} had before it can no longer connect.`,
     login?.action === "remove" && `Clients of ${database} that log in as ${login.name} are disconnected.`,
     login?.action === "rotate" &&
       (login.grace_ms ?? 0) === 0 &&
@@ -212,7 +227,7 @@ function membershipLosses(
   if (nodes.length === 0) {
     const backup = hasBackup ? "A final backup is kept." : "No final backup is taken.";
     const text = `Database ${nameOf(set)}${sizeOf(facts, set)} is deleted on ${hostsOf(facts, gone)}, ${files}. ${backup}`;
-    return [requestedLoss("data", text)];
+    return [identifiedBy(requestedLoss("data", text), "deletion", set.uuid, hasBackup)];
   }
   const text = `The replica of database ${nameOf(set)} on ${hostsOf(facts, gone)} is deleted, ${files}.`;
   // Scaling also applies any configuration staged for the replica set.
@@ -236,7 +251,7 @@ function restoreLosses(facts: DatabaseFacts, { node, backup, dump }: Params): Lo
   const set = appliedSetOf(facts.registry, String(node));
   if (set === undefined) return [];
   const text = `The data of database ${nameOf(set)}${sizeOf(facts, set)} is replaced by ${dump === undefined ? "backup " : ""}${String(backup)}, and writes stop during the restore. Each replica keeps its former files.`;
-  return [requestedLoss("data", text)];
+  return [identifiedBy(requestedLoss("data", text), "restore", set.uuid, backup)];
 }
 
 function rebuildLosses({ registry }: DatabaseFacts, { node, keeps }: Params): Loss[] {

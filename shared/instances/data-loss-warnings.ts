@@ -1,7 +1,7 @@
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import { formatBytes } from "#shared/lib/human-readable-format.ts";
 import { DISK_TEMPLATES } from "#shared/model/instance-reports.ts";
-import { requestedLoss, sideEffectLoss, type Loss } from "#shared/model/data-loss-warning.ts";
+import { identifiedBy, requestedLoss, sideEffectLoss, type Loss } from "#shared/model/data-loss-warning.ts";
 import { levelOfVersion } from "#shared/registry/rules-level.ts";
 import { isReplaced } from "#shared/registry/queries/elastic-clusters.ts";
 import { hasUnreplicatedData, assignedHostOf } from "#shared/registry/queries/instances.ts";
@@ -25,6 +25,16 @@ const uptimeLoss = (text: string): Loss => requestedLoss("uptime", text);
 
 /** Returns the data and uptime that an instance loses between `before` and the state after a plan's commands. */
 export function instanceLosses(before: Instance, state: State): Loss[] {
+  const { uuid, name, metadata } = before;
+  // A scaling group replaces its instances and picks those to delete by itself, so consent covers their number.
+  return changeLosses(before, state).map((loss) =>
+    metadata["elastic_node"] === undefined
+      ? identifiedBy(loss, loss.text, uuid)
+      : identifiedBy(loss, loss.text.replace(` ${name}`, "")),
+  );
+}
+
+function changeLosses(before: Instance, state: State): Loss[] {
   const { uuid, name, disks } = before;
   const after = state.instances.get(uuid);
   if (after === before || before.deleting) return [];

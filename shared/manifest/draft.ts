@@ -1,12 +1,12 @@
 import { formatPath, type DocumentPath } from "#shared/contract/check-document.ts";
 import type { ManifestChange } from "#shared/contract/manifest.ts";
-import type { DatabaseFacts } from "#shared/databases/data-loss-warnings.ts";
+import type { DatabaseReports } from "#shared/databases/data-loss-warnings.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { Refusal } from "#shared/errors/kinds.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import type { JobSpec, StepSpec } from "#shared/jobs/job-spec.ts";
 import type { Loss } from "#shared/model/data-loss-warning.ts";
-import { forecast } from "#shared/planner/data-loss-forecast.ts";
+import { forecastWorkloads } from "#shared/planner/data-loss-forecast.ts";
 import { simulateJob, type PlanningContext } from "#shared/planner/job-planner.ts";
 import { ruleOf, type Command } from "#shared/registry/command-catalog.ts";
 import type { SettingChange } from "#shared/registry/queries/settings.ts";
@@ -21,7 +21,7 @@ export interface ApplyOptions {
   readonly newUuid: () => string;
   /** Returns a setting's name and value as the registry stores them. Throws `bad_request`. */
   readonly parseSetting: (name: string, value: unknown) => Pick<SettingChange, "key" | "value">;
-  readonly statusOf: DatabaseFacts["statusOf"];
+  readonly reports: DatabaseReports;
 }
 
 /** One change and the job steps that make it. */
@@ -51,6 +51,7 @@ export class Draft {
   readonly action: string;
   readonly changes: ManifestChange[] = [];
   readonly stages: Stage[] = [];
+  /** The losses by their text. `configurationLosses` finds the rest in the finished draft. */
   readonly losses = new Map<string, Loss>();
   readonly locks = new Set<string>();
   readonly notes: string[] = [];
@@ -72,7 +73,7 @@ export class Draft {
   add({ path, steps, untriedSteps = [], locks = [], needsForce = false, ...change }: PlannedChange): void {
     for (const step of steps) {
       const job = { ops: [{ name: "APPLY", params: { id: this.action }, steps: [step] }] };
-      for (const loss of forecast(this.#planning, { job }, this.options.statusOf).losses)
+      for (const loss of forecastWorkloads(this.#planning, { job }, this.options.reports).losses)
         this.losses.set(loss.text, needsForce && loss.of === "data" ? { ...loss, needs_force: true } : loss);
       const planned = step.do === "plan" ? simulateJob(this.#planning, job, (_, expanded) => expanded) : job;
       const refusal = this.#run(planned.ops.flatMap((op) => op.steps));

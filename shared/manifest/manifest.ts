@@ -7,6 +7,7 @@ import { byText } from "#shared/lib/canonical-json.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import { MASK } from "#shared/lib/mask-secrets.ts";
 import type { Steps } from "#shared/lib/time-slicing.ts";
+import { sideEffectLoss } from "#shared/model/data-loss-warning.ts";
 import type { PlanningContext } from "#shared/planner/job-planner.ts";
 import { Draft, type ApplyOptions } from "./draft.ts";
 import { compact, type Section, type Values } from "./section.ts";
@@ -28,6 +29,8 @@ import { usersSection } from "./sections/users.ts";
 export const APPLY_OPERATION = "APPLY";
 /** Each existing object that changes needs a lock, and a job's record must hold them all. */
 const LOCKS_MAX = 512;
+/** The rules level from which every host accepts `exported_from`. */
+const ORIGIN_SINCE = 5;
 
 /** Each section may refer to the earlier ones. Deletions come last, in reverse, so a failed job has deleted little. */
 const SECTIONS: readonly Section[] = [
@@ -53,9 +56,22 @@ export function* planManifest(
   for (const section of SECTIONS) yield* section.apply(draft, manifest);
   for (const section of SECTIONS.toReversed())
     if (options.prunes && manifest[section.key] !== undefined) yield* section.prune?.(draft, manifest) ?? [];
+  guardOtherCluster(draft, manifest);
   if (draft.locks.size <= LOCKS_MAX) return draft;
   const reason = `it changes more than ${LOCKS_MAX} existing objects; apply it in parts`;
   throw new AppError("change_refused", { what: "apply the manifest", reason });
+}
+
+/** An export that deletes from another cluster has probably reached it by mistake. */
+function guardOtherCluster(
+  { state: { cluster }, changes, losses }: Draft,
+  { exported_from: origin }: Manifest,
+): void {
+  if (origin === undefined || origin.id === cluster?.id) return;
+  if (!changes.some(({ action }) => action === "delete") && !losses.values().some(({ of }) => of === "data"))
+    return;
+  const text = `The file was exported from another cluster, ${origin.name}, and deletes from ${cluster?.name}. If it now describes this cluster, remove its exported_from.`;
+  losses.set(text, sideEffectLoss(text));
 }
 
 export function applyJobSpec({ action, stages, locks }: Draft): JobSpec {
@@ -75,12 +91,17 @@ export function applyJobSpec({ action, stages, locks }: Draft): JobSpec {
 /** Describes a cluster. `notes` name what an empty cluster needs besides the manifest. */
 export function exportManifest(
   view: ClusterView,
-  showsSecrets: boolean,
+  { showsSecrets, namesOrigin }: { readonly showsSecrets: boolean; readonly namesOrigin: boolean },
 ): { readonly manifest: Values; readonly notes: string[] } {
   const notes: string[] = [];
-  const manifest = compact(
-    Object.fromEntries(SECTIONS.map((one) => [one.key, one.export({ view, showsSecrets, notes })])),
-  );
+  const { cluster, level } = view.registry;
+  const manifest = compact({
+    exported_from:
+      namesOrigin && level >= ORIGIN_SINCE && cluster !== null
+        ? { name: cluster.name, id: cluster.id }
+        : null,
+    ...Object.fromEntries(SECTIONS.map((one) => [one.key, one.export({ view, showsSecrets, notes })])),
+  });
   const secrets = [...view.registry.secrets.keys()].toSorted(byText);
   if (secrets.length > 0)
     notes.push(`Secrets are omitted; on another cluster, first set ${formatNameList(secrets)}.`);

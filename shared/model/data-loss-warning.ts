@@ -9,7 +9,10 @@ export const Loss = Type.Object({
   /** The loss is a side effect that the caller has not named, so the request is refused without `force`. */
   needs_force: Type.Boolean(),
 });
-export type Loss = Readonly<Static<typeof Loss>>;
+export type Loss = Readonly<Static<typeof Loss>> & {
+  /** What consent to the loss is bound to, if not to `text`. Never sent. */
+  readonly identity?: readonly unknown[];
+};
 
 export function requestedLoss(of: Loss["of"], text: string): Loss {
   return { of, text, needs_force: false };
@@ -17,4 +20,13 @@ export function requestedLoss(of: Loss["of"], text: string): Loss {
 
 export function sideEffectLoss(text: string): Loss {
   return { of: "data", text, needs_force: true };
+}
+
+/** Identifies a loss whose text has live figures, a shortened list, or a name that another object may take. */
+export function identifiedBy(loss: Loss, ...identity: readonly unknown[]): Loss {
+  return { ...loss, identity };
+}
+
+export function distinctLosses(losses: readonly Loss[]): Loss[] {
+  return [...new Map(losses.map((loss) => [loss.text, loss])).values()];
 }

@@ -4,6 +4,7 @@ import {
   taskLosses,
   versionLosses,
   type DatabaseFacts,
+  type DatabaseReports,
 } from "#shared/databases/data-loss-warnings.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import type { Refusal } from "#shared/errors/kinds.ts";
@@ -14,17 +15,19 @@ import {
 } from "#shared/instances/data-loss-warnings.ts";
 import { commands } from "#shared/instances/job-steps.ts";
 import type { JobSpec, StepSpec } from "#shared/jobs/job-spec.ts";
-import { requestedLoss, type Loss } from "#shared/model/data-loss-warning.ts";
+import { distinctLosses, requestedLoss, type Loss } from "#shared/model/data-loss-warning.ts";
 import { ruleOf, type Command } from "#shared/registry/command-catalog.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { checkRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { beginTransaction } from "#shared/registry/state-transaction.ts";
-import { retentionLosses } from "#shared/databases/backup-retention-warning.ts";
+import { beginTransaction, cloneState } from "#shared/registry/state-transaction.ts";
+import { configurationLosses } from "./configuration-losses.ts";
+import type { IsOverridden } from "./setting-losses.ts";
 import { simulateJob, type PlanningContext } from "./job-planner.ts";
 
-// Forecasts a request's data loss by dry-running the real plan and reducers, so all API dialects agree.
+// Forecasts a request's data loss by dry-running the real plan and reducers, and comparing the state before and after.
+// So all API dialects agree, whichever commands they use.
 
 /** What a request is about to do: submit a job, commit a command, or take a host out of the cluster. */
 export type Intent =
@@ -38,16 +41,31 @@ export interface Forecast {
   readonly refusal: Refusal | null;
 }
 
+export interface HostReports extends DatabaseReports {
+  readonly isOverridden: IsOverridden;
+}
+
+type Compare = (after: Readonly<RegistryState>) => readonly Loss[];
+
 /** Returns the data, writes or uptime that a request would cost if it were carried out now. */
-export function forecast(
+export function forecast(planning: PlanningContext, intent: Intent, reports: HostReports): Forecast {
+  const before = cloneState(planning.clusterView.registry);
+  return forecastWorkloads(planning, intent, reports, (after) =>
+    configurationLosses(before, after, reports.isOverridden),
+  );
+}
+
+/** Like `forecast`, for databases and instances only. `compare` finds further losses in the resulting state. */
+export function forecastWorkloads(
   planning: PlanningContext,
   intent: Intent,
-  statusOf: DatabaseFacts["statusOf"],
+  reports: DatabaseReports,
+  compare: Compare = () => [],
 ): Forecast {
   const { clusterView } = planning;
   const { registry } = clusterView;
-  const facts = { registry, places: nodeLocationsOf(registry), statusOf };
-  if ("command" in intent) return simulateCommands(planning, facts, [intent.command]);
+  const facts = { registry, places: nodeLocationsOf(registry), ...reports };
+  if ("command" in intent) return simulateCommands(planning, facts, [intent.command], compare);
   if ("departure" in intent) {
     const { departure: peer } = intent;
     return {
@@ -67,6 +85,7 @@ export function forecast(
     planning,
     facts,
     steps.flatMap((step) => (step.do === "commands" ? step.commands : [])),
+    compare,
   );
   const all = [
     ...simulated.losses,
@@ -75,7 +94,7 @@ export function forecast(
   ];
   if (all.length === 0) return { losses: [], refusal: failure?.error ?? simulated.refusal };
   if (ops.some((op) => op.steps.some(choosesVictims))) all.push(OTHER_VICTIMS);
-  return { losses: [...new Map(all.map((loss) => [loss.text, loss])).values()], refusal: null };
+  return { losses: distinctLosses(all), refusal: null };
 }
 
 const OTHER_VICTIMS = requestedLoss(
@@ -101,6 +120,7 @@ function simulateCommands(
   { clusterView: { registry }, at }: PlanningContext,
   facts: DatabaseFacts,
   all: readonly Command[],
+  compare: Compare,
 ): Forecast {
   const instances = [...registry.instances.values()];
   const entry = { index: registry.index + 1, at, by: "agent" };
@@ -114,7 +134,10 @@ function simulateCommands(
         checkRulesLevel(registry, command, undefined, at) ?? (outcome?.ok === false ? outcome.refusal : null);
     }
     after = {
-      losses: instances.flatMap((instance) => instanceLosses(instance, transaction.state)),
+      losses: [
+        ...instances.flatMap((instance) => instanceLosses(instance, transaction.state)),
+        ...compare(transaction.state),
+      ],
       version: appliedConfiguration(transaction.state),
       promoted: namedPrimaries(transaction.state),
     };
@@ -124,8 +147,6 @@ function simulateCommands(
   const { losses, version, promoted } = after;
   if (version !== null && version !== appliedConfiguration(registry))
     losses.push(...versionLosses(facts, version), ...promoted.flatMap((set) => promotionLosses(facts, set)));
-  for (const command of all)
-    if (command.type === "settings.change") losses.push(...retentionLosses(registry, command.changes));
   return { losses, refusal };
 }
 

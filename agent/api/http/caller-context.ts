@@ -42,10 +42,9 @@ export function writeContext(request: FastifyRequest, target: Target | null = nu
   if (expect !== undefined && key === undefined && history.isOutdated(expect))
     throw preconditionFailed(expect);
   const via = auditContextOf(request);
-  const review = reviewOf(request);
   return {
     by,
-    ...(review === undefined ? {} : { review }),
+    ...reviewOf(request),
     ...(via === null ? {} : { via }),
     ...(key === undefined ? {} : { key }),
     ...(expect === undefined ? {} : { expect }),

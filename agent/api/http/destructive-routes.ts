@@ -11,6 +11,11 @@ export type Risk = "requested" | "guarded" | "foreign";
  */
 export const RISKS: ReadonlyMap<string, Risk> = new Map([
   ["DELETE /muster/v1/members/:name", "requested"],
+  ["PATCH /muster/v1/members/:name", "guarded"],
+  ["PATCH /muster/v1/users/:name", "guarded"],
+  ["DELETE /muster/v1/users/:name", "guarded"],
+  ["DELETE /muster/v1/images/:image", "requested"],
+  ["DELETE /muster/v1/secrets/:name", "requested"],
   ["POST /muster/v1/leave", "requested"],
   ["POST /muster/v1/cluster/yield", "requested"],
   ["POST /muster/v1/databases/:node/renew", "requested"],
@@ -47,6 +52,8 @@ export const RISKS: ReadonlyMap<string, Risk> = new Map([
   ["POST /v1/boostrap/recover_cluster", "requested"],
   ["POST /bootstrap/recover_cluster", "requested"],
   ["POST /v1/nodes/:uid/actions/:action", "requested"],
+  ["PUT /v1/users/:uid", "guarded"],
+  ["DELETE /v1/users/:uid", "guarded"],
   ["PUT /v1/bdbs/:uid", "guarded"],
   ["DELETE /v1/bdbs/:uid", "foreign"],
   ["POST /v1/bdbs/:uid/actions/import", "requested"],
@@ -54,6 +61,7 @@ export const RISKS: ReadonlyMap<string, Risk> = new Map([
   ["POST /api/v1/version", "guarded"],
   ["POST /api/v1/version/:version/rollback", "guarded"],
 
+  ["PUT /2/groups/:group/assign-nodes", "guarded"],
   ["DELETE /2/nodes/:node", "requested"],
   ["POST /2/nodes/:node/evacuate", "requested"],
   ["POST /2/nodes/:node/migrate", "requested"],

@@ -102,7 +102,7 @@ export function sendError(
   toWire: ErrorFormatter,
   error: unknown,
 ): FastifyReply {
-  if (error instanceof DryRunEnded) return sendLosses(reply, error.losses);
+  if (error instanceof DryRunEnded) return sendLosses(reply, error.report);
   const known = toAppError(error, request);
   const incident = randomUUID();
   // An error caused by a client disconnect is not a bug, so it is not logged.

@@ -1,4 +1,4 @@
-import { DryRunEnded, isDryRun } from "#agent/api/http/dry-run.ts";
+import { enforceReview, reviewOf } from "#agent/api/http/dry-run.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
 import { yieldLosses } from "#shared/cluster/bootstrap/split-brain-losses.ts";
@@ -39,7 +39,8 @@ export const clusterRoutes = defineRoutes("Cluster", (route, { commands, queries
       "If the cluster has split into two independent clusters, the hosts on this host's side back up their copy of the registry and leave. They can then join the other side.",
     )
     .handle(async (request) => {
-      if (isDryRun(request)) throw new DryRunEnded(yieldLosses(queries.registry, queries.split()));
+      const losses = yieldLosses(queries.registry, queries.split());
+      enforceReview(reviewOf(request), { cluster: queries.registry.cluster, losses });
       const cluster = queries.registry.cluster?.name ?? "";
       const { to, hosts, notReached } = await commands.yieldIncarnation();
       const views = hosts.map(({ host, backup, onlyHere }) => ({ host, backup, only_here: onlyHere }));

@@ -1,20 +1,20 @@
-import { randomInt, randomUUID } from "node:crypto";
+import { randomUUID } from "node:crypto";
 
 import type { FastifyRequest } from "fastify";
 
-import { requireForce } from "#agent/api/data-loss-review.ts";
+import { fetchHostReports, withHostReports } from "#agent/api/data-loss-review.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
-import { DryRunEnded } from "#agent/api/http/dry-run.ts";
+import { enforceReview, reportOf, reviewOf, type Outcome } from "#agent/api/http/dry-run.ts";
 import type { Jobs, WriteContext } from "#agent/api/ports.ts";
 import { validateSettingsIn } from "#agent/api/settings-changes.ts";
 import { checkDocument } from "#shared/contract/check-document.ts";
 import { Manifest, type AppliedManifest, type ManifestDiff } from "#shared/contract/manifest.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import { runTimeSliced } from "#shared/lib/time-slicing.ts";
 import { invalid, type Draft } from "#shared/manifest/draft.ts";
 import { APPLY_OPERATION, applyJobSpec, planManifest } from "#shared/manifest/manifest.ts";
+import { configurationLosses } from "#shared/planner/configuration-losses.ts";
 import { hasEnded, STAGES_SINCE } from "#shared/registry/records/job.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
@@ -41,7 +41,7 @@ export async function requireManifestSupport({ registry, queries }: Deps): Promi
 
 export async function diffManifest(deps: Deps, request: FastifyRequest, input: Input): Promise<ManifestDiff> {
   const draft = await plan(deps, writeContext(request), input);
-  return toDiff(draft, await missingFiles(deps.imageFiles, newImagesOf(draft)));
+  return toDiff(draft, await outcomeOf(deps, draft), await missingFiles(deps.imageFiles, newImagesOf(draft)));
 }
 
 export async function applyManifest(
@@ -49,12 +49,12 @@ export async function applyManifest(
   request: FastifyRequest,
   input: Input,
 ): Promise<AppliedManifest> {
-  const { review, ...context } = writeContext(request);
+  const { review: _review, acceptedLosses: _accepted, ...context } = writeContext(request);
   const draft = await plan(deps, context, input);
-  const diff = toDiff(draft, []);
+  const outcome = await outcomeOf(deps, draft);
+  const diff = toDiff(draft, outcome, []);
   await requireFiles(deps.imageFiles, newImagesOf(draft));
-  if (review === "dry_run") throw new DryRunEnded(diff.losses);
-  if (review === "guard") requireForce(diff.losses);
+  enforceReview(reviewOf(request), outcome);
   return { ...diff, job: diff.changes.length === 0 ? null : await submit(deps, draft, context) };
 }
 
@@ -63,23 +63,16 @@ async function plan(deps: Deps, { by }: WriteContext, input: Input): Promise<Dra
   await requireManifestSupport(deps);
   const checked = checkDocument(Manifest, input.manifest);
   if ("problems" in checked) throw invalid(checked.problems[0]?.path ?? [], checked.problems[0]?.rule ?? "");
-  const peers = checked.value.databases
-    ? [...nodeLocationsOf(registry.state).values()].map(({ peer }) => peer)
-    : [];
-  const statuses = [...((await queries.engines?.of(new Set(peers)))?.values() ?? [])].flat();
+  const reports = await fetchHostReports(deps, checked.value.databases ? registry.state.nodes.keys() : []);
   const clusterView = { registry: registry.state, membership: queries.membership };
   requireNoOtherApply(deps, Infinity);
-  const steps = planManifest(
-    { clusterView, at: clock.now(), random: new Prng(randomInt(2 ** 32)) },
-    checked.value,
-    {
-      by: by.name,
-      prunes: input.prune ?? false,
-      newUuid: () => randomUUID(),
-      parseSetting: (name, value) => settings.parse(name, value),
-      statusOf: (node) => statuses.find(({ uuid }) => uuid === node),
-    },
-  );
+  const steps = planManifest({ clusterView, at: clock.now(), random: new Prng(0) }, checked.value, {
+    by: by.name,
+    prunes: input.prune ?? false,
+    newUuid: () => randomUUID(),
+    parseSetting: (name, value) => settings.parse(name, value),
+    reports,
+  });
   const draft = await runTimeSliced(steps, clock);
   await validateSettingsIn(
     deps,
@@ -119,6 +112,20 @@ function newImagesOf({ before, state }: Draft) {
   );
 }
 
-function toDiff({ changes, losses, notes }: Draft, missing: string[]): ManifestDiff {
-  return { changes, losses: [...losses.values()], notes, missing_files: missing };
+async function outcomeOf(deps: Deps, { before, state, losses, changes }: Draft): Promise<Outcome> {
+  const more = await withHostReports(deps, ({ isOverridden }) =>
+    configurationLosses(before.registry, state, isOverridden),
+  );
+  return {
+    cluster: state.cluster,
+    losses: [...losses.values(), ...more],
+    changes: changes.map((change) => ({
+      ...change,
+      fields: change.fields.map(({ field, to }) => [field, to]),
+    })),
+  };
+}
+
+function toDiff({ changes, notes }: Draft, outcome: Outcome, missing: string[]): ManifestDiff {
+  return { changes, ...reportOf(outcome), notes, missing_files: missing };
 }

@@ -16,6 +16,11 @@ import { ADMIN_READ, defineRoutes, READ, WRITE } from "./route-access.ts";
 
 const ExportQuery = Type.Object({
   with_secrets: Type.Optional(Type.Boolean({ description: "Do not mask values that look like passwords." })),
+  with_origin: Type.Optional(
+    Type.Boolean({
+      description: "Add `exported_from`, which the command line of 0.4.0 refuses. Since 0.5.0.",
+    }),
+  ),
 });
 
 /** Routes that describe the whole cluster in one document, and change it to match one. */
@@ -24,9 +29,9 @@ export const manifestRoutes = defineRoutes("Manifest", (route, deps, app) => {
     .describe("exportManifest", "Describe the cluster as a manifest")
     .handle(async (request) => {
       await requireManifestSupport(deps);
-      const { with_secrets: showsSecrets = false } = request.query;
+      const { with_secrets: showsSecrets = false, with_origin: namesOrigin = false } = request.query;
       if (showsSecrets) app.accessAudit.secretRead(request);
-      return exportManifest(deps.queries, showsSecrets);
+      return exportManifest(deps.queries, { showsSecrets, namesOrigin });
     });
 
   route("GET /manifest/schema", READ, { response: { 200: Type.Unknown() } })

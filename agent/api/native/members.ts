@@ -17,6 +17,7 @@ import { requireGroup } from "./host-groups.ts";
 import { requireMember } from "./name-lookup.ts";
 import { currentMemberRoles } from "./member-roles.ts";
 import { hostViewOf } from "./host-and-cluster-views.ts";
+import { ForceQuery } from "#shared/contract/dry-run.ts";
 
 const Params = Type.Object({ name: Type.String({ minLength: 1, maxLength: 253 }) });
 
@@ -33,7 +34,12 @@ export const memberRoutes = defineRoutes("Hosts", (route, { commands, queries },
     });
 
   /** `:name` is a member's name, peer id, UUID or uid. */
-  route("PATCH /members/:name", WRITE, { params: Params, body: MemberPatch, response: { 200: Member } })
+  route("PATCH /members/:name", WRITE, {
+    params: Params,
+    querystring: ForceQuery,
+    body: MemberPatch,
+    response: { 200: Member },
+  })
     .describe("changeMember", "Assign a host to a host group; null removes it from its group")
     .handle(async (request) => {
       const { peer } = requireMember(queries, request.params.name);

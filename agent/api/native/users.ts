@@ -2,6 +2,7 @@ import type { FastifyContextConfig } from "fastify";
 import { Type } from "typebox";
 
 import { changeUser, createUser, deleteUser, requireUser, toUserView } from "#agent/api/http/user-changes.ts";
+import { ForceQuery } from "#shared/contract/dry-run.ts";
 import { NewUser, User, UserChange, UserList } from "#shared/contract/users.ts";
 import { usersByUid } from "#shared/registry/queries/users.ts";
 
@@ -25,13 +26,13 @@ export const userRoutes = defineRoutes("Access", (route, deps) => {
       return toUserView(created);
     });
 
-  route("PATCH /users/:name", WRITE, { body: UserChange, response: { 200: User } })
+  route("PATCH /users/:name", WRITE, { querystring: ForceQuery, body: UserChange, response: { 200: User } })
     .describe("changeUser", "Change a user's role or password", USER_PATH)
     .handle(async (request) =>
       toUserView(await changeUser(deps, request, requireUser(queries, request.params.name), request.body)),
     );
 
-  route("DELETE /users/:name", WRITE, { response: { 204: Type.Null() } })
+  route("DELETE /users/:name", WRITE, { querystring: ForceQuery, response: { 204: Type.Null() } })
     .describe("deleteUser", "Delete a user", USER_PATH)
     .handle(async (request, reply) => {
       await deleteUser(deps, request, requireUser(queries, request.params.name));

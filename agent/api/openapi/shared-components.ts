@@ -2,6 +2,7 @@ import { acceptsAuthToken, type Gate } from "#agent/api/http/access-control.ts";
 import type { Route } from "#agent/api/http/route-table.ts";
 
 import type { Json } from "./schema-converter.ts";
+import { RISKS } from "#agent/api/http/destructive-routes.ts";
 
 // OpenAPI components shared by all APIs. A route's `gate` and `shows` config determine which apply.
 
@@ -106,6 +107,12 @@ export const PARAMETERS = {
     text,
     "The `ETag` from a GET of the target. The request returns 412 if the target has changed since, or 400 if the target has no `ETag`.",
   ),
+  "Muster-Accepted-Losses": parameter(
+    "header",
+    "Muster-Accepted-Losses",
+    text,
+    "The `digest` of this request's dry run. The request is refused if it would now lose something else.",
+  ),
   "Idempotency-Key": parameter(
     "header",
     "Idempotency-Key",
@@ -116,11 +123,12 @@ export const PARAMETERS = {
 
 const IF_MATCH_DIALECTS: ReadonlySet<unknown> = new Set(["native", "redis", "orchestrator"]);
 
-export function parametersOf({ method, config }: Route): readonly (keyof typeof PARAMETERS)[] {
+export function parametersOf({ method, url, config }: Route): readonly (keyof typeof PARAMETERS)[] {
   const { gate, shows, dialect } = config;
   if (method !== "GET") {
-    if (gate.needs !== "quorum" || dialect === "identity") return [];
-    return IF_MATCH_DIALECTS.has(dialect) ? ["Idempotency-Key", "If-Match"] : ["Idempotency-Key"];
+    const consent = RISKS.has(`${method} ${url}`) ? (["Muster-Accepted-Losses"] as const) : [];
+    if (gate.needs !== "quorum" || dialect === "identity") return consent;
+    return ["Idempotency-Key", ...(IF_MATCH_DIALECTS.has(dialect) ? ["If-Match" as const] : []), ...consent];
   }
   if (shows === undefined) return gate.before === "member" ? ["consistency", "min_index", "wait"] : [];
   return [

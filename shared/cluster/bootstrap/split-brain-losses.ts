@@ -1,5 +1,5 @@
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
-import { requestedLoss, type Loss } from "#shared/model/data-loss-warning.ts";
+import { identifiedBy, requestedLoss, type Loss } from "#shared/model/data-loss-warning.ts";
 import { changesSince } from "#shared/registry/queries/recent-changes.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -10,7 +10,10 @@ export function yieldLosses(state: Readonly<RegistryState>, split: Split | null)
   if (split === null) return [];
   const hosts = membersByUid(state).filter(({ peer, failedAt }) => peer !== split.peer && failedAt === null);
   const leaving = `These hosts leave the cluster, and each saves a registry backup: ${formatNameList(hosts.map(({ name }) => name))}.`;
-  return [requestedLoss("uptime", leaving), requestedLoss("data", lostChanges(state, split))];
+  return [
+    requestedLoss("uptime", leaving),
+    identifiedBy(requestedLoss("data", lostChanges(state, split)), split.incarnation, split.partedAt),
+  ];
 }
 
 function lostChanges(state: Readonly<RegistryState>, { partedAt }: Split): string {

@@ -14,15 +14,15 @@ const prefixRoutes = (bases: readonly string[], routes: string): string[] =>
 const HARMLESS = [
   ...prefixRoutes(
     ["/muster/v1"],
-    `PATCH /members/:name, POST /groups, PATCH /groups/:name, DELETE /groups/:name, PATCH /cluster, POST /leader,
+    `POST /groups, PATCH /groups/:name, DELETE /groups/:name, PATCH /cluster, POST /leader,
      POST /tokens, DELETE /tokens/:id, POST /login-tokens, DELETE /login-tokens/:id, POST /users/:name/revoke,
      PUT /authority, PATCH /authority, DELETE /jobs/:id, POST /databases, POST /databases/:node/backup,
      POST /instances/:instance/snapshot,
      POST /databases/:node/export, POST /databases/sets/:set/logins,
      PATCH /service-clusters/:id, PUT /local/services/:name, PUT /local/services/:name/heartbeat, DELETE /local/services/:name,
      POST /session, DELETE /session, PUT /live/:id, POST /restart,
-     POST /users, PATCH /users/:name, DELETE /users/:name, POST /manifest/diff, POST /elastic-clusters,
-     POST /images, DELETE /images/:image, PUT /image-files/:checksum, PUT /secrets/:name, DELETE /secrets/:name,
+     POST /users, POST /manifest/diff, POST /elastic-clusters,
+     POST /images, PUT /image-files/:checksum, PUT /secrets/:name,
      POST /instances, POST /instances/:instance/start, POST /instances/:instance/grow,
      POST /instances/:instance/console, POST /instances/:instance/exec, POST /consoles/:session, DELETE /consoles/:session`,
   ),
@@ -34,7 +34,7 @@ const HARMLESS = [
   ...prefixRoutes(
     ["/v1"],
     `PUT /nodes/:uid, PUT /cluster, PUT /cluster/policy, PUT /cluster/policy/restore_default, PUT /license,
-     POST /users, PUT /users/:uid, DELETE /users/:uid, PUT /users/password, POST /users/password, DELETE /users/password,
+     POST /users, PUT /users/password, POST /users/password, DELETE /users/password,
      POST /bdbs, POST /bdbs/dry-run, POST /bdbs/:uid/actions/export`,
   ),
   ...prefixRoutes(
@@ -58,7 +58,7 @@ const HARMLESS = [
     ["/2/nodes/:node"],
     "PUT /role, POST /modify, POST /powercycle, PUT /storage/modify, PUT /storage/repair",
   ),
-  ...prefixRoutes(["/2/groups/:group"], "PUT /rename, PUT /modify, PUT /assign-nodes"),
+  ...prefixRoutes(["/2/groups/:group"], "PUT /rename, PUT /modify"),
   ...prefixRoutes(["/2/networks/:network"], "PUT /rename, PUT /modify, PUT /connect, PUT /disconnect"),
   ...prefixRoutes(
     ["/2/instances/:instance"],

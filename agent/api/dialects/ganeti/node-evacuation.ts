@@ -20,7 +20,7 @@ import type { OpcodeName } from "./opcodes.ts";
 import { parseOpcodeParams, type OpcodeParams } from "./opcode-param-validation.ts";
 import { unknownNode, wrongState } from "./failing-job-steps.ts";
 import { defineRoutes } from "./register-route.ts";
-import { submit, type OpcodeWork } from "./submit-job.ts";
+import { requireAcceptedLosses, submit, type OpcodeWork } from "./submit-job.ts";
 import { NODE_PARAMS, opcodeJob, parametersOf, returnsJob } from "./operation-docs.ts";
 
 /** Routes that move all instances off a node. Each move is its own job; the returned job lists their ids. */
@@ -114,6 +114,9 @@ export const nodeMoveRoutes = defineRoutes("Nodes", (route, { queries, jobs }) =
     }
     // Muster's dry run ends at the first job, so that job has to hold all instance moves.
     if (isDryRun(request)) return submit(jobs, request, { name, params }, ...operations);
+    // Only an evacuation discards disk replicas. A migration costs uptime alone.
+    if (name === "OP_NODE_EVACUATE")
+      await requireAcceptedLosses(jobs, request, { name, params }, ...operations);
     const submitted: (readonly [isSubmitted: true, job: number])[] = [];
     for (const work of queryFlag(request, "dry-run") ? [] : operations)
       submitted.push([true, await submit(jobs, request, work)]);

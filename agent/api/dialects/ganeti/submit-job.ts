@@ -3,6 +3,7 @@ import type { FastifyRequest } from "fastify";
 import type { Jobs, WriteContext } from "#agent/api/ports.ts";
 import { contentEtag } from "#agent/api/http/response-cache.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
+import { DryRunEnded, reviewOf } from "#agent/api/http/dry-run.ts";
 import type { JobSpec, StepSpec } from "#shared/jobs/job-spec.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
@@ -24,7 +25,7 @@ export interface OpcodeWork {
   readonly log?: readonly string[];
   /** A job holds the locks of all its opcodes. */
   readonly locks?: JobSpec["locks"];
-  /** Gives each of a request's jobs its own idempotency key. */
+  /** Gives each of a request's jobs its own idempotency key. Their losses are checked together: see `requireAcceptedLosses`. */
   readonly part?: string;
 }
 
@@ -35,7 +36,7 @@ const DRY_RUN_LOG_LINE = " - INFO: dry-run mode requested, not actually executin
  * `dry-run` and `reason` from the query; `depends`, `priority` and `comment` from the body.
  */
 export async function submit(
-  jobs: Jobs,
+  jobs: Pick<Jobs, "submit">,
   request: FastifyRequest,
   ...operations: readonly [OpcodeWork, ...OpcodeWork[]]
 ): Promise<number> {
@@ -55,9 +56,23 @@ export async function submit(
   );
 }
 
+/** Throws unless the losses of all of a request's jobs together are those that the caller has confirmed, if any. */
+export async function requireAcceptedLosses(
+  jobs: Jobs,
+  request: FastifyRequest,
+  ...operations: readonly [OpcodeWork, ...OpcodeWork[]]
+): Promise<void> {
+  if (reviewOf(request).acceptedLosses === undefined) return;
+  const dryRun: Jobs["submit"] = (job, context) => jobs.submit(job, { ...context, review: "dry_run" });
+  await submit({ submit: dryRun }, request, ...operations).catch((error: unknown) => {
+    if (!(error instanceof DryRunEnded)) throw error;
+  });
+}
+
 function contextOf(request: FastifyRequest, part?: string): WriteContext {
-  const context = writeContext(request);
-  if (part === undefined || context.key === undefined) return context;
+  if (part === undefined) return writeContext(request);
+  const { acceptedLosses: _accepted, ...context } = writeContext(request);
+  if (context.key === undefined) return context;
   return { ...context, key: contentEtag(Buffer.from(`${context.key} ${part}`)) };
 }
 

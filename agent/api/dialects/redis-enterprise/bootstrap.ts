@@ -1,6 +1,6 @@
 import { Type } from "typebox";
 
-import { DryRunEnded, isDryRun } from "#agent/api/http/dry-run.ts";
+import { enforceReview, needsReview, reviewOf } from "#agent/api/http/dry-run.ts";
 import { disconnectSignal } from "#agent/api/http/client-disconnect.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { BOOTSTRAP_ACTIONS, isMember, type BootstrapState } from "#shared/cluster/bootstrap/state-machine.ts";
@@ -81,14 +81,16 @@ export const bootstrapRoutes = defineRoutes("Bootstrap", (route, { commands, que
         )
         .handle(async (request, reply) => {
           const desired = toBootstrapRequest(action, request.body);
-          if (isDryRun(request)) {
+          const review = reviewOf(request);
+          if (needsReview(review)) {
             const found = await commands.validateBootstrap(action, desired, disconnectSignal(request));
             if (!found.ok)
               throw new AppError("change_refused", {
                 what: "recover the cluster",
                 reason: found.failure.details.message,
               });
-            throw new DryRunEnded((found.recovery?.losses ?? []).map((text) => requestedLoss("data", text)));
+            const losses = (found.recovery?.losses ?? []).map((text) => requestedLoss("data", text));
+            enforceReview(review, { cluster: queries.registry.cluster, losses });
           }
           await commands.startBootstrap(action, desired);
           // Send no body: a client script treats any body, even `{}`, as an error.

@@ -1,0 +1,127 @@
+import { balancingOf } from "#shared/elastic/effective-policies.ts";
+import { canonicalJson } from "#shared/lib/canonical-json.ts";
+import { formatNameList } from "#shared/lib/human-readable-format.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { identifiedBy, requestedLoss, sideEffectLoss, type Loss } from "#shared/model/data-loss-warning.ts";
+import { BACKUP_KEEP_DAYS_DEFAULT, type SettingValue } from "#shared/model/settings.ts";
+import { membersByUid } from "#shared/registry/queries/members.ts";
+import { assignedSettings } from "#shared/registry/queries/settings.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+
+type State = Readonly<RegistryState>;
+/** Whether a host's own file, environment or flags override a setting. False if that is unknown. */
+export type IsOverridden = (host: MemberId, key: string) => boolean;
+
+/** A setting's change on some hosts. Undefined stands for the default. */
+interface Change {
+  readonly from: SettingValue | undefined;
+  readonly to: SettingValue | undefined;
+  readonly hosts: string;
+}
+
+interface Rule {
+  /** Whether any workload depends on the setting. */
+  readonly matters: (state: State) => boolean;
+  readonly lossOf: (change: Change) => Loss | false;
+}
+
+const hasDatabases = ({ replicaSets }: State): boolean => replicaSets.size > 0;
+const hasBackups = (state: State): boolean =>
+  hasDatabases(state) || state.instances.values().some((one) => one.backupIntervalH);
+const hasBalancers = (state: State): boolean =>
+  state.elasticClusters.keys().some((id) => balancingOf(state, id) !== null);
+
+const BACKUP_LOCATION: Rule = {
+  matters: hasBackups,
+  lossOf: ({ hosts }) =>
+    requestedLoss(
+      "data",
+      `The backup location of ${hosts} changes. Earlier backups cannot be restored until you copy them there.`,
+    ),
+};
+
+function listener(matters: Rule["matters"], what: string): Rule {
+  return {
+    matters,
+    lossOf(change) {
+      const [from, to] = [change.from, change.to].map((one) =>
+        one === undefined ? undefined : [one].flat(),
+      );
+      if (to?.includes("0.0.0.0") || from?.every((address) => to?.includes(address))) return false;
+      const rest = to?.length === 0 ? "" : `, except at ${to?.join(", ") ?? "the default addresses"}`;
+      return requestedLoss("writes", `Clients can no longer reach ${what} on ${change.hosts}${rest}.`);
+    },
+  };
+}
+
+const BALANCERS = listener(hasBalancers, "the load balancers");
+
+const RULES: Readonly<Record<string, Rule>> = {
+  "database.backup_keep_days": {
+    matters: hasBackups,
+    lossOf: ({ from = BACKUP_KEEP_DAYS_DEFAULT, to = BACKUP_KEEP_DAYS_DEFAULT, hosts }) =>
+      Number(to) < Number(from) &&
+      sideEffectLoss(
+        `The next backup on ${hosts} deletes the backups that are older than ${to === 1 ? "a day" : `${Number(to)} days`}.`,
+      ),
+  },
+  "database.backup_encryption_key_file": {
+    matters: (state) => hasDatabases(state) || state.instances.values().some(({ kind }) => kind === "vm"),
+    lossOf: ({ from, to, hosts }) =>
+      to === undefined
+        ? sideEffectLoss(
+            `New backups on ${hosts} are not encrypted, and encrypted ones cannot be restored there.`,
+          )
+        : from !== undefined &&
+          requestedLoss(
+            "data",
+            `Earlier backups cannot be restored on ${hosts} unless ${String(to)} holds their keys.`,
+          ),
+  },
+  "database.backup_interval_h": {
+    matters: hasDatabases,
+    lossOf: ({ to, hosts }) =>
+      to === 0 && requestedLoss("data", `Automatic database backups stop on ${hosts}.`),
+  },
+  "database.backup_path": BACKUP_LOCATION,
+  "database.backup_s3_endpoint": BACKUP_LOCATION,
+  "database.backup_s3_bucket": BACKUP_LOCATION,
+  "database.backup_s3_prefix": BACKUP_LOCATION,
+  "database.port_listen": listener(hasDatabases, "the databases' ports"),
+  "database.health_listen": listener(hasDatabases, "the databases' health checks"),
+  "sentinel.listen": listener(hasDatabases, "Sentinel"),
+  "sentinel.password_file": {
+    matters: hasDatabases,
+    lossOf: ({ to, hosts }) =>
+      to !== undefined &&
+      requestedLoss("writes", `Sentinel on ${hosts} refuses clients without the password in ${String(to)}.`),
+  },
+  // By default, a host has no load balancer.
+  balancer_listen: {
+    ...BALANCERS,
+    lossOf: ({ from = [], to = [], hosts }) => BALANCERS.lossOf({ from, to, hosts }),
+  },
+};
+
+/** Compares each host's effective settings, which also change with its group. */
+export function settingLosses(before: State, after: State, isOverridden: IsOverridden): Loss[] {
+  const assigned = membersByUid(before).map((member) => ({
+    member,
+    former: assignedSettings(before, member),
+    next: assignedSettings(after, after.members.get(member.peer) ?? member),
+  }));
+  return Object.entries(RULES).flatMap(([key, { matters, lossOf }]) => {
+    const changed = assigned
+      .map(({ member, former, next }) => ({ member, from: former[key]?.value, to: next[key]?.value }))
+      .filter(({ from = null, to = null }) => canonicalJson(from) !== canonicalJson(to));
+    if (changed.length === 0 || !matters(before)) return [];
+    const affected = changed.filter(
+      (one) => lossOf({ ...one, hosts: "" }) && !isOverridden(one.member.peer, key),
+    );
+    return [...Map.groupBy(affected, ({ to = null }) => canonicalJson(to)).values()].flatMap((all) => {
+      const names = all.map(({ member }) => member.name);
+      const loss = lossOf({ from: all[0]?.from, to: all[0]?.to, hosts: formatNameList(names) });
+      return loss ? identifiedBy(loss, loss.text, names) : [];
+    });
+  });
+}
