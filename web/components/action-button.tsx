@@ -2,13 +2,12 @@ import type { ComponentChildren } from "preact";
 import { useId, useLayoutEffect, useRef, useState } from "preact/hooks";
 
 import { errorMessage } from "#shared/lib/error-message.ts";
-import { call } from "#web/data/api-client.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
 import { capitalize } from "#web/data/formatting.ts";
 import { notifyOutcome, notify } from "#web/data/notifications.ts";
 
 import { readForm, type FormValues } from "./form-fields.tsx";
-import { LossList, useForecast, type ApiRequest } from "./data-loss-preview.tsx";
+import { callAsPreviewed, LossList, useForecast, type ApiRequest } from "./data-loss-preview.tsx";
 
 type Role = "admin" | "operator" | "viewer";
 
@@ -30,16 +29,13 @@ interface Props {
   readonly done: string;
 }
 
-/** Builds the `run` and `preview` props for an action that is a single request without a query string. */
+/** Builds the `run` and `preview` props for an action that is a single request. */
 export function withLossPreview(
   request: (filled: FormValues) => ApiRequest,
 ): Required<Pick<Props, "run" | "preview">> {
   return {
     preview: (filled) => [request(filled)],
-    run: (filled) => {
-      const { method, path, body } = request(filled);
-      return call(method, filled("force") === "" ? path : `${path}?force=true`, body);
-    },
+    run: (filled) => callAsPreviewed(request(filled), filled),
   };
 }
 
@@ -86,7 +82,8 @@ function ConfirmDialog(props: Props & { readonly onClose: () => void }) {
   const [isBusy, setBusy] = useState(false);
   const [errorText, setErrorText] = useState<string | null>(null);
   const [input, setInput] = useState<{ readonly filled: FormValues } | null>(null);
-  const forecast = useForecast(preview === undefined ? [] : input && preview(input.filled));
+  const [attempt, setAttempt] = useState(0);
+  const forecast = useForecast(preview === undefined ? [] : input && preview(input.filled), attempt);
   const isWaiting = isBusy || forecast === null;
   useLayoutEffect(() => {
     const form = dialog.current?.querySelector("form");
@@ -101,6 +98,7 @@ function ConfirmDialog(props: Props & { readonly onClose: () => void }) {
       void notifyOutcome(await run(readForm(form)), label, done);
       dialog.current?.close();
     } catch (error) {
+      setAttempt(attempt + 1);
       // The dialog may have been closed or unmounted during the request; show a notification in that case.
       if (dialog.current?.open) setErrorText(capitalize(errorMessage(error)));
       else notify("bad", `${label} failed: ${errorMessage(error)}`);

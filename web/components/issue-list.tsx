@@ -8,6 +8,8 @@ import { count } from "#web/data/formatting.ts";
 import { waitForJob, failureOf } from "#web/data/notifications.ts";
 
 import { Action } from "./action-button.tsx";
+import { callAsPreviewed } from "./data-loss-preview.tsx";
+import type { FormValues } from "./form-fields.tsx";
 import { Badge, CopyableText, RelativeTime } from "./small-display-components.tsx";
 
 /** Issues of one kind collapse above this count, so that many failed hosts cannot hide a lost primary. */
@@ -84,7 +86,7 @@ function IssueItem(issue: Issue) {
           label={action.label}
           needs={action.role}
           about={id}
-          run={() => runRemedy(action)}
+          run={(filled) => runRemedy(action, filled)}
           done={action.done}
           {...(action.warning !== null && {
             kind: "danger",
@@ -118,13 +120,18 @@ function detailRouteOf({ kind, subject, hosts: [host] }: Issue): readonly string
 }
 
 /** Runs an issue's fix and returns the last response. The jobs of earlier calls are awaited. */
-async function runRemedy({ calls }: NonNullable<Issue["action"]>): Promise<unknown> {
+async function runRemedy(
+  { calls, warning }: NonNullable<Issue["action"]>,
+  filled: FormValues,
+): Promise<unknown> {
   let response: unknown;
-  for (const [at, { method, path: url, body, may_fail }] of calls.entries()) {
-    response = await call(method, url, body);
+  for (const [at, request] of calls.entries()) {
+    response = await (warning === null
+      ? call(request.method, request.path, request.body)
+      : callAsPreviewed(request, filled, at));
     if (at === calls.length - 1) break;
     const job = await waitForJob((response as { job: number }).job);
-    if (job.status !== "success" && may_fail !== true) throw new Error(failureOf(job));
+    if (job.status !== "success" && request.may_fail !== true) throw new Error(failureOf(job));
   }
   return response;
 }

@@ -32,8 +32,16 @@ export function path(fixed: TemplateStringsArray, ...segments: readonly (string 
   return String.raw({ raw: fixed }, ...segments.map(encodeURIComponent));
 }
 
-export async function send(method: string, url: string, body?: unknown, signal?: AbortSignal) {
-  const headers = { "x-muster-session": localStorage.getItem(TOKEN_STORAGE_KEY) ?? "none" };
+type Headers = Readonly<Record<string, string>>;
+
+export async function send(
+  method: string,
+  url: string,
+  body?: unknown,
+  signal?: AbortSignal,
+  more: Headers = {},
+) {
+  const headers = { ...more, "x-muster-session": localStorage.getItem(TOKEN_STORAGE_KEY) ?? "none" };
   return request(url, { method, headers, ...(signal && { signal }) }, body).catch((error: unknown) => {
     if (error instanceof ApiError && error.status === 401 && appStage.value === "inside")
       appStage.set("login");
@@ -61,7 +69,7 @@ async function request(
   url: string,
   init: Pick<RequestInit, "signal" | "credentials"> & {
     readonly method: string;
-    readonly headers: Readonly<Record<string, string>>;
+    readonly headers: Headers;
   },
   body: unknown,
 ): Promise<Response> {
@@ -81,8 +89,13 @@ async function request(
   throw toApiError(response.status, (await response.json().catch(() => ({}))) as ErrorBody);
 }
 
-export async function call<T = unknown>(method: string, url: string, body?: unknown): Promise<T> {
-  const text = await (await send(method, url, body)).text();
+export async function call<T = unknown>(
+  method: string,
+  url: string,
+  body?: unknown,
+  headers?: Headers,
+): Promise<T> {
+  const text = await (await send(method, url, body, undefined, headers)).text();
   return (text === "" ? null : JSON.parse(text)) as T;
 }
 

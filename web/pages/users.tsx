@@ -7,6 +7,7 @@ import { SelectField, Field, type FormValues } from "#web/components/form-fields
 import { LoginTokens } from "#web/components/login-tokens.tsx";
 import { Card, Item, Loaded, Page } from "#web/components/page-layout.tsx";
 import { Badge, RelativeTime } from "#web/components/small-display-components.tsx";
+import { callAsPreviewed } from "#web/components/data-loss-preview.tsx";
 
 const USERS = `${NATIVE}/users`;
 const ROLES = [
@@ -78,11 +79,14 @@ function RoleChoice({ chosen }: { readonly chosen: string }) {
 function UserItem({ uid, name, role, has_password, password_changed_at_ms }: User) {
   const isSelf = useSnapshot().user.name === name;
   const url = `${USERS}/${uid}`;
-  const change = (values: FormValues) =>
-    call("PATCH", url, {
-      role: values("role"),
-      ...(values("password") !== "" && { password: values("password") }),
-    });
+  const roleChange = (values: FormValues) => ({ method: "PATCH", path: url, body: { role: values("role") } });
+  const change = (values: FormValues) => {
+    const request = roleChange(values);
+    return callAsPreviewed(
+      { ...request, body: { ...request.body, password: values("password") || undefined } },
+      values,
+    );
+  };
   return (
     <Item
       title={
@@ -100,7 +104,14 @@ function UserItem({ uid, name, role, has_password, password_changed_at_ms }: Use
         )
       }
     >
-      <Action label="Edit" needs="admin" ask={`Edit ${name}`} run={change} done={`${name} is updated`}>
+      <Action
+        label="Edit"
+        needs="admin"
+        ask={`Edit ${name}`}
+        preview={(values) => (isSelf ? [roleChange(values)] : [])}
+        run={change}
+        done={`${name} is updated`}
+      >
         <RoleChoice chosen={role} />
         <Field
           label="New password (optional)"

@@ -227,6 +227,21 @@ describe.skipIf(CHROMIUM === null)("in the dashboard", () => {
     await cli.runJson("scaling-groups", "delete", "api", "--force");
   });
 
+  test("a dialog loses only what it listed, and lists the new losses after a refusal", async () => {
+    await runJob("elastic-clusters", { name: "pool", image: "idle", size: 1 });
+    await go("instances");
+    await page.getByRole("link", { name: /^pool/ }).first().click();
+    await open("Resize", { Instances: "0" });
+    const listed = dialog().getByText(/is deleted with its directory/);
+    await listed.waitFor();
+    await waitForText(dialog(), /^This changes the cluster \S+\.$/);
+    await runJob("elastic-clusters/pool/resize", { size: 2 });
+    await submit();
+    await waitForText(dialog().getByRole("alert"), /changed since the plan was shown/);
+    await listed.nth(1).waitFor();
+    await confirm("pool is resized");
+  });
+
   test("a database is restored after a warning", async () => {
     const onPrimary = async (...command: string[]) => {
       const { nodes, user, password } = await cli.databases("show", "shop");
