@@ -2,6 +2,7 @@ import { request as httpRequest, type IncomingMessage, type RequestOptions } fro
 import { request as httpsRequest } from "node:https";
 
 import { BootstrapErrorBody } from "#shared/contract/bootstrap.ts";
+import { ACCEPTED_LOSSES_HEADER } from "#shared/contract/dry-run.ts";
 import { validOrNull } from "#shared/contract/schema-validation.ts";
 import { NativeError } from "#shared/contract/native-api.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
@@ -22,6 +23,8 @@ export interface Target {
   readonly deadlineMs?: number;
   /** If false, the command returns without waiting for its job to finish. */
   readonly waitsForJobs?: boolean;
+  /** The digest of the losses that the user was shown. No later request of the command may lose anything else. */
+  acceptedLosses?: string;
 }
 
 export interface Credentials {
@@ -112,7 +115,7 @@ async function* chunksOf(
 
 /** Sends a request and resolves when the response headers arrive. */
 function request(
-  { url, credentials, token, insecure, ca, deadlineMs = Infinity }: Target,
+  { url, credentials, token, insecure, ca, acceptedLosses, deadlineMs = Infinity }: Target,
   method: Method,
   path: string,
   body: unknown,
@@ -134,6 +137,7 @@ function request(
       ...(payload === null ? {} : { "content-type": "application/json", "content-length": payload.length }),
       ...(token !== undefined && { authorization: `Bearer ${token}` }),
       ...(credentials === null ? {} : { authorization: basic(credentials) }),
+      ...(acceptedLosses !== undefined && { [ACCEPTED_LOSSES_HEADER]: acceptedLosses }),
       ...(ifMatch === undefined ? {} : { "if-match": ifMatch }),
     },
     signal: AbortSignal.timeout(Math.max(0, Math.min(timeoutMs, deadlineMs + TIMER_SLACK_MS - Date.now()))),

@@ -1,9 +1,10 @@
 import { mkdir } from "node:fs/promises";
-import { dirname, join } from "node:path";
+import { join } from "node:path";
 
 import type { Command } from "commander";
 
 import { parsePath } from "#shared/contract/check-document.ts";
+import { needsConsent } from "#shared/contract/dry-run.ts";
 import { IMAGE_FILE_FIELDS } from "#shared/contract/images-and-secrets.ts";
 import {
   AppliedManifest,
@@ -18,12 +19,11 @@ import { errorMessage } from "#shared/lib/error-message.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { call, callAndParse, CliError, parserOf, responseError, type Target } from "./api-client.ts";
-import { DryRunExit, forcedIf } from "./confirm-data-loss.ts";
+import { clusterHeading, confirm, DryRunExit, forcedIf, mayPrompt } from "./confirm-data-loss.ts";
 import { clientCommand, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
 import { downloadImageFile, LocalImageFiles } from "./image-files.ts";
 import { waitForJobSuccess } from "./jobs.ts";
-import type { ManifestFile } from "./manifest-file.ts";
-import { isInteractive, promptYesNo } from "./prompt.ts";
+import type { MergedManifest } from "./manifest-merge.ts";
 import { printError, printLine } from "./terminal-output.ts";
 
 const PATH = "/muster/v1/manifest";
@@ -33,7 +33,7 @@ const VALUE_CHARS_MAX = 100;
 const SIGNS = { create: "+", change: "~", delete: "-" } as const;
 
 interface ApplyOptions extends ConnectionOptions {
-  readonly file: string;
+  readonly file: readonly string[];
   readonly prune?: true;
   readonly force?: true;
   readonly skipUnreachable?: true;
@@ -46,7 +46,11 @@ interface ExportOptions extends ConnectionOptions {
 
 export function manifestCommands(program: Command): void {
   clientCommand(program, "apply", "change the cluster to match a file")
-    .requiredOption("-f, --file <file>", "manifest in YAML or JSON; - reads from stdin")
+    .requiredOption(
+      "-f, --file <file>",
+      "manifest in YAML or JSON; - reads from stdin; repeat to merge files",
+      (file: string, before: readonly string[] | undefined) => [...(before ?? []), file],
+    )
     .option("--prune", "delete what the file's sections do not list")
     .option("--force", "accept the loss of data as a side effect of a change")
     .option("--skip-unreachable", "change settings even if some hosts cannot be reached to validate them")
@@ -60,9 +64,9 @@ export function manifestCommands(program: Command): void {
 
 async function apply(options: ApplyOptions): Promise<void> {
   // The YAML library is loaded only by the commands that need it.
-  const { readManifest } = await import("./manifest-file.ts");
-  const source = await readManifest(options.file);
-  await using files = new LocalImageFiles(dirname(options.file));
+  const { readManifests } = await import("./manifest-merge.ts");
+  const source = await readManifests(options.file);
+  await using files = new LocalImageFiles(".");
   const body = {
     manifest: await withChecksums(source, files),
     prune: options.prune,
@@ -87,13 +91,12 @@ async function apply(options: ApplyOptions): Promise<void> {
   if (isPreview) throw new DryRunExit(diff);
   const needsForce = !options.force && diff.losses.some((loss) => loss.needs_force);
   if (diff.changes.length === 0) return print(options, { ...diff, job: null }, () => "nothing to change");
+  // The cluster is named after the plan, where a long plan cannot scroll it out of sight.
+  if (!options.json) process.stdout.write(clusterHeading(diff));
   const asks =
-    !options.force &&
-    !options.yes &&
-    !options.json &&
-    isInteractive() &&
-    diff.losses.some(({ of }) => of !== "uptime");
-  if (asks && !(await promptYesNo("Continue?"))) throw new CliError("canceled; nothing was changed");
+    diff.losses.some(needsConsent) && mayPrompt(options, { force: options.force, promptsInDoubt: true });
+  if (asks) await confirm("");
+  if (!options.force && diff.digest !== undefined) target.acceptedLosses = diff.digest;
   if (needsForce && !asks)
     throw new CliError("these changes would lose data; to accept that, repeat with --force");
   await files.upload(target, diff.missing_files);
@@ -106,12 +109,16 @@ async function apply(options: ApplyOptions): Promise<void> {
   print(options, applied, () => `applied ${length} ${length === 1 ? "change" : "changes"}`);
 }
 
-async function withChecksums({ manifest, locate }: ManifestFile, files: LocalImageFiles): Promise<Manifest> {
+async function withChecksums(
+  { manifest, locate, directoryOf }: MergedManifest,
+  files: LocalImageFiles,
+): Promise<Manifest> {
   const images = { ...manifest.images };
   for (const [name, image] of Object.entries(images))
     images[name] = await files.describeImage(
       image,
       (field, error) => new CliError(locate({ path: ["images", name, field], rule: errorMessage(error) })),
+      (field) => directoryOf(["images", name, field]),
     );
   return manifest.images === undefined ? manifest : { ...manifest, images };
 }
@@ -137,7 +144,7 @@ function formatChange({ action, kind, name, fields }: ManifestChange): readonly 
 
 async function exportCluster(options: ExportOptions): Promise<void> {
   const target = await targetOf(options);
-  const path = options.withSecrets ? `${PATH}?with_secrets=true` : PATH;
+  const path = `${PATH}?with_origin=true${options.withSecrets ? "&with_secrets=true" : ""}`;
   const { manifest, notes } = await callAndParse(target, "GET", path, parserOf(ExportedManifest));
   const stored = Object.values((manifest as Manifest).images ?? {})
     .flatMap((image) => IMAGE_FILE_FIELDS.map((field) => image[field]))

@@ -26,6 +26,7 @@ import {
   formatOutcome,
   formatStored,
 } from "./format-settings.ts";
+import { lastValues } from "./repeated-values.ts";
 
 const PATH = "/muster/v1/settings";
 
@@ -89,7 +90,7 @@ export function settingsCommands(config: Command): void {
 function withOverrides(command: Command): Command {
   return command
     .option("--skip-unreachable", "commit the change even if some hosts cannot be reached to validate it")
-    .option("--force", "accept that a shorter retention deletes backups");
+    .option("--force", "accept that backups expire sooner, or are no longer encrypted");
 }
 
 function withScope(command: Command): Command {
@@ -108,7 +109,7 @@ async function change(
   entries: readonly (readonly [string, string | null])[],
   options: Options,
 ): Promise<void> {
-  const fields = { settings: Object.fromEntries(entries), group: options.group, host: options.host };
+  const fields = { settings: lastValues(entries), group: options.group, host: options.host };
   await submit(await targetOf(options), { method: "PATCH", path: PATH, fields }, options);
 }
 
@@ -118,7 +119,13 @@ async function submit(
   options: Options,
 ): Promise<void> {
   const body = { ...fields, skip_unreachable: options.skipUnreachable };
-  const isAccepted = await reviewLosses(target, options, { method, path, body, force: options.force });
+  const isAccepted = await reviewLosses(target, options, {
+    method,
+    path,
+    body,
+    force: options.force,
+    warns: true,
+  });
   const outcome = await callAndParse(
     target,
     method,

@@ -1,10 +1,11 @@
 import { validOrNull } from "#shared/contract/schema-validation.ts";
-import { DRY_RUN_PATH, Losses } from "#shared/contract/dry-run.ts";
+import { DRY_RUN_PATH, Losses, needsConsent, NO_LOSSES } from "#shared/contract/dry-run.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { call, CliError, type ApiResponse, type Method, type Target } from "./api-client.ts";
 import type { ConnectionOptions } from "./connection-options.ts";
-import { promptYesNo, isInteractive } from "./prompt.ts";
+import { invocation } from "./invocation.ts";
+import { promptYesNo } from "./prompt.ts";
 import { printError } from "./terminal-output.ts";
 
 /** The commands that can destroy data or interrupt a workload. They get --dry-run and --yes, and call `reviewLosses` before their first write. */
@@ -34,9 +35,15 @@ export const RISKY_COMMANDS: readonly (readonly string[])[] = [
     ],
     "scaling-groups": ["update", "rollback", "resize", "recover", "delete"],
     config: ["set", "unset", "rollback"],
+    groups: ["add", "remove"],
+    users: ["role", "delete"],
+    images: ["remove"],
+    secrets: ["remove"],
     topology: ["apply", "rollback"],
   }).flatMap(([group, names]) => names.map((name) => [group, name])),
 ];
+
+export type ForceOptions = ConnectionOptions & { readonly force?: true };
 
 interface Review {
   readonly method: Method;
@@ -49,6 +56,8 @@ interface Review {
   readonly notes?: readonly string[];
   /** Print the losses as warnings even without a prompt, because the command's name does not suggest data loss. */
   readonly warns?: true;
+  /** Set if no release ran this call without a prompt, so that it prompts even if it may not have been typed. */
+  readonly promptsInDoubt?: boolean;
 }
 
 /** Thrown to end a `--dry-run` command successfully. */
@@ -58,7 +67,8 @@ export class DryRunExit extends Error {
 
   constructor(value: Losses) {
     const force = value.losses.some((loss) => loss.needs_force) ? " The command needs --force." : "";
-    super(`${linesOf(value) || "No data would be lost."}\nDry run: nothing was changed.${force}`);
+    const where = value.cluster === undefined ? "" : ` in cluster ${escapeControls(value.cluster)}`;
+    super(`${linesOf(value) || "No data would be lost."}\nDry run: nothing was changed${where}.${force}`);
     this.value = value;
   }
 }
@@ -74,19 +84,40 @@ export async function reviewLosses(
   review: Review,
 ): Promise<boolean> {
   const { method, path, body, headers = {}, force = false, notes = [], warns = false } = review;
-  const shouldPrompt = !force && !options.yes && !options.json && isInteractive();
+  const shouldPrompt = mayPrompt(options, review);
   if (!options.dryRun && !shouldPrompt && !warns) return force;
   const response = await call(target, method, `${DRY_RUN_PATH}${path}`, body, { headers });
   const found = response.status === 200 ? validOrNull(Losses, response.json) : null;
+  if (shouldPrompt) target.acceptedLosses = found?.digest ?? NO_LOSSES;
   // If the dry run fails, send the real request: it gives a better error, and works on agents without dry-run support.
   if (found === null && !options.dryRun && (response.status < 500 || !shouldPrompt)) return force;
   if (found === null) throw new CliError(errorMessageOf(response, target));
   for (const note of notes) printError(`warning: ${note}`);
   if (options.dryRun) throw new DryRunExit(found);
-  if (!shouldPrompt) for (const { text } of found.losses) printError(`warning: ${text}`);
-  if (!shouldPrompt || found.losses.every(({ of }) => of === "uptime")) return force;
-  if (await promptYesNo(`${linesOf(found)}\nContinue?`)) return true;
-  throw new CliError("canceled; nothing was changed");
+  // The agent's refusal names the losses that lack --force.
+  const isRefused = !force && found.losses.some((loss) => loss.needs_force);
+  if (!shouldPrompt && !isRefused) for (const { text } of found.losses) printError(`warning: ${text}`);
+  if (!shouldPrompt || !found.losses.some(needsConsent)) return force;
+  await confirm(`${clusterHeading(found)}${linesOf(found)}\n`);
+  return true;
+}
+
+/** Scripts must not block on a prompt, even at a terminal. */
+export function mayPrompt(
+  { yes, json }: ConnectionOptions,
+  { force, promptsInDoubt }: Pick<Review, "force" | "promptsInDoubt">,
+): boolean {
+  if (force || yes || json) return false;
+  return promptsInDoubt ? invocation() !== "script" : invocation() === "typed";
+}
+
+/** Rejects with `CliError` unless the user agrees. */
+export async function confirm(text: string): Promise<void> {
+  if (!(await promptYesNo(`${text}Continue?`))) throw new CliError("canceled; nothing was changed");
+}
+
+export function clusterHeading({ cluster }: Losses): string {
+  return cluster === undefined ? "" : `This changes the cluster ${escapeControls(cluster)}.\n`;
 }
 
 export function forcedIf(isAccepted: boolean, path: string): string {

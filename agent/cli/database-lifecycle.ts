@@ -23,6 +23,7 @@ import {
 } from "./database-client.ts";
 import { chosenPassword } from "./database-logins.ts";
 import { withNewPasswordOption, type NewPassword } from "./read-or-generate-password.ts";
+import { lastValues } from "./repeated-values.ts";
 
 const SETTLE_POLLS_MAX = 20;
 const POLL_INTERVAL_MS = 300;
@@ -117,7 +118,7 @@ export function databaseLifecycleCommands(databases: Command): void {
     .action(async (name: string, { force, ...options }: ConnectionOptions & Pick<ChangeOptions, "force">) => {
       const target = await targetOf(options);
       const path = `${setPathOf(name)}/cutover`;
-      await reviewLosses(target, options, { method: "POST", path, body: { force } });
+      await reviewLosses(target, options, { method: "POST", path, body: { force }, promptsInDoubt: true });
       await runJob(target, "POST", path, { force });
       const access = await waitUntilSettled(target, name);
       print(options, access, () => formatDatabase(access, Date.now()));
@@ -262,7 +263,7 @@ function buildChangeRequest(options: ChangeOptions): object {
     ...(port !== undefined && { port: Number(port) }),
     ...(readPort !== undefined && { read_port: readPort === "none" ? null : Number(readPort) }),
     ...(tls !== undefined && { tls }),
-    ...(settings.length > 0 && { options: Object.fromEntries(settings) }),
+    ...(settings.length > 0 && { options: lastValues(settings) }),
     ...(options.refuseDirectWrites === true && { direct_writes: false }),
     ...(newPassword === true && { new_password: true }),
   };

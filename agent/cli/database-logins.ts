@@ -64,7 +64,13 @@ export function databaseLoginCommands(databases: Command): void {
         const login = given ?? user ?? name;
         const path = `${loginPathOf(name, login)}/rotate`;
         const body = { password, grace_s: options.grace ?? (engine === "redis" ? GRACE_S_DEFAULT : 0) };
-        await reviewLosses(target, options, { method: "POST", path, body });
+        await reviewLosses(target, options, {
+          method: "POST",
+          path,
+          body,
+          warns: true,
+          promptsInDoubt: body.grace_s === 0,
+        });
         await runJob(target, "POST", path, body);
         await printLogins(target, options, name, login);
       },
@@ -78,7 +84,7 @@ export function databaseLoginCommands(databases: Command): void {
       const { logins: known = [] } = await fetchDatabaseAccess(target, name);
       if (!known.some((one) => one.name === login)) throw new CliError(`${name} has no login ${login}`);
       const path = loginPathOf(name, login);
-      await reviewLosses(target, options, { method: "DELETE", path });
+      await reviewLosses(target, options, { method: "DELETE", path, promptsInDoubt: true });
       print(options, await runJob(target, "DELETE", path), () =>
         escapeControls(`removed the login ${login}`),
       );

@@ -130,7 +130,7 @@ export function elasticCommands(program: Command): void {
     .argument("<group>", GROUP_HELP)
     .option("--force", FORCE_HELP)
     .action((group: string, options: ConnectionOptions) =>
-      runAction(`${pathOf(group)}/rollback`, {}, options),
+      runAction(`${pathOf(group)}/rollback`, {}, options, { promptsInDoubt: true }),
     );
 
   clientCommand(elastic, "resize", "change the number of instances in a scaling group")
@@ -178,6 +178,7 @@ async function runAction(
   path: string,
   body: object,
   options: ConnectionOptions & { readonly force?: true },
+  { promptsInDoubt = false } = {},
 ): Promise<void> {
   const target = await targetOf(options);
   const isAccepted = await reviewLosses(target, options, {
@@ -185,6 +186,7 @@ async function runAction(
     path,
     body,
     force: options.force,
+    promptsInDoubt,
   });
   await show(target, await run(target, "POST", forcedIf(isAccepted, path), body), options);
 }

@@ -6,6 +6,7 @@ import { parseLenientJson } from "#shared/lib/lenient-json.ts";
 import { CliError } from "./api-client.ts";
 import { listOption } from "./connection-options.ts";
 import { readText } from "./read-text-file.ts";
+import { lastValues } from "./repeated-values.ts";
 
 type Cfg = Readonly<Record<string, unknown>>;
 
@@ -29,7 +30,7 @@ export async function parseCfgChange(
   { unset = [], file }: CfgFlags,
 ): Promise<((now: Cfg) => Cfg) | null> {
   if (texts.length === 0 && unset.length === 0 && file === undefined) return null;
-  const set = Object.fromEntries(texts.map((text) => readSetting(text, "use --unset to remove an option")));
+  const set = lastValues(texts.map((text) => readSetting(text, "use --unset to remove an option")));
   const replacement = file === undefined ? null : await readCfg(file);
   return (now) => {
     const kept = Object.entries(replacement ?? now).filter(([name]) => !unset.includes(name));

@@ -1,6 +1,7 @@
 import { type Command, Option } from "commander";
 
 import { Group, GroupList } from "#shared/contract/native-api.ts";
+import type { Losses } from "#shared/contract/dry-run.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { callAndParse, callOrThrow, parserOf, type Target } from "./api-client.ts";
@@ -14,7 +15,9 @@ import {
   defaultCommand,
 } from "./connection-options.ts";
 import { table } from "./format-table.ts";
+import { DryRunExit, forcedIf, reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
 
+const FORCE_HELP = "accept that the hosts' backups expire sooner, or are no longer encrypted";
 const PATH = "/muster/v1/groups";
 const asGroup = parserOf(Group);
 
@@ -58,8 +61,9 @@ export function groupCommands(program: Command): void {
   clientCommand(groups, "add", "add hosts to a host group; a host belongs to at most one group")
     .argument("<group>", "host group name or UUID")
     .argument("<hosts...>", "hosts, by name, peer ID, UUID or uid")
-    .action(async (group: string, hosts: readonly string[], options: ConnectionOptions) => {
-      await assignHosts(await targetOf(options), hosts, group);
+    .option("--force", FORCE_HELP)
+    .action(async (group: string, hosts: readonly string[], options: ForceOptions) => {
+      await assignHosts(options, hosts, group);
       print(
         options,
         { group, hosts },
@@ -69,8 +73,9 @@ export function groupCommands(program: Command): void {
 
   clientCommand(groups, "remove", "remove hosts from their host groups")
     .argument("<hosts...>", "hosts, by name, peer ID, UUID or uid")
-    .action(async (hosts: readonly string[], options: ConnectionOptions) => {
-      await assignHosts(await targetOf(options), hosts, null);
+    .option("--force", FORCE_HELP)
+    .action(async (hosts: readonly string[], options: ForceOptions) => {
+      await assignHosts(options, hosts, null);
       print(
         options,
         { group: null, hosts },
@@ -95,9 +100,35 @@ function detailsOf({ tag, allocPolicy }: GroupOptions) {
   return { tags: tag, alloc_policy: allocPolicy };
 }
 
-async function assignHosts(target: Target, hosts: readonly string[], group: string | null): Promise<void> {
-  for (const host of hosts)
-    await callOrThrow(target, "PATCH", `/muster/v1/members/${encodeURIComponent(host)}`, { group });
+/** A host takes its group's settings, so each is reviewed before the first one moves. */
+async function assignHosts(
+  options: ForceOptions,
+  hosts: readonly string[],
+  group: string | null,
+): Promise<void> {
+  const [connection, body] = [await targetOf(options), { group }];
+  const requests: { target: Target; path: string }[] = [];
+  const dryRuns: Losses[] = [];
+  for (const host of hosts) {
+    const [target, path] = [{ ...connection }, `/muster/v1/members/${encodeURIComponent(host)}`];
+    try {
+      const isAccepted = await reviewLosses(target, options, {
+        method: "PATCH",
+        path,
+        body,
+        force: options.force,
+        warns: true,
+      });
+      requests.push({ target, path: forcedIf(isAccepted, path) });
+    } catch (error) {
+      if (!(error instanceof DryRunExit)) throw error;
+      const { digest: _ofOneHost, ...dryRun } = error.value;
+      dryRuns.push(dryRun);
+    }
+  }
+  if (options.dryRun)
+    throw new DryRunExit({ ...dryRuns[0], losses: dryRuns.flatMap(({ losses }) => losses) });
+  for (const { target, path } of requests) await callOrThrow(target, "PATCH", path, body);
 }
 
 function groupsTable(groups: readonly Group[]): string {

@@ -45,15 +45,16 @@ export class LocalImageFiles implements AsyncDisposable {
   async describeImage(
     image: ImageSpec,
     onError = (_field: string, error: unknown) => error,
+    directoryOf = (_field: string) => this.#directory,
   ): Promise<ImageSpec> {
     const described = { ...image };
     for (const field of IMAGE_FILE_FIELDS) {
       const source = image[field];
       if (source === undefined) continue;
-      const reference =
-        field === "file" && typeof source === "string" && referenceOf(source, this.#directory);
+      const directory = directoryOf(field);
+      const reference = field === "file" && typeof source === "string" && referenceOf(source, directory);
       if (reference) described.kind ??= "container";
-      described[field] = await (reference ? this.#pull(reference) : this.describe(source)).catch(
+      described[field] = await (reference ? this.#pull(reference) : this.describe(source, directory)).catch(
         (error: unknown) => {
           throw onError(field, error);
         },
@@ -69,12 +70,12 @@ export class LocalImageFiles implements AsyncDisposable {
   }
 
   /** Returns a file's description for the API. Rejects with `CliError`. */
-  async describe(source: FileSource): Promise<FileSource> {
+  async describe(source: FileSource, directory = this.#directory): Promise<FileSource> {
     const given =
       typeof source !== "string" ? source : /^https?:\/\//.test(source) ? { url: source } : { path: source };
     if (given.path === undefined) return given;
     if ("url" in given) throw new CliError("specify either path or url");
-    const path = resolve(this.#directory, given.path);
+    const path = resolve(directory, given.path);
     const checksum = await checksumOf(path);
     if ("checksum" in given && !given.checksum.toLowerCase().endsWith(checksum))
       throw new CliError(`${path} has another checksum: ${checksum}`);

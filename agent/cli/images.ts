@@ -21,6 +21,7 @@ import {
 } from "./connection-options.ts";
 import { formatTime, table } from "./format-table.ts";
 import { LocalImageFiles } from "./image-files.ts";
+import { reviewLosses } from "./confirm-data-loss.ts";
 
 const PATH = "/muster/v1/images";
 
@@ -75,7 +76,9 @@ export function imageCommands(program: Command): void {
     .option("--unused", "remove only the older versions that nothing runs")
     .action(async (image: string, options: ConnectionOptions & { readonly unused?: true }) => {
       const path = `${PATH}/${encodeURIComponent(image)}${options.unused ? "?unused=true" : ""}`;
-      const result = await callAndParse(await targetOf(options), "DELETE", path, parserOf(RemovedImages));
+      const target = await targetOf(options);
+      await reviewLosses(target, options, { method: "DELETE", path });
+      const result = await callAndParse(target, "DELETE", path, parserOf(RemovedImages));
       print(options, result, () => `removed ${escapeControls(result.removed.join(", ")) || "nothing"}`);
     });
 }

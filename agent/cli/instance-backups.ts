@@ -67,7 +67,16 @@ export function instanceBackupCommands(instances: Command): void {
       const from = `backup ${backup.id} (taken ${formatTime(backup.at_ms)})`;
       const [path, body] = [`${instancePath(uuid)}/restore`, { backup: backup.id }];
       const force = options.force ?? options.yes;
-      if (!(await reviewLosses(target, options, { method: "POST", path, body, force, notes })))
+      if (
+        !(await reviewLosses(target, options, {
+          method: "POST",
+          path,
+          body,
+          force,
+          notes,
+          promptsInDoubt: true,
+        }))
+      )
         throw new CliError(
           [...notes, `this would replace the disks of ${name} with ${from}; use --force to confirm`].join(
             "; ",
@@ -81,7 +90,7 @@ export function instanceBackupCommands(instances: Command): void {
     .argument("<backup>", "backup ID from `muster instances backups`")
     .action(async (id: string, options: ConnectionOptions) => {
       const [target, path] = [await targetOf(options), `${BACKUPS_PATH}/${encodeURIComponent(id)}`];
-      await reviewLosses(target, options, { method: "DELETE", path });
+      await reviewLosses(target, options, { method: "DELETE", path, promptsInDoubt: true });
       print(options, await runJob(target, "DELETE", path), () => escapeControls(`deleted backup ${id}`));
     });
 }

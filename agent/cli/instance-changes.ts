@@ -80,6 +80,7 @@ export function instanceChangeCommands(instances: Command): void {
             path,
             body,
             force: options.force ?? options.yes,
+            promptsInDoubt: true,
           }))
         )
           throw new CliError(
@@ -166,6 +167,7 @@ export async function patchAsManifest(
     path,
     body,
     force: options.force,
+    promptsInDoubt: true,
   });
   const applied = await callAndParse(
     target,

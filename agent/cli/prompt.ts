@@ -1,5 +1,3 @@
-import { readFileSync, readlinkSync } from "node:fs";
-import { basename } from "node:path";
 import { createInterface } from "node:readline";
 import { Writable } from "node:stream";
 
@@ -31,24 +29,6 @@ export function promptHidden(question: string): Promise<string> {
       reject(new CliError("no password was entered"));
     });
   });
-}
-
-/**
- * Returns whether the command was run from an interactive shell. Scripts must not block on a prompt, even on a
- * terminal. An interactive shell makes each command a process group leader; in a script, the leader is the interpreter.
- */
-export function isInteractive(): boolean {
-  if (![process.stdin, process.stdout, process.stderr].every(({ isTTY }) => isTTY)) return false;
-  try {
-    const stat = readFileSync("/proc/self/stat", "utf8");
-    const [, , group] = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
-    // The process group leader may also be a wrapper: muster's launcher, npm or sudo.
-    return (
-      Number(group) === process.pid || ["node", "sudo"].includes(basename(readlinkSync(`/proc/${group}/exe`)))
-    );
-  } catch {
-    return false;
-  }
 }
 
 /** Prompts for confirmation. Anything other than yes, including end of input, counts as no. */

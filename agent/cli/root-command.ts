@@ -62,6 +62,7 @@ import { zoneCommands } from "./zones.ts";
 import { manifestCommands } from "./apply-and-export.ts";
 import { imageCommands } from "./images.ts";
 import { secretCommands } from "./secrets.ts";
+import { warnOfRepeatedFlags } from "./repeated-values.ts";
 
 interface Settings {
   readonly candidatePoolSize?: number;
@@ -236,6 +237,7 @@ export function musterCommand(): Command {
       .option("--dry-run", "show what would be lost, and change nothing")
       .option("-y, --yes", "do not prompt for confirmation");
   addLegacyAliases(program);
+  warnOfRepeatedFlags(program);
   configureHelp(program);
   return program;
 }

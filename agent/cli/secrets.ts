@@ -16,6 +16,7 @@ import { formatTime, table } from "./format-table.ts";
 import { promptHidden } from "./prompt.ts";
 import { readBytes, readText } from "./read-text-file.ts";
 import { printError } from "./terminal-output.ts";
+import { reviewLosses } from "./confirm-data-loss.ts";
 
 const PATH = "/muster/v1/secrets";
 const pathOf = (name: string): string => `${PATH}/${encodeURIComponent(name)}`;
@@ -65,7 +66,9 @@ export function secretCommands(program: Command): void {
   clientCommand(secrets, "remove", "remove a secret that nothing uses")
     .argument("<name>")
     .action(async (name: string, options: ConnectionOptions) => {
-      await callOrThrow(await targetOf(options), "DELETE", pathOf(name));
+      const [target, path] = [await targetOf(options), pathOf(name)];
+      await reviewLosses(target, options, { method: "DELETE", path });
+      await callOrThrow(target, "DELETE", path);
       print(options, { removed: name }, () => `removed secret ${escapeControls(name)}`);
     });
 }

@@ -20,7 +20,9 @@ import {
 } from "./read-or-generate-password.ts";
 import { table } from "./format-table.ts";
 import { revokeCommand } from "./revoke-user.ts";
+import { forcedIf, reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
 
+const FORCE_HELP = "accept that no administrator with a password is left";
 const PATH = "/muster/v1/users";
 const asUser = parserOf(User);
 const ROLES = ["admin", "operator", "viewer"] as const;
@@ -72,8 +74,16 @@ export function userCommands(program: Command): void {
   clientCommand(users, "role", "change a user's role")
     .argument("<name>")
     .argument("<role>", ROLES.join(", "))
-    .action(async (name: string, role: string, options: ConnectionOptions) => {
-      const changed = await callAndParse(await targetOf(options), "PATCH", pathOf(name), asUser, { role });
+    .option("--force", FORCE_HELP)
+    .action(async (name: string, role: string, options: ForceOptions) => {
+      const [target, path, body] = [await targetOf(options), pathOf(name), { role }];
+      const isAccepted = await reviewLosses(target, options, {
+        method: "PATCH",
+        path,
+        body,
+        force: options.force,
+      });
+      const changed = await callAndParse(target, "PATCH", forcedIf(isAccepted, path), asUser, body);
       print(
         options,
         toRedisEnterpriseUser(changed),
@@ -83,8 +93,15 @@ export function userCommands(program: Command): void {
 
   clientCommand(users, "delete", "delete a user")
     .argument("<name>")
-    .action(async (name: string, options: ConnectionOptions) => {
-      await callOrThrow(await targetOf(options), "DELETE", pathOf(name));
+    .option("--force", FORCE_HELP)
+    .action(async (name: string, options: ForceOptions) => {
+      const [target, path] = [await targetOf(options), pathOf(name)];
+      const isAccepted = await reviewLosses(target, options, {
+        method: "DELETE",
+        path,
+        force: options.force,
+      });
+      await callOrThrow(target, "DELETE", forcedIf(isAccepted, path));
       print(options, { deleted: name }, () => `deleted user ${escapeControls(name)}`);
     });
 

@@ -1,7 +1,7 @@
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 
-import { afterEach, beforeEach, describe, expect, test } from "vitest";
+import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 
 import { manifestCommands } from "#agent/cli/apply-and-export.ts";
 import { MASK } from "#shared/lib/mask-secrets.ts";
@@ -113,6 +113,40 @@ test("a change restarts an instance only if it must, and keeps its addresses and
   expect(instance("idle")).toMatchObject({ wanted: "down", env: {} });
   await cluster.apply(withWeb({ disks: [] }), { prune: true });
   expect(instance("web1")).toMatchObject({ disks: [], wanted: "up" });
+});
+
+test("disks and NICs keep their identity when an earlier one is dropped", async () => {
+  const disks = (...names: string[]) => names.map((name) => ({ name, size: "1G" }));
+  await cluster.apply({
+    ...MANIFEST,
+    ...withWeb({ disks: disks("root", "logs", "data"), nics: [{}, { network: "lan" }] }),
+  });
+  const before = instance("web1");
+  const shorter = withWeb({ disks: disks("root", "data") });
+  await cluster.apply(shorter);
+  expect(instance("web1")).toMatchObject({ disks: before.disks, nics: [before.nics[1]] });
+  await cluster.apply(shorter, { prune: true });
+  expect(instance("web1").disks).toEqual([before.disks[0], before.disks[2]]);
+  cluster.state.instances.set(before.uuid, { ...instance("web1"), kind: "vm" });
+  await expect(cluster.apply(withWeb({ disks: disks("data") }), { prune: true })).rejects.toThrow(
+    "must begin with root",
+  );
+});
+
+test("an export deletes from another cluster only with force", async () => {
+  await cluster.apply(MANIFEST);
+  const own = await cluster.export("?with_origin=true&with_secrets=true");
+  expect(own["exported_from"]).toEqual({ id: cluster.state.cluster?.id, name: cluster.state.cluster?.name });
+  const payroll = { instances: { payroll: { image: "web" } } };
+  await cluster.apply(payroll);
+  expect(await cluster.apply(own, { prune: true })).toEqual(["delete instance payroll"]);
+
+  await using other = await ManifestCluster.start();
+  const foreign = { ...own, exported_from: { id: "another", name: "staging" } };
+  expect(await other.apply(foreign, { prune: true })).toContain("create instance web1");
+  await other.apply(payroll);
+  await expect(other.apply(foreign, { prune: true })).rejects.toThrow(/another cluster, staging.*--force/);
+  expect(await other.apply(foreign, { prune: true, force: true })).toEqual(["delete instance payroll"]);
 });
 
 test("PATCH of an instance replaces only the given fields", async () => {
@@ -229,8 +263,23 @@ describe("the file", () => {
     return await muster.run("apply", "-f", file);
   }
 
+  test("is applied only as the plan that was printed", async () => {
+    const { registry } = cluster.api;
+    const barrier = registry.readBarrier.bind(registry);
+    // The second barrier begins the agent's second plan.
+    vi.spyOn(registry, "readBarrier")
+      .mockImplementationOnce(barrier)
+      .mockImplementationOnce(async (options) => {
+        await registry.submit({ type: "user.declare", name: "ann", role: "admin" }, { by: "agent" });
+        return barrier(options);
+      });
+    await expect(apply("users: {ann: {}}")).rejects.toThrow("changed since the plan was shown");
+  });
+
   test("gives the same result as Windows saves it, and as JSON", async () => {
-    expect(await apply(TEXT)).toContain("applied 2 changes");
+    expect(await apply(TEXT)).toContain(
+      `This changes the cluster ${cluster.state.cluster?.name}.\napplied 2 changes`,
+    );
     expect(instance("web2")).toMatchObject({
       wanted: "down",
       vcpus: 2,

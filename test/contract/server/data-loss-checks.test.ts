@@ -16,11 +16,16 @@ import { SenlinFixture, PROFILE } from "#test/contract/senlin/senlin-fixture.ts"
 import { CliRunner } from "#test/support/clients/cli-runner.ts";
 import { ADMIN, FakeApi, SELF_PEER } from "#test/support/fakes/fake-api.ts";
 import { makeInstanceSpec } from "#test/support/instances/instance-builders.ts";
+import { SETTINGS_STUB } from "#test/support/fakes/settings-stub.ts";
 
 const MIB = 2 ** 20;
 const SHOP = "00000000-0000-4000-8000-000000000001";
 const CACHE = "00000000-0000-4000-8000-000000000002";
 const NODES = ["shop-a", "shop-b", "cache-a"];
+
+const EDGE: Command = { type: "group.create", uuid: "edge", name: "edge" };
+const IMAGE: Command = { type: "image.add", name: "app", version: 1, definition: { kind: "fake" } };
+const SECRET: Command = { type: "secret.set", name: "key", ciphertext: "x" };
 
 let api: SenlinFixture;
 
@@ -29,10 +34,15 @@ async function submit(...commands: readonly Command[]): Promise<void> {
     expect((await api.registry.submit(command, { by: "agent" })).result).toMatchObject({ ok: true });
 }
 
-function call(request: string, payload?: object) {
+function call(request: string, payload?: object, headers: object = {}) {
   const [method, url] = request.split(" ") as [NonNullable<InjectOptions["method"]>, string];
   const version = url.includes("/clustering") && { "openstack-api-version": "clustering 1.14" };
-  return api.app.inject({ method, url, headers: { ...ADMIN, ...version }, ...(payload && { payload }) });
+  return api.app.inject({
+    method,
+    url,
+    headers: { ...ADMIN, ...version, ...headers },
+    ...(payload && { payload }),
+  });
 }
 
 function report(
@@ -201,6 +211,7 @@ describe("a dry run", () => {
     });
     await submit({ type: "instance.stop", uuid: "i-1" });
     await api.settle();
+    await submit(EDGE, IMAGE, SECRET, { type: "user.declare", name: "ann", role: "viewer" });
     const manifest = join(muster.directory, "cluster.yaml");
     await writeFile(manifest, "instances: {}");
     const operands: Readonly<Record<string, string>> = {
@@ -209,6 +220,12 @@ describe("a dry run", () => {
       "config unset": "log.level",
       drain: api.name,
       remove: api.name,
+      "groups add": `edge ${api.name}`,
+      "groups remove": api.name,
+      "users role": "ann operator",
+      "users delete": "ann",
+      images: "app",
+      secrets: "key",
       databases: "shop",
       "databases scale": "shop 1",
       "databases change": "shop --memory 8M --force",
@@ -242,6 +259,146 @@ describe("a dry run", () => {
       "scaling-groups rollback",
     ]);
     expect([api.registry.state.index, api.removals, api.leaves]).toEqual([index, [], []]);
+  });
+});
+
+async function dryRun(request: string, body?: object): Promise<Losses> {
+  const response = await call(request.replace(" ", " /muster/v1/dry-run"), body);
+  expect(response.statusCode, response.body).toBe(200);
+  return response.json();
+}
+
+const lossesOf = async (request: string, body?: object) =>
+  (await dryRun(request, body)).losses.map(({ text }) => text).join(" ");
+
+describe("consent", () => {
+  beforeEach(raise);
+  const accepting = ({ digest }: Losses) => ({ "muster-accepted-losses": digest });
+
+  test.each([
+    ["DELETE /muster/v1/instances/web", undefined],
+    ["DELETE /2/instances/web", undefined],
+    ["POST /muster/v1/leave?force=true", undefined],
+    ["POST /muster/v1/manifest/apply?force=true", { manifest: { instances: {} }, prune: true }],
+  ])("to %s does not cover an instance that appears later", async (request, body) => {
+    const shown = await dryRun(request, body);
+    expect(shown.cluster).toBe(api.registry.state.cluster?.name);
+    const disks = ["d-2", "d-3"].map((uuid) => ({ uuid, name: null, size: 128 }));
+    const twin = makeInstanceSpec(2, { name: "web", kind: "vm", disks, disk_template: "file" });
+    await submit(
+      { type: "instance.stop", uuid: "i-1" },
+      { type: "instance.rename", uuid: "i-1", name: "former" },
+      { type: "instance.create", ...twin, nics: [], host: SELF_PEER },
+    );
+    const refused = await call(request, body, accepting(shown));
+    expect([refused.body, api.registry.state.jobs.size, api.leaves]).toEqual([
+      expect.stringContaining("changed since the plan was shown"),
+      0,
+      [],
+    ]);
+    expect((await call(request, body, accepting(await dryRun(request, body)))).statusCode).toBeLessThan(300);
+  });
+
+  test.each([
+    ["DELETE /muster/v1/databases/sets/shop", undefined],
+    ["PATCH /muster/v1/databases/sets/shop?force=true", { memory_mb: 8 }],
+  ])("to %s holds while the database takes writes", async (request, body) => {
+    const shown = await dryRun(request, body);
+    report({ keys: 7000, memory: 70 * MIB });
+    expect((await call(request, body, accepting(shown))).statusCode).toBe(202);
+  });
+
+  test("to a manifest does not cover a further deletion that loses no data", async () => {
+    const [request, body] = ["POST /muster/v1/manifest/apply", { manifest: { groups: {} }, prune: true }];
+    const shown = await dryRun(request, body);
+    await submit(EDGE);
+    expect((await call(request, body, accepting(shown))).statusCode).toBe(409);
+  });
+});
+
+describe("a loss is found in the resulting state", () => {
+  const [KEEP, KEY_FILE] = ["database.backup_keep_days", "database.backup_encryption_key_file"];
+  const APPLY = "POST /muster/v1/manifest/apply";
+  const setting = (scope: string, key: string, value: string | number): Command => ({
+    type: "settings.change",
+    changes: [{ scope, key, value }],
+  });
+  beforeEach(async () => {
+    await raise();
+    await submit(
+      EDGE,
+      { type: "group.create", uuid: "core", name: "core" },
+      { type: "group.assign", uuid: "edge", members: [SELF_PEER] },
+    );
+  });
+
+  test.each([
+    [KEEP, 30, "older than 7 days"],
+    [KEY_FILE, "/etc/muster/key", "are not encrypted"],
+  ])("a host that loses its group's %s needs force, whatever causes it", async (key, value, text) => {
+    await submit(setting("group:edge", key, value));
+    for (const [request, body] of [
+      [`PATCH /muster/v1/members/${api.name}`, { group: "core" }],
+      ["PUT /2/groups/core/assign-nodes", { nodes: [api.name] }],
+      ["PATCH /muster/v1/settings", { group: "edge", settings: { [key]: null } }],
+      ["POST /muster/v1/settings/rollback", { revision: 0 }],
+      [APPLY, { manifest: { hosts: { [api.name]: { group: "core" } } } }],
+      [APPLY, { manifest: { groups: { edge: {} } }, prune: true }],
+    ] as const)
+      expect.soft((await call(request, body)).body, request).toMatch(new RegExp(`${text}.*--force`));
+    await call("PUT /2/groups/core/assign-nodes?force=1", { nodes: [api.name] });
+    expect(api.registry.state.members.get(SELF_PEER)?.group).toBe("core");
+  });
+
+  test("a setting that follows its host to another group is no loss", async () => {
+    await submit(setting("group:edge", KEEP, 30));
+    const manifest = {
+      hosts: { [api.name]: { group: "core" } },
+      groups: { core: { settings: { [KEEP]: 30 } } },
+    };
+    expect(await lossesOf(APPLY, { manifest })).toBe("");
+  });
+
+  test("a setting that the host's own file overrides is no loss", async () => {
+    const own = { key: KEEP, value: 30, origin: "file", host_only: false, needs_restart: false };
+    using _described = vi
+      .spyOn(SETTINGS_STUB, "describe")
+      .mockResolvedValue({ settings: [own], problems: [] });
+    expect(await lossesOf("PATCH /muster/v1/settings", { settings: { [KEEP]: 1 } })).toBe("");
+  });
+
+  test.each([
+    ["database.port_listen", "", /^Clients can no longer reach the databases' ports on host-1.example\.$/],
+    ["database.port_listen", "127.0.0.1", /except at 127.0.0.1/],
+    ["database.port_listen", "0.0.0.0", /^$/],
+    ["sentinel.listen", "", /no longer reach Sentinel/],
+    ["database.backup_interval_h", 0, /backups stop/],
+    ["database.backup_path", "/mnt/new", /backup location/],
+    [KEEP, 8, /^$/],
+    [KEY_FILE, "/etc/muster/key", /^$/],
+  ])("%s=%s loses %s", async (key, value, loss) => {
+    expect(await lossesOf("PATCH /muster/v1/settings", { settings: { [key]: value } })).toMatch(loss);
+  });
+
+  test("the last administrator with a password goes only with force", async () => {
+    await submit({ type: "user.declare", name: "ops", role: "admin" });
+    for (const [request, body] of [
+      ["DELETE /muster/v1/users/admin"],
+      ["PATCH /muster/v1/users/admin", { role: "viewer" }],
+      ["DELETE /v1/users/1"],
+    ] as const)
+      expect.soft((await call(request, body)).body, request).toMatch(/No administrator but admin .*--force/);
+    expect(await lossesOf("DELETE /muster/v1/users/ops")).toBe("");
+    expect((await call("DELETE /v1/users/1?force=true")).statusCode).toBe(200);
+  });
+
+  test("removed images and secrets are named", async () => {
+    await submit(IMAGE, SECRET);
+    expect(await lossesOf("DELETE /muster/v1/images/app")).toContain("Image app+1 is deleted");
+    expect(await lossesOf(APPLY, { manifest: { images: {} }, prune: true })).toContain(
+      "Image app+1 is deleted",
+    );
+    expect(await lossesOf("DELETE /muster/v1/secrets/key")).toContain("Secret key is deleted");
   });
 });
 
@@ -320,7 +477,7 @@ test("a change to safe needs force while an unmanaged user may write, whatever a
   });
   expect((await call("POST /api/v1/version")).statusCode).toBe(409);
   expect((await call("POST /api/v1/version?force=true")).statusCode).toBe(200);
-  expect((await change("/muster/v1/dry-run")).json()).toEqual({ losses: [] });
+  expect((await change("/muster/v1/dry-run")).json().losses).toEqual([]);
 });
 
 test("status names a safe Redis that has no port", async () => {

@@ -90,7 +90,10 @@ test("the manual's commands for logins and TLS work, and a rotation interrupts n
   const current = await passwordOf("shop", "shop");
   for (const login of [`shop:${former}`, `:${former}`, `shop:${current}`, `:${current}`])
     expect(await ask(urlOf("redis", login, port), "SET", "b", "1"), login).toBe("OK");
+  const rotation = "muster databases logins rotate shop --dry-run";
+  expect(await typed(rotation)).toContain("The grace period of the last rotation ends now");
   await cli.runJson("databases", "logins", "rotate", "shop", "--grace", "0");
+  expect(await typed(rotation)).toContain("No data would be lost");
   for (const login of [`shop:${former}`, `:${current}`])
     expect(await ask(urlOf("redis", login, port), "PING")).toContain("WRONGPASS");
 

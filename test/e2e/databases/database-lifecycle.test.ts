@@ -329,9 +329,11 @@ test("a destructive command prompts in an interactive shell, but not in a script
     ["", 1],
     ["y", 0],
   ] as const) {
-    // `set -m` enables job control, as in an interactive shell.
-    await using terminal = terminalOn(agent, "set -m; muster databases delete asked --no-backup");
-    await terminal.waitForOutput(/Database asked .*is deleted .*\nContinue\? \[y\/N\] /);
+    await using terminal = terminalOn(agent, "sh -i");
+    terminal.type("muster databases delete asked --no-backup; exit\n");
+    await terminal.waitForOutput(
+      /changes the cluster .*\nDatabase asked .*is deleted .*\nContinue\? \[y\/N\] /,
+    );
     terminal.type(`${input}\n`);
     expect(await terminal.ended).toBe(code);
     expect((await muster("databases", "show", "asked")).code).toBe(1 - code);
