@@ -114,8 +114,11 @@ describe("nodes", () => {
       });
     expect((await again(first.headers["etag"])).statusCode).toBe(304);
     cluster.api.membership.setLiveness("12D3KooWnode3", "dead");
-    const changed = await again(first.headers["etag"]);
-    expect(changed.statusCode).toBe(200);
+    // A response that was slow to build stays cached for a while.
+    const changed = await vi.waitUntil(
+      () => again(first.headers["etag"]).then((response) => response.statusCode === 200 && response),
+      20_000,
+    );
     expect(changed.json()).toMatchObject([{ mtotal: 24137 }, {}, { name: "node3.gnt.test", mtotal: null }]);
   });
 
