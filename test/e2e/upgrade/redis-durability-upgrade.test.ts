@@ -22,7 +22,7 @@ import { RecordingWriter } from "#test/support/instances/recording-writer.ts";
 import { ReleasedAgent } from "#test/support/fleet/released-agent.ts";
 
 import { untilClusterHealthy } from "#test/e2e/cluster/cluster-helpers.ts";
-import { expectAgreement, makeLeader } from "./upgrade-helpers.ts";
+import { expectAgreement } from "./upgrade-helpers.ts";
 
 const LONG = { timeout: 60_000, interval: 200 };
 
@@ -108,13 +108,13 @@ test.each(IS_EXTENDED ? (["0.3.0", "0.4.0"] as const) : (["0.3.0"] as const))(
     await run("muster databases backup shop");
     await replace(asked, MAIN);
     if (version === "0.3.0") await replace(second, restricting.main);
-    await makeLeader(asked);
-    await replace(third, MAIN);
+    // The oldest version goes last, because a leader with 0.4.0 would otherwise raise the level to 4.
+    await replace(second, MAIN);
     await untilCluster({
       level: levelOfVersion(version),
-      next_level: { level: 5, held_back_by: [second.name] },
+      next_level: { level: 5, held_back_by: [third.name] },
     });
-    await replace(second, MAIN);
+    await replace(third, MAIN);
     await untilCluster({ level: SUPPORTED_LEVEL });
 
     // A new database is restricted, even if it comes from the older version's backup.
