@@ -4,7 +4,7 @@ import { join } from "node:path";
 import type { Command } from "commander";
 
 import { parsePath } from "#shared/contract/check-document.ts";
-import { needsConsent } from "#shared/contract/dry-run.ts";
+import { needsConfirmation } from "#shared/contract/dry-run.ts";
 import { IMAGE_FILE_FIELDS } from "#shared/contract/images-and-secrets.ts";
 import {
   AppliedManifest,
@@ -94,7 +94,7 @@ async function apply(options: ApplyOptions): Promise<void> {
   // The cluster is named after the plan, where a long plan cannot scroll it out of sight.
   if (!options.json) process.stdout.write(clusterHeading(diff));
   const asks =
-    diff.losses.some(needsConsent) && mayPrompt(options, { force: options.force, promptsInDoubt: true });
+    diff.losses.some(needsConfirmation) && mayPrompt(options, { force: options.force, promptsInDoubt: true });
   if (asks) await confirm("");
   if (!options.force && diff.digest !== undefined) target.acceptedLosses = diff.digest;
   if (needsForce && !asks)

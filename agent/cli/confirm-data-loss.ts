@@ -1,5 +1,5 @@
 import { validOrNull } from "#shared/contract/schema-validation.ts";
-import { DRY_RUN_PATH, Losses, needsConsent, NO_LOSSES } from "#shared/contract/dry-run.ts";
+import { DRY_RUN_PATH, Losses, needsConfirmation, NO_LOSSES } from "#shared/contract/dry-run.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { call, CliError, type ApiResponse, type Method, type Target } from "./api-client.ts";
@@ -97,7 +97,7 @@ export async function reviewLosses(
   // The agent's refusal names the losses that lack --force.
   const isRefused = !force && found.losses.some((loss) => loss.needs_force);
   if (!shouldPrompt && !isRefused) for (const { text } of found.losses) printError(`warning: ${text}`);
-  if (!shouldPrompt || !found.losses.some(needsConsent)) return force;
+  if (!shouldPrompt || !found.losses.some(needsConfirmation)) return force;
   await confirm(`${clusterHeading(found)}${linesOf(found)}\n`);
   return true;
 }

@@ -31,4 +31,4 @@ export const ForceQuery = Type.Object({
 });
 
 /** Stopping or restarting an instance needs no confirmation. */
-export const needsConsent = ({ of }: Loss): boolean => of !== "uptime";
+export const needsConfirmation = ({ of }: Loss): boolean => of !== "uptime";

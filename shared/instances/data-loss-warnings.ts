@@ -26,7 +26,7 @@ const uptimeLoss = (text: string): Loss => requestedLoss("uptime", text);
 /** Returns the data and uptime that an instance loses between `before` and the state after a plan's commands. */
 export function instanceLosses(before: Instance, state: State): Loss[] {
   const { uuid, name, metadata } = before;
-  // A scaling group replaces its instances and picks those to delete by itself, so consent covers their number.
+  // A scaling group replaces its instances and picks those to delete by itself, so a confirmation covers their number.
   return changeLosses(before, state).map((loss) =>
     metadata["elastic_node"] === undefined
       ? identifiedBy(loss, loss.text, uuid)

@@ -10,7 +10,7 @@ interface Rules<T> {
   readonly noun: "disk" | "NIC";
   /** The fields that identify a device, strongest first. */
   readonly keys: readonly (keyof T)[];
-  /** The fields that tell unnamed devices apart. */
+  /** The fields that distinguish unnamed devices. */
   readonly traits: readonly (keyof T)[];
   /** Whether the devices that no entry matches are removed. */
   readonly removes: boolean;

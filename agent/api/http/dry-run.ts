@@ -4,7 +4,12 @@ import type { FastifyInstance, FastifyReply, FastifyRequest } from "fastify";
 
 import type { WriteContext } from "#agent/api/ports.ts";
 import { RISKS, type Risk } from "./destructive-routes.ts";
-import { ACCEPTED_LOSSES_HEADER, DRY_RUN_PATH, needsConsent, type Losses } from "#shared/contract/dry-run.ts";
+import {
+  ACCEPTED_LOSSES_HEADER,
+  DRY_RUN_PATH,
+  needsConfirmation,
+  type Losses,
+} from "#shared/contract/dry-run.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { Loss } from "#shared/model/data-loss-warning.ts";
 
@@ -61,7 +66,7 @@ export function needsReview({ review, acceptedLosses }: Review): boolean {
 
 export function reportOf({ cluster, losses, changes = [] }: Outcome): Losses {
   const confirmed = losses
-    .filter(needsConsent)
+    .filter(needsConfirmation)
     .map(({ needs_force, text, identity = text }) => JSON.stringify([needs_force, identity]));
   return {
     losses: losses.map(({ identity: _identity, ...loss }) => loss),
@@ -74,7 +79,7 @@ export function reportOf({ cluster, losses, changes = [] }: Outcome): Losses {
 export function enforceReview({ review, acceptedLosses }: Review, outcome: Outcome): void {
   const { losses, changes = [] } = outcome;
   const report = reportOf(outcome);
-  const isHarmless = changes.length === 0 && !losses.some(needsConsent);
+  const isHarmless = changes.length === 0 && !losses.some(needsConfirmation);
   if (acceptedLosses !== undefined && acceptedLosses !== report.digest && !isHarmless) {
     const reason = "the cluster has changed since the plan was shown; review the new plan and try again";
     throw new AppError("change_refused", { what: "make this change", reason });

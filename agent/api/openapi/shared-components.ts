@@ -126,9 +126,13 @@ const IF_MATCH_DIALECTS: ReadonlySet<unknown> = new Set(["native", "redis", "orc
 export function parametersOf({ method, url, config }: Route): readonly (keyof typeof PARAMETERS)[] {
   const { gate, shows, dialect } = config;
   if (method !== "GET") {
-    const consent = RISKS.has(`${method} ${url}`) ? (["Muster-Accepted-Losses"] as const) : [];
-    if (gate.needs !== "quorum" || dialect === "identity") return consent;
-    return ["Idempotency-Key", ...(IF_MATCH_DIALECTS.has(dialect) ? ["If-Match" as const] : []), ...consent];
+    const confirmation = RISKS.has(`${method} ${url}`) ? (["Muster-Accepted-Losses"] as const) : [];
+    if (gate.needs !== "quorum" || dialect === "identity") return confirmation;
+    return [
+      "Idempotency-Key",
+      ...(IF_MATCH_DIALECTS.has(dialect) ? ["If-Match" as const] : []),
+      ...confirmation,
+    ];
   }
   if (shows === undefined) return gate.before === "member" ? ["consistency", "min_index", "wait"] : [];
   return [

@@ -271,7 +271,7 @@ async function dryRun(request: string, body?: object): Promise<Losses> {
 const lossesOf = async (request: string, body?: object) =>
   (await dryRun(request, body)).losses.map(({ text }) => text).join(" ");
 
-describe("consent", () => {
+describe("confirmation", () => {
   beforeEach(raise);
   const accepting = ({ digest }: Losses) => ({ "muster-accepted-losses": digest });
 
@@ -280,7 +280,7 @@ describe("consent", () => {
     ["DELETE /2/instances/web", undefined],
     ["POST /muster/v1/leave?force=true", undefined],
     ["POST /muster/v1/manifest/apply?force=true", { manifest: { instances: {} }, prune: true }],
-  ])("to %s does not cover an instance that appears later", async (request, body) => {
+  ])("of %s does not cover an instance that appears later", async (request, body) => {
     const shown = await dryRun(request, body);
     expect(shown.cluster).toBe(api.registry.state.cluster?.name);
     const disks = ["d-2", "d-3"].map((uuid) => ({ uuid, name: null, size: 128 }));
@@ -302,13 +302,13 @@ describe("consent", () => {
   test.each([
     ["DELETE /muster/v1/databases/sets/shop", undefined],
     ["PATCH /muster/v1/databases/sets/shop?force=true", { memory_mb: 8 }],
-  ])("to %s holds while the database takes writes", async (request, body) => {
+  ])("of %s holds while the database takes writes", async (request, body) => {
     const shown = await dryRun(request, body);
     report({ keys: 7000, memory: 70 * MIB });
     expect((await call(request, body, accepting(shown))).statusCode).toBe(202);
   });
 
-  test("to a manifest does not cover a further deletion that loses no data", async () => {
+  test("of a manifest does not cover a further deletion that loses no data", async () => {
     const [request, body] = ["POST /muster/v1/manifest/apply", { manifest: { groups: {} }, prune: true }];
     const shown = await dryRun(request, body);
     await submit(EDGE);
