@@ -72,8 +72,9 @@ script)
 	;;
 copy)
 	as=(setpriv --reuid="$1" --regid="$2" --init-groups --no-new-privs)
-	"${as[@]}" cp --sparse=always -T -- /dev/stdin "$4" <"$3" && "${as[@]}" cmp -- - "$4" <"$3"
-	exit
+	"${as[@]}" cp --sparse=always -T -- /dev/stdin "$4" <"$3" || exit
+	# Unlike cmp, qemu-img skips the holes, which take seconds per GiB to read.
+	exec "${as[@]}" qemu-img compare -f raw -F raw -- /dev/stdin "$4" <"$3"
 	;;
 esac
 

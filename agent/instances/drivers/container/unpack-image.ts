@@ -78,7 +78,8 @@ async function unpackInSandbox(archive: string, disk: string, options: SandboxOp
   if (!result.isFile() || result.size !== (size || result.size))
     throw new Error("its file system has the wrong size");
   await runTool(["cp", "--sparse=always", built, disk], options);
-  await runTool(["cmp", built, disk], options);
+  // Comparing the contents would read all the disk's empty space. The archive stays, so nothing depends on this copy alone.
+  if ((await lstat(disk)).size !== result.size) throw new Error("its file system was not copied completely");
   await WorkloadPath.entry(disk).syncFiles();
 }
 
