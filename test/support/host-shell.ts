@@ -28,6 +28,13 @@ export function terminalOn(host: AgentProcess, script: string, cwd = "/"): Termi
   return new Terminal(withMuster(script), { env: envFor(host), cwd });
 }
 
+/** Types a command into an interactive shell as if on the agent's host. The shell then exits with its code. */
+export function typeOn(host: AgentProcess, command: string): Terminal {
+  const terminal = terminalOn(host, "sh -i");
+  terminal.type(`${withMuster(command)}; exit\n`);
+  return terminal;
+}
+
 /** Runs a command, enters the password at its prompt and returns the remaining output. */
 export async function runWithPassword(
   host: AgentProcess,

@@ -329,8 +329,7 @@ test("a destructive command prompts in an interactive shell, but not in a script
     ["", 1],
     ["y", 0],
   ] as const) {
-    await using terminal = terminalOn(agent, "sh -i");
-    terminal.type("muster databases delete asked --no-backup; exit\n");
+    await using terminal = typeOn(agent, "muster databases delete asked --no-backup");
     await terminal.waitForOutput(
       /changes the cluster .*\nDatabase asked .*is deleted .*\nContinue\? \[y\/N\] /,
     );
