@@ -94,9 +94,7 @@ export async function reviewLosses(
   if (found === null) throw new CliError(errorMessageOf(response, target));
   for (const note of notes) printError(`warning: ${note}`);
   if (options.dryRun) throw new DryRunExit(found);
-  // The agent's refusal names the losses that lack --force.
-  const isRefused = !force && found.losses.some((loss) => loss.needs_force);
-  if (!shouldPrompt && !isRefused) for (const { text } of found.losses) printError(`warning: ${text}`);
+  if (!shouldPrompt) for (const { text } of found.losses) printError(`warning: ${text}`);
   if (!shouldPrompt || !found.losses.some(needsConfirmation)) return force;
   await confirm(`${clusterHeading(found)}${linesOf(found)}\n`);
   return true;
