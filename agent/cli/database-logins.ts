@@ -68,8 +68,7 @@ export function databaseLoginCommands(databases: Command): void {
           method: "POST",
           path,
           body,
-          warns: true,
-          promptsInDoubt: body.grace_s === 0,
+          ...(body.grace_s === 0 ? { promptsInDoubt: true } : { warns: true }),
         });
         await runJob(target, "POST", path, body);
         await printLogins(target, options, name, login);
