@@ -127,9 +127,9 @@ test("name: appears in the agent's certificate", async () => {
   socket.destroy();
 });
 
-test("log.level: suppresses less severe messages", async () => {
+test("log.level: suppresses less severe messages, except audit entries", async () => {
   await second.untilLogged('"level":"info"');
-  expect(first.output).not.toContain('"level":"info"');
+  expect(first.output.replaceAll(/^.*"msg":"audit".*$/gm, "")).not.toContain('"level":"info"');
 });
 
 test("backup.interval_h: a member takes backups automatically", async () => {

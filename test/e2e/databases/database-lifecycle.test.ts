@@ -18,7 +18,7 @@ import {
 import { killWithWatchdog } from "#test/support/database-hosts.ts";
 import { printed } from "#test/support/manual/doc-commands.ts";
 import { MusterCommand } from "#test/support/clients/muster-command.ts";
-import { terminalOn, runShellOn } from "#test/support/host-shell.ts";
+import { terminalOn, typeOn, runShellOn } from "#test/support/host-shell.ts";
 import { IS_EXTENDED } from "#test/support/extended.ts";
 
 import { untilClusterHealthy } from "#test/e2e/cluster/cluster-helpers.ts";

@@ -86,7 +86,8 @@ async function inspectCluster(): Promise<void> {
   expect(await runCheck(mentioned("muster status --check"))).toContain(two.name);
   expect(await runCheck(mentioned("muster doctor"))).toContain("clock");
   await runUntilOutput(mentioned("muster watch"), two.name);
-  await runUntilOutput(mentioned("muster logs shop -f"), "Redis");
+  // Redis's banner may be older than the lines that the command shows.
+  await runUntilOutput(mentioned("muster logs shop -f"), String.raw`\d+:[MS] \d\d \w{3} \d{4}`);
 }
 
 /** Checks that commands that change instances and databases work as documented. */

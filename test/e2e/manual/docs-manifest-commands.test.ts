@@ -79,7 +79,12 @@ test("the example applies, changes, exports, and rebuilds another cluster", asyn
     /whole.yaml:\d+:\d+: .*the secret api-key does not exist/,
   );
   await run("echo hunter2 | muster secrets set api-key; muster apply -f whole.yaml", fresh);
-  expect(await run("muster export --with-secrets --files images", fresh)).toBe(whole);
+  const idOf = async (agent: AgentProcess): Promise<string> =>
+    (await agent.get("/muster/v1/cluster")).json.id;
+  expect(whole).toContain(await idOf(one));
+  expect(await run("muster export --with-secrets --files images", fresh)).toBe(
+    whole.replace(await idOf(one), await idOf(fresh)),
+  );
 
   await run("echo '{ instances: {}, scaling_groups: {}, databases: {} }' | muster apply -f - --prune");
   expect(await run("muster databases backups; muster databases; muster instances")).toMatch(
