@@ -17,9 +17,15 @@ export class QemuWorkDir {
 
   /** Connects to a Unix socket, even if its path is too long for a socket address. */
   async connect(name: string): Promise<Socket> {
-    await using found = await this.socket(name);
-    const socket = connect(pathOf(found));
-    await once(socket, "connect");
+    const found = await this.socket(name);
+    // QEMU may exit while the file is being closed, before the caller listens to the socket.
+    const socket = connect(pathOf(found)).on("error", () => undefined);
+    try {
+      await once(socket, "connect");
+    } finally {
+      await found.close();
+    }
+    if (socket.destroyed) throw new Error("QEMU has exited");
     return socket;
   }
 
