@@ -21,7 +21,7 @@ import { databaseLoginCommands } from "./database-logins.ts";
 import { downloadImageFile } from "./image-files.ts";
 import { databaseLifecycleCommands } from "./database-lifecycle.ts";
 import { runJob } from "./jobs.ts";
-import { reviewLosses } from "./confirm-data-loss.ts";
+import { reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
 import { bytes, table, formatTime } from "./format-table.ts";
 import { findRegistered, listNodes, NODE_HELP } from "./database-nodes.ts";
 
@@ -77,40 +77,34 @@ export function databaseCommands(program: Command): void {
       "backup ID from `muster databases backups`, or an RDB file (default: the database's latest backup)",
     )
     .option("--force", "confirm the operation without a prompt")
-    .action(
-      async (
-        text: string,
-        id: string | undefined,
-        options: ConnectionOptions & { readonly force?: true },
-      ) => {
-        const target = await targetOf(options);
-        const { uuid, name, isSet } = await resolveDatabaseOrNode(target, text);
-        const { databases: known } = await listDatabases(target);
-        const database = known.find((one) => (isSet ? one.replicaset : one.uuid) === uuid);
-        if (database === undefined || database.replicaset === null)
-          throw new CliError(
-            `${name} is not in a replica set of the applied topology; run \`muster replicasets create ${name}\`, then \`muster topology apply\``,
-          );
-        const set = known.filter((one) => one.replicaset === database.replicaset);
-        const { body, from, warnings } = await dataToRestore(target, id, database);
-        const path = `${DATABASES_PATH}/${encodeURIComponent(uuid)}/restore`;
-        const force = options.force ?? options.yes;
-        if (!(await reviewLosses(target, options, { method: "POST", path, body, force, notes: warnings })))
-          throw new CliError(
-            [
-              ...warnings,
-              `this would restore ${isSet ? name : set.map((one) => one.name).join(", ")} from ${from} and roll back all later writes; each replica would retain its previous data on disk; use --force to confirm`,
-            ].join("; "),
-          );
-        const job = await runJob(target, "POST", path, body);
-        const lines = [
-          `${name} was restored from ${from} and accepts writes`,
-          ...warnings,
-          ...job.log.map((line) => line.text),
-        ];
-        print(options, job, () => lines.map(escapeControls).join("\n"));
-      },
-    );
+    .action(async (text: string, id: string | undefined, options: ForceOptions) => {
+      const target = await targetOf(options);
+      const { uuid, name, isSet } = await resolveDatabaseOrNode(target, text);
+      const { databases: known } = await listDatabases(target);
+      const database = known.find((one) => (isSet ? one.replicaset : one.uuid) === uuid);
+      if (database === undefined || database.replicaset === null)
+        throw new CliError(
+          `${name} is not in a replica set of the applied topology; run \`muster replicasets create ${name}\`, then \`muster topology apply\``,
+        );
+      const set = known.filter((one) => one.replicaset === database.replicaset);
+      const { body, from, warnings } = await dataToRestore(target, id, database);
+      const path = `${DATABASES_PATH}/${encodeURIComponent(uuid)}/restore`;
+      const force = options.force ?? options.yes;
+      if (!(await reviewLosses(target, options, { method: "POST", path, body, force, notes: warnings })))
+        throw new CliError(
+          [
+            ...warnings,
+            `this would restore ${isSet ? name : set.map((one) => one.name).join(", ")} from ${from} and roll back all later writes; each replica would retain its previous data on disk; use --force to confirm`,
+          ].join("; "),
+        );
+      const job = await runJob(target, "POST", path, body);
+      const lines = [
+        `${name} was restored from ${from} and accepts writes`,
+        ...warnings,
+        ...job.log.map((line) => line.text),
+      ];
+      print(options, job, () => lines.map(escapeControls).join("\n"));
+    });
 
   clientCommand(databases, "resync", "resync a replica from its primary, retaining its previous data on disk")
     .argument("<node>", NODE_HELP)

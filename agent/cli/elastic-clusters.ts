@@ -19,7 +19,7 @@ import {
   defaultCommand,
 } from "./connection-options.ts";
 import { NoWaitExit, waitForJobSuccess } from "./jobs.ts";
-import { forcedIf, reviewLosses } from "./confirm-data-loss.ts";
+import { forcedIf, reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
 import { patchAsManifest } from "./instance-changes.ts";
 import { policiesFromFlags, withPolicyOptions } from "./scaling-group-policies.ts";
 import { keyValueTable, table } from "./format-table.ts";
@@ -149,7 +149,7 @@ export function elasticCommands(program: Command): void {
   clientCommand(elastic, "delete", "delete a scaling group with all its instances and their disks")
     .argument("<group>", GROUP_HELP)
     .option("--force", "confirm the operation without a prompt")
-    .action(async (text: string, options: ConnectionOptions & { readonly force?: true }) => {
+    .action(async (text: string, options: ForceOptions) => {
       const target = await targetOf(options);
       const { id, name, instance_count: count } = await fetchGroup(target, text);
       const review = { method: "DELETE", path: pathOf(id), force: options.force ?? options.yes } as const;
@@ -177,7 +177,7 @@ async function run(target: Target, method: "POST" | "DELETE", path: string, body
 async function runAction(
   path: string,
   body: object,
-  options: ConnectionOptions & { readonly force?: true },
+  options: ForceOptions,
   { promptsInDoubt = false } = {},
 ): Promise<void> {
   const target = await targetOf(options);

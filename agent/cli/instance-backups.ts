@@ -4,7 +4,7 @@ import { InstanceBackupList } from "#shared/contract/workloads.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { callAndParse, CliError, parserOf, type Target } from "./api-client.ts";
-import { reviewLosses } from "./confirm-data-loss.ts";
+import { reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
 import { clientCommand, print, targetOf, wholeNumber, type ConnectionOptions } from "./connection-options.ts";
 import { bytes, formatTime, table } from "./format-table.ts";
 import { unreachableHostWarnings } from "./database-list-and-backups.ts";
@@ -12,8 +12,6 @@ import { fetchInstance, INSTANCE_HELP, instancePath } from "./instances-client.t
 import { runJob } from "./jobs.ts";
 
 const BACKUPS_PATH = "/muster/v1/instance-backups";
-
-type ForceOptions = ConnectionOptions & { readonly force?: true };
 
 export function backupIntervalOption(): Option {
   return new Option("--backup-every <hours>", "hours between a VM's scheduled backups; 0 for none").argParser(

@@ -5,7 +5,7 @@ import type { InstanceDetail } from "#shared/contract/workloads.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { callAndParse, CliError, parserOf, type Target } from "./api-client.ts";
-import { forcedIf, reviewLosses } from "./confirm-data-loss.ts";
+import { forcedIf, reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
 import {
   clientCommand,
   listOption,
@@ -158,7 +158,7 @@ function changesOf(instance: InstanceDetail, options: ModifyOptions): object {
 /** Changes fields of an instance or a scaling group after a review of the losses, and waits for the job. */
 export async function patchAsManifest(
   target: Target,
-  options: ConnectionOptions & { readonly force?: true },
+  options: ForceOptions,
   path: string,
   body: object,
 ): Promise<AppliedManifest> {

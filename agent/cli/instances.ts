@@ -33,7 +33,7 @@ import {
 import { runJob } from "./jobs.ts";
 import { requireAllowedTemplate, diskCommands } from "./instance-disks.ts";
 import { USAGE_HEAD, usageCells, fetchAllUsage, fetchInstanceUsage, usageRows } from "./instance-usage.ts";
-import { forcedIf, reviewLosses } from "./confirm-data-loss.ts";
+import { forcedIf, reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
 import { bytes, table, keyValueTable } from "./format-table.ts";
 import { printError } from "./terminal-output.ts";
 import { backupIntervalOption, instanceBackupCommands } from "./instance-backups.ts";
@@ -149,7 +149,7 @@ export function instanceCommands(program: Command): void {
   clientCommand(instances, "delete", "stop an instance, and remove it with its disks")
     .argument("<instance>", INSTANCE_HELP)
     .option("--force", "delete the instance even if its host is unreachable; its data stays on that host")
-    .action(async (instance: string, options: ConnectionOptions & { readonly force?: true }) => {
+    .action(async (instance: string, options: ForceOptions) => {
       const { force = false } = options;
       const target = await targetOf(options);
       const { host, status } = await fetchInstance(target, instance);

@@ -44,7 +44,7 @@ import { instanceMaintenanceCommands } from "./instance-restart-grow-export.ts";
 import { instanceCommands } from "./instances.ts";
 import { jobCommands } from "./jobs.ts";
 import { groupCommands } from "./host-groups.ts";
-import { reviewLosses, RISKY_COMMANDS } from "./confirm-data-loss.ts";
+import { reviewLosses, RISKY_COMMANDS, type ForceOptions } from "./confirm-data-loss.ts";
 import { listMembers, membersTable, removeMember } from "./members-client.ts";
 import { networkCommands } from "./networks.ts";
 import { nodeCommands } from "./database-nodes.ts";
@@ -117,7 +117,7 @@ export function musterCommand(): Command {
   clientCommand(program, "remove", "permanently remove a lost host from the cluster")
     .argument("<host>", "host name, peer ID, UUID or uid")
     .option("--force", "remove the host even if it is alive or holds the only copy of an instance's disks")
-    .action(async (host: string, options: ConnectionOptions & { force?: true }) => {
+    .action(async (host: string, options: ForceOptions) => {
       const target = await targetOf(options);
       await reviewLosses(target, options, {
         method: "DELETE",
@@ -132,7 +132,7 @@ export function musterCommand(): Command {
       "--force",
       "leave even if this host holds the only copy of an instance's disks; on the last member, back up the registry and dissolve the cluster",
     )
-    .action(async (options: ConnectionOptions & { force?: true }) => {
+    .action(async (options: ForceOptions) => {
       const target = await targetOf(options);
       await reviewLosses(target, options, { method: "POST", path: "/muster/v1/leave" });
       const left = await leaveCluster(target, options.force === true);

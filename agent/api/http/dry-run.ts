@@ -78,13 +78,12 @@ export function reportOf({ cluster, losses, changes = [] }: Outcome): Losses {
 /** Returns if the write may go ahead. Throws `DryRunEnded`, or `change_refused` for losses that the caller has not accepted. */
 export function enforceReview({ review, acceptedLosses }: Review, outcome: Outcome): void {
   const { losses, changes = [] } = outcome;
-  const report = reportOf(outcome);
   const isHarmless = changes.length === 0 && !losses.some(needsConfirmation);
-  if (acceptedLosses !== undefined && acceptedLosses !== report.digest && !isHarmless) {
+  if (acceptedLosses !== undefined && !isHarmless && acceptedLosses !== reportOf(outcome).digest) {
     const reason = "the cluster has changed since the plan was shown; review the new plan and try again";
     throw new AppError("change_refused", { what: "make this change", reason });
   }
-  if (review === "dry_run") throw new DryRunEnded(report);
+  if (review === "dry_run") throw new DryRunEnded(reportOf(outcome));
   const needingForce = losses.filter((loss) => loss.needs_force).map(({ text }) => text);
   if (review !== "guard" || needingForce.length === 0) return;
   const reason = `${needingForce.join(" ")} To accept this, repeat with --force (API: force=true).`;
