@@ -15,7 +15,8 @@ import {
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { migrationOutcomeOf, isMigrationRequested } from "#shared/instances/migration-outcome.ts";
 import { isReplaced } from "#shared/registry/queries/elastic-clusters.ts";
-import { hasLocalDisks, isPinned } from "#shared/registry/queries/instances.ts";
+import { hasLocalDisks, hasUnrecordedDisks, isPinned } from "#shared/registry/queries/instances.ts";
+import { versionOf } from "#shared/registry/record-versions.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { OsInstaller } from "./definitions/os-installer.ts";
 import type {
@@ -202,6 +203,7 @@ export class ReconcileSteps {
       if (status.well) {
         this.#retryMs ??= nowMs;
         await this.#tryProtectReplica(instance);
+        await this.#recordDisks(instance);
         if (instance.replica?.state === "behind") await this.#ensureDisksAndReplica(instance, signal);
         return this.#settle("ended");
       }
@@ -283,6 +285,7 @@ export class ReconcileSteps {
       // An instance adopted from a previous agent run needs a new lease, but is up until the old one expires.
       if (!isPinned(instance) && !leases.has(this.#uuid)) await leases.acquire(this.#uuid);
       await this.#deps.primary.detachIfNeeded(instance);
+      await this.#recordDisks(instance);
       try {
         if (instance.migration !== undefined) return outcome;
         const confirm = (): Promise<void> => this.#requireCurrentDevices(instance);
@@ -322,7 +325,23 @@ export class ReconcileSteps {
       await driver.install(instance, paths, combinedSignal);
       await this.#deps.definitions?.install(instance, { ...paths, exposeDataDisks }, combinedSignal);
     };
-    return storage.ensure(instance, install, () => this.#requireCurrentDevices(instance));
+    const paths = await storage.ensure(instance, install, () => this.#requireCurrentDevices(instance));
+    await this.#recordDisks(instance);
+    return paths;
+  }
+
+  /** Records that the disks exist. The job that asked for them may have failed, or been canceled, before they did. */
+  async #recordDisks(instance: Instance): Promise<void> {
+    if (!hasUnrecordedDisks(instance)) return;
+    if (this.#instance !== instance) throw new StaleRegistryError();
+    const { registry } = this.#deps;
+    const { uuid } = instance;
+    const version = versionOf(registry.state, "instances", uuid);
+    const { result } = await registry.submit(
+      { type: "instance.made", uuid },
+      { by: "agent", timeoutMs: QUORUM_TIMEOUT_MS, expect: { topic: "instances", id: uuid, version } },
+    );
+    if (!result.ok) throw new StaleRegistryError();
   }
 
   /**

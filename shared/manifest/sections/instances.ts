@@ -141,13 +141,9 @@ function changeSteps({ view }: Draft, before: Instance, desired: DefinedInstance
   return [...stepsOf(tags), ...plans.flatMap((plan) => (plan === false ? [] : plan.steps))];
 }
 
-/**
- * Keeps a failed change from leaving an instance stopped, which a corrected manifest would take for the operator's
- * choice. The host may yet complete the reinstall, so the disks count as holding data again.
- */
-function startAfterFailure({ uuid, made }: Instance): StepSpec {
-  const types = made ? (["instance.made", "instance.start"] as const) : (["instance.start"] as const);
-  return { do: "commands", commands: types.map((type) => ({ type, uuid })), only: "rollback" };
+/** Keeps a failed change from leaving an instance stopped, which a corrected manifest would take for a choice. */
+function startAfterFailure({ uuid }: Instance): StepSpec {
+  return { do: "commands", commands: [{ type: "instance.start", uuid }], only: "rollback" };
 }
 
 export const instancesSection: Section = {

@@ -44,6 +44,11 @@ export function hasLocalDisks({ diskTemplate }: Pick<Instance, "diskTemplate">):
   return hasDisks && !isShared;
 }
 
+/** Whether an instance may write to disks that a move or a failover would still take for empty, and leave behind. */
+export function hasUnrecordedDisks({ made, disks, started, installed }: Instance): boolean {
+  return !made && disks.length > 0 && started >= installed;
+}
+
 /** Why moving a mirrored instance to `peer` would lose data, phrased to follow the host name; null if safe. */
 export function missingReplicaReason(instance: Instance, peer: MemberId): string | null {
   const { diskTemplate, made, replica } = instance;

@@ -239,7 +239,7 @@ const reinstall = ruleSince(
   },
 );
 
-/** Submitted by the waiting job once the host has created the instance's disks. */
+/** Submitted once the instance's disks exist: by the waiting job, and by the host before the instance uses them. */
 const markDisksCreated = ruleSince(2, { uuid: Uuid }, (state, { uuid }, entry) => {
   const existing = state.instances.get(uuid);
   if (existing === undefined) return instanceNotFound(uuid);

@@ -1,7 +1,7 @@
-import { expect, onTestFinished, test, vi } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
-import { FakeDriver } from "#agent/instances/drivers/fake-driver.ts";
+import { FakeDriver, type FakeRuns } from "#agent/instances/drivers/fake-driver.ts";
 import { StartTimings } from "#agent/instances/start-timings.ts";
 import { InstanceReconciler } from "#agent/instances/instance-reconciler.ts";
 import type { StepDeps } from "#agent/instances/reconcile-steps.ts";
@@ -31,17 +31,24 @@ test("a slow start reports the duration of each phase", () => {
   );
 });
 
+interface Setup {
+  readonly leases?: Partial<StepDeps["leases"]>;
+  readonly storage?: Partial<StepDeps["storage"]>;
+  readonly fields?: Parameters<typeof makeInstanceSpec>[1];
+  readonly runs?: FakeRuns;
+}
+
 /** Starts the reconciler of a new instance on a one-host registry. */
-async function startReconciler(leases: Partial<StepDeps["leases"]> = {}) {
+async function startReconciler({ leases = {}, storage = {}, fields = {}, runs = new Map() }: Setup = {}) {
   const registry = new LocalRegistry();
   const submit = async (command: Command): Promise<void> => {
     expect((await registry.submit(command, { by: "agent" })).result).toMatchObject({ ok: true });
   };
   await submit(makeCluster(makeMember(1, { peer: SELF, software_version: "0.3.0" })));
   await submit({ type: "level.raise", to: 2 });
-  const { uuid, ...spec } = makeInstanceSpec(1, { kind: "fake" });
+  const { uuid, ...spec } = makeInstanceSpec(1, { kind: "fake", ...fields });
   await submit({ type: "instance.create", uuid, ...spec, nics: [], host: SELF });
-  const driver = new FakeDriver();
+  const driver = new FakeDriver(runs);
   const reports: InstanceReconciler["report"][] = [];
   const reconciler: InstanceReconciler = new InstanceReconciler(
     {
@@ -52,6 +59,7 @@ async function startReconciler(leases: Partial<StepDeps["leases"]> = {}) {
       drivers: forAllKinds(driver),
       leases: { acquire: async () => Infinity, release: () => undefined, has: () => true, ...leases },
       ...DISKLESS_STUBS,
+      storage: { ...DISKLESS_STUBS.storage, ...storage },
       onChange: () => void reports.push(reconciler.report),
       onGone: () => undefined,
     },
@@ -65,6 +73,7 @@ async function startReconciler(leases: Partial<StepDeps["leases"]> = {}) {
     reports,
     uuid,
     submit,
+    isMade: () => registry.state.instances.get(uuid)?.made,
     settled: () => reconciler.settled(new AbortController().signal),
   };
 }
@@ -81,8 +90,10 @@ test("a stop right after a restart shuts the instance down without waiting out t
 test("a running instance is reported as up while its agent cannot take over its lease", async () => {
   let hasQuorum = true;
   const { reconciler, settled } = await startReconciler({
-    has: () => hasQuorum,
-    acquire: () => (hasQuorum ? Promise.resolve(Infinity) : Promise.reject(new Error("no quorum"))),
+    leases: {
+      has: () => hasQuorum,
+      acquire: () => (hasQuorum ? Promise.resolve(Infinity) : Promise.reject(new Error("no quorum"))),
+    },
   });
   expect(await settled()).toBe("up");
   hasQuorum = false;
@@ -101,4 +112,35 @@ test("an instance stays reported as held until it runs again, even if the hold e
   await settled();
   expect(await settled()).toBe("up");
   expect(reports.filter((report) => report?.state === "down")).toMatchObject([{ isHeld: true }]);
+});
+
+describe("disks that no job has recorded", () => {
+  const fields: Setup["fields"] = { disk_template: "file", disks: [{ uuid: "d-1", name: null, size: 1 }] };
+
+  test("are recorded once they exist, and before the instance starts", async () => {
+    const ensure = vi.fn<StepDeps["storage"]["ensure"]>().mockRejectedValue(new Error("the download failed"));
+    const { driver, isMade, settled } = await startReconciler({ fields, storage: { ensure } });
+    await expect(settled()).rejects.toThrow("the download failed");
+    expect(isMade()).toBe(false);
+    vi.spyOn(driver, "start").mockImplementation(() => Promise.reject(new Error(`recorded: ${isMade()}`)));
+    ensure.mockImplementation(DISKLESS_STUBS.storage.ensure);
+    await expect(settled()).rejects.toThrow("recorded: true");
+  });
+
+  test.each([
+    { state: "up", run: 99, memory: 128, vcpus: 1 },
+    { state: "ended", run: 99, well: true, why: "exited" },
+  ] as const)("are recorded for an instance that an earlier agent left $state", async (status) => {
+    const { isMade, settled } = await startReconciler({ fields, runs: new Map([["i-1", status]]) });
+    expect([await settled(), isMade()]).toEqual([status.state, true]);
+  });
+
+  test("are recorded for a stopped instance, unless a rebuild has given them up", async () => {
+    const { isMade, settled, submit, uuid } = await startReconciler({
+      fields: { ...fields, wanted: "down" },
+    });
+    expect([await settled(), isMade()]).toEqual(["down", true]);
+    await submit({ type: "instance.reinstall", uuid });
+    expect([await settled(), isMade()]).toEqual(["down", false]);
+  });
 });
