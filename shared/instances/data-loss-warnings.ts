@@ -18,6 +18,13 @@ const MIB = 2 ** 20;
 const FILES_KEPT_SINCE = 4;
 const REMOVED_DISKS_KEPT_SINCE = 5;
 
+const DISK_ADDRESSES: Readonly<Record<Instance["kind"], string>> = {
+  container: "mount point",
+  vm: "device name",
+  process: "variables",
+  fake: "variables",
+};
+
 type State = Readonly<RegistryState>;
 
 const dataLoss = (text: string): Loss => requestedLoss("data", text);
@@ -44,15 +51,26 @@ function changeLosses(before: Instance, state: State): Loss[] {
       : `Instance ${name} is deleted with ${contentOf(disks)}.`;
     return [dataLoss(text)];
   }
-  const removed = disks.flatMap((disk, i) =>
-    after.disks.some((one) => one.uuid === disk.uuid)
-      ? []
-      : dataLoss(
-          `Disk ${disk.name ?? i} of instance ${name} (${formatBytes(disk.size * MIB)}) is deleted. ${retention(state, before, REMOVED_DISKS_KEPT_SINCE)}`,
-        ),
-  );
-  if (after.installed > before.installed) return [reinstallLoss(state, before, after), ...removed];
-  return [...removed, ...replicaLosses(state, before, after), ...downtime(before, after)];
+  const ofDisks = diskLosses(state, before, after);
+  if (after.installed > before.installed) return [reinstallLoss(state, before, after), ...ofDisks];
+  return [...ofDisks, ...replicaLosses(state, before, after), ...downtime(before, after)];
+}
+
+/** An instance finds its disks by position, so one that moves is no longer where the application writes. */
+function diskLosses(state: State, before: Instance, after: Instance): Loss[] {
+  return before.disks.flatMap(({ uuid, name, size }, from) => {
+    const disk = `Disk ${name ?? from} of instance ${before.name}`;
+    const to = after.disks.findIndex((one) => one.uuid === uuid);
+    if (to === from) return [];
+    if (to === -1)
+      return dataLoss(
+        `${disk} (${formatBytes(size * MIB)}) is deleted. ${retention(state, before, REMOVED_DISKS_KEPT_SINCE)}`,
+      );
+    return requestedLoss(
+      "writes",
+      `${disk} keeps its data, but moves from position ${from} to ${to}, which changes its ${DISK_ADDRESSES[before.kind]}.`,
+    );
+  });
 }
 
 export function instanceTaskLosses(

@@ -2,7 +2,7 @@ import { Type, type Static } from "typebox";
 
 /** One thing that a request would destroy or interrupt. */
 export const Loss = Type.Object({
-  /** `data` is deleted, overwritten or evicted; `writes` to a database fail; `uptime`: an instance stops or restarts. */
+  /** `data` is deleted, overwritten or evicted; `writes` fail or miss their disk; `uptime`: an instance stops or restarts. */
   of: Type.Enum(["data", "writes", "uptime"]),
   /** Human-readable description of what the request would destroy or interrupt, and what is retained. */
   text: Type.String(),

@@ -150,6 +150,11 @@ describe("a dry run", () => {
       ["POST /api/v1/version/1/rollback?database=cache", /^Database cache is removed/],
       ["DELETE /2/instances/web", /^Instance web is deleted with its 2 disks \(256.0 MiB\)\.$/],
       ["PUT /2/instances/web/modify", /^Disk 1 of instance web/, { disks: [["remove", 1, {}]] }],
+      [
+        "PUT /2/instances/web/modify",
+        /^Disk 1 .* keeps its data, but moves from position 1 to 2, .* device name\.$/,
+        { disks: [["add", 1, { size: 1024 }]] },
+      ],
       ["POST /2/instances/web/reinstall", /erases the first disk .* other disks are kept/],
       ["POST /2/instances/web/recreate-disks", /replaced by empty ones/],
       ["PUT /2/instances/web/shutdown", /^Instance web stops\.$/],
