@@ -26,7 +26,7 @@ import { runShellOn } from "#test/support/host-shell.ts";
 const COUNT = 8;
 const HAS_CONTAINERS = CONTAINER_SKIP_REASON === null;
 /** Container command that counts its boots in a file on its disk. */
-const COUNTER = 'echo >>/lives; fsync /lives /; echo "life $(wc -l </lives)"; exec sleep 100088';
+const COUNTER = 'echo >>/lives; sync /lives /; echo "life $(wc -l </lives)"; exec sleep 100088';
 
 let fleet: TestFleet;
 let agents: AgentProcess[] = [];

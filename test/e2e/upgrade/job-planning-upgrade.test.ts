@@ -1,7 +1,13 @@
 import { expect, test } from "vitest";
 
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
-import { formCluster, MAIN, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
+import {
+  formCluster,
+  MAIN,
+  TestFleet,
+  untilVoters,
+  type AgentProcess,
+} from "#test/support/fleet/agent-processes.ts";
 import { ReleasedAgent } from "#test/support/fleet/released-agent.ts";
 
 import { expectAgreement, expectNoDivergence, makeLeader, untilLevel } from "./upgrade-helpers.ts";
@@ -85,6 +91,7 @@ test("agents of each version execute orders submitted through any other version"
     ),
   );
   await replace(first, MAIN);
+  await untilVoters(agents, agents.length);
   // Two agents per round, because hosts with two CPUs have room for only 24 instances.
   await expectOrders([first, second], "with-one-of-0-2");
   await replace(second, newest.main);
