@@ -1,7 +1,5 @@
 import type { IncomingMessage, ServerResponse } from "node:http";
 
-import type { FastifyInstance } from "fastify";
-
 import { WorkQueue } from "#agent/lib/fair-scheduling/work-queue.ts";
 import { AccessAudit } from "#agent/api/auth/access-audit.ts";
 import { LoginTokens } from "#agent/api/auth/login-tokens.ts";
@@ -9,16 +7,16 @@ import { Sessions } from "#agent/api/auth/browser-sessions.ts";
 import { PasswordVerifier } from "#agent/api/auth/password-verifier.ts";
 import { BootstrapWaiters } from "./bootstrap-long-poll.ts";
 import type { Network } from "#agent/api/auth/caller-network-origin.ts";
-import { DIALECT_SERVERS, serverOf, type DialectOptions, type ServerName } from "./dialect-servers.ts";
+import { serverOf, type DialectOptions, type ServerName } from "./dialect-servers.ts";
 import { AccessControl } from "#agent/api/http/access-control.ts";
 import { IndexStamps } from "./qualified-log-indexes.ts";
 import { ApiJobs } from "./job-submitter.ts";
 import { withLossReview } from "./data-loss-review.ts";
 import type { NativeDeps } from "#agent/api/native/index.ts";
-import { openApiRoutes } from "#agent/api/openapi/routes.ts";
+import { buildServer, type ApiServer, type ServerContext } from "./build-server.ts";
 import { ReadCoordinator } from "./read-consistency.ts";
 import { pathOf } from "#agent/api/http/request-log.ts";
-import { createServer, urlOf, type SharedServerDeps } from "#agent/api/http/server.ts";
+import { urlOf, type SharedServerDeps } from "#agent/api/http/server.ts";
 import type { FileUsers, LoginThrottle, Passwords, TokenSecrets } from "#agent/ports/credentials.ts";
 import { LARGE_BODIES_MAX } from "#shared/lib/limits.ts";
 import { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
@@ -26,21 +24,12 @@ import { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
 // Routes and validators are built on first use, since most agents need few of them. The code of all APIs is still
 // loaded at startup, because an upgrade replaces the files of a running agent.
 
-declare module "fastify" {
-  interface FastifyInstance {
-    /** Dispatches a request across all APIs, not only this server's routes. */
-    anyDialect: RestApi["routing"];
-  }
-}
-
 export interface RestApiDeps extends NativeDeps {
   readonly passwords: Passwords;
   readonly tokens: Pick<TokenSecrets, "matches">;
   readonly loginThrottle: LoginThrottle;
   /** Ganeti API users from this host's configuration, if any. */
   readonly ganetiUsers?: FileUsers;
-  /** Called with each server before its routes are registered. */
-  readonly onServer?: (app: FastifyInstance) => void;
 }
 
 export interface RestApiOptions extends DialectOptions {
@@ -66,8 +55,9 @@ export class RestApi {
   readonly #jobs: ApiJobs;
   /** Components that hold blocked requests and release them on close. */
   readonly #disposables = new DisposableStack();
-  readonly #servers = new Map<ServerName, Promise<FastifyInstance>>();
-  readonly #ready = new Map<ServerName, FastifyInstance>();
+  readonly #routeStates = new AsyncDisposableStack();
+  readonly #servers = new Map<ServerName, Promise<ApiServer>>();
+  readonly #ready = new Map<ServerName, ApiServer>();
 
   constructor(deps: RestApiDeps, options: RestApiOptions) {
     this.#deps = deps;
@@ -78,6 +68,7 @@ export class RestApi {
     reads.start();
     this.#common = {
       ...deps,
+      routeState: (create) => create(this.#routeStates),
       reads,
       accessAudit: this.#disposables.use(new AccessAudit(deps)),
       parsing: new WorkQueue(deps),
@@ -118,31 +109,32 @@ export class RestApi {
   /** Closes the API: completes blocked requests with the current state and ends streams. */
   async close(): Promise<void> {
     this.#disposables.dispose();
+    // A server that is still being built adds route state.
+    await Promise.allSettled(this.#servers.values());
+    await this.#routeStates.disposeAsync();
     await Promise.allSettled(this.#servers.values().map(async (instance) => (await instance).close()));
   }
 
-  #server(name: ServerName): Promise<FastifyInstance> {
+  protected buildServer(name: ServerName, context: ServerContext): Promise<ApiServer> {
+    return buildServer(name, context);
+  }
+
+  #server(name: ServerName): Promise<ApiServer> {
     const instance = this.#servers.get(name) ?? this.#build(name);
     this.#servers.set(name, instance);
     return instance;
   }
 
-  async #build(name: ServerName): Promise<FastifyInstance> {
-    const app = createServer(this.#common, (path) => serverOf(path) === name);
-    app.decorate("anyDialect", this.routing);
-    this.#deps.onServer?.(app);
-    void DIALECT_SERVERS[name](
-      app,
-      { ...this.#deps, ...withLossReview(this.#deps, this.#jobs) },
-      this.#options,
-    );
-    if (name === "native") {
-      const names = Object.keys(DIALECT_SERVERS) as ServerName[];
-      void app.register(openApiRoutes, { names, routesOf: async (of) => (await this.#server(of)).declared });
-    }
-    await app.ready();
-    this.#ready.set(name, app);
-    return app;
+  async #build(name: ServerName): Promise<ApiServer> {
+    const server = await this.buildServer(name, {
+      common: this.#common,
+      deps: { ...this.#deps, ...withLossReview(this.#deps, this.#jobs) },
+      options: this.#options,
+      anyDialect: this.routing,
+      routesOf: async (of) => (await this.#server(of)).declared,
+    });
+    this.#ready.set(name, server);
+    return server;
   }
 }
 

@@ -1,5 +1,5 @@
 import { Ajv2020 } from "ajv/dist/2020.js";
-import type { FastifyInstance } from "fastify";
+import type { FastifyInstance, FastifyRequest } from "fastify";
 
 import { serverOf } from "#agent/api/dialect-servers.ts";
 import { isDryRun } from "#agent/api/http/dry-run.ts";
@@ -91,24 +91,21 @@ const validators = new Map<string, OpenApiValidator>();
 export class ResponseRecorder {
   readonly #seen = new Map<string, { app: FastifyInstance; route: Route; all: Omit<Exchange, "path">[] }>();
 
-  watch(app: FastifyInstance): void {
-    app.addHook("onSend", (request, { statusCode: status }, payload, done) => {
-      if (isDryRun(request)) return done();
-      const { method, routeOptions, body } = request;
-      const key = `${method} ${routeOptions.url} ${status}`;
-      const route =
-        this.#seen.get(key)?.route ??
-        app.declared.find((one) => one.method === method && one.url === routeOptions.url);
-      const response = status === 204 ? "" : (payload ?? "");
-      if (route === undefined || !(typeof response === "string" || Buffer.isBuffer(response))) return done();
-      const seen = this.#seen.get(key) ?? { app, route, all: [] };
-      this.#seen.set(key, seen);
-      // A request body that the route's schema has validated already matches the OpenAPI document.
-      const requestBody = route.schema.body === undefined && { body: withoutNulls(body) };
-      if (seen.all.length < EXCHANGES_MAX && response.length <= BYTES_MAX)
-        seen.all.push({ method, status, response: response.toString(), ...requestBody });
-      done();
-    });
+  record(app: FastifyInstance, request: FastifyRequest, status: number, payload: unknown): void {
+    if (isDryRun(request)) return;
+    const { method, routeOptions, body } = request;
+    const key = `${method} ${routeOptions.url} ${status}`;
+    const route =
+      this.#seen.get(key)?.route ??
+      app.declared.find((one) => one.method === method && one.url === routeOptions.url);
+    const response = status === 204 ? "" : (payload ?? "");
+    if (route === undefined || !(typeof response === "string" || Buffer.isBuffer(response))) return;
+    const seen = this.#seen.get(key) ?? { app, route, all: [] };
+    this.#seen.set(key, seen);
+    // A request body that the route's schema has validated already matches the OpenAPI document.
+    const requestBody = route.schema.body === undefined && { body: withoutNulls(body) };
+    if (seen.all.length < EXCHANGES_MAX && response.length <= BYTES_MAX)
+      seen.all.push({ method, status, response: response.toString(), ...requestBody });
   }
 
   /** Returns the mismatches between the recorded traffic and the OpenAPI documents. */
@@ -123,6 +120,13 @@ export class ResponseRecorder {
       return path === null ? [] : all.flatMap((exchange) => validator.validate({ ...exchange, path }));
     });
   }
+}
+
+export function recordResponses(app: FastifyInstance, recorder: () => ResponseRecorder): void {
+  app.addHook("onSend", (request, reply, payload, done) => {
+    recorder().record(app, request, reply.statusCode, payload);
+    done();
+  });
 }
 
 /** Removes null fields, because the OpenAPI documents state only in prose that null means omitted. */

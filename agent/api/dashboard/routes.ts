@@ -44,9 +44,11 @@ export const dashboardRoutes = defineRoutes("Dashboard", (route, deps, app) => {
     .with({ pathParams: { file: "File name, as referenced by the dashboard page." }, ...returnsText("*/*") })
     .handle((request, reply) => send(request, reply, request.params.file));
 
-  let loaded: Promise<LiveStreams> | null = null;
-  const slots = new FairShareLimiter(EVENT_STREAMS_MAX);
-  app.addHook("preClose", async () => (await loaded)?.[Symbol.dispose]());
+  const slots = app.routeState(() => new FairShareLimiter(EVENT_STREAMS_MAX));
+  const live = app.routeState((resources) => {
+    const state: { loaded?: Promise<LiveStreams> } = {};
+    return resources.adopt(state, async ({ loaded }) => (await loaded)?.[Symbol.dispose]());
+  });
   route("GET /live", { ...READ_CLUSTER, routine: "stream" })
     .describe(
       "streamPictures",
@@ -66,7 +68,7 @@ export const dashboardRoutes = defineRoutes("Dashboard", (route, deps, app) => {
 A patch has one of three forms. \`{is}\` replaces the value. \`{at}\` patches an object, with pairs of a key and its patch. \`{from, to, at, add}\` keeps that slice of a list or string, applies the patches in \`at\` by index, and appends \`add\`. The stream closes when its credentials are no longer valid or the user's role changes.`)
     .handle(async (request, reply) => {
       if (request.method === "HEAD") return reply.headers(EVENT_STREAM_HEADERS).send();
-      const streams = await (loaded ??= import("./live-streams.ts").then(
+      const streams = await (live.loaded ??= import("./live-streams.ts").then(
         (imported) => new imported.LiveStreams(deps),
       ));
       const out = reply.raw;
@@ -97,7 +99,7 @@ A patch has one of three forms. \`{is}\` replaces the value. \`{at}\` patches an
       "Accepts up to 64 paths. Only these kinds of dashboard data can be watched: hosts, graphs, databases, instances, usage, services, status and logs. Each path is read with the permissions of the user who opened the stream.",
     )
     .handle(async (request) => {
-      const refused = (await loaded)?.watch(request.params.id, request, request.body.watch) ?? null;
+      const refused = (await live.loaded)?.watch(request.params.id, request, request.body.watch) ?? null;
       if (refused === null) throw new AppError("not_found", { what: "the event stream" });
       return { refused };
     });

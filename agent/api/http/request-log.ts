@@ -84,10 +84,11 @@ export function registerRequestLog(
   app: FastifyInstance,
   { log, clock }: { readonly log: Log; readonly clock: Clock },
 ): void {
-  let counted = { minute: 0, lines: 0 };
+  const counted = app.routeState(() => ({ minute: 0, lines: 0 }));
   const exceedsLimit = (): boolean => {
     const minute = Math.floor(clock.monotonicMs() / 60_000);
-    counted = { minute, lines: minute === counted.minute ? counted.lines + 1 : 1 };
+    counted.lines = minute === counted.minute ? counted.lines + 1 : 1;
+    counted.minute = minute;
     return counted.lines > UNPRIVILEGED_LINES_MAX;
   };
   app.addHook("onResponse", (request, reply, done) => {

@@ -23,8 +23,19 @@ import { ErrorFormats, sendError, type ErrorFormatter } from "./error-responses.
 import { AppError } from "#shared/errors/app-error.ts";
 import { HTTP_BODY_BYTES_MAX, HTTP_URL_BYTES_MAX } from "#shared/lib/limits.ts";
 
+declare module "fastify" {
+  interface FastifyInstance {
+    /**
+     * Creates what routes keep between requests, such as a cache or a subscription. The API disposes of `resources`
+     * when it closes. Tests reuse a server, and call `create` again for each cluster.
+     */
+    routeState: <T extends object>(create: (resources: AsyncDisposableStack) => T) => T;
+  }
+}
+
 export interface SharedServerDeps
   extends BodyBudget, Pick<NativeDeps, "queries" | "registry" | "clock" | "log" | "metrics"> {
+  readonly routeState: FastifyInstance["routeState"];
   readonly accessAudit: AccessAudit;
   readonly accessControl: AccessControl;
   readonly history: IndexStamps;
@@ -53,6 +64,7 @@ export function createServer(common: SharedServerDeps, owns: (path: string) => b
     frameworkErrors: (error, request, reply) => void sendError(request, reply, formatterOf(request), error),
   }) as unknown as FastifyInstance; // The cast hides the concrete logger type.
   app.decorate("errorForms", formats);
+  app.decorate("routeState", common.routeState);
   app.decorate("history", common.history);
   app.decorate("accessControl", accessControl);
   app.decorate("accessAudit", common.accessAudit);

@@ -35,31 +35,31 @@ const Headers = Type.Object({ "last-event-id": Type.Optional(PositionText) });
 /** GET events: every change of the registry after an index (`from`, or Last-Event-ID), as it is applied here. */
 export const eventRoutes = defineRoutes("Diagnostics", (route, { registry, clock }, app) => {
   const agentRoute = routesIn(app, "Agent");
-  const feed = new ChangeFeed({ registry });
-  const streams = new Map<EventStream, FastifyRequest>();
-  const slots = new FairShareLimiter(EVENT_STREAMS_MAX);
-  // Subscribed before the feed, so that a user who loses access does not receive that change either.
-  const usersChange = registry.onChange((changes) => {
-    if (changes.some(({ topic }) => topic === "users" || topic === "loginTokens")) endForbidden();
-  });
-  feed.start();
-  // Subscribed after the feed, so that clients receive their `reset` first.
-  const usersReset = registry.onReset(() => endForbidden());
-  const subscription = feed.onAdvance(() => {
-    for (const stream of streams.keys()) stream.advance();
-  });
-  const keepAlive = clock.every(KEEP_ALIVE_MS, () => {
-    endForbidden(); // End the streams whose login token has expired.
-    for (const stream of streams.keys()) stream.keepAlive();
-  });
-  app.addHook("preClose", async () => {
-    keepAlive[Symbol.dispose]();
-    subscription[Symbol.dispose]();
-    feed[Symbol.dispose]();
-    usersChange[Symbol.dispose]();
-    usersReset[Symbol.dispose]();
-    for (const stream of streams.keys()) stream.end();
-  });
+  const streams = app.routeState(() => new Map<EventStream, FastifyRequest>());
+  const slots = app.routeState(() => new FairShareLimiter(EVENT_STREAMS_MAX));
+  const feed = app.routeState(startFeed);
+
+  function startFeed(resources: AsyncDisposableStack): ChangeFeed {
+    resources.defer(() => streams.keys().forEach((stream) => stream.end()));
+    // Subscribed before the feed, so that a user who loses access does not receive that change either.
+    resources.use(
+      registry.onChange((changes) => {
+        if (changes.some(({ topic }) => topic === "users" || topic === "loginTokens")) endForbidden();
+      }),
+    );
+    const started = resources.use(new ChangeFeed({ registry }));
+    started.start();
+    // Subscribed after the feed, so that clients receive their `reset` first.
+    resources.use(registry.onReset(() => endForbidden()));
+    resources.use(started.onAdvance(() => streams.keys().forEach((stream) => stream.advance())));
+    resources.use(
+      clock.every(KEEP_ALIVE_MS, () => {
+        endForbidden(); // End the streams whose login token has expired.
+        for (const stream of streams.keys()) stream.keepAlive();
+      }),
+    );
+    return started;
+  }
 
   function endForbidden(): void {
     for (const [stream, request] of streams) {

@@ -6,27 +6,29 @@ import type { FastifyInstance } from "fastify";
 import { inject, type InjectOptions, type Response } from "light-my-request";
 
 import { DIALECT_SERVERS, type ServerName } from "#agent/api/dialect-servers.ts";
-import { RestApi, type RestApiDeps, type RestApiOptions } from "#agent/api/rest-api.ts";
-import { ResponseRecorder } from "#test/support/openapi-validator.ts";
+import { RestApi } from "#agent/api/rest-api.ts";
+import { recordResponses, ResponseRecorder } from "#test/support/openapi-validator.ts";
+import { buildServer, type ApiServer, type ServerContext } from "#agent/api/build-server.ts";
+
+import { borrowServer } from "./server-pool.ts";
 
 type ServerHook = (app: FastifyInstance) => unknown;
 
 /** The REST API with test hooks. Closing it throws if any response violated its OpenAPI document. */
 export class TestRestApi extends RestApi {
-  readonly #serverHooks: ServerHook[];
-  readonly #validator: ResponseRecorder;
+  readonly #serverHooks: ServerHook[] = [];
+  readonly #recorder = new ResponseRecorder();
   readonly #stack = new DisposableStack();
   #isPreloaded = false;
 
-  constructor(deps: RestApiDeps, options: RestApiOptions) {
-    const validator = new ResponseRecorder();
-    const serverHooks: ServerHook[] = [(app) => validator.watch(app)];
-    const onServer = (app: FastifyInstance): void => {
-      for (const prepare of serverHooks) prepare(app);
-    };
-    super({ ...deps, onServer }, options);
-    this.#serverHooks = serverHooks;
-    this.#validator = validator;
+  /** Uses a pooled server, unless a test has hooks to add or a benchmark measures it. */
+  protected override buildServer(name: ServerName, context: ServerContext): Promise<ApiServer> {
+    if (this.#serverHooks.length === 0 && "VITEST" in process.env)
+      return borrowServer(name, { context, recorder: this.#recorder });
+    return buildServer(name, context, (app) => {
+      recordResponses(app, () => this.#recorder);
+      for (const prepare of this.#serverHooks) prepare(app);
+    });
   }
 
   /** Registers a hook for the Fastify servers that have not received a request yet. */
@@ -60,7 +62,7 @@ export class TestRestApi extends RestApi {
   override async close(): Promise<void> {
     await super.close();
     this.#stack.dispose();
-    const violations = this.#validator.violations();
+    const violations = this.#recorder.violations();
     if (violations.length > 0)
       throw new Error(`traffic does not match the OpenAPI document:\n${violations.join("\n")}`);
   }

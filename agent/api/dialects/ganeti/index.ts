@@ -58,7 +58,7 @@ export const ganetiDialect: FastifyPluginAsync<Omit<GanetiDeps, "responses">> = 
   trimBodies(app, { fields: TRIMMED_FIELDS, whole: ["hvparams", "osparams"] });
   registerErrorFormat(app, toGanetiError, { paths: ["/2", "/version"], loginFirst: true });
   requireJsonContentType(app);
-  const deps = { commands, queries, jobs, responses: createResponseCache(queries) };
+  const deps = { commands, queries, jobs, responses: app.routeState(() => createResponseCache(queries)) };
   await app.register(rootRoutes, deps);
   await app.register(infoRoutes, deps);
   await app.register(clusterRoutes, deps);

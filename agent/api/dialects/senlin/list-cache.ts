@@ -11,7 +11,7 @@ const BYTES_MAX = 8 * 1024 * 1024;
 
 /** Creates a cache for list responses that depend only on these registry topics. */
 export function createListCache(
-  { history }: FastifyInstance,
+  { history, routeState }: FastifyInstance,
   queries: Pick<Queries, "registry">,
   topics: readonly Topic[],
 ): ResponseCache {
@@ -21,7 +21,7 @@ export function createListCache(
     return [history.stamp(0), ...topics.map((topic) => topicVersions[topic])].join(" ");
   };
   const serialize = (value: unknown): Buffer => Buffer.from(JSON.stringify(value));
-  return new ResponseCache({ version }, { serialize, bytesMax: BYTES_MAX });
+  return routeState(() => new ResponseCache({ version }, { serialize, bytesMax: BYTES_MAX }));
 }
 
 export function listCacheKey(request: FastifyRequest): string {

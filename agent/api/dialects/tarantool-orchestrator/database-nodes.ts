@@ -33,8 +33,8 @@ const NODES: Target = { topic: "nodes", id: "" };
 const node = (uuid: string): Target => ({ topic: "nodes", id: uuid });
 
 /** Detected and registered nodes: Orchestrator API reference, "Configuring registry". */
-export const nodeRoutes = defineRoutes("Nodes", (route, { commands, queries }) => {
-  const lists = new WeakMap<NodeViewer, NodeListCache>();
+export const nodeRoutes = defineRoutes("Nodes", (route, { commands, queries }, app) => {
+  const lists = app.routeState(() => new WeakMap<NodeViewer, NodeListCache>());
 
   route("GET /api/v1/registry/nodes/new", READ_DETECTED)
     .describe("listDetectedNodes", "List nodes that are not registered yet", enveloped(DetectedNodes))
