@@ -19,7 +19,6 @@ for (let i = 2; i <= nodes; i += 1) {
   await submit({ type: "member.add", member }, by);
   await submit({ type: "member.activate", peer: member.peer }, by);
 }
-await submit({ type: "level.raise", to: 2 }, by);
 const members = [...registry.state.members.values()];
 for (let i = 0; i < instances; i += 1) {
   const { nics, ...spec } = makeInstanceSpec(i);

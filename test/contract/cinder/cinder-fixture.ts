@@ -20,7 +20,6 @@ export class CinderFixture extends FakeApi {
     const volume = new CinderFixture();
     await volume.createCluster();
     const other = await volume.addMember();
-    await volume.#command({ type: "level.raise", to: 2 });
     for (const cluster of [
       { name: "mycluster@lvm", binary: "cinder-volume", hosts: [1, 2] },
       { name: "cluster2", binary: "cinder-volume", hosts: [2] },

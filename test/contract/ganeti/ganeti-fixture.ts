@@ -12,7 +12,6 @@ import { GanetiUsers } from "#agent/credentials/ganeti-users.ts";
 import type { HostReport } from "#agent/ports/membership.ts";
 import { basic, FakeApi, seedFacts } from "#test/support/fakes/fake-api.ts";
 import type { HostFacts } from "#shared/model/host-facts.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { nextJobTransition } from "#shared/registry/queries/jobs.ts";
 import { FakeInstanceHost } from "#test/support/instances/fake-instance-host.ts";
 import { startPlanner } from "#test/support/fakes/start-planner.ts";
@@ -92,7 +91,7 @@ export class GanetiCluster implements AsyncDisposable {
     const { api } = cluster;
     writeFileSync(cluster.usersFile, USERS);
     const { registry, membership } = api;
-    await api.createCluster("cluster.gnt.test", "node1.gnt.test");
+    await api.createCluster({ name: "cluster.gnt.test", host: "node1.gnt.test" });
     for (const n of [2, 3]) {
       const peer = await api.addMember(`12D3KooWnode${n}`, `node${n}.gnt.test`);
       await registry.submit({ type: "member.activate", peer }, { by: "agent" });
@@ -121,8 +120,6 @@ export class GanetiCluster implements AsyncDisposable {
       host.start();
       cluster.#hosts.push(host);
     }
-    for (let to = 2; to <= SUPPORTED_LEVEL; to += 1)
-      await registry.submit({ type: "level.raise", to }, { by: "agent" });
     // Emulate the leader by planning and advancing jobs.
     startPlanner(api);
     registry.onChange(() => {

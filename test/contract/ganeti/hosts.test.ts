@@ -102,7 +102,6 @@ describe("web management clients", () => {
 
   test("mtime increases with every change", async () => {
     const { registry } = cluster.api;
-    await registry.submit({ type: "level.raise", to: 3 }, { by: "agent" });
     const peer =
       [...registry.state.members.values()].find(({ name }) => name === "node3.gnt.test")?.peer ?? "";
     const timeOf = async (path: string) => ((await send("GET", path)).answer as { mtime: number }).mtime;

@@ -7,10 +7,9 @@ import { ADMIN, FakeApi, VIEWER } from "#test/support/fakes/fake-api.ts";
 // APIs.
 
 let api: FakeApi;
-beforeEach(async () => {
+beforeEach(async ({ task }) => {
   api = new FakeApi({ identity: true });
-  await api.createCluster();
-  await api.registry.submit({ type: "level.raise", to: 2 }, { by: "agent" });
+  await api.createCluster(task.meta);
   api.clock.jumpWall(api.registry.state.at - api.clock.now());
 });
 afterEach(() => api[Symbol.asyncDispose]());
@@ -158,7 +157,6 @@ describe("a derived token", () => {
   const revoke = (token: string) => call("DELETE", "/v3/auth/tokens", { ...ADMIN, "x-subject-token": token });
 
   test("is revoked with its parent, but not vice versa", async () => {
-    await api.registry.submit({ type: "level.raise", to: 3 }, { by: "agent" });
     const first = await tokenOf("admin", "secret");
     const second = await renewed(first);
     const third = await renewed(second);
@@ -170,13 +168,12 @@ describe("a derived token", () => {
     expect([await statusOf(first), await statusOf(second)]).toEqual([401, 401]);
   });
 
-  test("equals its parent below rules level 3", async () => {
+  test("equals its parent below rules level 3", { meta: { level: 2 } }, async () => {
     const first = await tokenOf("admin", "secret");
     expect(await renewed(first)).toBe(first);
   });
 
   test("does not outlive its parent, even if the agent's clock lags", async () => {
-    await api.registry.submit({ type: "level.raise", to: 3 }, { by: "agent" });
     const first = await tokenOf("admin", "secret");
     // This agent's clock is 30 minutes behind the leader's.
     const leader = String(api.registry.status().leader);

@@ -46,23 +46,25 @@ async function statusOnSocket(path: string): Promise<number | undefined> {
 describe("GET backup", () => {
   test("returns the registry as a file with a digest and a file name", async () => {
     await api.createCluster();
+    await get(); // The first download adds an audit entry.
+    const { index } = api.registry.state;
     const { statusCode, headers, rawPayload } = await get();
     expect(statusCode).toBe(200);
     const digest = createHash("sha256").update(rawPayload).digest("base64");
     expect(headers).toMatchObject({
       "content-type": "application/octet-stream",
       "content-length": String(rawPayload.length),
-      "content-disposition": 'attachment; filename="muster-my.cluster-20260101T000000Z-1.backup"',
+      "content-disposition": `attachment; filename="muster-my.cluster-20260101T000000Z-${index}.backup"`,
       "repr-digest": `sha-256=:${digest}:`,
       "cache-control": "no-store",
-      "x-muster-index": "1",
+      "x-muster-index": String(index),
     });
     expect(headers["etag"]).toBeUndefined();
     const { head, state } = unpackBackup(rawPayload);
     expect(head).toMatchObject({
       cluster_id: "22222222-2222-4222-8222-222222222222",
       incarnation: 1,
-      index: 1,
+      index,
       host: "host-1.example",
       taken_at_ms: api.clock.now(),
     });
@@ -71,6 +73,7 @@ describe("GET backup", () => {
 
   test("HEAD returns the same digest without a body", async () => {
     await api.createCluster();
+    await get(); // The first download adds an audit entry.
     const [whole, head] = [await get(), await get("", ADMIN, "HEAD")];
     expect([head.statusCode, head.body]).toEqual([200, ""]);
     expect(head.headers["repr-digest"]).toBe(whole.headers["repr-digest"]);

@@ -53,7 +53,6 @@ beforeEach(async () => {
   });
   await api.createCluster();
   await api.addViewer();
-  for (const to of [2, 3]) await api.registry.submit({ type: "level.raise", to }, { by: "agent" });
   await api.app.ready();
   origin = await api.app.listen({ host: "127.0.0.1", port: 0 });
 });

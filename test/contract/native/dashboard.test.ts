@@ -14,7 +14,6 @@ beforeEach(async () => {
   api = new FakeApi();
   await api.createCluster();
   await api.addViewer();
-  for (const to of [2, 3]) await api.registry.submit({ type: "level.raise", to }, { by: "agent" });
 });
 afterEach(() => api[Symbol.asyncDispose]());
 

@@ -9,9 +9,8 @@ import { OrchestratorCli } from "#test/contract/orchestrator/cli-fixture.ts";
 
 let cli: OrchestratorCli;
 
-beforeEach(async () => {
-  cli = await OrchestratorCli.start();
-  await cli.api.raiseLevel();
+beforeEach(async ({ task }) => {
+  cli = await OrchestratorCli.start(task.meta);
   await cli.muster("zones create zone");
   const engines = [{ uuid: "db", name: "db", engine: "redis" as const }];
   await cli.api.registry.submit({ type: "member.update", peer: "peer-2", engines }, { by: "agent" });
@@ -129,7 +128,6 @@ describe("a backup", () => {
   });
 
   test("is restored only with --force, on the named node, from a host that has it", async () => {
-    await cli.api.raiseToLevel3();
     expect(await cli.muster("databases restore db")).toBe(
       "muster: this would restore db from backup new (taken 1970-01-01T00:00:05Z) and roll back all later writes; each replica would retain its previous data on disk; use --force to confirm",
     );
@@ -152,7 +150,6 @@ describe("a backup", () => {
   });
 
   test("on an unreachable host is reported as omitted in lists and restores", async () => {
-    await cli.api.raiseToLevel3();
     const listed = async () => (await cli.api.call("GET", "/muster/v1/databases/backups")).json;
     expect((await listed()).not_reached).toEqual([]);
     expect(await cli.muster("databases backups")).not.toContain("no response");
@@ -168,11 +165,11 @@ describe("a backup", () => {
     expect(await cli.muster("databases backups")).toMatch(/^no backups on the reachable hosts[^]*tnt1.*tnt2/);
   });
 
-  test("cannot be restored below rules level 3 or by viewers", async () => {
+  test("cannot be restored below rules level 3 or by viewers", { meta: { level: 2 } }, async () => {
     const path = "/muster/v1/databases/db/restore";
     const early = await cli.api.call("POST", path, { backup: "new" });
     expect([early.status, early.json.error.code]).toEqual([503, "upgrade_required"]);
-    await cli.api.raiseToLevel3();
+    await cli.api.raiseLevel();
     expect((await cli.api.asViewer("POST", path, { backup: "new" })).status).toBe(403);
     expect((await cli.api.call("POST", path, { backup: "none" })).status).toBe(404);
     expect((await cli.api.call("POST", "/muster/v1/databases/x/restore", { backup: "new" })).status).toBe(

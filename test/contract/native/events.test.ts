@@ -87,11 +87,16 @@ async function change(): Promise<number> {
   return (await api.registry.submit(command, { by: "admin" })).index;
 }
 
+function position() {
+  const { index } = api.registry.state;
+  return { id: eventId(index), data: { index } };
+}
+
 describe("GET events", () => {
   test("sends a start event, then each change as it is applied", async () => {
     const reader = await open();
     expect(reader.response.headers["content-type"]).toBe("text/event-stream");
-    expect(await reader.next()).toEqual({ event: "start", id: eventId(1), data: { index: 1 } });
+    expect(await reader.next()).toEqual({ event: "start", ...position() });
     const index = await change();
     expect(await reader.next()).toMatchObject({
       event: "changes",
@@ -126,7 +131,7 @@ describe("GET events", () => {
 
   test("sends reset for an index older than the retained events, then continues", async () => {
     const reader = await open("?from=0");
-    expect(await reader.next()).toEqual({ event: "reset", id: eventId(1), data: { index: 1 } });
+    expect(await reader.next()).toEqual({ event: "reset", ...position() });
     const index = await change();
     expect((await reader.next())?.id).toBe(eventId(index));
   });
@@ -144,7 +149,7 @@ describe("GET events", () => {
     api.registry.waitForIndex = (index, options) =>
       waitForIndex(index, { ...options, timeoutMs: options.timeoutMs / 100 });
     const reader = await open("?from=999999");
-    expect(await reader.next()).toEqual({ event: "reset", id: eventId(1), data: { index: 1 } });
+    expect(await reader.next()).toEqual({ event: "reset", ...position() });
   });
 
   test("waits for an upcoming index of the same history without a reset", async () => {
@@ -160,7 +165,7 @@ describe("GET events", () => {
     "sends reset for an id from another cluster or incarnation (%s)",
     async (id) => {
       const reader = await open("", { "last-event-id": id });
-      expect(await reader.next()).toEqual({ event: "reset", id: eventId(1), data: { index: 1 } });
+      expect(await reader.next()).toEqual({ event: "reset", ...position() });
     },
   );
 

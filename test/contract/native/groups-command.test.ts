@@ -10,7 +10,6 @@ beforeEach(async () => {
   api = new FakeApi();
   await api.createCluster();
   await api.addMember();
-  await api.registry.submit({ type: "level.raise", to: 2 }, { by: "agent" });
   cli = await CliRunner.start(api, groupCommands);
 });
 afterEach(async () => {

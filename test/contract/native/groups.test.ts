@@ -1,6 +1,5 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import type { Group, MemberList } from "#shared/contract/native-api.ts";
 import type { Member } from "#shared/registry/records/member.ts";
@@ -9,9 +8,9 @@ import { ADMIN, FakeApi } from "#test/support/fakes/fake-api.ts";
 // Node groups over the native API: docs/api/native.md.
 
 let api: FakeApi;
-beforeEach(async () => {
+beforeEach(async ({ task }) => {
   api = new FakeApi();
-  await api.createCluster();
+  await api.createCluster(task.meta);
 });
 afterEach(async () => {
   await api[Symbol.asyncDispose]();
@@ -28,18 +27,7 @@ function onlyMember(): Member {
   return member;
 }
 
-async function raiseRulesLevel(): Promise<void> {
-  for (const peer of api.registry.state.members.keys()) {
-    await api.registry.submit(
-      { type: "member.update", peer, software_version: SOFTWARE_VERSION },
-      { by: "agent" },
-    );
-  }
-  for (let to = 2; to <= SUPPORTED_LEVEL; to += 1)
-    await api.registry.submit({ type: "level.raise", to }, { by: "agent" });
-}
-
-test("at rules level 1, rejects groups and names the hosts to upgrade", async () => {
+test("at rules level 1, rejects groups and names the hosts to upgrade", { meta: { level: 1 } }, async () => {
   const { name, peer } = onlyMember();
   await api.registry.submit({ type: "member.update", peer, software_version: "0.1.0" }, { by: "agent" });
   const response = await send("POST", "groups", { name: "spare" });
@@ -54,8 +42,6 @@ test("at rules level 1, rejects groups and names the hosts to upgrade", async ()
 });
 
 describe("at the latest rules level", () => {
-  beforeEach(raiseRulesLevel);
-
   test("the status reports the level and no pending upgrade", async () => {
     expect((await send("GET", "status")).json().cluster).toMatchObject({
       level: SUPPORTED_LEVEL,
@@ -130,10 +116,10 @@ describe("at the latest rules level", () => {
   });
 });
 
-test("disabling automatic failover requires a raised rules level", async () => {
+test("disabling automatic failover requires a raised rules level", { meta: { level: 1 } }, async () => {
   const off = { settings: { automatic_failover: false } };
   expect((await send("PATCH", "cluster", off)).json()).toMatchObject({ error: { code: "upgrade_required" } });
-  await raiseRulesLevel();
+  await api.registry.raiseLevel();
   expect((await send("PATCH", "cluster", off)).json()).toMatchObject(off);
   expect((await send("GET", "cluster")).json()).toMatchObject(off);
 });

@@ -14,7 +14,6 @@ import { musterCommand } from "#agent/cli/root-command.ts";
 import { statusCommands } from "#agent/cli/status-commands.ts";
 import { tagCommands } from "#agent/cli/tags.ts";
 import { IssueList } from "#shared/contract/issues-and-diagnostics.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { CliRunner } from "#test/support/clients/cli-runner.ts";
 import { ADMIN, FakeApi, seedFacts, SELF_PEER, VIEWER } from "#test/support/fakes/fake-api.ts";
@@ -26,8 +25,6 @@ beforeEach(async () => {
   api = new FakeApi();
   await api.createCluster();
   await api.addViewer();
-  for (let to = 2; to <= SUPPORTED_LEVEL; to += 1)
-    await api.registry.submit({ type: "level.raise", to }, { by: "agent" });
   muster = await CliRunner.start(api, (program: Command) => {
     for (const add of [
       statusCommands,

@@ -3,7 +3,6 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { Job, JobList } from "#shared/contract/jobs.ts";
 import { jobCommand, type StepSpec } from "#shared/jobs/job-spec.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import { ADMIN, FakeApi, SELF_PEER } from "#test/support/fakes/fake-api.ts";
 
 // Jobs over the native API: docs/api/native.md.
@@ -16,14 +15,9 @@ const PENDING_HOST_STEP: StepSpec = {
 };
 
 let api: FakeApi;
-beforeEach(async () => {
+beforeEach(async ({ task }) => {
   api = new FakeApi();
-  await api.createCluster();
-  await api.registry.submit(
-    { type: "member.update", peer: SELF_PEER, software_version: "0.2.0" },
-    { by: "agent" },
-  );
-  await api.registry.submit({ type: "level.raise", to: 2 }, { by: "agent" });
+  await api.createCluster(task.meta);
 });
 afterEach(async () => {
   await api[Symbol.asyncDispose]();
@@ -68,15 +62,11 @@ test("GET jobs lists jobs; GET jobs/ID returns the outcome with secrets masked",
   ]);
 });
 
-test("jobs include step timings from rules level 3", async () => {
+test("jobs include step timings from rules level 3", { meta: { level: 2 } }, async () => {
   await submit("INSTANCE_CREATE", PENDING_HOST_STEP);
   const early = (await send("GET", "jobs/1")).json<Job>();
   expect("times" in early).toBe(false);
-  await api.registry.submit(
-    { type: "member.update", peer: SELF_PEER, software_version: SOFTWARE_VERSION },
-    { by: "agent" },
-  );
-  await api.registry.submit({ type: "level.raise", to: 3 }, { by: "agent" });
+  await api.registry.raiseLevel(3);
   await submit(
     "INSTANCE_CREATE",
     { do: "commands", commands: [{ type: "zone.create", name: "a" }] },

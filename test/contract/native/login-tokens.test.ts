@@ -14,7 +14,6 @@ beforeEach(async () => {
   api = new FakeApi({ identity: true });
   await api.createCluster();
   await api.addViewer();
-  for (const to of [2, 3]) await api.registry.submit({ type: "level.raise", to }, { by: "agent" });
   api.clock.jumpWall(api.registry.state.at - api.clock.now());
 });
 afterEach(() => api[Symbol.asyncDispose]());

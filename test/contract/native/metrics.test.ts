@@ -16,7 +16,9 @@ test("serves metrics in Prometheus text format to authenticated users", async ()
   const { statusCode, headers, body } = await get("/muster/v1/metrics");
   expect(statusCode).toBe(200);
   expect(headers["content-type"]).toBe("text/plain; version=0.0.4; charset=utf-8");
-  expect(body).toContain("# TYPE muster_registry_applied_index gauge\nmuster_registry_applied_index 1\n");
+  expect(body).toContain(
+    `# TYPE muster_registry_applied_index gauge\nmuster_registry_applied_index ${api.registry.state.index}\n`,
+  );
 });
 
 test("counts requests by dialect, method and status", async () => {

@@ -7,7 +7,7 @@ import { withScalingGroup } from "#test/support/instances/scaling-group.ts";
 
 test("a scaling group and its instances have reasons without Senlin's terms", async () => {
   await using api = new FakeApi();
-  await api.createCluster("my.cluster", "a");
+  await api.createCluster({ host: "a" });
   const log = withScalingGroup("senlin.policy.batch-1.0");
   const nodes = nodesOfCluster(log.state, "farm").map(({ id }, i) =>
     i === 0 ? healthyResult(id) : unhealthyResult(id),

@@ -53,7 +53,6 @@ const send = (method: "GET" | "PATCH" | "PUT", path: string, payload?: object, h
 /** Creates a single-host cluster and publishes the host's services. */
 async function withCluster(): Promise<void> {
   await api.createCluster();
-  await api.registry.submit({ type: "level.raise", to: 2 }, { by: "agent" });
   const { name, apiUrls } = api.agent;
   const reported = { services: services.reports() };
   api.membership.publish({ peer: SELF_PEER, name, facts: seedFacts(), apiUrls, meshAddrs: [], ...reported });
@@ -107,7 +106,7 @@ test("any user can list services and service clusters", async () => {
   await api.addViewer();
   const all = (await send("GET", "services", undefined, VIEWER)).json();
   expect(all.services).toMatchObject([
-    { name: "muster-agent", open: false },
+    { name: "muster-agent", open: true },
     {
       host: api.agent.name,
       name: "web",

@@ -18,15 +18,13 @@ const stored = async () => (await send("GET", "settings")).json().settings;
 const history = async () => (await send("GET", "settings/history")).json().revisions;
 const member = () => [...api.registry.state.members.values()][0] ?? expect.unreachable();
 
-async function createCluster(software_version: string): Promise<void> {
+async function createCluster(software_version: string, level = SUPPORTED_LEVEL): Promise<void> {
   api = new FakeApi({}, { settings: { ...SETTINGS_STUB, validate } });
-  await api.createCluster();
+  await api.createCluster({ level });
   await api.registry.submit(
     { type: "member.update", peer: member().peer, software_version },
     { by: "agent" },
   );
-  for (let to = 2; to <= SUPPORTED_LEVEL; to += 1)
-    await api.registry.submit({ type: "level.raise", to }, { by: "agent" });
 }
 
 beforeEach(async () => {
@@ -37,7 +35,7 @@ afterEach(() => api[Symbol.asyncDispose]());
 
 test("until all agents are upgraded, changes and restarts are refused with the hosts to upgrade", async () => {
   await api[Symbol.asyncDispose]();
-  await createCluster("0.3.0");
+  await createCluster("0.3.0", 3);
   for (const { body } of [
     await set({ "log.level": "debug" }),
     await send("POST", "settings/rollback", { revision: 0 }),

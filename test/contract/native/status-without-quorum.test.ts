@@ -9,7 +9,7 @@ import { withScalingGroup } from "#test/support/instances/scaling-group.ts";
 let api: FakeApi;
 beforeEach(async () => {
   api = new FakeApi();
-  await api.createCluster("my.cluster", "a");
+  await api.createCluster({ host: "a" });
 });
 afterEach(() => api[Symbol.asyncDispose]());
 

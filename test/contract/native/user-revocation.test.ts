@@ -21,7 +21,6 @@ const day = () => new Date(since).toISOString();
 beforeEach(async () => {
   api = new FakeApi();
   await api.createCluster();
-  for (const to of [2, 3]) await api.registry.submit({ type: "level.raise", to }, { by: "agent" });
   cli = await CliRunner.start(api, userCommands);
   const user = { email: "ann", password: "stolen", role: "admin" };
   expect((await send("POST", "/v1/users", ADMIN, user)).statusCode).toBe(200);

@@ -13,6 +13,7 @@ import { OrchestratorFixture } from "./orchestrator-fixture.ts";
 /** Runs CLI commands in-process against the real API over HTTP. */
 export class OrchestratorCli {
   readonly api: OrchestratorFixture;
+  readonly #program = musterCommand();
   readonly #server: Server;
   /** Hook called before each request is handled. */
   onRequest: (method: string, path: string) => Promise<void> = async () => undefined;
@@ -32,8 +33,8 @@ export class OrchestratorCli {
     });
   }
 
-  static async start(): Promise<OrchestratorCli> {
-    const line = new OrchestratorCli(await OrchestratorFixture.start());
+  static async start(options?: { readonly level?: number }): Promise<OrchestratorCli> {
+    const line = new OrchestratorCli(await OrchestratorFixture.start(options));
     line.#server.listen(0, "127.0.0.1");
     await once(line.#server, "listening");
     return line;
@@ -48,7 +49,7 @@ export class OrchestratorCli {
       return true;
     });
     try {
-      await musterCommand().parseAsync([...line.split(" "), ...more, "--url", url], { from: "user" });
+      await this.#program.parseAsync([...line.split(" "), ...more, "--url", url], { from: "user" });
     } catch (error) {
       if (!(error instanceof CliError)) throw error;
       printed += `muster: ${error.message}`;

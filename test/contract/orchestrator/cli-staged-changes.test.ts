@@ -18,7 +18,6 @@ const staged = () => cli.api.registry.state;
 
 beforeEach(async () => {
   cli = await OrchestratorCli.start();
-  await cli.api.raiseLevel();
   await muster("zones create", "rack a");
   await muster("zones create", "rack b");
   for (const n of [1, 2, 3]) await muster(`nodes register tnt${n} --zone 1 --uri tnt${n}.public.i:3301`);
@@ -40,6 +39,7 @@ describe("replica sets", () => {
     await muster("replicasets on tnt3");
     expect(await muster("replicasets remove tnt2")).toBe(`removed tnt2 from replica set ${set}; ${APPLY}`);
     expect(staged().replicaSets.get(set)).toEqual({
+      uid: 1,
       uuid: set,
       master: "uuid-1",
       nodes: [

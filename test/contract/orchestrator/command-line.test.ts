@@ -14,8 +14,8 @@ let line: OrchestratorCli;
 let api: OrchestratorFixture;
 const muster = (text: string, ...more: readonly string[]): Promise<string> => line.muster(text, ...more);
 
-beforeEach(async () => {
-  line = await OrchestratorCli.start();
+beforeEach(async ({ task }) => {
+  line = await OrchestratorCli.start(task.meta);
   api = line.api;
 });
 afterEach(() => line.close());
@@ -25,14 +25,12 @@ const register = (n: number): Promise<string> =>
   muster(`nodes register tnt${n} --zone 1 --uri tnt${n}.public.i:3301`);
 
 async function makeSet(): Promise<string> {
-  await api.raiseLevel();
   await muster("zones create", "rack a");
   for (const n of [1, 2, 3]) await register(n);
   return muster("replicasets create tnt1 tnt2 tnt3 --primary tnt2");
 }
 
 test("builds a replica set from scratch, applies it and rolls back a change", async () => {
-  await api.raiseLevel();
   expect(await muster("zones")).toBe("no zones; create one with `muster zones create NAME`");
   expect(await muster("zones create", "rack a")).toBe("created zone rack a with ID 1");
   expect(await muster("zones")).toBe("ID  NAME\n1   rack a");
@@ -79,7 +77,6 @@ test("builds a replica set from scratch, applies it and rolls back a change", as
 
 test("replicasets durability stages the durability mode", async () => {
   await makeSet();
-  await api.raiseToLevel3();
   await muster("topology apply");
   expect(await muster("replicasets durability tnt1 safe")).toMatch(
     /^changed the durability of \S+ to safe; run `muster topology apply`/,
@@ -89,7 +86,6 @@ test("replicasets durability stages the durability mode", async () => {
 
 test("replicasets name assigns a valid, unique name", async () => {
   await makeSet();
-  await api.raiseToLevel3();
   expect(await muster("replicasets name tnt1 shop")).toMatch(
     /^renamed replica set \S+ to shop; run `muster topology apply`/,
   );
@@ -177,7 +173,6 @@ describe("errors suggest the next step", () => {
   });
 
   test("a node that is only detected", async () => {
-    await api.raiseLevel();
     expect(await muster("replicasets create tnt1")).toBe(
       "muster: tnt1 is not registered yet; run `muster nodes register tnt1 --zone ZONE --uri HOST:PORT`",
     );
@@ -191,14 +186,13 @@ describe("errors suggest the next step", () => {
     );
   });
 
-  test("a cluster that is being upgraded", async () => {
+  test("a cluster that is being upgraded", { meta: { level: 1 } }, async () => {
     expect(await muster("topology apply")).toMatch(/^muster: .*tnt1\.public\.i/);
   });
 });
 
 describe("database logins", () => {
   test("are read from files and never printed", async () => {
-    await api.raiseLevel();
     await muster("zones create a");
     writeFileSync(join(dir, "login"), "replicator:hush\n");
     const file = join(dir, "login");
@@ -213,7 +207,6 @@ describe("database logins", () => {
   });
 
   test("rejects a file without LOGIN:PASSWORD", async () => {
-    await api.raiseLevel();
     await muster("zones create a");
     writeFileSync(join(dir, "login"), "hush\n");
     const output = await muster(`nodes register tnt1 --zone 1 --uri a:1 --login-file ${join(dir, "login")}`);

@@ -24,7 +24,6 @@ const NODES = {
 
 beforeEach(async () => {
   api = await OrchestratorFixture.start();
-  await api.raiseLevel();
   for (const name of ["zone 1", "zone 2"]) await post("zone", { name });
   for (const [uuid, own] of Object.entries(NODES)) {
     const uri = `tnt${uuid.at(-1)}.public.i:3301`;

@@ -24,7 +24,6 @@ function running(uuid: string, more: Partial<EngineReport> = {}): EngineStatus {
 
 beforeEach(async () => {
   api = await OrchestratorFixture.start();
-  await api.raiseLevel();
   api.alive.add("peer-3");
   await api.call("POST", "/api/v1/zone", { name: "zone 1" });
   for (const [i, uuid] of ["a", "b", "c"].entries()) {
@@ -118,7 +117,6 @@ test("the status reports the staged and effective durability modes and the possi
     };
   };
   const durability = async () => (await storage()).promise;
-  await api.raiseToLevel3();
   for (const [peer, uuid, changes] of [
     ["peer-1", "a", 9],
     ["peer-2", "b", 2],

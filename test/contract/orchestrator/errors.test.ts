@@ -6,8 +6,8 @@ import { OrchestratorFixture, type OrchestratorResponse } from "./orchestrator-f
 // defines only the names; their place in the body, status and code are defined in docs/api/COMMON.md.
 
 let api: OrchestratorFixture;
-beforeEach(async () => {
-  api = await OrchestratorFixture.start();
+beforeEach(async ({ task }) => {
+  api = await OrchestratorFixture.start(task.meta);
   for (const name of ["one", "two", "empty"]) await api.call("POST", "/api/v1/zone", { name });
   await api.call("POST", "/api/v1/registry/node", { ...NODE, uuid: "uuid-1" });
 });
@@ -287,6 +287,7 @@ describe("access control", () => {
 
   test.each(WRITES.filter(([, path]) => !/zone|registry/.test(path)))(
     "%s %s returns upgrade_required until all members are upgraded",
+    { meta: { level: 1 } },
     async (method, path, body) => {
       const before = api.registry.state.index;
       const response = await api.call(method, path, body);

@@ -25,6 +25,8 @@ import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
 import { SETTINGS_STUB } from "#test/support/fakes/settings-stub.ts";
 import { IMAGES_AND_SECRETS_STUB } from "#test/support/fakes/images-and-secrets-stub.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 
 const ADMIN = basic("admin@example.com:secret");
 /** The orchestrator API does not use metrics. */
@@ -82,7 +84,7 @@ export class OrchestratorFixture {
     { bootstrapAllowFrom: [] },
   );
 
-  static async start(): Promise<OrchestratorFixture> {
+  static async start({ level = SUPPORTED_LEVEL } = {}): Promise<OrchestratorFixture> {
     const orchestrator = new OrchestratorFixture();
     const { registry } = orchestrator;
     await registry.submit(makeCluster(), { by: "agent" });
@@ -107,6 +109,7 @@ export class OrchestratorFixture {
     }
     orchestrator.bootstrap.uid = 1;
     orchestrator.bootstrap.state = completed();
+    if (level > 1) await orchestrator.raiseLevel(level);
     await orchestrator.#app.ready(["orchestrator"]);
     return orchestrator;
   }
@@ -116,24 +119,19 @@ export class OrchestratorFixture {
   /** Live hosts that do not respond to backup queries. */
   readonly unresponsiveBackupPeers = new Set<string>();
 
-  /** Upgrades all members, raises the rules level to 2 and activates the login key. */
-  async raiseLevel(): Promise<void> {
-    await this.#raiseTo(2, "0.2.0");
-    const { id } = this.loginKey;
-    await this.registry.submit({ type: "login_key.use", id, instead_of: null, as_of: 0 }, { by: "agent" });
-  }
-
-  /** Raises the rules level to 3. Call `raiseLevel` first. */
-  async raiseToLevel3(): Promise<void> {
-    await this.#raiseTo(3, "0.3.0");
-  }
-
-  async #raiseTo(to: number, version: string): Promise<void> {
-    for (const n of [1, 2, 3]) {
-      const peer = `peer-${n}`;
-      await this.registry.submit({ type: "member.update", peer, software_version: version }, { by: "agent" });
-    }
-    await this.registry.submit({ type: "level.raise", to }, { by: "agent" });
+  /** Upgrades all members, raises the rules level and activates the login key. */
+  async raiseLevel(level = SUPPORTED_LEVEL): Promise<void> {
+    const { registry, loginKey } = this;
+    for (const peer of registry.state.members.keys())
+      await registry.submit(
+        { type: "member.update", peer, software_version: SOFTWARE_VERSION },
+        { by: "agent" },
+      );
+    await registry.raiseLevel(level);
+    await registry.submit(
+      { type: "login_key.use", id: loginKey.id, instead_of: null, as_of: 0 },
+      { by: "agent" },
+    );
   }
 
   /** Sends a request as curl does: a JSON body with a form Content-Type. A string body is sent verbatim. */

@@ -26,7 +26,6 @@ const ROUNDS = 70;
 let api: OrchestratorFixture;
 beforeEach(async () => {
   api = await OrchestratorFixture.start();
-  await api.raiseLevel();
 });
 afterEach(() => api.close());
 

@@ -7,7 +7,6 @@ import { OrchestratorFixture } from "./orchestrator-fixture.ts";
 let api: OrchestratorFixture;
 beforeEach(async () => {
   api = await OrchestratorFixture.start();
-  await api.raiseLevel();
 });
 afterEach(() => api.close());
 

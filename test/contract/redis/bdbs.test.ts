@@ -14,12 +14,11 @@ const MINIMAL_BDB = { name: "test-database", type: "redis", memory_size: SIZE };
 
 let api: FakeApi;
 let other: string;
-beforeEach(async () => {
+beforeEach(async ({ task }) => {
   api = new FakeApi();
-  await api.createCluster();
+  await api.createCluster(task.meta);
   other = await api.addMember();
   await submitOk({ type: "member.activate", peer: other });
-  for (const to of [2, 3]) await submitOk({ type: "level.raise", to });
   for (const peer of [SELF_PEER, other]) reportHost(peer);
 });
 afterEach(async () => {
@@ -296,8 +295,11 @@ describe("POST /v1/bdbs", () => {
         await api.clock.advance(everyMs);
         expect(statuses).toEqual(all);
       });
+    const sleep = vi.spyOn(api.clock, "sleep");
     startCreate("a");
-    await expect(waitForStatuses([406], 10)).rejects.toThrow();
+    await vi.waitFor(() => expect(sleep).toHaveBeenCalled());
+    await api.clock.advance(200);
+    expect(statuses).toEqual([]);
     reportHost(other);
     await waitForStatuses([200], 100);
     api.membership.views.delete(other);
@@ -407,6 +409,13 @@ describe("PUT /v1/bdbs/{uid}", () => {
   });
 
   test("sets the default user's password through a change job", async () => {
+    expect((await put({ authentication_redis_pass: "new" })).status).toBe(200);
+    expect(api.registry.state.nodes.get("a")?.user).toBe("default:old");
+    const user = { sealed: Buffer.from("default:new").toString("base64url") };
+    expect(orders()).toMatchObject([{ order: { what: "change_database", user } }]);
+  });
+
+  test("below rules level 4, stages the password before the job", { meta: { level: 3 } }, async () => {
     expect((await put({ authentication_redis_pass: "new" })).status).toBe(200);
     expect(api.registry.state.nodes.get("a")?.user).toBe("default:new");
     expect(orders()).toMatchObject([{ order: { what: "change_database" } }]);

@@ -8,9 +8,9 @@ import { CREATE_REQUEST } from "./bootstrap-examples.ts";
 // Tests the Redis Enterprise cluster, policy, license and schema routes that clients use after bootstrap.
 
 let api: FakeApi;
-beforeEach(async () => {
+beforeEach(async ({ task }) => {
   api = new FakeApi();
-  await api.createCluster();
+  await api.createCluster(task.meta);
 });
 afterEach(async () => {
   await api[Symbol.asyncDispose]();
@@ -65,7 +65,6 @@ describe("/v1/cluster", () => {
   test("password_min_length is stored and enforced for new passwords", async () => {
     const user = { email: "eve", password: "seven77" };
     const create = () => api.app.inject({ method: "POST", url: "/v1/users", payload: user, headers: ADMIN });
-    await api.registry.submit({ type: "level.raise", to: 2 }, { by: "agent" });
     const response = await put("/v1/cluster", { password_min_length: 8 });
     expect([response.statusCode, response.json().password_min_length]).toEqual([200, 8]);
     const refused = await create();
@@ -85,13 +84,17 @@ describe("/v1/cluster", () => {
     expect((await put("/v1/cluster", { password_min_length: 1 })).json()).toEqual(DEFAULT_CLUSTER);
   });
 
-  test("with older agents, password_min_length returns 503 unless unchanged", async () => {
-    for (const path of ["/v1/cluster", "/v1/cluster?dry_run"]) {
-      const response = await put(path, { password_min_length: 8 });
-      expect([response.statusCode, response.json().error_code]).toEqual([503, "upgrade_required"]);
-    }
-    expect((await put("/v1/cluster", DEFAULT_CLUSTER)).statusCode).toBe(200);
-  });
+  test(
+    "with older agents, password_min_length returns 503 unless unchanged",
+    { meta: { level: 1 } },
+    async () => {
+      for (const path of ["/v1/cluster", "/v1/cluster?dry_run"]) {
+        const response = await put(path, { password_min_length: 8 });
+        expect([response.statusCode, response.json().error_code]).toEqual([503, "upgrade_required"]);
+      }
+      expect((await put("/v1/cluster", DEFAULT_CLUSTER)).statusCode).toBe(200);
+    },
+  );
 
   test.each([
     ["password_complexity", true, false],

@@ -312,7 +312,6 @@ describe("POST /v1/nodes/{uid}/actions/{action}", () => {
 
   test("remove is rejected while the node has instances", async () => {
     await activate();
-    await api.registry.submit({ type: "level.raise", to: 2 }, { by: "agent" });
     const instance = { ...makeInstanceSpec(1), nics: [], host: other };
     await api.registry.submit({ type: "instance.create", ...instance }, { by: "admin" });
     const refused = await act("remove");
@@ -326,7 +325,6 @@ describe("POST /v1/nodes/{uid}/actions/{action}", () => {
     const submit = (command: Command) => api.registry.submit(command, { by: "agent" });
     const set = "cc6568a2-63ca-413d-8e39-704b20adb7ae";
     const engines = [{ uuid: "a", name: "tnt1", engine: "tarantool" as const }];
-    await submit({ type: "level.raise", to: 2 });
     await submit({ type: "zone.create", name: "zone 1" });
     await submit({ type: "member.update", peer: other, engines });
     await submit({ type: "node.register", uuid: "a", zone_id: 1, uri: "tnt1:3301", cfg: {} });

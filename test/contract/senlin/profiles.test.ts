@@ -5,8 +5,8 @@ import { seedFacts, SELF_PEER } from "#test/support/fakes/fake-api.ts";
 import { SenlinFixture } from "./senlin-fixture.ts";
 
 let api: SenlinFixture;
-beforeEach(async () => {
-  api = await SenlinFixture.started();
+beforeEach(async ({ task }) => {
+  api = await SenlinFixture.started(task.meta);
 });
 afterEach(() => api[Symbol.asyncDispose]());
 
@@ -15,12 +15,6 @@ interface Node {
   readonly status: string;
   readonly status_reason: string;
   readonly physical_id: string | null;
-}
-
-/** Recreates the fixture at rules level 2, as in a cluster with an older agent. */
-async function restartAtLevel2(): Promise<void> {
-  await api[Symbol.asyncDispose]();
-  api = await SenlinFixture.started({ level: 2 });
 }
 
 async function createProfile(name: string, type: string, properties: object) {
@@ -114,31 +108,33 @@ test("a Heat stack profile is accepted, but its nodes fail", async () => {
   expect(changed.json()).toMatchObject({ error: { code: 400, message } });
 });
 
-test("timeout_member_data requires rules level 3", async () => {
-  await restartAtLevel2();
+test("timeout_member_data requires rules level 3", { meta: { level: 2 } }, async () => {
   const properties = { vip: { timeout_member_data: 7_200_000 } };
   const spec = { type: "senlin.policy.loadbalance", version: "1.3", properties };
   const make = () => api.request("POST", "/v1/policies", { policy: { name: "slow", spec } });
   expect((await make()).statusCode).toBe(503);
-  await api.registry.submit({ type: "level.raise", to: 3 }, { by: "agent" });
+  await api.registry.raiseLevel(3);
   expect((await make()).statusCode).toBe(201);
 });
 
-test("user_data is limited to 1 KiB below rules level 3 and to 64 KiB from it", async () => {
-  await restartAtLevel2();
-  const make = (name: string, length: number) =>
-    createProfile(name, "os.nova.server", { image: "i", flavor: "m1.nano", user_data: "x".repeat(length) });
-  expect((await make("early", 2000)).statusCode).toBe(201);
-  expect(await createNode("n1", "early")).toMatchObject({
-    status: "ERROR",
-    status_reason: expect.stringContaining(
-      "Parameter 'user_data' is limited to 1024 characters until",
-    ) as string,
-  });
-  await api.registry.submit({ type: "level.raise", to: 3 }, { by: "agent" });
-  expect((await make("long", 65_536)).statusCode).toBe(201);
-  expect(await createNode("n2", "long")).toMatchObject({ status: "ACTIVE" });
-  const refused = await make("longer", 65_537);
-  expect(refused.statusCode).toBe(400);
-  expect(refused.payload).toContain("Parameter 'user_data' must be at most 65536 characters");
-});
+test(
+  "user_data is limited to 1 KiB below rules level 3 and to 64 KiB from it",
+  { meta: { level: 2 } },
+  async () => {
+    const make = (name: string, length: number) =>
+      createProfile(name, "os.nova.server", { image: "i", flavor: "m1.nano", user_data: "x".repeat(length) });
+    expect((await make("early", 2000)).statusCode).toBe(201);
+    expect(await createNode("n1", "early")).toMatchObject({
+      status: "ERROR",
+      status_reason: expect.stringContaining(
+        "Parameter 'user_data' is limited to 1024 characters until",
+      ) as string,
+    });
+    await api.registry.raiseLevel(3);
+    expect((await make("long", 65_536)).statusCode).toBe(201);
+    expect(await createNode("n2", "long")).toMatchObject({ status: "ACTIVE" });
+    const refused = await make("longer", 65_537);
+    expect(refused.statusCode).toBe(400);
+    expect(refused.payload).toContain("Parameter 'user_data' must be at most 65536 characters");
+  },
+);

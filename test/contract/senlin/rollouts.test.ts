@@ -32,7 +32,6 @@ function whenUpdated(count: number, act: () => void): void {
 
 beforeEach(async () => {
   api = await SenlinFixture.started();
-  await api.registry.submit({ type: "level.raise", to: 4 }, { by: "agent" });
   api.balancer = "0.0.0.0";
   for (const name of ["old", "new"])
     await api.requestOk("POST", "/v1/profiles", { profile: { name, spec: PROFILE } });

@@ -288,7 +288,6 @@ async function populate(): Promise<void> {
   await change({ type: "zone.create", name: "b" });
   await change({ type: "cluster.configure", license: "a license" });
   await change({ type: "node.register", uuid, zone_id: 1, uri: "u:1", cfg: {} });
-  await change({ type: "level.raise", to: 2 });
   await change({ type: "replicaset.create", uuid: SET, nodes: [{ uuid, master: true }] });
   await change({ type: "config.apply" });
   await change(CHANGES.job);
@@ -431,8 +430,10 @@ describe("the route table", () => {
         "index=0&wait=10m",
         `consistency=linearizable&min_index=1&index=0&wait=1s`,
       ]) {
+        // A read of passwords adds an audit entry.
+        const before = index();
         const { statusCode, headers } = await new PendingRead(`${path}?${query}`).response;
-        expect([query, statusCode, headers["x-muster-index"]]).toEqual([query, 200, String(index())]);
+        expect([query, statusCode, headers["x-muster-index"]]).toEqual([query, 200, String(before)]);
         expect(headers).toMatchObject({ "x-muster-leader": "host-1.example", "x-muster-age-ms": "0" });
       }
       for (const query of [

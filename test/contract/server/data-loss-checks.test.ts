@@ -93,11 +93,10 @@ async function create(uuid: string, name: string, port: number): Promise<void> {
 }
 
 const applied = () => appliedConfiguration(api.registry.state)?.replicaSets.map(({ name }) => name);
-const raise = () => submit({ type: "level.raise", to: 4 });
 
 /** Configuration version 1 contains the database `shop`; version 2 adds `cache`. */
-beforeEach(async () => {
-  api = await SenlinFixture.started();
+beforeEach(async ({ task }) => {
+  api = await SenlinFixture.started(task.meta);
   const engines = NODES.map((uuid) => ({ uuid, name: uuid, engine: "redis" as const }));
   await submit({ type: "member.update", peer: SELF_PEER, engines }, { type: "zone.create", name: "default" });
   await create(SHOP, "shop", 10_000);
@@ -117,7 +116,6 @@ afterEach(async () => {
 
 describe("a dry run", () => {
   beforeEach(async () => {
-    await raise();
     for (const name of ["old", "new"])
       await api.requestOk("POST", "/v1/profiles", { profile: { name, spec: PROFILE } });
     await api.requestOk("POST", "/v1/clusters", {
@@ -277,7 +275,6 @@ const lossesOf = async (request: string, body?: object) =>
   (await dryRun(request, body)).losses.map(({ text }) => text).join(" ");
 
 describe("confirmation", () => {
-  beforeEach(raise);
   const accepting = ({ digest }: Losses) => ({ "muster-accepted-losses": digest });
 
   test.each([
@@ -329,7 +326,6 @@ describe("a loss is found in the resulting state", () => {
     changes: [{ scope, key, value }],
   });
   beforeEach(async () => {
-    await raise();
     await submit(
       EDGE,
       { type: "group.create", uuid: "core", name: "core" },
@@ -498,7 +494,6 @@ test("status names a safe Redis that has no port", async () => {
 });
 
 test("a password change in Redis's API that fails leaves nothing staged", async () => {
-  await raise();
   await submit({ type: "node.update", uuid: "cache-a", user: "default:old" }, { type: "config.apply" });
   expect((await call("PUT /v1/bdbs/2", { authentication_redis_pass: "new" })).statusCode).toBe(200);
   await api.settle();
@@ -506,14 +501,17 @@ test("a password change in Redis's API that fails leaves nothing staged", async 
   expect([jobs.get(1)?.status, nodes.get("cache-a")?.user]).toEqual(["error", "default:old"]);
 });
 
-test("below rules level 4, rejects a rollback or clean that would affect a managed database", async () => {
-  for (const path of ["version/1/rollback?force=true", "clean/all"])
-    expect((await call(`POST /api/v1/${path}`)).json().error.message).toBe("upgrade_required");
-  expect((await call("POST /api/v1/version/2/rollback")).statusCode).toBe(200);
-});
+test(
+  "below rules level 4, rejects a rollback or clean that would affect a managed database",
+  { meta: { level: 3 } },
+  async () => {
+    for (const path of ["version/1/rollback?force=true", "clean/all"])
+      expect((await call(`POST /api/v1/${path}`)).json().error.message).toBe("upgrade_required");
+    expect((await call("POST /api/v1/version/2/rollback")).statusCode).toBe(200);
+  },
+);
 
 describe("managed databases", () => {
-  beforeEach(raise);
   const diff = async () => (await call("GET /api/v1/version/diff")).json().data.changes;
   const primary = () => api.registry.state.masters.get(SHOP);
   const release = (next: string | null) =>
@@ -609,7 +607,6 @@ test("a reinstall on a host that would erase all disks needs force", async () =>
 });
 
 test("data disks follow an instance that is moved before its reinstall has succeeded", async () => {
-  await raise();
   const [uuid, next] = ["i-1", await api.addMember()];
   await submit({ type: "member.activate", peer: next });
   const web = () => api.registry.state.instances.get(uuid);

@@ -146,6 +146,7 @@ describe("the ETag", () => {
 
 describe("If-None-Match", () => {
   test.each(VERSIONED)("of %s: 304 without a body, with all headers", async (path) => {
+    await call("GET", path); // The first read of passwords adds an audit entry.
     const { headers } = await call("GET", path);
     const response = await call("GET", path, { "if-none-match": headers.etag });
     expect([response.statusCode, response.body]).toEqual([304, ""]);

@@ -4,6 +4,10 @@ import { READS_REGISTRY } from "#agent/api/http/access-control.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { HTTP_BODY_BYTES_MAX, HTTP_URL_BYTES_MAX } from "#shared/lib/limits.ts";
 import { ADMIN, FakeApi, SELF_PEER } from "#test/support/fakes/fake-api.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
+
+/** A new cluster has one log entry per rules level. */
+const INDEX = SUPPORTED_LEVEL;
 
 let api: FakeApi;
 beforeEach(async () => {
@@ -24,7 +28,7 @@ const READS = ["/v1/bootstrap", "/api/v1/registry/node", "/muster/v1/members"];
 describe("freshness headers", () => {
   test.each(READS)("are set on %s", async (path) => {
     const { headers } = await get(path);
-    expect(headers["x-muster-index"]).toBe("1");
+    expect(headers["x-muster-index"]).toBe(String(INDEX));
     expect(headers["x-muster-leader"]).toBe("host-1.example");
     expect(headers["x-muster-age-ms"]).toBe("0");
   });
@@ -32,7 +36,7 @@ describe("freshness headers", () => {
   test("are set on error responses", async () => {
     api.registry.quorum = false;
     const response = await get("/muster/v1/members?consistency=linearizable");
-    expect([response.statusCode, response.headers["x-muster-index"]]).toEqual([503, "1"]);
+    expect([response.statusCode, response.headers["x-muster-index"]]).toEqual([503, String(INDEX)]);
   });
 
   test("name a non-member leader by peer id, and omit an unknown age or leader", async () => {
@@ -47,12 +51,12 @@ describe("freshness headers", () => {
   test("carry the index at the time of the read", async () => {
     // Apply another write between the handler's read and the response.
     api.app.addHook("preSerialization", async () => {
-      if (api.registry.state.index === 1) await api.addMember();
+      if (api.registry.state.index === INDEX) await api.addMember();
     });
     const response = await get("/muster/v1/members");
-    expect(api.registry.state.index).toBe(2);
+    expect(api.registry.state.index).toBe(INDEX + 1);
     expect(response.json().members).toHaveLength(1);
-    expect(response.headers["x-muster-index"]).toBe("1");
+    expect(response.headers["x-muster-index"]).toBe(String(INDEX));
   });
 
   test("carry a write's index", async () => {
@@ -129,12 +133,12 @@ describe("read consistency parameters", () => {
       await api.addMember();
       return index;
     };
-    const response = await get("/muster/v1/members?min_index=2&wait=500ms");
-    expect(waits).toEqual([[2, 500]]);
+    const response = await get(`/muster/v1/members?min_index=${INDEX + 1}&wait=500ms`);
+    expect(waits).toEqual([[INDEX + 1, 500]]);
     expect(response.json().members).toHaveLength(2);
-    expect(response.headers["x-muster-index"]).toBe("2");
-    await get("/muster/v1/members?min_index=3");
-    expect(waits[1]).toEqual([3, 5000]);
+    expect(response.headers["x-muster-index"]).toBe(String(INDEX + 1));
+    await get(`/muster/v1/members?min_index=${INDEX + 2}`);
+    expect(waits[1]).toEqual([INDEX + 2, 5000]);
   });
 
   test("returns 503 if the index is not reached in time", async () => {
@@ -143,8 +147,8 @@ describe("read consistency parameters", () => {
       503,
       {
         code: "index_not_reached",
-        message: "this agent's registry is at index 1 and has not reached index 99 yet; try again",
-        facts: { index: 1, wanted: 99 },
+        message: `this agent's registry is at index ${INDEX} and has not reached index 99 yet; try again`,
+        facts: { index: INDEX, wanted: 99 },
       },
     ]);
   });

@@ -103,11 +103,11 @@ const VIEWER_NON_GETS = [
 
 let api: FakeApi;
 let routes: Route[][];
-beforeEach(async () => {
+beforeEach(async ({ task }) => {
   api = new FakeApi();
   routes = [];
   api.app.onServer((app) => routes.push(app.declared));
-  await api.createCluster();
+  await api.createCluster(task.meta);
   await api.addViewer();
 });
 afterEach(() => api[Symbol.asyncDispose]());
@@ -126,14 +126,12 @@ const call = (headers: Record<string, string>, method: string, url: string, body
 const addOperator = () =>
   call(ADMIN, "POST", "/v1/users", { email: "otto", password: "operates", role: "operator" });
 
-async function atLevel3(): Promise<void> {
-  for (const to of [2, 3]) await api.registry.submit({ type: "level.raise", to }, { by: "agent" });
+async function withOperator(): Promise<void> {
   expect((await addOperator()).json()).toMatchObject({ role: "operator", role_uids: [100] });
   expect((await call(VIEWER, "GET", "/v1/roles/100")).json().name).toBe("Operator");
 }
 
-test("the operator role requires rules level 3", async () => {
-  await api.registry.submit({ type: "level.raise", to: 2 }, { by: "agent" });
+test("the operator role requires rules level 3", { meta: { level: 2 } }, async () => {
   const refused = await addOperator();
   expect([refused.statusCode, refused.json().error_code]).toEqual([503, "upgrade_required"]);
 });
@@ -154,7 +152,7 @@ const isRestricted = ({ config: { gate } }: Route): boolean =>
   ["write", "operate"].includes(gate.auth) || gate.callers !== undefined;
 
 test("of the routes that refuse viewers, operators may call exactly the listed ones", async () => {
-  await atLevel3();
+  await withOperator();
   expect((await probe(VIEWER, isRestricted)).admitted).toEqual([]);
   const { admitted, refused } = await probe(OPERATOR, isRestricted);
   expect(admitted).toEqual(OPERATOR_ROUTES.toSorted());
@@ -162,7 +160,7 @@ test("of the routes that refuse viewers, operators may call exactly the listed o
 });
 
 test("viewers may use methods other than GET only on the listed routes", async () => {
-  await atLevel3();
+  await withOperator();
   const { admitted } = await probe(
     VIEWER,
     ({ method, config }) => method !== "GET" && config.isErrorStub !== true,
@@ -171,7 +169,7 @@ test("viewers may use methods other than GET only on the listed routes", async (
 });
 
 test("an operator's job runs", async () => {
-  await atLevel3();
+  await withOperator();
   const changed = await call(OPERATOR, "POST", `/2/nodes/${api.agent.name}/modify`, {
     ndparams: { spindle_count: 4 },
   });
@@ -182,7 +180,7 @@ test("an operator's job runs", async () => {
 });
 
 test("the registry rejects an operator's admin commands even if an agent submits them", async () => {
-  await atLevel3();
+  await withOperator();
   const peer = await api.addMember();
   const user = api.registry.state.users.get("otto");
   if (user === undefined) throw new Error("otto is missing");
@@ -211,7 +209,7 @@ test("the registry rejects an operator's admin commands even if an agent submits
 });
 
 test("the last administrator cannot be demoted to operator", async () => {
-  await atLevel3();
+  await withOperator();
   const refused = await call(ADMIN, "PUT", "/v1/users/admin", { role: "operator" });
   expect([refused.statusCode, refused.json().error_code]).toEqual([406, "change_refused"]);
 });

@@ -1,6 +1,7 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { ADMIN, FakeApi } from "#test/support/fakes/fake-api.ts";
+import { startPlanner } from "#test/support/fakes/start-planner.ts";
 
 // Every API trims whitespace around names and addresses, as tables and scripts produce it. Opaque values such as
 // passwords and metadata are preserved.
@@ -38,8 +39,8 @@ test("trims a bootstrap request's fields, except the password", async () => {
 
 test("trims names and addresses in every API, but not cfg or metadata", async () => {
   await api.createCluster();
+  startPlanner(api);
   const { registry } = api;
-  await registry.submit({ type: "level.raise", to: 2 }, { by: "agent" });
   await expectSuccess("POST", "/v1/users", {
     email: " bob@example.com ",
     password: " pass ",

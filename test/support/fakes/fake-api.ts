@@ -27,6 +27,14 @@ import { NO_SERVICES } from "#test/support/fakes/services-stub.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { SETTINGS_STUB } from "#test/support/fakes/settings-stub.ts";
 import { IMAGES_AND_SECRETS_STUB } from "#test/support/fakes/images-and-secrets-stub.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
+
+declare module "vitest" {
+  interface TaskMeta {
+    /** The rules level of a test that is about an older one. Its file passes `task.meta` to the fixture. */
+    level?: number;
+  }
+}
 
 /** The peer id of the leader in `LocalRegistry`. */
 export const SELF_PEER = "12D3KooWLocal";
@@ -250,7 +258,11 @@ export class FakeApi implements AsyncDisposable {
   }
 
   /** Makes this agent the first member of a cluster with the administrator `admin` / `secret`. */
-  async createCluster(name = "my.cluster", host = this.agent.name): Promise<void> {
+  async createCluster({
+    name = "my.cluster",
+    host = this.agent.name,
+    level = SUPPORTED_LEVEL,
+  } = {}): Promise<void> {
     await this.registry.submit(
       {
         type: "cluster.create",
@@ -262,6 +274,7 @@ export class FakeApi implements AsyncDisposable {
       },
       { by: "agent" },
     );
+    await this.registry.raiseLevel(level);
     this.bootstrap.uid = 1;
     this.bootstrap.state = {
       name: "completed",

@@ -19,6 +19,7 @@ import type { Change, RegistryState } from "#shared/registry/state.ts";
 import type { Topic } from "#shared/registry/tables.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { RegistryLog } from "#test/support/registry-log.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 
 const SELF = "12D3KooWLocal";
 
@@ -125,6 +126,17 @@ export class LocalRegistry implements Registry {
 
   onReset(listener: (index: number) => void): Disposable {
     return this.#listeners.onReset(listener);
+  }
+
+  /** Raises the rules level one step at a time, as the leader does. */
+  async raiseLevel(level = SUPPORTED_LEVEL): Promise<void> {
+    while (this.state.level < level) {
+      const { result } = await this.submit(
+        { type: "level.raise", to: this.state.level + 1 },
+        { by: "agent" },
+      );
+      if (!result.ok) throw AppError.of(result.refusal);
+    }
   }
 
   /** Replaces the state's contents in place, as installing a snapshot does. */

@@ -11,7 +11,7 @@ export async function addDatabase(
   api: FakeApi,
   { primary = "a" }: { readonly primary?: keyof typeof PEERS } = {},
 ): Promise<void> {
-  await api.createCluster("my.cluster", "a");
+  await api.createCluster({ host: "a" });
   await api.addMember(PEERS.b, "b");
   await api.addMember(PEERS.c, "c");
   const { members, configVersions, masters, replicaSets } = api.registry.state;
