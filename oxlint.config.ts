@@ -217,6 +217,7 @@ export const WALLS: Walls = {
     "#agent/host/programs/container-runtimes.ts",
     "#agent/host/programs/os-definition-checks.ts",
     "#agent/host/programs/lvm-requests.ts",
+    "#agent/host/supervision/kill-host-processes.ts",
     ...NODE,
     "commander",
     "cli-table3",

@@ -12,6 +12,7 @@ import { printsToJournal } from "#agent/telemetry/log/journald.ts";
 import { createLog, type RootLog } from "#agent/telemetry/log/logger.ts";
 import { prioritizeOwnSession } from "#agent/host/supervision/scheduling-priority.ts";
 import { Notifier, NOTIFY_VARIABLES, notifySettings, notifyFailure } from "#agent/host/systemd/notify.ts";
+import { killHostProcesses } from "#agent/host/supervision/kill-host-processes.ts";
 
 const SHUTDOWN_TIMEOUT_MS = 5000;
 /** How long a restart within the process counts as healthy. One skipped keep-alive can trip systemd's watchdog. */
@@ -89,6 +90,7 @@ async function run(local: LocalSettings): Promise<number> {
     }
     const stopping = notifier.stopping();
     await agent.stop();
+    if (config.instances.isTrial) await killHostProcesses(config.dataDir);
     await stopping;
     log.info({}, "agent has stopped");
     return 0;

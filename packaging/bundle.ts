@@ -229,6 +229,7 @@ export async function bundle(
     "exec.pl",
   ])
     await copyFile(join(ROOT, "agent/privileged", name), join(out, name));
+  await cp(join(ROOT, "agent/cli/dev/example"), join(out, "example"), { recursive: true });
   // Declare the module type, or Node parses each file twice to detect it.
   await writeFile(join(out, "package.json"), '{"type": "module"}\n');
   await cp(join(ROOT, "LICENSE"), join(out, "LICENSE"));

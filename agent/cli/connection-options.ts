@@ -4,8 +4,9 @@ import { durationMs } from "#shared/lib/duration.ts";
 import { isMistypedAddress } from "#shared/lib/mistyped-ip-address.ts";
 
 import { CliError, type Target } from "./api-client.ts";
+import { findTrialCluster, isAgentInstalled } from "./dev/find-cluster.ts";
 import { promptPassword } from "./prompt.ts";
-import { printLine } from "./terminal-output.ts";
+import { printError, printLine } from "./terminal-output.ts";
 import { readText } from "./read-text-file.ts";
 import { parseSizeMib } from "#shared/lib/parse-size.ts";
 
@@ -22,9 +23,12 @@ const FLAG_ENV_VARS: Readonly<Record<string, string>> = {
   ca: "MUSTER_CA",
 };
 
+/** A command may ask for its target several times. */
+let hasNamedTrial = false;
+
 /** Flags common to all commands that call an agent. */
 export interface ConnectionOptions {
-  readonly url: string;
+  readonly url?: string;
   readonly user?: string;
   readonly passwordFile?: string;
   readonly loginTokenFile?: string;
@@ -59,7 +63,7 @@ export function withConnection(command: Command): Command {
     // Treat an empty environment variable as unset.
     if (variable !== undefined && process.env[variable] !== "") flag.env(variable);
     flag.hideHelp(); // Only `muster --help` lists the common flags.
-    command.addOption(flag.attributeName() === "url" ? flag.default(DEFAULT_SOCKET) : flag);
+    command.addOption(flag);
   }
   return command;
 }
@@ -103,15 +107,17 @@ export function allowLeadingConnectionFlags(program: Command): void {
 }
 
 export async function targetOf(options: ConnectionOptions): Promise<Target> {
-  const { url, user, passwordFile, loginTokenFile, ca, insecure, timeout, wait } = options;
+  const { url = DEFAULT_SOCKET, user, passwordFile, loginTokenFile, ca, insecure, timeout, wait } = options;
   const host = /^https?:\/\/([^/:?#]+)/i.exec(url)?.[1] ?? "";
   // URL parsing reads an octet such as 010 as octal 8, which would address a different host.
   if (isMistypedAddress(host))
     throw new CliError(`${host} is not a valid IP address; write four octets without leading zeros`);
   const credentials = await readCredentials(user, passwordFile, "--user and --password-file");
+  const trial = options.url === undefined ? await trialTarget() : null;
   return {
     url,
-    credentials,
+    ...trial,
+    credentials: credentials ?? (loginTokenFile === undefined ? (trial?.credentials ?? null) : null),
     ...(credentials === null &&
       loginTokenFile !== undefined && { token: await readLoginToken(loginTokenFile) }),
     insecure: insecure === true,
@@ -119,6 +125,14 @@ export async function targetOf(options: ConnectionOptions): Promise<Target> {
     ...(timeout !== undefined && { deadlineMs: Date.now() + timeout }),
     ...(wait === false && { waitsForJobs: false }),
   };
+}
+
+async function trialTarget(): Promise<Target | null> {
+  const found = isAgentInstalled() ? null : await findTrialCluster(process.cwd());
+  if (found === null) return null;
+  if (!hasNamedTrial) printError(`using the trial cluster in ${found.dir}`);
+  hasNamedTrial = true;
+  return found.target;
 }
 
 async function readLoginToken(file: string): Promise<string> {

@@ -63,6 +63,7 @@ import { manifestCommands } from "./apply-and-export.ts";
 import { imageCommands } from "./images.ts";
 import { secretCommands } from "./secrets.ts";
 import { warnOfRepeatedFlags } from "./repeated-values.ts";
+import { DEFAULT_DEV_DIR } from "./dev/agent-setup.ts";
 
 interface Settings {
   readonly candidatePoolSize?: number;
@@ -91,7 +92,7 @@ export function musterCommand(): Command {
   program
     .command("dev")
     .description("run a trial cluster on this machine")
-    .option("--dir <dir>", "directory for data, logs and credentials", ".muster-dev")
+    .option("--dir <dir>", "directory for data, logs and credentials", DEFAULT_DEV_DIR)
     .option("--agents <n>", "number of agents", wholeNumber(1, 50), 3)
     .option("--base-port <port>", "API port; the mesh uses the next port", wholeNumber(1024, 65_534), 9443)
     .action(async (options: { dir: string; agents: number; basePort: number }) => {

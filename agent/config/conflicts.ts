@@ -60,6 +60,11 @@ export function* findConflicts(config: Config): Generator<readonly [SettingKey, 
 
   for (const rule of findEngineConflicts(config.engines)) yield ["engines", rule];
   for (const rule of findServiceConflicts(config.services, config.engines)) yield ["services", rule];
+  const addresses = [...config.api.listen, ...config.mesh.listen].flatMap((one) =>
+    "address" in one ? one.address : [],
+  );
+  if (config.instances.isTrial && !addresses.every((address) => address.startsWith("127.")))
+    yield ["trial", "a trial agent may listen only on addresses in 127.0.0.0/8"];
   for (const rule of findSystemConflicts(config.instances.systems)) yield ["images", rule];
   if (config.balancer !== null && isIP(config.balancer) === 0)
     yield ["balancer_listen", `${config.balancer} is not an IP address`];

@@ -47,6 +47,7 @@ export function readConfig(
     dirname(resolve(isPipe(path) ? DEFAULT_CONFIG_FILE : path)),
     CREDENTIALS_DIRECTORY,
   ];
+  const isService = env["NOTIFY_SOCKET"] !== undefined;
   const withFile = (file: Source): ReturnType<LocalSettings["reread"]> => {
     const problems = [...file.problems, ...variables.problems, ...flags.problems];
     if (problems.length > 0) return { problems };
@@ -54,6 +55,8 @@ export function readConfig(
       new Map([...file.settings, ...variables.settings, ...flags.settings]),
       host,
     );
+    if (isService && "config" in resolved && resolved.config.instances.isTrial)
+      return { problems: ["trial: a systemd service always isolates programs; remove this setting"] };
     const reread = () => withFile(isPipe(path) ? file : readFile(path, named === null));
     return "problems" in resolved ? resolved : { resolved, hostname: host, fileDirectories, reread };
   };

@@ -119,6 +119,7 @@ export function resolveConfig(raw: RawSettings, hostname: string): ConfigResult 
     instances: {
       systems: parseObjectList("images", parseSystem),
       directory: path("instances_path", join(persistent, "instances")),
+      isTrial: values.trial === "on",
       homeMb: integer("instances_home_mb"),
       exports: path("exports_path", join(persistent, "exports")),
       shared: optionalPath("shared_path"),

@@ -162,6 +162,11 @@ const TABLE = {
     SYSTEMS_PER_HOST_MAX,
   ),
   instances_path: path("directory for the disks of instances", "instances/ in persistent_path"),
+  trial: choice(
+    "set by `muster dev`: run programs from the registry unisolated, and kill all workloads when the agent stops",
+    ["on", "off"],
+    "off",
+  ),
   instances_home_mb: integer(
     "MiB of files that an instance may store outside its disks; 0 means unlimited; needs a file system with user quotas",
     0,

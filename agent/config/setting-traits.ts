@@ -49,6 +49,7 @@ export const TRAITS: Readonly<Record<SettingKey, Traits>> = {
   services: PROGRAMS,
   images: PROGRAMS,
   instances_path: IDENTITY,
+  trial: { hostOnly: "it turns off the isolation of programs" },
   instances_home_mb: RESTART,
   exports_path: { ...RESTART, path: "directory" },
   shared_path: { ...RESTART, path: "directory" },

@@ -59,13 +59,14 @@ interface Options {
   readonly local: string;
   /** Per-instance quota for files other than disks; see `IsolatedDriver`. */
   readonly homeMb: number;
+  readonly isTrial?: boolean;
 }
 
 export interface HostDrivers extends Pick<HostInstances, "systems" | "limits">, Disposable {
   readonly drivers: Drivers & { readonly vm: QemuDriver; readonly process: Runner };
   /** Options for installing from Ganeti OS definitions; see `OsInstaller`. */
   readonly definitions: { readonly variants: ReadonlyMap<string, OsVariant>; readonly isService: boolean };
-  /** The kinds of images from the registry that this host runs. Undefined unless root has allowed them. */
+  /** The kinds of images from the registry that this host runs. Undefined without root's opt-in or a trial. */
   readonly registryImages: HostInstances["registryImages"];
   readonly cpu: HostInstances["cpu"];
   readonly exposureOf: (instance: Instance, desired: DesiredInstance) => Promise<string | null>;
@@ -83,6 +84,7 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
   const isUsed = options.systems.length > 0;
   const privileged = await findPrivileged();
   const isService = privileged !== null;
+  const isTrial = options.isTrial === true && !isService;
   const { systems, variants } = await expandOsVariants(options.systems, { isService, log });
   // systemd units have their own limits, and cgroups below the agent's service would block its restart.
   const groups = isUsed && privileged === null ? await ControlGroups.open() : null;
@@ -99,6 +101,7 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
   // The drivers read these at each use, because root may opt in and images may be added while the agent runs.
   const driverOptions = {
     ...options,
+    isTrial,
     directory,
     groups,
     ports,
@@ -173,11 +176,16 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
     },
     exposureOf: (instance, desired) => exposureOf(instance, desired, driverOptions.systems),
     async probeRegistryImages() {
-      if (!isService || !hasRootAllowedImages()) {
+      if (!(isService ? hasRootAllowedImages() : isTrial)) {
         registryImages = undefined;
         return;
       }
       await makeDirectory(options.local, 0o711);
+      if (isTrial) {
+        registryImages = [{ kind: "process" }];
+        log.warn({}, "a trial host runs only program images, as the agent's user and not isolated");
+        return;
+      }
       if (typeof hypervisor === "string") hypervisor = await findHypervisor(isService, log, "info");
       if (runtime instanceof Error) runtime = await findRuntime("info");
       registryImages = InstanceKind.enum.flatMap((kind) => offerOf(kind) ?? []);

@@ -1,8 +1,10 @@
 import { spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
 import { open, readFile, rm, writeFile } from "node:fs/promises";
-import { join, resolve } from "node:path";
+import { dirname, join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
+
+import { killHostProcesses } from "#agent/host/supervision/kill-host-processes.ts";
 
 import { DevClusterError, type DevAgent } from "./agent-setup.ts";
 
@@ -20,15 +22,23 @@ export class DevAgentProcesses {
 
   /**
    * Starts an agent that logs to its own directory. The agent gets its own process group, so Ctrl-C reaches only the
-   * parent. It stops when the IPC channel closes, however the parent exits.
+   * parent. It stops when the IPC channel closes, however the parent exits. Its workloads end with it, so that killing an
+   * agent is like losing a host.
    */
   async start(agent: DevAgent, onEnd: (ending: ExitDescription) => void): Promise<void> {
     const log = await open(agent.logFile, "a", 0o600);
     const child = spawn(process.execPath, [MAIN, "--config", agent.configFile, "--log-format", "json"], {
       stdio: ["ignore", log.fd, log.fd, "ipc"],
       detached: true,
+      // The example needs `node`, which a machine with only the package lacks.
+      env: {
+        ...process.env,
+        NOTIFY_SOCKET: undefined,
+        PATH: `${process.env["PATH"] ?? "/usr/bin:/bin"}:${dirname(process.execPath)}`,
+      },
     });
     const ended = once(child, "exit").then(async ([code, signal]) => {
+      await killHostProcesses(agent.dataDir);
       this.#running.delete(agent.name);
       const how = signal === null ? `exit code ${String(code)}` : `signal ${String(signal)}`;
       onEnd(how + (await lastErrorMessage(agent.logFile)));
@@ -66,7 +76,13 @@ async function lastErrorMessage(logFile: string): Promise<string> {
   return last.startsWith("muster: ") ? `, ${last.slice("muster: ".length, 500)}` : "";
 }
 
-/** Stores a development cluster's process ids, so that the next run in the same directory can clean up. */
+interface RunRecord {
+  readonly parent: number;
+  readonly agents: readonly number[];
+  readonly basePort: number;
+}
+
+/** Stores a development cluster's process ids, so that the CLI finds it and the next run can clean up. */
 export class DevPidFile {
   readonly #file: string;
   readonly #dir: string;
@@ -100,19 +116,25 @@ export class DevPidFile {
     await this.clear();
   }
 
-  async save(agents: readonly number[]): Promise<void> {
-    await writeFile(this.#file, `${JSON.stringify({ parent: process.pid, agents })}\n`);
+  async firstLiveAgent(): Promise<{ readonly index: number; readonly basePort: number } | null> {
+    const { agents = [], basePort = 0 } = (await this.#load()) ?? {};
+    const index = (await Promise.all(agents.map(commandOf))).findIndex((line) => line.includes(this.#dir));
+    return index < 0 ? null : { index, basePort };
+  }
+
+  async save(agents: readonly number[], basePort: number): Promise<void> {
+    await writeFile(this.#file, `${JSON.stringify({ parent: process.pid, agents, basePort })}\n`);
   }
 
   clear(): Promise<void> {
     return rm(this.#file, { force: true });
   }
 
-  async #load(): Promise<{ readonly parent: number; readonly agents: readonly number[] } | null> {
+  async #load(): Promise<RunRecord | null> {
     try {
-      const read = JSON.parse(await readFile(this.#file, "utf8")) as { parent?: unknown; agents?: unknown };
+      const read = JSON.parse(await readFile(this.#file, "utf8")) as Record<keyof RunRecord, unknown>;
       const agents = Array.isArray(read.agents) ? read.agents.filter((pid) => Number.isInteger(pid)) : [];
-      return { parent: Number(read.parent), agents: agents as number[] };
+      return { parent: Number(read.parent), agents: agents as number[], basePort: Number(read.basePort) };
     } catch {
       return null; // The PID file is missing or corrupt: nothing to clean up.
     }

@@ -7,6 +7,10 @@ import type { Credentials } from "#agent/cli/api-client.ts";
 import { tryParseJson, isRecord } from "#shared/lib/json.ts";
 import { UNIX_PATH_BYTES_MAX } from "#shared/lib/limits.ts";
 
+export const DEFAULT_DEV_DIR = ".muster-dev";
+/** Certificate bundle with which clients can verify all agents. */
+export const CA_FILE = "ca.pem";
+
 /** One agent of the development cluster, with its own address, directory and ports. */
 export interface DevAgent {
   readonly name: string;
@@ -14,7 +18,10 @@ export interface DevAgent {
   readonly apiPort: number;
   readonly meshPort: number;
   readonly url: string;
+  /** Null if the directory is too deep for a Unix socket. */
+  readonly socket: string | null;
   readonly dir: string;
+  readonly dataDir: string;
   readonly configFile: string;
   readonly logFile: string;
 }
@@ -34,13 +41,16 @@ export function planDevAgents(options: {
     const name = `muster-${index + 1}`;
     const address = `127.0.0.${index + 1}`;
     const dir = join(resolve(options.dir), name);
+    const socket = join(dir, "muster.sock");
     return {
       name,
       address,
       apiPort: options.basePort,
       meshPort: options.basePort + 1,
       url: `https://${address}:${options.basePort}`,
+      socket: Buffer.byteLength(socket) > UNIX_PATH_BYTES_MAX ? null : socket,
       dir,
+      dataDir: join(dir, "data"),
       configFile: join(dir, "muster.json"),
       logFile: join(dir, "agent.log"),
     };
@@ -50,13 +60,16 @@ export function planDevAgents(options: {
 /** Creates the agent's directory and its muster.json, which can also be used to start it manually. */
 export async function prepareDevAgent(agent: DevAgent): Promise<void> {
   await mkdir(agent.dir, { recursive: true, mode: 0o700 });
-  const socket = join(agent.dir, "muster.sock");
   const settings = {
     name: agent.name,
-    data_dir: join(agent.dir, "data"),
-    api_listen: [agent.url, ...(Buffer.byteLength(socket) > UNIX_PATH_BYTES_MAX ? [] : [`unix:${socket}`])],
+    data_dir: agent.dataDir,
+    api_listen: [agent.url, ...(agent.socket === null ? [] : [`unix:${agent.socket}`])],
     mesh_listen: [`${agent.address}:${agent.meshPort}`],
-    // Stopping the development cluster must not leave database processes behind.
+    mesh_beacon: "off",
+    trial: "on",
+    // Otherwise another local user could bootstrap the agent, and then run programs as this one.
+    ...(agent.socket !== null && { "bootstrap.callers": "socket" }),
+    // Databases shut down cleanly, before the host's remaining processes are killed.
     "database.end_with_agent": "on",
   };
   await writeFile(agent.configFile, `${JSON.stringify(settings, null, 2)}\n`);

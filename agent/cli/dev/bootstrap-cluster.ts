@@ -99,7 +99,8 @@ function isSettled({ state }: BootstrapStatus): boolean {
   return state === "idle" || state === "error" || state === "completed";
 }
 
-/** Returns the agent's HTTPS endpoint. TLS verification is off because its first certificate is self-signed. */
-export function targetOf(agent: DevAgent, credentials: Credentials | null): Target {
-  return { url: agent.url, credentials, insecure: true };
+/** Returns the agent's socket, which needs no login, or else its URL, whose first certificate is self-signed. */
+export function targetOf({ socket, url }: DevAgent, credentials: Credentials | null): Target {
+  if (socket === null) return { url, credentials, insecure: true };
+  return { url: `unix:${socket}`, credentials: null, insecure: false };
 }

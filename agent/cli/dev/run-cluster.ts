@@ -2,16 +2,14 @@ import { X509Certificate } from "node:crypto";
 import { mkdir, readFile, writeFile } from "node:fs/promises";
 import { join, resolve } from "node:path";
 
-import { shellQuote } from "#shared/lib/human-readable-format.ts";
-
 import type { Credentials } from "#agent/cli/api-client.ts";
-import { listMembers, membersTable } from "#agent/cli/members-client.ts";
+import { listMembers } from "#agent/cli/members-client.ts";
 import { printLine } from "#agent/cli/terminal-output.ts";
-import type { Member } from "#shared/contract/native-api.ts";
 
 import { DevAgentProcesses, DevPidFile, type ExitDescription } from "./agent-processes.ts";
 import { bootstrapDevCluster, targetOf } from "./bootstrap-cluster.ts";
 import {
+  CA_FILE,
   requireFreePorts,
   DevClusterError,
   planDevAgents,
@@ -19,6 +17,7 @@ import {
   prepareDevAgent,
   type DevAgent,
 } from "./agent-setup.ts";
+import { instructions, restartCommand, shortPath, writeInstructionFiles } from "./instructions.ts";
 
 export interface DevOptions {
   readonly dir: string;
@@ -28,11 +27,9 @@ export interface DevOptions {
 
 /** npm and the terminal both forward a Ctrl-C, so signals within this interval count as one. */
 const DUPLICATE_SIGNAL_MS = 1000;
-/** Maximum wait for agents to get their Raft roles before the member table is printed. */
-const ROLES_MS_MAX = 20_000;
+/** Maximum wait for the members, and for their certificates. */
+const READY_MS_MAX = 20_000;
 const POLL_MS = 100;
-/** Certificate bundle with which curl can verify all agents. */
-const CA_FILE = "ca.pem";
 
 /**
  * Runs a local development cluster until Ctrl-C, with one process per agent, bootstrapped through the public API.
@@ -68,18 +65,23 @@ export async function runDev(options: DevOptions): Promise<number> {
   };
 
   try {
-    printLine(`Starting ${agents.length} agents; their data and logs are in ${dir}`);
+    printLine(`Starting ${agents.length} agents; their data and logs are in ${shortPath(dir)}`);
     for (const agent of agents) {
       await prepareDevAgent(agent);
       await children.start(agent, (ending) => onEnd(agent, ending));
     }
-    await pidFile.save(agents.flatMap(({ name }) => children.pid(name) ?? []));
+    await pidFile.save(
+      agents.flatMap(({ name }) => children.pid(name) ?? []),
+      options.basePort,
+    );
     const { isNew } = await bootstrapDevCluster(agents, credentials, forming.signal);
-    const members = await waitForRoles(agents, credentials, forming.signal);
+    const isWhole = await waitForMembers(agents, credentials, forming.signal);
     await writeCaFile(agents, join(dir, CA_FILE), { isNew, signal: forming.signal });
+    await writeInstructionFiles(dir, credentials);
     phase = "running";
-    printLine(`${isNew ? "A new cluster" : "The same cluster as before"}:\n\n${membersTable(members)}\n`);
-    printLine(instructions(agents, credentials, children, dir));
+    const state = isWhole ? "is ready" : "has started, but not all hosts are ready; see its status";
+    printLine(`${isNew ? "A new cluster" : "The same cluster as before"} ${state}.\n`);
+    printLine(instructions(dir, agents, credentials, children.pid(agents.at(-1)?.name ?? "")));
     if ((await ended.promise) === "stopped") return 0;
     printLine("All agents have exited.");
     return 1;
@@ -94,26 +96,21 @@ export async function runDev(options: DevOptions): Promise<number> {
   }
 }
 
-function restartCommand(agent: DevAgent): string {
-  return `npm run agent -- --config ${agent.configFile}`;
-}
-
-/** Returns the members once all have reported their facts and the expected number are voters, or on timeout. */
-async function waitForRoles(
+/** Waits for a leader and for the facts of all members. Returns false on timeout. */
+async function waitForMembers(
   agents: readonly DevAgent[],
   credentials: Credentials,
   signal: AbortSignal,
-): Promise<readonly Member[]> {
+): Promise<boolean> {
   const [first] = agents as [DevAgent, ...DevAgent[]];
-  const voters = agents.length >= 5 ? 5 : agents.length >= 3 ? 3 : 1;
-  const deadline = Date.now() + ROLES_MS_MAX;
+  const deadline = Date.now() + READY_MS_MAX;
   for (;;) {
     signal.throwIfAborted();
     const members = await listMembers(targetOf(first, credentials));
     const hasLeader = members.some(({ role }) => role === "leader");
-    const voting = members.filter(({ role }) => role === "leader" || role === "voter").length;
     const known = members.filter(({ cores, liveness }) => cores !== null && liveness === "alive").length;
-    if ((hasLeader && voting >= voters && known >= agents.length) || Date.now() > deadline) return members;
+    if (hasLeader && known >= agents.length) return true;
+    if (Date.now() > deadline) return false;
     await new Promise((go) => setTimeout(go, POLL_MS));
   }
 }
@@ -127,11 +124,11 @@ async function writeCaFile(
   path: string,
   { isNew, signal }: { readonly isNew: boolean; readonly signal: AbortSignal },
 ): Promise<void> {
-  const deadline = Date.now() + (isNew ? ROLES_MS_MAX : 0);
+  const deadline = Date.now() + (isNew ? READY_MS_MAX : 0);
   for (;;) {
     signal.throwIfAborted();
     const chains = await Promise.all(
-      agents.map((agent) => readFile(join(agent.dir, "data", "api-certificate.pem"), "utf8")),
+      agents.map((agent) => readFile(join(agent.dataDir, "api-certificate.pem"), "utf8")),
     );
     const areIssued = chains
       .map((chain) => new X509Certificate(chain))
@@ -139,29 +136,6 @@ async function writeCaFile(
     if (areIssued || Date.now() >= deadline) return writeFile(path, chains.join(""));
     await new Promise((go) => setTimeout(go, POLL_MS));
   }
-}
-
-function instructions(
-  agents: readonly DevAgent[],
-  { username, password }: Credentials,
-  children: DevAgentProcesses,
-  dir: string,
-): string {
-  const login = `--cacert ${shellQuote(join(dir, CA_FILE))} -u '${username}:${password}'`;
-  const url = (index: number): string => (agents[index % agents.length] as DevAgent).url;
-  const killed = agents[agents.length - 1] as DevAgent;
-  return [
-    `User ${username}, password ${password} (kept in ${dir}/credentials.json)`,
-    "",
-    "Create a zone through one agent, read it from another, list the members:",
-    "",
-    `  curl -s ${login} -X POST -d '{"name":"zone 1"}' ${url(0)}/api/v1/zone`,
-    `  curl -s ${login} ${url(1)}/api/v1/zone`,
-    `  curl -s ${login} ${url(2)}/muster/v1/members`,
-    "",
-    `To test a host failure, kill ${killed.name} with \`kill -9 ${String(children.pid(killed.name))}\` and send writes to the other agents.`,
-    "Ctrl-C stops all agents. Start again with the same directory to resume this cluster.",
-  ].join("\n");
 }
 
 /** Calls `first` on the first termination signal and `second` on later ones, ignoring duplicates from one key press. */

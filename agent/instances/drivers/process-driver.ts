@@ -42,7 +42,13 @@ import { writeStopMarker } from "./stop-marker.ts";
 import { findOverMemoryLimit } from "./process-stats.ts";
 import { InstancePortAllocator } from "./port-allocator.ts";
 import { readOutputLog } from "./output-reader.ts";
-import { resolveProgram, instanceEnvironment, ownVariables, requestedPort } from "./program-environment.ts";
+import {
+  resolveProgram,
+  instanceEnvironment,
+  ownVariables,
+  requestedPort,
+  withImagePath,
+} from "./program-environment.ts";
 import { directorySizeBytes } from "./directory-size.ts";
 import { usageOf } from "./resource-usage.ts";
 import { exists } from "./file-exists.ts";
@@ -95,6 +101,8 @@ interface Options {
   /** Contains one subdirectory per instance. */
   readonly directory: string;
   readonly systems: readonly SystemSetting[];
+  /** Also runs what elsewhere needs a systemd unit. */
+  readonly isTrial?: boolean;
   readonly ports?: InstancePortAllocator;
   /** Manages instance cgroups. Null if cgroups are unavailable; then only per-process memory is limited. */
   readonly groups: ControlGroups | null;
@@ -147,7 +155,7 @@ export class ProcessDriver implements Runner {
 
   async start(launch: LaunchSpec): Promise<RunningStatus> {
     const { uuid, memory, vcpus, home, untilMs, secretFiles = {} } = launch;
-    if (launch.needsIsolation === true) throw new Error(NOT_ISOLATED);
+    if (launch.needsIsolation === true && this.#options.isTrial !== true) throw new Error(NOT_ISOLATED);
     const { directory, systems, groups } = this.#options;
     const offered = await resolveProgram(launch, systems, join(directory, uuid));
     const user = await userOf(offered.user);
@@ -172,7 +180,7 @@ export class ProcessDriver implements Runner {
         ? await writeSecretFiles(this.#path(uuid, "secrets"), secretFiles, user)
         : SECRETS_MOUNT_POINT;
     const own = {
-      command: offered.command(port, secrets),
+      command: offered.command(port, secrets).map((word) => withImagePath(word, launch)),
       variables: { ...instanceVariables, ...ownVariables(launch, secrets) },
     };
     const { command, variables } =

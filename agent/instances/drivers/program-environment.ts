@@ -6,6 +6,8 @@ import { expandCommand } from "#shared/instances/command-expansion.ts";
 import type { LaunchSpec } from "./driver-interface.ts";
 import { IMAGE_MOUNT_POINT } from "#agent/ports/privileged.ts";
 
+const MOUNT_POINT = new RegExp(String.raw`(?<![\w./])${IMAGE_MOUNT_POINT}(?![\w.-])`, "g");
+
 type ResolvedProgram = Pick<NonNullable<LaunchSpec["program"]>, "command" | "user">;
 
 export async function resolveProgram(
@@ -13,23 +15,25 @@ export async function resolveProgram(
   systems: readonly SystemSetting[],
   directory: string,
 ): Promise<ResolvedProgram> {
-  const { system: desired, program: given, imageDirectory, environment, secretFiles } = launch;
+  const { system: desired, program: given, environment, secretFiles } = launch;
   if (given !== undefined) return given;
   const { command = null, user = null } =
     systems.find(({ name, kind }) => name === desired && kind === "process") ?? {};
   if (command === null) throw new Error(`this host does not offer image ${desired}`);
   const [program] = command;
-  const path =
-    imageDirectory === undefined
-      ? program
-      : program.replace(`${IMAGE_MOUNT_POINT}/`, () => `${imageDirectory}/`);
-  if (!(await hasProgram(path))) throw new Error(`the executable ${program} was not found on this host`);
+  if (!(await hasProgram(withImagePath(program, launch))))
+    throw new Error(`the executable ${program} was not found on this host`);
   const own = withheld({ ...environment, ...secretFiles });
   return {
     command: (port) =>
       expandCommand(command, { ...instanceEnvironment(launch, { directory, port }), ...own }),
     user,
   };
+}
+
+/** Replaces the image's mount point, which exists only within a systemd unit, by its directory on the host. */
+export function withImagePath(word: string, { imageDirectory }: Pick<LaunchSpec, "imageDirectory">): string {
+  return imageDirectory === undefined ? word : word.replaceAll(MOUNT_POINT, () => imageDirectory);
 }
 
 /** Keeps the variables of an instance's `env` out of its command: they may be secrets, and all users see arguments. */

@@ -9,7 +9,6 @@ import { promisify } from "node:util";
 import { expect, test } from "vitest";
 
 import { freePorts } from "#test/support/fleet/free-port.ts";
-import { IS_EXTENDED } from "#test/support/extended.ts";
 
 const ROOT = new URL("../../..", import.meta.url).pathname;
 const run = promisify(execFile);
@@ -43,9 +42,10 @@ async function gitUrl(): Promise<string> {
   return `git+file://${ROOT.replace(/\/$/, "")}`;
 }
 
-const sources: [string, (directory: string) => Promise<string>][] = [["a package", packTarball]];
-// By default, the package covers the `prepare` hook and the file list, which a git installation also uses.
-if (IS_EXTENDED) sources.push(["a git URL", gitUrl]);
+const sources: [string, (directory: string) => Promise<string>][] = [
+  ["a package", packTarball],
+  ["a git URL", gitUrl],
+];
 
 test.each(sources)(
   "npm installs muster from %s, and `muster dev` forms a cluster from any directory",
@@ -68,7 +68,7 @@ test.each(sources)(
         outputLines.push(line);
         if (line.includes("Ctrl-C stops all")) break;
       }
-      expect(outputLines.filter((line) => /^muster-\d .* alive /.test(line))).toHaveLength(3);
+      expect(outputLines).toContain("A new cluster is ready.");
       const { username, password } = JSON.parse(
         await readFile(join(cluster, "credentials.json"), "utf8"),
       ) as Record<"username" | "password", string>;

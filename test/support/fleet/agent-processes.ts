@@ -155,7 +155,8 @@ export class AgentProcess {
     ].flat();
     const config = join(this.dir, "muster.json");
     await mkdir(this.dir, { recursive: true });
-    await writeFile(config, "{}");
+    // A multicast beacon would reach the local network. Tests of discovery set MUSTER_MESH_BEACON.
+    await writeFile(config, JSON.stringify({ mesh_beacon: "off" }));
     if (HARDWARE_CACHE !== undefined && this.main === MAIN && this.#child === null)
       await copyFile(HARDWARE_CACHE, join(this.dir, "hardware.json"));
     flags[1] = this.settingsFile ?? config;

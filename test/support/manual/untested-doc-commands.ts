@@ -7,6 +7,7 @@ export const UNTESTED_COMMANDS: readonly { readonly why: string; readonly comman
       ".ci/setup",
       "npm ci",
       "npm start",
+      "npm run -s muster --",
       "npm test",
       "npm ci && npm start",
       "npm ci && npm test",

@@ -1,6 +1,6 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { chmodSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { chmodSync, chownSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -18,6 +18,7 @@ import {
 } from "#agent/cli/dev/agent-setup.ts";
 import { readConfig } from "#agent/config/read-config-sources.ts";
 import { freePorts } from "#test/support/fleet/free-port.ts";
+import { findTrialCluster } from "#agent/cli/dev/find-cluster.ts";
 
 const root = mkdtempSync(join(tmpdir(), "muster-dev-"));
 afterAll(() => rmSync(root, { recursive: true }));
@@ -80,7 +81,7 @@ describe("credentials", () => {
   });
 });
 
-describe("cleanup after a previous run", () => {
+describe("the record of a run", () => {
   /** Spawns a process that idles until killed, with `words` on its command line. */
   async function spawnIdleProcess(words: string): Promise<ReturnType<typeof spawn>> {
     const child = spawn(process.execPath, ["-e", "console.log(); setInterval(() => {}, 1000)", "--", words]);
@@ -111,6 +112,26 @@ describe("cleanup after a previous run", () => {
     expect(unrelated.exitCode ?? unrelated.signalCode).toBeNull();
     unrelated.kill();
     await record.takeOver(() => expect.unreachable()); // No leftover agents remain.
+  });
+
+  test("leads the CLI from a subdirectory to the first live agent", async () => {
+    const dir = directory("j/.muster-dev");
+    using second = await spawnIdleProcess(`--config ${dir}/muster-2/muster.json`);
+    await writeRunRecord(dir, 0, [process.pid, second.pid ?? 0]);
+    const target = { url: `unix:${dir}/muster-2/muster.sock` };
+    expect(await findTrialCluster(directory("j/docs"))).toMatchObject({ dir, target });
+    second.kill();
+    await once(second, "exit");
+    expect(await findTrialCluster(directory("j"))).toBeNull();
+  });
+
+  test("is ignored by the CLI if it is another user's", async ({ skip }) => {
+    skip(process.getuid?.() !== 0, "only root can change an owner");
+    const dir = directory("k/.muster-dev");
+    using agent = await spawnIdleProcess(`--config ${dir}/muster-1/muster.json`);
+    await writeRunRecord(dir, 0, [agent.pid ?? 0]);
+    chownSync(dir, 65_534, 65_534);
+    expect(await findTrialCluster(directory("k"))).toBeNull();
   });
 
   test("fails if that run is still active", async () => {

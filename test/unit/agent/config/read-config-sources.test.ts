@@ -70,6 +70,7 @@ describe("defaults", () => {
         systems: [],
         directory: "/var/lib/muster/persist/instances",
         homeMb: 0,
+        isTrial: false,
         volumeGroup: null,
         exports: "/var/lib/muster/persist/exports",
         shared: null,
@@ -676,6 +677,7 @@ describe("images", () => {
       ],
       directory: "/srv/instances",
       homeMb: 0,
+      isTrial: false,
       volumeGroup: null,
       exports: "/srv/exports",
       shared: null,
@@ -781,5 +783,30 @@ describe("renamed settings", () => {
     expect(problems(["--image", json])).toEqual(["--image is not a known flag; did you mean --images?"]);
     const typos = problems(["--config", file({ system: [] }), "--system", json], { MUSTER_SYSTEM: json });
     expect(typos.join("\n")).not.toMatch(/systems/i);
+  });
+});
+
+describe("trial", () => {
+  const trial = [
+    "--trial",
+    "on",
+    "--api-listen",
+    "https://127.0.0.2:9443",
+    "--mesh-listen",
+    "127.0.0.2:9444",
+  ];
+
+  test("is refused by a systemd service", () => {
+    expect(config(trial).instances.isTrial).toBe(true);
+    expect(problems(trial, { NOTIFY_SOCKET: "/run/systemd/notify" }).join()).toContain(
+      "always isolates programs",
+    );
+  });
+
+  test.each([
+    ["--api-listen", "https://0.0.0.0:8443"],
+    ["--mesh-listen", "10.0.0.1:9444"],
+  ])("is refused with %s %s", (...listener) => {
+    expect(problems([...trial, ...listener]).join()).toContain("only on addresses in 127.0.0.0/8");
   });
 });

@@ -1,0 +1,10 @@
+cluster:
+  failed_after_ms: 5000 # Real clusters wait a minute for a host to return.
+images:
+  hello:
+    file: hello.mjs
+scaling_groups:
+  hello:
+    image: hello
+    min: 3
+    memory: 128M
