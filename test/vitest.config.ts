@@ -1,10 +1,12 @@
 import { accessSync, constants } from "node:fs";
 import { availableParallelism } from "node:os";
-import { resolve } from "node:path";
+import { matchesGlob, resolve } from "node:path";
 
-import { defineConfig } from "vitest/config";
+import { defineConfig, type TestProjectInlineConfiguration } from "vitest/config";
 
+import { selectTests } from "./selection.ts";
 import { EXTRA_REDIS_VERSIONS } from "./support/redis-versions.ts";
+import { IS_EXTENDED } from "./support/extended.ts";
 
 const SECONDS = 1000;
 
@@ -14,6 +16,9 @@ if (TARANTOOL !== undefined) {
   accessSync(resolve(TARANTOOL, "tarantool"), constants.X_OK);
   process.env["PATH"] = `${resolve(TARANTOOL)}:${process.env["PATH"]}`;
 }
+
+// Workers and child processes strip the types of each source file only once.
+process.env["NODE_COMPILE_CACHE"] ??= resolve(import.meta.dirname, "../node_modules/.cache/compiled");
 
 /** Network namespace tests need root, network tools and several minutes, so they run only with `npm run test:netns`. */
 const netns = {
@@ -74,15 +79,26 @@ const MACHINES = [
 ];
 const CLUSTER = "test/e2e/cluster/cluster.test.ts";
 
-/**
- * `npm run test:all` runs all projects. `npm test` needs only Node: it skips programs, mesh, engines and e2e, and
- * simulates fewer seeds.
- */
+const SELECTED = [...selectTests(process.env["MUSTER_TEST_SET"]?.match(/[^,]+/g) ?? [])];
+
+/** Limits a project to the files that MUSTER_TEST_SET selects, and adds the options of all projects. */
+function selected({ test }: TestProjectInlineConfiguration): TestProjectInlineConfiguration {
+  return {
+    test: {
+      ...test,
+      include: SELECTED.filter((file) => test?.include?.some((pattern) => matchesGlob(file, pattern))),
+      setupFiles: "test/support/wait-defaults.ts",
+      expect: { poll: { timeout: 30 * SECONDS } },
+      // Node loads the source itself, as in production. Vite's module wrappers make simulations a third slower.
+      experimental: { viteModuleRunner: false, nodeLoader: false },
+    },
+  };
+}
+
 export default defineConfig({
   root: new URL("..", import.meta.url).pathname,
   test: {
-    // The extra worker uses the time that others spend waiting for fsync and sockets.
-    maxWorkers: availableParallelism() + 1,
+    maxWorkers: availableParallelism(),
     projects: [
       { test: { ...shared, name: "unit", include: ["test/unit/**/*.test.ts"], testTimeout: 90 * SECONDS } },
       {
@@ -130,7 +146,7 @@ export default defineConfig({
         },
       },
       // Repeats the Redis driver tests for each additional installed version.
-      ...EXTRA_REDIS_VERSIONS.map(({ name, directory }) => ({
+      ...(IS_EXTENDED ? EXTRA_REDIS_VERSIONS : []).map(({ name, directory }) => ({
         test: {
           ...together,
           name: `engines-${name}`,
@@ -145,7 +161,7 @@ export default defineConfig({
           hookTimeout: 60 * SECONDS,
         },
       })),
-      { test: { ...agents, name: "cluster", include: [CLUSTER], fileParallelism: false } },
+      { test: { ...agents, name: "cluster", include: [CLUSTER] } },
       {
         test: {
           ...agents,
@@ -167,6 +183,6 @@ export default defineConfig({
       },
       ...(process.argv.includes("netns") ? [netns] : []),
       ...(process.argv.includes("systemd") ? [systemd] : []),
-    ],
+    ].map(selected),
   },
 });

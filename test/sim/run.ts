@@ -5,6 +5,7 @@ import { parseArgs } from "node:util";
 
 const { values } = parseArgs({ options: { seeds: { type: "string" }, seed: { type: "string" } } });
 const env = { ...process.env };
+env["MUSTER_TEST_EXTENDED"] = "1";
 if (values.seeds !== undefined) env["SIM_SEEDS"] = values.seeds;
 if (values.seed !== undefined) env["SIM_SEED"] = values.seed;
 const root = new URL("../..", import.meta.url).pathname;

@@ -1,17 +1,11 @@
-const FIRST_SEED = Number(process.env["SIM_FIRST_SEED"] ?? 1);
+import { IS_EXTENDED } from "#test/support/extended.ts";
 
-/** Whether this run continues an earlier one, which has already run the tests with fixed seeds. */
-export const IS_CONTINUATION = FIRST_SEED > 1;
-
-/**
- * Returns the seeds from SIM_FIRST_SEED to SIM_SEEDS, or only SIM_SEED if it is set. Always returns at least one,
- * because Vitest fails a file without tests.
- */
-export function selectSeeds(defaultLast: number): number[] {
+/** Returns the first seeds, more of them in an extended run. SIM_SEEDS sets their number, and SIM_SEED selects one. */
+export function selectSeeds(extended: number, usual = 10): number[] {
   const single = process.env["SIM_SEED"];
   if (single !== undefined) return [Number(single)];
-  const last = Math.max(FIRST_SEED, Number(process.env["SIM_SEEDS"] ?? defaultLast));
-  return Array.from({ length: last - FIRST_SEED + 1 }, (_, i) => FIRST_SEED + i);
+  const length = Number(process.env["SIM_SEEDS"] ?? (IS_EXTENDED ? extended : usual));
+  return Array.from({ length }, (_, i) => i + 1);
 }
 
 /** Memoizes a simulation, so that a seed's test and the coverage test share one run, whichever comes first. */

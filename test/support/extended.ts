@@ -1,5 +1,5 @@
 /**
- * Whether to run the long forms of tests: more repetitions, and variants of behaviour that a shorter test covers.
+ * Whether to run the long forms of tests: more seeds, repetitions and variants than `.ci/run` has time for.
  * `npm run test:extended` sets this.
  */
 export const IS_EXTENDED = process.env["MUSTER_TEST_EXTENDED"] === "1";

@@ -9,7 +9,7 @@ import { read, ROOT } from "#test/tidy/repository-files.ts";
 // `npm run test:mutations` is too slow to run on every change. These tests detect mutations that no longer apply to the code.
 
 describe.each(MUTATION_GROUPS)("mutations of $area", ({ tests, mutations }) => {
-  test("the listed tests exist and are part of `npm test`", () => {
+  test("the listed tests exist and are part of `.ci/run`", () => {
     expect(tests).not.toEqual([]);
     for (const path of tests) {
       expect(path).toMatch(/^test\/(?:unit|tidy|contract|sim)\//);

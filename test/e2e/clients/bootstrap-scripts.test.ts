@@ -133,7 +133,7 @@ describe("Terraform install script that retries joins", () => {
   });
 });
 
-// By default, the Ansible test and test/contract/redis/bootstrap-scripts.test.ts cover this.
+// By default, test/contract/redis/bootstrap-scripts.test.ts covers this.
 describe.runIf(IS_EXTENDED)("Terraform modules for two clouds", () => {
   test("waits for idle without credentials, creates with all options, then polls with credentials", async () => {
     const agents = [addAgent(), addAgent()] as [AgentProcess, AgentProcess];
@@ -193,7 +193,7 @@ describe.runIf(IS_EXTENDED)("Terraform modules for two clouds", () => {
   });
 });
 
-// By default, the Ansible test and test/contract/redis/bootstrap-scripts.test.ts cover this.
+// By default, test/contract/redis/bootstrap-scripts.test.ts covers this.
 describe.runIf(IS_EXTENDED)("VM image startup script", () => {
   test("always sends credentials, checks .error_code, and joins only a healthy cluster", async () => {
     const [first, second] = (await startAgents(2)) as [AgentProcess, AgentProcess];
@@ -320,7 +320,7 @@ describe("Ansible roles", () => {
   });
 });
 
-// By default, the Ansible test and test/contract/redis/bootstrap-scripts.test.ts cover this.
+// By default, test/contract/redis/bootstrap-scripts.test.ts covers this.
 describe.runIf(IS_EXTENDED)("test and demo setups", () => {
   test("plugin setup script: waits for 200, posts with curl -f, then polls with credentials", async () => {
     const node = addAgent();
@@ -409,7 +409,7 @@ describe.runIf(IS_EXTENDED)("test and demo setups", () => {
   });
 });
 
-// By default, the Ansible test and test/contract/redis/bootstrap-scripts.test.ts cover this.
+// By default, test/contract/redis/bootstrap-scripts.test.ts covers this.
 describe.runIf(IS_EXTENDED)("rerunnable container lab", () => {
   const IGNORED_ERRORS = /already|member|join.*progress/i;
 

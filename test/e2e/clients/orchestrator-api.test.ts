@@ -2,28 +2,23 @@ import { expect, test } from "vitest";
 
 import { runWalkthrough, type SendRequest } from "#test/contract/orchestrator/reference-walkthrough.ts";
 import { AUTH, TestFleet } from "#test/support/fleet/agent-processes.ts";
-import { IS_EXTENDED } from "#test/support/extended.ts";
 
-// By default, test/contract/cluster/orchestrator-invariants.test.ts covers this.
-test.runIf(IS_EXTENDED)(
-  "every call and error in the orchestrator API reference works across three agents",
-  async () => {
-    await using fleet = await TestFleet.create();
-    const agents = await fleet.startCluster(3);
-    const [first] = agents;
-    if (first === undefined) throw new Error("there is no agent");
-    await first.until("goes by the newest rules", async () => {
-      const { cluster } = (await first.get("/muster/v1/status")).json;
-      return cluster.next_level === null && cluster.level > 1;
-    });
-    const { data } = (await first.get("/api/v1/registry/nodes/new")).json;
-    const uuids = (data as { readonly uuid: string }[]).map(({ uuid }) => uuid);
-    expect(uuids).toHaveLength(3);
-    const requesters = agents.map(
-      (agent): SendRequest =>
-        (method, path, body, headers) =>
-          agent.call(path, { method, body, headers, auth: AUTH }),
-    );
-    await runWalkthrough(requesters, uuids);
-  },
-);
+test("every call and error in the orchestrator API reference works across three agents", async () => {
+  await using fleet = await TestFleet.create();
+  const agents = await fleet.startCluster(3);
+  const [first] = agents;
+  if (first === undefined) throw new Error("there is no agent");
+  await first.until("goes by the newest rules", async () => {
+    const { cluster } = (await first.get("/muster/v1/status")).json;
+    return cluster.next_level === null && cluster.level > 1;
+  });
+  const { data } = (await first.get("/api/v1/registry/nodes/new")).json;
+  const uuids = (data as { readonly uuid: string }[]).map(({ uuid }) => uuid);
+  expect(uuids).toHaveLength(3);
+  const requesters = agents.map(
+    (agent): SendRequest =>
+      (method, path, body, headers) =>
+        agent.call(path, { method, body, headers, auth: AUTH }),
+  );
+  await runWalkthrough(requesters, uuids);
+});

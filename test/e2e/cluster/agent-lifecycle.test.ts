@@ -29,6 +29,7 @@ async function start(name: string, log = new RecordingLog()): Promise<RunningAge
     data_dir: join(dir, name, "data"),
     api_listen: [`unix:${join(dir, name, "run/muster.sock")}`],
     mesh_listen: ["127.0.0.1:0"],
+    mesh_beacon: "off",
     raft: { tick_ms: 125, election_ms: 2000 },
     password: { scrypt_n: 1024 },
   };

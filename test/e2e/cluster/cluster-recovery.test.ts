@@ -7,7 +7,6 @@ import type { YieldedCluster } from "#shared/contract/native-api.ts";
 import { leaderOf, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { printed } from "#test/support/manual/doc-commands.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
-import { IS_EXTENDED } from "#test/support/extended.ts";
 
 import {
   postBootstrap,
@@ -118,56 +117,51 @@ async function expectDataPreserved(agents: readonly AgentProcess[], zones: numbe
   }
 }
 
-// By default, test/unit/agent/cluster/bootstrap/actions/recover-cluster.test.ts and the partitioned-host test below
-// cover this.
-test.runIf(IS_EXTENDED)(
-  "the survivor of three hosts recovers all data, and the others rejoin as replacements",
-  async () => {
-    const agents = await clusterWith(10);
-    const [survivor, second, third] = agents;
-    const uids = await Promise.all([second, third].map(uidOf));
+test("the survivor of three hosts recovers all data, and the others rejoin as replacements", async () => {
+  const agents = await clusterWith(10);
+  const [survivor, second, third] = agents;
+  const uids = await Promise.all([second, third].map(uidOf));
 
-    // Recovery is rejected while the cluster has a quorum.
-    const early = await survivor.post("/v1/bootstrap/recover_cluster", { action: "recover_cluster" });
-    expect([early.status, early.json.error_code]).toEqual([409, "already_in_cluster"]);
+  // Recovery is rejected while the cluster has a quorum.
+  const early = await survivor.post("/v1/bootstrap/recover_cluster", { action: "recover_cluster" });
+  expect([early.status, early.json.error_code]).toEqual([409, "already_in_cluster"]);
 
-    // An agent is guaranteed to hold the writes it acknowledged, so write through the survivor.
-    for (let i = 11; i <= 20; i += 1) await write(survivor, `zone ${i}`);
-    await Promise.all([second, third].map(destroyHost));
-    await untilQuorumLost(survivor);
-    const plan = await survivor.post("/v1/bootstrap/validate/recover_cluster", { action: "recover_cluster" });
-    expect([plan.status, plan.json]).toEqual([
-      200,
-      expect.objectContaining({
-        incarnation: 2,
-        candidates: [expect.objectContaining({ source: "store", incarnation: 1 })],
-        rejoin: expect.arrayContaining([expect.objectContaining({ name: second.name, uid: uids[0] })]),
-      }),
-    ]);
-    expect(plan.json.losses.join()).toMatch(/lost/i);
-    expect(await incarnationAt(survivor)).toBe(1);
+  // An agent is guaranteed to hold the writes it acknowledged, so write through the survivor.
+  for (let i = 11; i <= 20; i += 1) await write(survivor, `zone ${i}`);
+  await Promise.all([second, third].map(destroyHost));
+  await untilQuorumLost(survivor);
+  const plan = await survivor.post("/v1/bootstrap/validate/recover_cluster", { action: "recover_cluster" });
+  expect([plan.status, plan.json]).toEqual([
+    200,
+    expect.objectContaining({
+      incarnation: 2,
+      candidates: [expect.objectContaining({ source: "store", incarnation: 1 })],
+      rejoin: expect.arrayContaining([expect.objectContaining({ name: second.name, uid: uids[0] })]),
+    }),
+  ]);
+  expect(plan.json.losses.join()).toMatch(/lost/i);
+  expect(await incarnationAt(survivor)).toBe(1);
 
-    expect(await recover(survivor)).toMatchObject({ state: "completed" });
-    expect(await incarnationAt(survivor)).toBe(2);
-    await expectDataPreserved([survivor], 20);
-    expect((await stepsOf(survivor)).steps).toEqual(["preflight", "survey", "backup", "write", "start"]);
-    expect((await readdir(join(survivor.dir, "persist", "backups"))).length).toBeGreaterThan(0);
+  expect(await recover(survivor)).toMatchObject({ state: "completed" });
+  expect(await incarnationAt(survivor)).toBe(2);
+  await expectDataPreserved([survivor], 20);
+  expect((await stepsOf(survivor)).steps).toEqual(["preflight", "survey", "backup", "write", "start"]);
+  expect((await readdir(join(survivor.dir, "persist", "backups"))).length).toBeGreaterThan(0);
 
-    // An accidental second recovery is rejected.
-    const again = await survivor.post("/v1/bootstrap/recover_cluster", { action: "recover_cluster" });
-    expect([again.status, again.json.error_code]).toEqual([409, "already_in_cluster"]);
+  // An accidental second recovery is rejected.
+  const again = await survivor.post("/v1/bootstrap/recover_cluster", { action: "recover_cluster" });
+  expect([again.status, again.json.error_code]).toEqual([409, "already_in_cluster"]);
 
-    await Promise.all([second, third].map((agent) => agent.start()));
-    const plain = await runBootstrap(second, "join_cluster", { cluster: nodesOf(survivor) });
-    expect(plain).toMatchObject({ state: "error", error_code: "repair_required" });
-    await rejoin(second, Number(plain.error_details?.["replace_candidate"]), survivor);
-    const left = uids.find((uid) => uid !== Number(plain.error_details?.["replace_candidate"]));
-    await rejoin(third, Number(left), second);
-    await untilClusterHealthy(survivor, 3);
-    const names = (await zonesAt(third)).map(({ name }) => name);
-    expect(names).toContain("zone 20");
-  },
-);
+  await Promise.all([second, third].map((agent) => agent.start()));
+  const plain = await runBootstrap(second, "join_cluster", { cluster: nodesOf(survivor) });
+  expect(plain).toMatchObject({ state: "error", error_code: "repair_required" });
+  await rejoin(second, Number(plain.error_details?.["replace_candidate"]), survivor);
+  const left = uids.find((uid) => uid !== Number(plain.error_details?.["replace_candidate"]));
+  await rejoin(third, Number(left), second);
+  await untilClusterHealthy(survivor, 3);
+  const names = (await zonesAt(third)).map(({ name }) => name);
+  expect(names).toContain("zone 20");
+});
 
 test("an empty host recovers from a backup file, and the others rejoin with their uids", async () => {
   const agents = await clusterWith(5);
@@ -196,61 +190,49 @@ test("an empty host recovers from a backup file, and the others rejoin with thei
   await expectDataPreserved(agents, 5);
 });
 
-// By default, test/unit/agent/cluster/bootstrap/actions/recover-cluster.test.ts and
-// test/unit/agent/wiring/participation/split-brain.test.ts cover this.
-test.runIf(IS_EXTENDED)(
-  "recovery uses another survivor's newer registry, and that survivor must rejoin",
-  async () => {
-    const agents = await fleet.startCluster(5);
-    const leader = await leaderOf(agents);
-    const [behind, ahead, ...lost] = agents.filter((agent) => agent !== leader) as [
-      AgentProcess,
-      AgentProcess,
-    ];
-    await write(ahead, "zone 1");
-    await behind.stop("SIGKILL");
-    await write(ahead, "zone 2");
-    const uid = await uidOf(ahead);
-    const peer = await peerOf(ahead);
-    await Promise.all([...lost, leader].map(destroyHost));
-    await behind.start();
+test("recovery uses another survivor's newer registry, and that survivor must rejoin", async () => {
+  const agents = await fleet.startCluster(5);
+  const leader = await leaderOf(agents);
+  const [behind, ahead, ...lost] = agents.filter((agent) => agent !== leader) as [AgentProcess, AgentProcess];
+  await write(ahead, "zone 1");
+  await behind.stop("SIGKILL");
+  await write(ahead, "zone 2");
+  const uid = await uidOf(ahead);
+  const peer = await peerOf(ahead);
+  await Promise.all([...lost, leader].map(destroyHost));
+  await behind.start();
 
-    await untilQuorumLost(ahead); // Recovery is rejected while the other survivor still reports a leader.
-    const done = await recover(behind, { cluster: nodesOf(ahead) });
-    expect(done).toMatchObject({ state: "completed" });
-    expect((await zonesAt(behind)).map(({ name }) => name)).toEqual(["zone 1", "zone 2"]);
+  await untilQuorumLost(ahead); // Recovery is rejected while the other survivor still reports a leader.
+  const done = await recover(behind, { cluster: nodesOf(ahead) });
+  expect(done).toMatchObject({ state: "completed" });
+  expect((await zonesAt(behind)).map(({ name }) => name)).toEqual(["zone 1", "zone 2"]);
 
-    // A host on the old incarnation detects the recovery, reports it, and rejoins with its uid.
-    expect(await untilRemoved(ahead, peer)).toContain(
-      `recovered without this host (incarnation 2); to rejoin, run \`muster join HOST --uid ${uid}\` (in the API, set node.identity.uid to ${uid})`,
-    );
-    await write(behind, "zone 3");
-    await rejoin(ahead, uid, behind);
-    expect((await zonesAt(ahead)).map(({ name }) => name)).toEqual(["zone 1", "zone 2", "zone 3"]);
-  },
-);
+  // A host on the old incarnation detects the recovery, reports it, and rejoins with its uid.
+  expect(await untilRemoved(ahead, peer)).toContain(
+    `recovered without this host (incarnation 2); to rejoin, run \`muster join HOST --uid ${uid}\` (in the API, set node.identity.uid to ${uid})`,
+  );
+  await write(behind, "zone 3");
+  await rejoin(ahead, uid, behind);
+  expect((await zonesAt(ahead)).map(({ name }) => name)).toEqual(["zone 1", "zone 2", "zone 3"]);
+});
 
-// By default, test/unit/agent/wiring/participation/split-brain.test.ts covers this.
-test.runIf(IS_EXTENDED)(
-  "a host that returns with its old disk after a recovery is fenced and can rejoin",
-  async () => {
-    const agents = await clusterWith(3);
-    const [survivor, straggler, destroyed] = agents;
-    const uid = await uidOf(straggler);
-    const peer = await peerOf(straggler);
-    await straggler.stop("SIGKILL");
-    await destroyHost(destroyed);
-    expect(await recover(survivor)).toMatchObject({ state: "completed" });
-    await write(survivor, "in the new one");
+test("a host that returns with its old disk after a recovery is fenced and can rejoin", async () => {
+  const agents = await clusterWith(3);
+  const [survivor, straggler, destroyed] = agents;
+  const uid = await uidOf(straggler);
+  const peer = await peerOf(straggler);
+  await straggler.stop("SIGKILL");
+  await destroyHost(destroyed);
+  expect(await recover(survivor)).toMatchObject({ state: "completed" });
+  await write(survivor, "in the new one");
 
-    await straggler.start();
-    expect(await untilRemoved(straggler, peer)).toContain("recovered without this host");
-    expect((await straggler.call("/muster/v1/members")).status).toBe(503);
-    await rejoin(straggler, uid, survivor);
-    await expectDataPreserved([survivor, straggler], 3);
-    expect((await zonesAt(straggler)).map(({ name }) => name)).toContain("in the new one");
-  },
-);
+  await straggler.start();
+  expect(await untilRemoved(straggler, peer)).toContain("recovered without this host");
+  expect((await straggler.call("/muster/v1/members")).status).toBe(503);
+  await rejoin(straggler, uid, survivor);
+  await expectDataPreserved([survivor, straggler], 3);
+  expect((await zonesAt(straggler)).map(({ name }) => name)).toContain("in the new one");
+});
 
 test("after a partitioned host is recovered by mistake, both sides keep their data until one yields", async () => {
   const agents = await clusterWith(2);
@@ -302,43 +284,39 @@ test("after a partitioned host is recovered by mistake, both sides keep their da
   );
 });
 
-// By default, "a crash at any write of a recovery" in driver-recovery.test.ts covers this.
-test.runIf(IS_EXTENDED)(
-  "an agent killed at any recovery step restarts in either the old or the new incarnation",
-  async () => {
-    const agents = await clusterWith(4);
-    const [survivor, ...others] = agents;
-    await Promise.all(others.map(destroyHost));
-    await survivor.stop("SIGKILL");
-    const savedDir = join(fleet.root, "kept");
-    // Skip the killed agent's leftover socket, which cannot be copied.
-    const copied = { recursive: true, filter: (path: string) => !path.endsWith(".sock") };
-    await cp(survivor.dir, savedDir, copied);
+test("an agent killed at any recovery step restarts in either the old or the new incarnation", async () => {
+  const agents = await clusterWith(4);
+  const [survivor, ...others] = agents;
+  await Promise.all(others.map(destroyHost));
+  await survivor.stop("SIGKILL");
+  const savedDir = join(fleet.root, "kept");
+  // Skip the killed agent's leftover socket, which cannot be copied.
+  const copied = { recursive: true, filter: (path: string) => !path.endsWith(".sock") };
+  await cp(survivor.dir, savedDir, copied);
 
-    const found: number[] = [];
-    for (const step of ["preflight", "survey", "backup", "write", "start", "the end"]) {
-      await rm(survivor.dir, { recursive: true });
-      await cp(savedDir, survivor.dir, copied);
-      await survivor.start();
-      await untilQuorumLost(survivor);
-      await postBootstrap(survivor, "recover_cluster", {});
-      await survivor.until(`is at ${step}`, async () => {
-        const { state, steps } = await stepsOf(survivor);
-        return steps.includes(step) || state === "completed" || state === "error";
-      });
-      await survivor.stop("SIGKILL");
-      await survivor.start();
-      const incarnation = await incarnationAt(survivor);
-      found.push(incarnation);
-      const zones = (await zonesAt(survivor)).map(({ name }) => name);
-      expect(zones).toEqual(["zone 1", "zone 2", "zone 3", "zone 4"]);
-      if (incarnation === 1) expect(await recover(survivor)).toMatchObject({ state: "completed" });
-      expect(await incarnationAt(survivor)).toBe(2);
-      await survivor.until("leads itself", async () => {
-        return (await survivor.post("/api/v1/zone", { name: `after ${step}` })).status === 200;
-      });
-      await survivor.stop("SIGKILL");
-    }
-    expect(new Set(found)).toEqual(new Set([1, 2]));
-  },
-);
+  const found: number[] = [];
+  for (const step of ["preflight", "survey", "backup", "write", "start", "the end"]) {
+    await rm(survivor.dir, { recursive: true });
+    await cp(savedDir, survivor.dir, copied);
+    await survivor.start();
+    await untilQuorumLost(survivor);
+    await postBootstrap(survivor, "recover_cluster", {});
+    await survivor.until(`is at ${step}`, async () => {
+      const { state, steps } = await stepsOf(survivor);
+      return steps.includes(step) || state === "completed" || state === "error";
+    });
+    await survivor.stop("SIGKILL");
+    await survivor.start();
+    const incarnation = await incarnationAt(survivor);
+    found.push(incarnation);
+    const zones = (await zonesAt(survivor)).map(({ name }) => name);
+    expect(zones).toEqual(["zone 1", "zone 2", "zone 3", "zone 4"]);
+    if (incarnation === 1) expect(await recover(survivor)).toMatchObject({ state: "completed" });
+    expect(await incarnationAt(survivor)).toBe(2);
+    await survivor.until("leads itself", async () => {
+      return (await survivor.post("/api/v1/zone", { name: `after ${step}` })).status === 200;
+    });
+    await survivor.stop("SIGKILL");
+  }
+  expect(new Set(found)).toEqual(new Set([1, 2]));
+});

@@ -5,7 +5,6 @@ import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
 
 import { AUTH, leaderOf, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { basic } from "#test/support/clients/http-client.ts";
-import { IS_EXTENDED } from "#test/support/extended.ts";
 
 import { untilSettled } from "./cluster-helpers.ts";
 
@@ -71,32 +70,27 @@ test("the cluster recovers after all agents are killed and restarted", async () 
   expect((await at(2).post("/api/v1/zone", { name: "after the power cut" })).status).toBe(200);
 });
 
-// By default, test/unit/agent/cluster/registry/registry-node.test.ts and test/contract/orchestrator/errors.test.ts
-// cover this.
-test.runIf(IS_EXTENDED)(
-  "without a quorum, reads succeed and writes fail with 503 naming the missing hosts",
-  async () => {
-    const leader = await leaderOf(agents);
-    const alive = agents.find((agent) => agent !== leader) as AgentProcess;
-    const others = agents.filter((agent) => agent !== alive);
-    const before = (await alive.get("/api/v1/zone?consistency=linearizable")).json.data;
-    await Promise.all(others.map((agent) => agent.stop("SIGKILL")));
-    await alive.until("knows that the majority is gone", async () => {
-      const response = await alive.post("/api/v1/zone", { name: `never ${Date.now()}` });
-      return (
-        response.status === 503 &&
-        response.headers["retry-after"] !== undefined &&
-        /host-\d/.test(response.text)
-      );
-    });
-    const read = await alive.get("/api/v1/zone");
-    expect(read.status).toBe(200);
-    expect(read.json.data).toEqual(before);
-    const strict = await alive.get("/api/v1/zone?consistency=linearizable");
-    expect(strict.status).toBe(503);
-    await Promise.all(others.map((agent) => agent.start()));
-    await alive.until("takes writes again", async () => {
-      return (await alive.post("/api/v1/zone", { name: `again ${Date.now()}` })).status === 200;
-    });
-  },
-);
+test("without a quorum, reads succeed and writes fail with 503 naming the missing hosts", async () => {
+  const leader = await leaderOf(agents);
+  const alive = agents.find((agent) => agent !== leader) as AgentProcess;
+  const others = agents.filter((agent) => agent !== alive);
+  const before = (await alive.get("/api/v1/zone?consistency=linearizable")).json.data;
+  await Promise.all(others.map((agent) => agent.stop("SIGKILL")));
+  await alive.until("knows that the majority is gone", async () => {
+    const response = await alive.post("/api/v1/zone", { name: `never ${Date.now()}` });
+    return (
+      response.status === 503 &&
+      response.headers["retry-after"] !== undefined &&
+      /host-\d/.test(response.text)
+    );
+  });
+  const read = await alive.get("/api/v1/zone");
+  expect(read.status).toBe(200);
+  expect(read.json.data).toEqual(before);
+  const strict = await alive.get("/api/v1/zone?consistency=linearizable");
+  expect(strict.status).toBe(503);
+  await Promise.all(others.map((agent) => agent.start()));
+  await alive.until("takes writes again", async () => {
+    return (await alive.post("/api/v1/zone", { name: `again ${Date.now()}` })).status === 200;
+  });
+});

@@ -25,13 +25,13 @@ const untilIssues = (kind: string, expected: readonly Partial<Issue>[]) =>
 async function startHost(): Promise<AgentProcess> {
   const agent = await fleet.add();
   agent.settingsFile = join(fleet.root, `${agent.name}.json`);
-  await writeFile(agent.settingsFile, "{}");
+  await writeFile(agent.settingsFile, JSON.stringify({ mesh_beacon: "off" }));
   await agent.start();
   return agent;
 }
 
 async function reload(agent: AgentProcess, settings: object): Promise<void> {
-  await writeFile(agent.settingsFile ?? "", JSON.stringify(settings));
+  await writeFile(agent.settingsFile ?? "", JSON.stringify({ mesh_beacon: "off", ...settings }));
   agent.signal("SIGHUP");
 }
 

@@ -9,7 +9,6 @@ import {
   untilVoters,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
-import { IS_EXTENDED } from "#test/support/extended.ts";
 
 // Tests a member whose data directory was corrupted while it was stopped. It must not start with a different identity
 // or without writes it acknowledged; it exits with a one-sentence error.
@@ -125,8 +124,7 @@ test("a byte flipped at runtime halts consensus with recovery advice, while read
   expect((await agent.post("/api/v1/zone", { name: "refused" })).status).toBe(503);
 });
 
-// By default, the two flipped-byte tests above cover this.
-test.runIf(IS_EXTENDED)("a member starts with its data once the intact directory is restored", async () => {
+test("a member starts with its data once the intact directory is restored", async () => {
   await restore();
   await agent.start();
   await untilVoters([agent], 1);

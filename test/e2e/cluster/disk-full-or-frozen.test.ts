@@ -14,7 +14,6 @@ import {
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
 import { NotifyReceiver } from "#test/support/fakes/systemd-notify-receiver.ts";
-import { IS_EXTENDED } from "#test/support/extended.ts";
 
 // Tests agents whose data directories are on small dedicated file systems that get filled or frozen.
 
@@ -145,75 +144,68 @@ async function writeUntilHalted(
 describe.skipIf(reason !== null)(
   `a data directory on a small disk${reason === null ? "" : ` (${reason})`}`,
   () => {
-    // By default, test/unit/agent/cluster/registry/health/disk-failures.test.ts and
-    // test/unit/agent/cluster/store/full-disk.test.ts cover this.
-    test.runIf(IS_EXTENDED)(
-      "when one or all disks fill up, affected agents reject writes and recover once space is freed",
-      async () => {
-        const agents = await startCluster(3, async ({ dir }) =>
-          mount(["-t", "tmpfs", "-o", "size=24m", "tmpfs"], dir),
-        );
-        const leader = await leaderOf(agents);
-        const [victim, other] = agents.filter((agent) => agent !== leader) as [AgentProcess, AgentProcess];
-        const written = ["before"];
-        expect((await leader.post("/api/v1/zone", { name: "before" })).status).toBe(200);
-        await victim.until("has the first zone", async () => (await zones(victim)).length === 1);
+    test("when one or all disks fill up, affected agents reject writes and recover once space is freed", async () => {
+      const agents = await startCluster(3, async ({ dir }) =>
+        mount(["-t", "tmpfs", "-o", "size=24m", "tmpfs"], dir),
+      );
+      const leader = await leaderOf(agents);
+      const [victim, other] = agents.filter((agent) => agent !== leader) as [AgentProcess, AgentProcess];
+      const written = ["before"];
+      expect((await leader.post("/api/v1/zone", { name: "before" })).status).toBe(200);
+      await victim.until("has the first zone", async () => (await zones(victim)).length === 1);
 
-        await fill(victim);
-        await writeUntilHalted(other, victim, written);
-        expect(await halted(victim)).toMatch(
-          /is paused because a disk write failed .*No space left on device/,
-        );
-        const ready = await victim.call("/muster/v1/health/ready");
-        expect(ready.status).toBe(503);
-        expect(ready.json.reason).toContain("is paused because a disk write failed");
-        const refused = await victim.post("/api/v1/zone", { name: "refused" });
-        expect([refused.status, refused.json.error.message]).toEqual([503, "disk_full"]);
-        expect(await zones(victim)).toContain("before");
-        const age = async (): Promise<number> =>
-          (await victim.get("/muster/v1/status")).json.registry.age_ms as number;
-        const young = await age();
-        await victim.until("its copy grows old", async () => (await age()) > young + 1000);
-        expect((await other.post("/api/v1/zone", { name: "elsewhere" })).status).toBe(200);
-        written.push("elsewhere");
+      await fill(victim);
+      await writeUntilHalted(other, victim, written);
+      expect(await halted(victim)).toMatch(/is paused because a disk write failed .*No space left on device/);
+      const ready = await victim.call("/muster/v1/health/ready");
+      expect(ready.status).toBe(503);
+      expect(ready.json.reason).toContain("is paused because a disk write failed");
+      const refused = await victim.post("/api/v1/zone", { name: "refused" });
+      expect([refused.status, refused.json.error.message]).toEqual([503, "disk_full"]);
+      expect(await zones(victim)).toContain("before");
+      const age = async (): Promise<number> =>
+        (await victim.get("/muster/v1/status")).json.registry.age_ms as number;
+      const young = await age();
+      await victim.until("its copy grows old", async () => (await age()) > young + 1000);
+      expect((await other.post("/api/v1/zone", { name: "elsewhere" })).status).toBe(200);
+      written.push("elsewhere");
 
-        await free(victim);
-        await victim.until("takes part again", async () => (await halted(victim)) === null);
-        await victim.until("has caught up", async () => (await zones(victim)).includes("elsewhere"));
-        expect((await victim.post("/api/v1/zone", { name: "here again" })).status).toBe(200);
-        written.push("here again");
+      await free(victim);
+      await victim.until("takes part again", async () => (await halted(victim)) === null);
+      await victim.until("has caught up", async () => (await zones(victim)).includes("elsewhere"));
+      expect((await victim.post("/api/v1/zone", { name: "here again" })).status).toBe(200);
+      written.push("here again");
 
-        for (const agent of agents) await fill(agent);
-        for (const agent of agents) {
-          await agent.until("writes are refused", async () => {
-            const { status, json } = await agent.post("/api/v1/zone", { name: `full ${agent.name}` });
-            return status === 503 && ["disk_full", "quorum_lost"].includes(String(json.error.message));
-          });
-          expect(await zones(agent)).toEqual(expect.arrayContaining(written));
-        }
-        for (const agent of agents) await free(agent);
-        for (const agent of agents) {
-          await agent.until("writes are taken again", async () => {
-            const { status } = await agent.post("/api/v1/zone", { name: `after ${agent.name}` });
-            return status === 200 || status === 409;
-          });
-        }
-        for (const agent of agents) {
-          await agent.until("all that was acknowledged is here", async () => {
-            const there = await zones(agent);
-            expect(new Set(there).size).toBe(there.length);
-            return [...written, "after host-1", "after host-2", "after host-3"].every((name) =>
-              there.includes(name),
-            );
-          });
-        }
-        // Data written after the store was reopened must survive a restart.
-        await victim.stop("SIGKILL");
-        await victim.start();
-        await victim.until("is back", async () => (await zones(victim)).includes("after host-3"));
-        expect(victim.output).not.toContain("StoreDamaged");
-      },
-    );
+      for (const agent of agents) await fill(agent);
+      for (const agent of agents) {
+        await agent.until("writes are refused", async () => {
+          const { status, json } = await agent.post("/api/v1/zone", { name: `full ${agent.name}` });
+          return status === 503 && ["disk_full", "quorum_lost"].includes(String(json.error.message));
+        });
+        expect(await zones(agent)).toEqual(expect.arrayContaining(written));
+      }
+      for (const agent of agents) await free(agent);
+      for (const agent of agents) {
+        await agent.until("writes are taken again", async () => {
+          const { status } = await agent.post("/api/v1/zone", { name: `after ${agent.name}` });
+          return status === 200 || status === 409;
+        });
+      }
+      for (const agent of agents) {
+        await agent.until("all that was acknowledged is here", async () => {
+          const there = await zones(agent);
+          expect(new Set(there).size).toBe(there.length);
+          return [...written, "after host-1", "after host-2", "after host-3"].every((name) =>
+            there.includes(name),
+          );
+        });
+      }
+      // Data written after the store was reopened must survive a restart.
+      await victim.stop("SIGKILL");
+      await victim.start();
+      await victim.until("is back", async () => (await zones(victim)).includes("after host-3"));
+      expect(victim.output).not.toContain("StoreDamaged");
+    });
 
     test("a sole leader rejects writes while free space is below disk.reserve_mb", async () => {
       const [agent] = (await startCluster(
@@ -248,34 +240,28 @@ describe.skipIf(reason !== null)(
       expect(await code).toBe(1);
     });
 
-    // By default, test/unit/agent/cluster/registry/health/disk-failures.test.ts covers this.
-    test.runIf(IS_EXTENDED)(
-      "a leader with a frozen disk is replaced, and follows after the thaw",
-      async () => {
-        const agents = await startCluster(3, mountFreezable);
-        const frozen = await leaderOf(agents);
-        const rest = agents.filter((agent) => agent !== frozen);
-        using frozenDisk = freeze(frozen);
-        // No client is writing, so only the canary write can detect the frozen disk.
-        for (const agent of rest) {
-          await agent.until("another one leads", async () => {
-            const { leader } = (await agent.get("/muster/v1/status")).json.registry as {
-              leader: string | null;
-            };
-            return leader !== null && leader !== frozen.name;
-          });
-        }
-        await frozen.until("knows that it does not lead", async () => {
-          return (await frozen.get("/muster/v1/status")).json.registry.role !== "leader";
+    test("a leader with a frozen disk is replaced, and follows after the thaw", async () => {
+      const agents = await startCluster(3, mountFreezable);
+      const frozen = await leaderOf(agents);
+      const rest = agents.filter((agent) => agent !== frozen);
+      using frozenDisk = freeze(frozen);
+      // No client is writing, so only the canary write can detect the frozen disk.
+      for (const agent of rest) {
+        await agent.until("another one leads", async () => {
+          const { leader } = (await agent.get("/muster/v1/status")).json.registry as {
+            leader: string | null;
+          };
+          return leader !== null && leader !== frozen.name;
         });
-        expect((await (rest[0] as AgentProcess).post("/api/v1/zone", { name: "without it" })).status).toBe(
-          200,
-        );
-        await frozen.untilLogged("disk is hung; giving up leadership");
-        frozenDisk.thaw();
-        await frozen.until("follows", async () => (await zones(frozen)).includes("without it"));
-        expect(await halted(frozen)).toBeNull();
-      },
-    );
+      }
+      await frozen.until("knows that it does not lead", async () => {
+        return (await frozen.get("/muster/v1/status")).json.registry.role !== "leader";
+      });
+      expect((await (rest[0] as AgentProcess).post("/api/v1/zone", { name: "without it" })).status).toBe(200);
+      await frozen.untilLogged("disk is hung; giving up leadership");
+      frozenDisk.thaw();
+      await frozen.until("follows", async () => (await zones(frozen)).includes("without it"));
+      expect(await halted(frozen)).toBeNull();
+    });
   },
 );

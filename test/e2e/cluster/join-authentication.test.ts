@@ -7,7 +7,6 @@ import { decodeToken } from "#agent/cluster/bootstrap/protocol/join-token-encodi
 import { AUTH, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { issueTestCertificate } from "#test/support/certificates.ts";
 import { ReleasedAgent } from "#test/support/fleet/released-agent.ts";
-import { IS_EXTENDED } from "#test/support/extended.ts";
 
 import { membersOf, untilSettled } from "./cluster-helpers.ts";
 
@@ -80,8 +79,7 @@ test("a wrong password ends in access_denied, and the joiner can try again", asy
   expect(uid).toBe(3);
 });
 
-// By default, test/unit/agent/cluster/bootstrap/actions/join-cluster.test.ts covers this.
-test.runIf(IS_EXTENDED)("an unreachable node fails with connect_error and the address tried", async () => {
+test("an unreachable node fails with connect_error and the address tried", async () => {
   const lonely = await fleet.add();
   await lonely.start();
   const unstarted = await fleet.add();

@@ -1,7 +1,6 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { leaderOf, TestFleet, untilVoters, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
-import { IS_EXTENDED } from "#test/support/extended.ts";
 
 import { membersOf, stepsOf, untilClusterHealthy } from "./cluster-helpers.ts";
 
@@ -70,8 +69,7 @@ async function uidsOf(agent: AgentProcess): Promise<number[]> {
   return (await membersOf(agent)).map(({ uid }) => uid).toSorted((a, b) => a - b);
 }
 
-// By default, test/unit/agent/cluster/bootstrap/actions/join-cluster.test.ts covers this.
-test.runIf(IS_EXTENDED)("ten hosts join concurrently and get distinct uids", async () => {
+test("ten hosts join concurrently and get distinct uids", async () => {
   const cluster = await clusterOf(1);
   const joiners = await startIdleAgents(10);
   await Promise.all(joiners.map((joiner) => join(joiner, cluster)));
@@ -100,8 +98,7 @@ describe("a cluster of three", () => {
     expect(await uidsOf(leader)).toEqual([1, 2, 3, 4, 5]);
   });
 
-  // By default, test/unit/agent/cluster/bootstrap/actions/join-cluster.test.ts covers this.
-  test.runIf(IS_EXTENDED)("admits a joiner that is killed at any step, and later joiners", async () => {
+  test("admits a joiner that is killed at any step, and later joiners", async () => {
     const cluster = await clusterOf(3);
     const joiners = await startIdleAgents(STEPS.length);
     const began: string[] = [];
@@ -127,8 +124,7 @@ describe("a cluster of three", () => {
     expect(new Set(uids).size).toBe(uids.length);
   });
 
-  // By default, test/unit/agent/cluster/bootstrap/actions/join-cluster.test.ts covers this.
-  test.runIf(IS_EXTENDED)("admits a joiner through another member when its sponsor is killed", async () => {
+  test("admits a joiner through another member when its sponsor is killed", async () => {
     const cluster = await clusterOf(3);
     const steps = STEPS.slice(1);
     const joiners = await startIdleAgents(steps.length);

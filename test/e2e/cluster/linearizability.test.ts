@@ -13,7 +13,6 @@ import { FaultInjector } from "#test/faults/histories/fault-injector.ts";
 import { checkHistory } from "#test/faults/histories/check-history.ts";
 import { TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { mentioned } from "#test/support/manual/doc-commands.ts";
-import { IS_EXTENDED } from "#test/support/extended.ts";
 import { ROOT } from "#test/tidy/repository-files.ts";
 
 // Checks that the registry is linearizable under faults. Clients read and write through all agents while agents are
@@ -89,8 +88,7 @@ test(
   },
 );
 
-// By default, the three-agent test covers these faults. The fault report, which sets `MUSTER_RESULTS`, lists both.
-test.runIf(IS_EXTENDED || process.env["MUSTER_RESULTS"] !== undefined)(
+test(
   "five agents stay linearizable when the leader and a follower are paused, then the leader is killed",
   { timeout: RUN_MS_MAX },
   async () => {

@@ -11,7 +11,6 @@ import {
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
 import type { ApiResponse } from "#test/support/clients/http-client.ts";
-import { IS_EXTENDED } from "#test/support/extended.ts";
 
 import { membersOf, untilSettled, type MemberView } from "./cluster-helpers.ts";
 
@@ -130,37 +129,32 @@ test("a host is marked failed after the grace period, and unmarked when it retur
   });
 });
 
-// By default, test/unit/agent/cluster/bootstrap/leaving/member-departure.test.ts and
-// test/unit/agent/cluster/bootstrap/leaving/removal-detector.test.ts cover this.
-test.runIf(IS_EXTENDED)(
-  "a dead voter is removed and replaced, then detects its removal on restart and rejoins",
-  async () => {
-    const leader = await leaderOf(agents);
-    const dead = await agentWithRole("voter");
-    const spare = await agentWithRole("standby");
-    const before = (await memberOf(leader, dead.name)) as MemberView;
-    await dead.stop("SIGKILL");
-    const alive = others(dead);
-    await leader.until(`knows that ${dead.name} is dead`, async () => {
-      return (await memberOf(leader, dead.name))?.liveness === "dead";
-    });
+test("a dead voter is removed and replaced, then detects its removal on restart and rejoins", async () => {
+  const leader = await leaderOf(agents);
+  const dead = await agentWithRole("voter");
+  const spare = await agentWithRole("standby");
+  const before = (await memberOf(leader, dead.name)) as MemberView;
+  await dead.stop("SIGKILL");
+  const alive = others(dead);
+  await leader.until(`knows that ${dead.name} is dead`, async () => {
+    return (await memberOf(leader, dead.name))?.liveness === "dead";
+  });
 
-    expect((await remove(leader, dead.name)).status).toBe(204);
-    await untilVoters(alive, 3);
-    expect((await memberOf(leader, spare.name))?.role).toMatch(/^(voter|leader)$/);
-    expect((await spare.post("/api/v1/zone", { name: "without it" })).status).toBe(200);
+  expect((await remove(leader, dead.name)).status).toBe(204);
+  await untilVoters(alive, 3);
+  expect((await memberOf(leader, spare.name))?.role).toMatch(/^(voter|leader)$/);
+  expect((await spare.post("/api/v1/zone", { name: "without it" })).status).toBe(200);
 
-    await dead.start();
-    expect(await untilReset(dead, before.peer)).toContain("was removed from its cluster");
-    expect((await dead.get("/muster/v1/status")).json.bootstrap.reason).toContain(
-      "was removed from its cluster",
-    );
-    await rejoin(dead, spare);
-    const after = (await memberOf(dead, dead.name)) as MemberView;
-    expect([after.uuid, after.peer === before.peer]).toEqual([before.uuid, false]);
-    expect((await dead.post("/api/v1/zone", { name: "with it" })).status).toBe(200);
-  },
-);
+  await dead.start();
+  expect(await untilReset(dead, before.peer)).toContain("was removed from its cluster");
+  expect((await dead.get("/muster/v1/status")).json.bootstrap.reason).toContain(
+    "was removed from its cluster",
+  );
+  await rejoin(dead, spare);
+  const after = (await memberOf(dead, dead.name)) as MemberView;
+  expect([after.uuid, after.peer === before.peer]).toEqual([before.uuid, false]);
+  expect((await dead.post("/api/v1/zone", { name: "with it" })).status).toBe(200);
+});
 
 test("removing a live member requires force, and resets it to idle", async () => {
   const leader = await leaderOf(agents);

@@ -8,7 +8,6 @@ import {
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
 import { ReleasedAgent } from "#test/support/fleet/released-agent.ts";
-import { IS_EXTENDED } from "#test/support/extended.ts";
 
 import { membersOf } from "./cluster-helpers.ts";
 
@@ -77,8 +76,7 @@ test("every agent sees all members alive, and non-voters keep few connections", 
   }
 });
 
-// By default, test/unit/agent/cluster/membership/large-cluster.test.ts covers this.
-test.runIf(IS_EXTENDED)("every agent detects the failure and return of an old and a new agent", async () => {
+test("every agent detects the failure and return of an old and a new agent", async () => {
   await untilAlive(agents);
   const lost = [agents[1], agents.at(-1)] as AgentProcess[];
   for (const agent of lost) await agent.stop("SIGKILL");

@@ -2,7 +2,6 @@ import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "vitest
 
 import { formCluster, MAIN, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { ReleasedAgent } from "#test/support/fleet/released-agent.ts";
-import { IS_EXTENDED } from "#test/support/extended.ts";
 
 import { runBootstrap } from "./cluster-helpers.ts";
 
@@ -65,9 +64,7 @@ test("new hosts report a split with a recovered old-version host, and can yield 
   expect((await third.post("/api/v1/zone", { name: "goes on" })).status).toBe(200);
 });
 
-// By default, the test above covers mixed versions, and test/unit/agent/wiring/participation/split-brain.test.ts
-// covers automatic yielding.
-test.runIf(IS_EXTENDED)("old-version hosts yield automatically to a recovered new host", async () => {
+test("old-version hosts yield automatically to a recovered new host", async () => {
   const [first, third] = await splitByRecovery(released.main, MAIN);
   await first.until("is out of the cluster", async () => (await first.bootstrapState()) === "idle");
   expect((await first.get("/v1/bootstrap")).text).toContain("recovered without this host (incarnation 2)");

@@ -4,7 +4,6 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { formCluster, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { untilDown, WebServer } from "#test/support/instances/nginx-server.ts";
-import { IS_EXTENDED } from "#test/support/extended.ts";
 
 // Tests a service cluster of three web servers on separate hosts through failures and recoveries.
 
@@ -18,42 +17,37 @@ afterEach(async () => {
   await fleet[Symbol.asyncDispose]();
 });
 
-// By default, test/unit/agent/services/service-manager.test.ts and test/faults/netns/workload-partition.test.ts cover
-// this.
-test.runIf(IS_EXTENDED)(
-  "a service is reported down, then up again, after a crash, a hang and a host failure",
-  async () => {
-    const agents: AgentProcess[] = [];
-    for (let n = 1; n <= 3; n += 1) {
-      const server = new WebServer(join(fleet.root, `nginx-${n}`), `${fleet.net.address(n)}:14000`);
-      servers.push(server);
-      await server.start();
-      agents.push(await fleet.add({ MUSTER_SERVICES: server.servicesSetting }));
-    }
-    await Promise.all(agents.map((agent) => agent.start()));
-    await formCluster(agents);
-    const [first, second, third] = agents as [AgentProcess, AgentProcess, AgentProcess];
-    const [killed, stopped] = servers as [WebServer, WebServer];
-    await untilDown(second, 0);
+test("a service is reported down, then up again, after a crash, a hang and a host failure", async () => {
+  const agents: AgentProcess[] = [];
+  for (let n = 1; n <= 3; n += 1) {
+    const server = new WebServer(join(fleet.root, `nginx-${n}`), `${fleet.net.address(n)}:14000`);
+    servers.push(server);
+    await server.start();
+    agents.push(await fleet.add({ MUSTER_SERVICES: server.servicesSetting }));
+  }
+  await Promise.all(agents.map((agent) => agent.start()));
+  await formCluster(agents);
+  const [first, second, third] = agents as [AgentProcess, AgentProcess, AgentProcess];
+  const [killed, stopped] = servers as [WebServer, WebServer];
+  await untilDown(second, 0);
 
-    killed.signal("SIGKILL");
-    await untilDown(second, 1);
-    await killed.start();
-    await untilDown(second, 0);
+  killed.signal("SIGKILL");
+  await untilDown(second, 1);
+  await killed.start();
+  await untilDown(second, 0);
 
-    stopped.signal("SIGSTOP");
-    await untilDown(third, 1);
-    stopped.signal("SIGCONT");
-    await untilDown(third, 0);
+  stopped.signal("SIGSTOP");
+  await untilDown(third, 1);
+  stopped.signal("SIGCONT");
+  await untilDown(third, 0);
 
-    await first.stop("SIGKILL");
-    await untilDown(second, 1);
-    const { json } = await second.get("/muster/v1/services");
-    const own = (json.services as { host: string; name: string; state: string; up: boolean }[]).find(
-      ({ host, name }) => host === first.name && name === "nginx",
-    );
-    expect(own, "its web server goes on, but nobody can tell").toMatchObject({ state: "pass", up: false });
-    await first.start();
-    await untilDown(second, 0);
-  },
-);
+  await first.stop("SIGKILL");
+  await untilDown(second, 1);
+  const { json } = await second.get("/muster/v1/services");
+  const own = (json.services as { host: string; name: string; state: string; up: boolean }[]).find(
+    ({ host, name }) => host === first.name && name === "nginx",
+  );
+  expect(own, "its web server goes on, but nobody can tell").toMatchObject({ state: "pass", up: false });
+  await first.start();
+  await untilDown(second, 0);
+});

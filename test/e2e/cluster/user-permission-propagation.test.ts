@@ -2,11 +2,10 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { AUTH, TestFleet, untilVoters, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
-import { IS_EXTENDED } from "#test/support/extended.ts";
 
 // Tests that an acknowledged user change takes effect on all agents at once, despite replication lag.
 
-const ROUNDS = IS_EXTENDED ? 4 : 2;
+const ROUNDS = 4;
 
 let fleet: TestFleet;
 let agents: AgentProcess[] = [];
@@ -51,8 +50,7 @@ const USER_CHANGES = [
   ["given another password", "PUT", { password: "Another-one-2" }, 401],
 ] as const;
 
-// By default, test/unit/agent/api/auth/password-verifier.test.ts covers the password change.
-test.each(USER_CHANGES.filter(([what]) => IS_EXTENDED || what !== "given another password"))(
+test.each(USER_CHANGES)(
   "an administrator who was %s immediately loses write access on every agent",
   async (what, method, body, status) => {
     const [first, ...others] = agents as [AgentProcess, ...AgentProcess[]];

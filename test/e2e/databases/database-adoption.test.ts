@@ -22,7 +22,6 @@ import {
   stageSet,
   type Database,
 } from "#test/support/database-hosts.ts";
-import { IS_EXTENDED } from "#test/support/extended.ts";
 
 // Tests giving a name to a replica set that was declared node by node, and then managing it by name.
 
@@ -95,9 +94,7 @@ async function setOf(prefix: string): Promise<string> {
   return databases.find(({ name }) => name.startsWith(prefix))?.replicaset ?? "";
 }
 
-// By default, only the unmanaged set is named; test/e2e/databases/database-lifecycle.test.ts runs the other commands
-// on managed sets.
-test.each(IS_EXTENDED ? ["tarantool", "redis", "old"] : ["old"])(
+test.each(["tarantool", "redis", "old"])(
   "%s: `databases change --name` gives a declared replica set a name and a port",
   async (prefix) => {
     const uuid = await setOf(prefix);

@@ -15,7 +15,6 @@ import {
   untilSupportedLevel,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
-import { IS_EXTENDED } from "#test/support/extended.ts";
 
 import { configure, untilClusterHealthy } from "#test/e2e/cluster/cluster-helpers.ts";
 
@@ -82,8 +81,7 @@ test("creation rolls back on all hosts if one fails, and a retry succeeds", asyn
   await second.until("the database is deleted", async () => (await listed()).length === 0);
 });
 
-// By default, database-proxy-ports.test.ts fails Tarantool over, and database-lifecycle.test.ts restores a deleted one.
-test.each(IS_EXTENDED ? ["redis", "tarantool"] : ["redis"])(
+test.each(["redis", "tarantool"])(
   "%s is created on three hosts, fails over, and is deleted with a restorable backup",
   async (engine) => {
     const [first, second] = agents as [AgentProcess, AgentProcess];

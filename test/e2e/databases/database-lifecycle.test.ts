@@ -19,7 +19,6 @@ import { killWithWatchdog } from "#test/support/database-hosts.ts";
 import { printed } from "#test/support/manual/doc-commands.ts";
 import { MusterCommand } from "#test/support/clients/muster-command.ts";
 import { terminalOn, typeOn, runShellOn } from "#test/support/host-shell.ts";
-import { IS_EXTENDED } from "#test/support/extended.ts";
 
 import { untilClusterHealthy } from "#test/e2e/cluster/cluster-helpers.ts";
 import { primaryRecordOf } from "./primary-record.ts";
@@ -86,72 +85,63 @@ const CHANGED_PORTS = [
   ["tarantool", 15_010],
 ] as const;
 
-// By default, test/e2e/databases/database-adoption.test.ts runs this command on Redis.
-test.each(CHANGED_PORTS.filter(([engine]) => IS_EXTENDED || engine === "tarantool"))(
-  "%s: `databases change` takes effect on all hosts",
-  async (engine, port) => {
-    const name = `shop-${engine}`;
-    const before = await databases("create", name, "--engine", engine, "--memory", "64M");
-    const [writer] = before.nodes;
-    {
-      await using client = await clientOf(before);
-      await client.write(writer?.address ?? "", "a", "x");
-    }
-    const options = engine === "redis" ? ["maxmemory-policy=allkeys-lru"] : ["readahead=32640"];
-    const changeArgs = ["--memory", "96M", "--new-password", "--port", String(port), "--option", ...options];
-    const after = await databases("change", name, ...changeArgs);
-    expect(after).toMatchObject({
-      name,
-      port,
-      user: name,
-      nodes: [{ host: writer?.host, takes_writes: true }, {}, {}],
-    });
-    expect(after.password).not.toBe(before.password);
-    await using client = await clientOf(after);
-    await client.write(writer?.address ?? "", "b", "y");
-    for (const { address } of after.nodes) {
-      await vi.waitFor(async () => expect(await client.missing(address, ["a", "b"])).toEqual([]), LONG);
-      if (engine !== "redis") continue;
-      const reported = await memoryAt(after, address);
-      expect(reported).toContain(`maxmemory:${96 * 2 ** 20}\r`);
-      expect(reported).toContain("maxmemory_policy:allkeys-lru\r");
-    }
-    await using former = await clientOf(before);
-    await expect(former.write(writer?.address ?? "", "c", "z")).rejects.toThrow();
+test.each(CHANGED_PORTS)("%s: `databases change` takes effect on all hosts", async (engine, port) => {
+  const name = `shop-${engine}`;
+  const before = await databases("create", name, "--engine", engine, "--memory", "64M");
+  const [writer] = before.nodes;
+  {
+    await using client = await clientOf(before);
+    await client.write(writer?.address ?? "", "a", "x");
+  }
+  const options = engine === "redis" ? ["maxmemory-policy=allkeys-lru"] : ["readahead=32640"];
+  const changeArgs = ["--memory", "96M", "--new-password", "--port", String(port), "--option", ...options];
+  const after = await databases("change", name, ...changeArgs);
+  expect(after).toMatchObject({
+    name,
+    port,
+    user: name,
+    nodes: [{ host: writer?.host, takes_writes: true }, {}, {}],
+  });
+  expect(after.password).not.toBe(before.password);
+  await using client = await clientOf(after);
+  await client.write(writer?.address ?? "", "b", "y");
+  for (const { address } of after.nodes) {
+    await vi.waitFor(async () => expect(await client.missing(address, ["a", "b"])).toEqual([]), LONG);
+    if (engine !== "redis") continue;
+    const reported = await memoryAt(after, address);
+    expect(reported).toContain(`maxmemory:${96 * 2 ** 20}\r`);
+    expect(reported).toContain("maxmemory_policy:allkeys-lru\r");
+  }
+  await using former = await clientOf(before);
+  await expect(former.write(writer?.address ?? "", "c", "z")).rejects.toThrow();
 
-    if (engine === "tarantool") {
-      // Tarantool applies a lower memory limit only at startup.
-      const less = await muster("databases", "change", name, "--memory", "64M", "--replicas", "2");
-      expect(less.err).toContain(`muster databases upgrade ${name} --restart`);
-      const restarted = await databases("upgrade", name, "--restart");
-      expect(restarted.nodes.map(({ error }) => error)).toEqual([null, null, null]);
-    }
-    expect((await databases("change", name, "--durability", "safe", "--replicas", "2")).nodes).toHaveLength(
-      2,
-    );
+  if (engine === "tarantool") {
+    // Tarantool applies a lower memory limit only at startup.
+    const less = await muster("databases", "change", name, "--memory", "64M", "--replicas", "2");
+    expect(less.err).toContain(`muster databases upgrade ${name} --restart`);
+    const restarted = await databases("upgrade", name, "--restart");
+    expect(restarted.nodes.map(({ error }) => error)).toEqual([null, null, null]);
+  }
+  expect((await databases("change", name, "--durability", "safe", "--replicas", "2")).nodes).toHaveLength(2);
 
-    // An invalid option rejects the whole change on all nodes, including the new port.
-    const wrong = await muster(
-      "databases",
-      "change",
-      name,
-      "--option",
-      "no-such=1",
-      "--port",
-      String(port + 1),
-    );
-    expect(wrong).toMatchObject({ code: 1, err: expect.stringContaining("no-such") });
-    expect((await databases("show", name)).port).toBe(port);
-    const jobs = JSON.stringify(await must("jobs"));
-    for (const { password } of [before, after]) expect(jobs).not.toContain(password);
-    await must("databases", "delete", name, "--no-backup", "--force");
-  },
-);
+  // An invalid option rejects the whole change on all nodes, including the new port.
+  const wrong = await muster(
+    "databases",
+    "change",
+    name,
+    "--option",
+    "no-such=1",
+    "--port",
+    String(port + 1),
+  );
+  expect(wrong).toMatchObject({ code: 1, err: expect.stringContaining("no-such") });
+  expect((await databases("show", name)).port).toBe(port);
+  const jobs = JSON.stringify(await must("jobs"));
+  for (const { password } of [before, after]) expect(jobs).not.toContain(password);
+  await must("databases", "delete", name, "--no-backup", "--force");
+});
 
-// By default, test/e2e/databases/database-adoption.test.ts runs this command,
-// test/integration/engines/replica-set-failover.test.ts switches under writes, and
-// test/unit/shared/databases/plans/switchover.test.ts covers the rejections.
-test.runIf(IS_EXTENDED).each(["redis", "tarantool"])(
+test.each(["redis", "tarantool"])(
   "%s: `databases switchover` promotes a replica without losing acknowledged writes",
   async (engine) => {
     const name = `moved-${engine}`;
@@ -194,8 +184,7 @@ test.runIf(IS_EXTENDED).each(["redis", "tarantool"])(
   },
 );
 
-// By default, "the manual's commands work as written" restores Redis in both ways.
-test.each(IS_EXTENDED ? ["redis", "tarantool"] : ["tarantool"])(
+test.each(["redis", "tarantool"])(
   "%s: a backup can be restored in place or into a new database",
   async (engine) => {
     const name = `kept-${engine}`;
@@ -262,8 +251,7 @@ test.each(IS_EXTENDED ? ["redis", "tarantool"] : ["tarantool"])(
   },
 );
 
-// By default, the test of `databases change` runs `databases upgrade --restart` on Tarantool.
-test.each(IS_EXTENDED ? ["redis", "tarantool"] : ["redis"])(
+test.each(["redis", "tarantool"])(
   "%s: `databases upgrade` restarts nodes one by one on the installed version",
   async (engine) => {
     const name = `newer-${engine}`;

@@ -15,7 +15,6 @@ import {
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
 import type { ApiResponse } from "#test/support/clients/http-client.ts";
-import { IS_EXTENDED } from "#test/support/extended.ts";
 
 // Tests stable database endpoints: every host listens on a replica set's port and proxies to the primary.
 
@@ -56,9 +55,7 @@ const primaryOf = (agent: AgentProcess, name: string, other = "") =>
     return first?.host ?? "";
   }, LONG);
 
-// By default, test/e2e/databases/redis-enterprise-databases.test.ts fails Redis over behind its port, and
-// test/integration/engines/redis-durability.test.ts covers its read port.
-test.each(IS_EXTENDED ? ["redis", "tarantool"] : ["tarantool"])(
+test.each(["redis", "tarantool"])(
   "%s is reachable on the same port of every host through a switchover and a failover",
   async (engine) => {
     const [first, second, third] = agents;

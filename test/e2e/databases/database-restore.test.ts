@@ -82,8 +82,6 @@ async function expectJobSuccess({ job }: { readonly job: number }): Promise<void
   expect(ended, JSON.stringify(ended)).toMatchObject({ status: "success" });
 }
 
-// By default, test/integration/engines/database-restore.test.ts and test/e2e/databases/database-lifecycle.test.ts
-// restore Tarantool.
 describe.each(KINDS.filter((kind) => IS_EXTENDED || kind === "redis"))("a set with %s", (kind) => {
   const databases = sets[kind];
   let uuids: readonly string[];

@@ -26,7 +26,6 @@ import {
   type Kind,
 } from "#test/support/database-hosts.ts";
 import { RecordingWriter } from "#test/support/instances/recording-writer.ts";
-import { IS_EXTENDED } from "#test/support/extended.ts";
 
 import { untilClusterHealthy } from "#test/e2e/cluster/cluster-helpers.ts";
 import { makeLeader } from "#test/e2e/upgrade/upgrade-helpers.ts";
@@ -154,8 +153,7 @@ async function movePrimariesTo(host: AgentProcess): Promise<void> {
   await untilSetsHealthy();
 }
 
-// By default, test/integration/engines/replica-set-failover.test.ts covers this.
-test.runIf(IS_EXTENDED)("an applied set replicates from the primary to read-only replicas", async () => {
+test("an applied set replicates from the primary to read-only replicas", async () => {
   for (const kind of KINDS) {
     const primary = await primaryOf(kind);
     const replicas = sets[kind].filter((database) => database !== primary);
@@ -225,8 +223,7 @@ async function rejectInvalidOptionAndRollBack(original: number): Promise<void> {
   expect(await pidIn(workDir)).toBe(pid);
 }
 
-// By default, test/integration/engines/replica-set-failover.test.ts covers this.
-test.runIf(IS_EXTENDED)("restarting agents does not restart or reconfigure databases", async () => {
+test("restarting agents does not restart or reconfigure databases", async () => {
   const [first, ...others] = agents as [AgentProcess, ...AgentProcess[]];
   // With the leader and the primaries on the first host, restarting the others causes no failover.
   if ((await leaderOf(agents)) !== first) await makeLeader(first);
@@ -262,43 +259,38 @@ test.runIf(IS_EXTENDED)("restarting agents does not restart or reconfigure datab
   expect(await pids()).toEqual(before.pids);
 });
 
-// By default, test/e2e/databases/redis-enterprise-databases.test.ts kills a Redis primary's agent, and
-// test/integration/engines/tarantool-driver.test.ts covers Tarantool's lease expiry.
-test.runIf(IS_EXTENDED)(
-  "when an agent is killed, its primaries are fenced and replicas are promoted",
-  async () => {
-    await movePrimariesTo((await primaryOf("tarantool")).host);
-    const victims = new Map<Kind, Database>();
-    const findWritable = async (kind: Kind): Promise<Database> => {
-      const tries = sets[kind].map(async (database) => {
-        await clients[kind].write(database.address, "who", "x");
-        return database;
-      });
-      return Promise.any(tries);
-    };
-    for (const kind of KINDS) victims.set(kind, await vi.waitFor(() => findWritable(kind), LONG));
-    const killed = new Set([...victims.values()].map(({ host }) => host)).values().next().value;
-    if (killed === undefined) throw new Error("there is no master");
-    await killed.stop("SIGKILL");
-    for (const kind of KINDS) {
-      const former = victims.get(kind);
-      if (former?.host !== killed) continue;
-      const now = await vi.waitFor(async () => {
-        const database = await findWritable(kind);
-        expect(database.host).not.toBe(killed);
-        return database;
-      }, LONG);
-      await expect(clients[kind].write(former.address, "late", "x")).rejects.toThrow();
-      await clients[kind].write(now.address, "without it", "x");
+test("when an agent is killed, its primaries are fenced and replicas are promoted", async () => {
+  await movePrimariesTo((await primaryOf("tarantool")).host);
+  const victims = new Map<Kind, Database>();
+  const findWritable = async (kind: Kind): Promise<Database> => {
+    const tries = sets[kind].map(async (database) => {
+      await clients[kind].write(database.address, "who", "x");
+      return database;
+    });
+    return Promise.any(tries);
+  };
+  for (const kind of KINDS) victims.set(kind, await vi.waitFor(() => findWritable(kind), LONG));
+  const killed = new Set([...victims.values()].map(({ host }) => host)).values().next().value;
+  if (killed === undefined) throw new Error("there is no master");
+  await killed.stop("SIGKILL");
+  for (const kind of KINDS) {
+    const former = victims.get(kind);
+    if (former?.host !== killed) continue;
+    const now = await vi.waitFor(async () => {
+      const database = await findWritable(kind);
+      expect(database.host).not.toBe(killed);
+      return database;
+    }, LONG);
+    await expect(clients[kind].write(former.address, "late", "x")).rejects.toThrow();
+    await clients[kind].write(now.address, "without it", "x");
+  }
+  await killed.start();
+  for (const kind of KINDS) {
+    for (const { address } of sets[kind]) {
+      await vi.waitFor(async () => expect(await clients[kind].read(address, "without it")).toBe("x"), LONG);
     }
-    await killed.start();
-    for (const kind of KINDS) {
-      for (const { address } of sets[kind]) {
-        await vi.waitFor(async () => expect(await clients[kind].read(address, "without it")).toBe("x"), LONG);
-      }
-    }
-  },
-);
+  }
+});
 
 test("the replica set status reports health and replication lag", async () => {
   const online = { status: "online", error: null, total_rps: expect.any(Number) };
@@ -311,29 +303,24 @@ test("the replica set status reports health and replication lag", async () => {
   }
 });
 
-// By default, test/integration/engines/replica-set-failover.test.ts and
-// test/e2e/databases/database-proxy-ports.test.ts cover this.
-test.runIf(IS_EXTENDED).each(KINDS)(
-  "a version that switches the primary of a %s set loses no writes",
-  async (kind) => {
-    const before = await primaryOf(kind);
-    const next = sets[kind].find((database) => database !== before) as Database;
-    const targets = sets[kind].map(({ name, address }) => ({
-      name,
-      write: (key: string) => clients[kind].write(address, key, "x"),
-    }));
-    await using writer = new RecordingWriter(kind, targets, 0);
-    await writer.untilMore(50, before.name);
-    const { replicaset_uuid } = await storageOf(kind);
-    await api(`/api/v1/replicaset/${replicaset_uuid}/master`, { instance_uuid: next.uuid });
-    await api("/api/v1/version", undefined);
-    await vi.waitFor(async () => expect(await primaryOf(kind)).toBe(next), LONG);
-    await vi.waitFor(() => clients[kind].write(next.address, "switched", "x"), LONG);
-    await writer.untilMore(50, next.name);
-    await writer[Symbol.asyncDispose]();
-    expect(await clients[kind].missing(next.address, writer.keys)).toEqual([]);
-  },
-);
+test.each(KINDS)("a version that switches the primary of a %s set loses no writes", async (kind) => {
+  const before = await primaryOf(kind);
+  const next = sets[kind].find((database) => database !== before) as Database;
+  const targets = sets[kind].map(({ name, address }) => ({
+    name,
+    write: (key: string) => clients[kind].write(address, key, "x"),
+  }));
+  await using writer = new RecordingWriter(kind, targets, 0);
+  await writer.untilMore(50, before.name);
+  const { replicaset_uuid } = await storageOf(kind);
+  await api(`/api/v1/replicaset/${replicaset_uuid}/master`, { instance_uuid: next.uuid });
+  await api("/api/v1/version", undefined);
+  await vi.waitFor(async () => expect(await primaryOf(kind)).toBe(next), LONG);
+  await vi.waitFor(() => clients[kind].write(next.address, "switched", "x"), LONG);
+  await writer.untilMore(50, next.name);
+  await writer[Symbol.asyncDispose]();
+  expect(await clients[kind].missing(next.address, writer.keys)).toEqual([]);
+});
 
 test("a dead host's primaries fail over, also in the staged configuration, and return as replicas", async () => {
   const dead = agents.at(-1) as AgentProcess;

@@ -12,13 +12,12 @@ import {
   untilSupportedLevel,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
-import { IS_EXTENDED } from "#test/support/extended.ts";
 
 // Redis acknowledges writes before replicating them. In `safe` durability mode, no write acknowledged through the proxy
 // port may be lost, even if the primary's host crashes.
 
 /** Rounds after the first include a replica that has returned from a crash as primary. */
-const ROUNDS = Number(process.env["FAILOVERS"] ?? (IS_EXTENDED ? 3 : 1));
+const ROUNDS = Number(process.env["FAILOVERS"] ?? 3);
 const WRITERS = 8;
 /** Concurrent writes per client. */
 const WRITES_IN_FLIGHT = 10;

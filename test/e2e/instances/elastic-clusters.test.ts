@@ -14,7 +14,6 @@ import {
   untilCertified,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
-import { IS_EXTENDED } from "#test/support/extended.ts";
 
 import { call } from "#test/support/clients/http-client.ts";
 import { mentioned, printed } from "#test/support/manual/doc-commands.ts";
@@ -173,26 +172,21 @@ test("the commands in the Senlin API docs work as written", async () => {
   expect(nodes).toHaveLength(3);
 });
 
-// By default, the openstacksdk test and test/contract/senlin/clusters.test.ts cover this.
-test.runIf(IS_EXTENDED)(
-  "resizes and shrinks through different agents, and lists the actions and events",
-  async () => {
-    await createCluster("resized", 3);
-    const [first, second, third] = agents;
-    await cluster(second, "resize", "--capacity", "4", "resized");
-    await until(third, "resized", (view) => isActive(view) && view.nodes.length === 4);
-    await cluster(third, "shrink", "--count", "2", "resized");
-    const { id } = await until(first, "resized", (view) => isActive(view) && view.nodes.length === 2);
-    const view = await cluster(first, "show", "resized");
-    expect([cell(view, "status"), cell(view, "desired_capacity")]).toEqual(["ACTIVE", "2"]);
-    const actions = await cluster(first, "action", "list");
-    expect(actions.out).toMatch(new RegExp(`cluster_scale_in_${id.slice(0, 8)}.* SUCCEEDED`));
-    expect((await cluster(first, "event", "list")).out).toContain("CLUSTER_RESIZE");
-  },
-);
+test("resizes and shrinks through different agents, and lists the actions and events", async () => {
+  await createCluster("resized", 3);
+  const [first, second, third] = agents;
+  await cluster(second, "resize", "--capacity", "4", "resized");
+  await until(third, "resized", (view) => isActive(view) && view.nodes.length === 4);
+  await cluster(third, "shrink", "--count", "2", "resized");
+  const { id } = await until(first, "resized", (view) => isActive(view) && view.nodes.length === 2);
+  const view = await cluster(first, "show", "resized");
+  expect([cell(view, "status"), cell(view, "desired_capacity")]).toEqual(["ACTIVE", "2"]);
+  const actions = await cluster(first, "action", "list");
+  expect(actions.out).toMatch(new RegExp(`cluster_scale_in_${id.slice(0, 8)}.* SUCCEEDED`));
+  expect((await cluster(first, "event", "list")).out).toContain("CLUSTER_RESIZE");
+});
 
-// By default, test/contract/senlin/concurrent-node-changes.test.ts covers this.
-test.runIf(IS_EXTENDED)("adds and deletes nodes back to back", async () => {
+test("adds and deletes nodes back to back", async () => {
   await createCluster("grown", 2);
   const [first, second, third] = agents;
   const names = ["n1", "n2", "n3"];
@@ -209,8 +203,7 @@ test.runIf(IS_EXTENDED)("adds and deletes nodes back to back", async () => {
   expect(nodes.filter((id) => created.includes(id))).toEqual([]);
 });
 
-// By default, test/contract/senlin/clusters.test.ts covers this.
-test.runIf(IS_EXTENDED)("a health policy recreates a failed node", async () => {
+test("a health policy recreates a failed node", async () => {
   await createCluster("healed", 1);
   const [agent] = agents;
   const spec = join(fleet.root, "health.json");
@@ -392,22 +385,18 @@ test("node deletion waits for its lifecycle hook, and a receiver message is queu
   expect(now.nodes).not.toContain(node_id);
 });
 
-// By default, test/contract/senlin/clusters.test.ts covers this.
-test.runIf(IS_EXTENDED)(
-  "deletes a cluster with attached policies only when configured to detach them",
-  async () => {
-    await createCluster("bound", 1);
-    const properties = { criteria: "OLDEST_FIRST" };
-    await attachPolicy("bound", { type: "senlin.policy.deletion", version: "1.1", properties });
-    const [agent, , other] = agents;
-    const refused = await run("openstack", ["cluster", "delete", "--force", "bound"], loginAt(agent));
-    expect(refused.out + refused.err).toContain("policy(s) attached");
-    await cluster(other, "delete", "--force", "bound");
-    await agent.until("it is gone", async () => {
-      const { json } = await agent.get("/clustering/v1/clusters");
-      return (json?.clusters as unknown[] | undefined)?.length === 0;
-    });
-    expect((await cluster(agent, "list")).out).not.toMatch(row("[^|]+", "bound"));
-    expect((await agent.get("/clustering/v1/nodes")).json).toEqual({ nodes: [] });
-  },
-);
+test("deletes a cluster with attached policies only when configured to detach them", async () => {
+  await createCluster("bound", 1);
+  const properties = { criteria: "OLDEST_FIRST" };
+  await attachPolicy("bound", { type: "senlin.policy.deletion", version: "1.1", properties });
+  const [agent, , other] = agents;
+  const refused = await run("openstack", ["cluster", "delete", "--force", "bound"], loginAt(agent));
+  expect(refused.out + refused.err).toContain("policy(s) attached");
+  await cluster(other, "delete", "--force", "bound");
+  await agent.until("it is gone", async () => {
+    const { json } = await agent.get("/clustering/v1/clusters");
+    return (json?.clusters as unknown[] | undefined)?.length === 0;
+  });
+  expect((await cluster(agent, "list")).out).not.toMatch(row("[^|]+", "bound"));
+  expect((await agent.get("/clustering/v1/nodes")).json).toEqual({ nodes: [] });
+});

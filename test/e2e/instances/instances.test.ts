@@ -8,7 +8,6 @@ import { promisify } from "node:util";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
 
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
-import { IS_EXTENDED } from "#test/support/extended.ts";
 import {
   AUTH,
   formCluster,
@@ -130,38 +129,34 @@ async function abandonHost(host: AgentProcess, asked: AgentProcess): Promise<voi
   expect((await asked.get("/2/instances/gone")).status).toBe(404);
 }
 
-// By default, test/unit/agent/jobs/instance-jobs-leader-failover.test.ts covers this.
-test.runIf(IS_EXTENDED)(
-  "each instance is created exactly once when the leader is killed during creation",
-  async () => {
-    const [leader, other] = await leaderAndOther();
-    const spec = { __version__: 1, mode: "create", os_type: "one", disk_template: "file" };
-    const earlierJobs = new Set((await jobsAt(leader)).map(({ id }) => id));
-    const names = Array.from({ length: COUNT }, (_, i) => `web${i}`);
-    for (const [i, name] of names.entries()) {
-      // Submit sequentially, so that the leader dies while hosts are still creating some instances.
-      if (i === COUNT / 2) void leader.stop("SIGKILL");
-      await other.until(`${name} is asked for`, async () => {
-        const body = { ...spec, instance_name: name, disks: [{ size: 1024 }], nics: [{}] };
-        return (await other.post("/2/instances", body)).status === 200;
-      });
-    }
-    await leader.start();
-    // A request whose response was lost was retried; its second job fails because the instance exists.
-    const jobs = async () => (await jobsAt(other)).filter(({ id }) => !earlierJobs.has(id));
-    await other.until("all jobs have ended", async () =>
-      (await jobs()).every(({ status }) => status === "success" || status === "error"),
-    );
-    expect((await jobs()).filter(({ status }) => status === "success")).toHaveLength(COUNT);
-    for (const name of names)
-      await other.until(`${name} runs`, async () => {
-        return (await other.get(`/2/instances/${name}`)).json?.status === "running";
-      });
-    const began = (await readFile(join(directory, "began"), "utf8")).trim().split("\n");
-    expect(began.filter((name) => name.startsWith("web")).toSorted(), "each was started once").toEqual(names);
-    await deleteAll(other);
-  },
-);
+test("each instance is created exactly once when the leader is killed during creation", async () => {
+  const [leader, other] = await leaderAndOther();
+  const spec = { __version__: 1, mode: "create", os_type: "one", disk_template: "file" };
+  const earlierJobs = new Set((await jobsAt(leader)).map(({ id }) => id));
+  const names = Array.from({ length: COUNT }, (_, i) => `web${i}`);
+  for (const [i, name] of names.entries()) {
+    // Submit sequentially, so that the leader dies while hosts are still creating some instances.
+    if (i === COUNT / 2) void leader.stop("SIGKILL");
+    await other.until(`${name} is asked for`, async () => {
+      const body = { ...spec, instance_name: name, disks: [{ size: 1024 }], nics: [{}] };
+      return (await other.post("/2/instances", body)).status === 200;
+    });
+  }
+  await leader.start();
+  // A request whose response was lost was retried; its second job fails because the instance exists.
+  const jobs = async () => (await jobsAt(other)).filter(({ id }) => !earlierJobs.has(id));
+  await other.until("all jobs have ended", async () =>
+    (await jobs()).every(({ status }) => status === "success" || status === "error"),
+  );
+  expect((await jobs()).filter(({ status }) => status === "success")).toHaveLength(COUNT);
+  for (const name of names)
+    await other.until(`${name} runs`, async () => {
+      return (await other.get(`/2/instances/${name}`)).json?.status === "running";
+    });
+  const began = (await readFile(join(directory, "began"), "utf8")).trim().split("\n");
+  expect(began.filter((name) => name.startsWith("web")).toSorted(), "each was started once").toEqual(names);
+  await deleteAll(other);
+});
 
 test("an instance on shared storage fails over with its disks", async () => {
   const [leader, asked] = await leaderAndOther();

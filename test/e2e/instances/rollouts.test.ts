@@ -14,6 +14,7 @@ import {
 } from "#test/support/fleet/agent-processes.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
 import { printed } from "#test/support/manual/doc-commands.ts";
+import { IS_EXTENDED } from "#test/support/extended.ts";
 
 // Sends requests through a real HAProxy while a scaling group is updated, rolled back and moved. None may fail.
 
@@ -112,7 +113,7 @@ test("an update and its rollback drop no request, and keep the instances on diff
   expect([await request(), await request(), await hosts()]).toEqual(["first", "first", before]);
 });
 
-test.each([
+test.runIf(IS_EXTENDED).each([
   ["broken", "The health check did not pass within 8 s: HTTP 500"],
   ["crashing", "AssertionError"],
 ])("a %s release gets no request, and no instance is stopped for it", async (release, reason) => {
@@ -125,7 +126,7 @@ test.each([
   expect(await group()).toMatchObject({ status: "active", instances });
 });
 
-test("a drain drops no request, even of a group's only instance", async () => {
+test.runIf(IS_EXTENDED)("a drain drops no request, even of a group's only instance", async () => {
   await succeeds(cli.run("scaling-groups", "resize", "farm", "1"));
   const [host] = (await hosts()) as [string];
   expect(await responsesDuring(() => succeeds(cli.run("drain", host)))).toEqual(["first"]);
@@ -133,22 +134,25 @@ test("a drain drops no request, even of a group's only instance", async () => {
   await succeeds(cli.run("undrain", host));
 });
 
-test("restarting the agents one by one, as a package upgrade does, drops no request", async () => {
-  const instances = async () => (await group()).instances.map(({ instance }) => instance);
-  const before = await instances();
-  const restartAll = async () => {
-    for (const agent of agents) {
-      await untilVoters(agents, agents.length);
-      await agent.stop();
-      const other = agents.find((one) => one !== agent) as AgentProcess;
-      await other.until("the agent is missed", async () => {
-        const { json } = await other.get(`/muster/v1/hosts/${agent.name}`);
-        return json.liveness !== "alive";
-      });
-      await agent.start();
-      await vi.waitFor(async () => expect(await group()).toMatchObject({ status: "active" }), LONG);
-    }
-  };
-  expect(await responsesDuring(restartAll)).toEqual(["first"]);
-  expect(await instances()).toEqual(before);
-});
+test.runIf(IS_EXTENDED)(
+  "restarting the agents one by one, as a package upgrade does, drops no request",
+  async () => {
+    const instances = async () => (await group()).instances.map(({ instance }) => instance);
+    const before = await instances();
+    const restartAll = async () => {
+      for (const agent of agents) {
+        await untilVoters(agents, agents.length);
+        await agent.stop();
+        const other = agents.find((one) => one !== agent) as AgentProcess;
+        await other.until("the agent is missed", async () => {
+          const { json } = await other.get(`/muster/v1/hosts/${agent.name}`);
+          return json.liveness !== "alive";
+        });
+        await agent.start();
+        await vi.waitFor(async () => expect(await group()).toMatchObject({ status: "active" }), LONG);
+      }
+    };
+    expect(await responsesDuring(restartAll)).toEqual(["first"]);
+    expect(await instances()).toEqual(before);
+  },
+);

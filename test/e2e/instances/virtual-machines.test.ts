@@ -20,7 +20,6 @@ import {
 import { makeGuest, VM_SKIP_REASON } from "#test/support/instances/vm-guest.ts";
 import { ClusterGuest } from "#test/support/fleet/vm-fixture.ts";
 import { GanetiWebManager } from "#test/support/clients/ganeti-web-manager.ts";
-import { IS_EXTENDED } from "#test/support/extended.ts";
 
 // Tests real VMs in a cluster of three agents. Migration under network faults is covered by
 // test/faults/netns/virtual-machines.test.ts.
@@ -190,22 +189,16 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
       await guest.untilHostsReady();
     });
 
-    // By default, the tests above cover failed migrations, and test/integration/engines/virtual-machines.test.ts
-    // covers the restart after a crash.
-    test.runIf(IS_EXTENDED)(
-      "restarts on its host when the source QEMU is killed during migration",
-      async () => {
-        const { from, to } = await pickHosts();
-        await (await guest.shell()).run("touch /count");
-        const id = await guest.beginMigration(to, "migrating memory");
-        for (const pid of await guest.qemuPids(from)) process.kill(pid, "SIGKILL");
-        await expectStaysOn(from, id);
-        expect(await (await guest.shell()).run("ls /count")).toContain("No such file");
-      },
-    );
+    test("restarts on its host when the source QEMU is killed during migration", async () => {
+      const { from, to } = await pickHosts();
+      await (await guest.shell()).run("touch /count");
+      const id = await guest.beginMigration(to, "migrating memory");
+      for (const pid of await guest.qemuPids(from)) process.kill(pid, "SIGKILL");
+      await expectStaysOn(from, id);
+      expect(await (await guest.shell()).run("ls /count")).toContain("No such file");
+    });
 
-    // By default, the qcow2 test below covers a failover with local disks.
-    test.runIf(IS_EXTENDED)("keeps its disk contents through a failover", async () => {
+    test("keeps its disk contents through a failover", async () => {
       const { to } = await pickHosts();
       const begin = async () => (await guest.shell()).run("head -c 1048576 /dev/vda | md5sum");
       await (await guest.shell()).run("dd if=/dev/urandom of=/dev/vda bs=4096 count=16 conv=fsync");
@@ -347,8 +340,7 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
     await guest.create({ disk_template: "sharedfile", pnode: from.name });
     await guest.whileWriting(() => guest.runJob("migrate", { target_node: to.name }));
     await guest.untilRunningOnlyOn(to);
-    // By default, instances.test.ts covers failover on shared storage, and vm-disk-replication.test.ts fences QEMU.
-    if (IS_EXTENDED) await expectRestartAfterHostLoss(guest, to);
+    await expectRestartAfterHostLoss(guest, to);
     await guest.delete();
   });
 });

@@ -7,7 +7,6 @@ import { promisify } from "node:util";
 
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 
-import { IS_EXTENDED } from "#test/support/extended.ts";
 import { formCluster, MUSTER, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { makeGuest, VM_SKIP_REASON } from "#test/support/instances/vm-guest.ts";
 import { ClusterGuest } from "#test/support/fleet/vm-fixture.ts";
@@ -92,8 +91,7 @@ async function checkMirroring(): Promise<void> {
 /** The VM keeps running when its replica crashes or hangs, then resyncs incrementally. */
 async function crashAndHangReplica(): Promise<void> {
   const { primary, secondary } = await hostsByRole();
-  // By default, the hang covers the resync, and `losePrimaryHostWithStaleReplica` covers detecting a crash.
-  const signals: readonly NodeJS.Signals[] = IS_EXTENDED ? ["SIGKILL", "SIGSTOP"] : ["SIGSTOP"];
+  const signals: readonly NodeJS.Signals[] = ["SIGKILL", "SIGSTOP"];
   for (const signal of signals) {
     const { compared } = await measureResync(
       () =>

@@ -23,7 +23,6 @@ import {
   type Database,
   type Kind,
 } from "#test/support/database-hosts.ts";
-import { IS_EXTENDED } from "#test/support/extended.ts";
 import { RecordingWriter } from "#test/support/instances/recording-writer.ts";
 import { ReleasedAgent } from "#test/support/fleet/released-agent.ts";
 
@@ -201,8 +200,7 @@ const UPGRADE_ORDERS = [
   { before: "redis", after: "tarantool", first: { tarantool: 2, redis: 0 } },
 ];
 
-// By default, one order runs, which upgrades the hosts of both primaries.
-test.each(IS_EXTENDED ? UPGRADE_ORDERS : UPGRADE_ORDERS.slice(0, 1))(
+test.each(UPGRADE_ORDERS)(
   "a rolling upgrade loses no writes with the $before primary's host first and the $after primary's last",
   async ({ first }) => {
     await using cluster = await Cluster.startUnderLoad(first);
@@ -246,8 +244,7 @@ test("upgrading agents during a switchover loses no writes", async () => {
   await expectAgreement(agents);
 });
 
-// By default, the two tests above cover role changes between versions.
-test.runIf(IS_EXTENDED).each(["0.3.0", "0.4.0"] as const)(
+test.each(["0.3.0", "0.4.0"] as const)(
   "agents of 0.2.0, %s and this version switch over and fail over without losing writes",
   async (version) => {
     await using later = await ReleasedAgent.unpack(version);
@@ -269,8 +266,7 @@ test.runIf(IS_EXTENDED).each(["0.3.0", "0.4.0"] as const)(
   },
 );
 
-// By default, test/package/systemd/upgrade-workloads.test.ts covers starting databases on an older release's files.
-test.runIf(IS_EXTENDED)("hosts upgraded while shut down keep their data", async () => {
+test("hosts upgraded while shut down keep their data", async () => {
   await using cluster = await Cluster.startUnderLoad({ tarantool: 0, redis: 1 });
   const { agents, sets, databases } = cluster;
   for (const { ledger } of sets) {

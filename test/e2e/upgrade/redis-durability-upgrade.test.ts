@@ -15,7 +15,6 @@ import {
   untilJobSucceeds,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
-import { IS_EXTENDED } from "#test/support/extended.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
 import { mentioned } from "#test/support/manual/doc-commands.ts";
 import { RecordingWriter } from "#test/support/instances/recording-writer.ts";
@@ -45,8 +44,7 @@ async function startBalancer({ root, agents }: TestFleet, { name, nodes }: Datab
   return address;
 }
 
-// By default, test/unit/shared/registry/direct-writes.test.ts covers a database that 0.4.0 has restricted.
-test.each(IS_EXTENDED ? (["0.3.0", "0.4.0"] as const) : (["0.3.0"] as const))(
+test.each(["0.3.0", "0.4.0"] as const)(
   "a `safe` Redis from %s loses no writes in an upgrade, and treats direct writes as before",
   async (version) => {
     await using released = await ReleasedAgent.unpack(version);

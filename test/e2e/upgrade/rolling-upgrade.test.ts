@@ -143,8 +143,7 @@ describe.runIf(IS_EXTENDED).each(OLDEST_AND_NEWEST)("upgrading from %s, the lead
   }
 });
 
-// By default, redis-durability-upgrade.test.ts and job-planning-upgrade.test.ts cover agents of 0.4.0.
-const VERSIONS = IS_EXTENDED ? OLDEST_AND_NEWEST : OLDEST_AND_NEWEST.slice(0, 1);
+const VERSIONS = IS_EXTENDED ? OLDEST_AND_NEWEST : OLDEST_AND_NEWEST.slice(-1);
 
 describe.each(VERSIONS)("upgrading from %s, the leader first, with a long mixed-version phase", (version) => {
   useRelease(version);

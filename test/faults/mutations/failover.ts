@@ -4,11 +4,10 @@ const ELECTION = "shared/databases/ha/election.ts";
 const POSITION = "shared/databases/ha/data-position.ts";
 const BY_DATA = "compareData(b, a)";
 
-/** Election faults that the simulation alone must find. */
+/** Election faults that the simulation alone must find. For a survivor, `--seeds 1000` finds a new regression seed. */
 export const FAILOVER: MutationGroup = {
   area: "failover",
   tests: ["test/sim/databases/failover.test.ts"],
-  seeds: 1000,
   mutations: [
     {
       name: "a Redis that kept running wins against later writes on another's disk",

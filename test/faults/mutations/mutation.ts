@@ -6,9 +6,7 @@ export interface Mutation {
 
 export interface MutationGroup {
   readonly area: string;
-  /** repo-relative test files or directories, all run by `npm test` */
+  /** repo-relative test files or directories, all run by `.ci/run` */
   readonly tests: readonly string[];
-  /** Seeds per simulation, if the default is too few. */
-  readonly seeds?: number;
   readonly mutations: readonly Mutation[];
 }

@@ -60,7 +60,7 @@ function classify({ testResults: files, numPassedTests }: JsonTestResults, exitC
   return { status: numPassedTests > 0 ? "passed" : "error", detail: `${numPassedTests} tests passed` };
 }
 
-async function runTests(copy: string, { tests, seeds = 100 }: MutationGroup): Promise<Result> {
+async function runTests(copy: string, { tests }: MutationGroup): Promise<Result> {
   const report = join(copy, "mutation-report.json");
   await rm(report, { force: true });
   interrupt.signal.throwIfAborted();
@@ -79,7 +79,13 @@ async function runTests(copy: string, { tests, seeds = 100 }: MutationGroup): Pr
   ];
   const child = spawn(process.execPath, args, {
     cwd: copy,
-    env: { ...process.env, SIM_SEEDS: options.seeds ?? String(seeds) },
+    // By default, only the tests and seeds of .ci/run count.
+    env: {
+      ...process.env,
+      MUSTER_TEST_SET: "quick,slow",
+      MUSTER_TEST_EXTENDED: "",
+      SIM_SEEDS: options.seeds,
+    },
     stdio: "ignore",
     // A separate process group, so that the workers can be killed with it.
     detached: true,

@@ -5,7 +5,7 @@ import { scenario } from "./scenario.ts";
 // An acknowledged write must survive a crash of any minority of agents at any moment.
 
 // By default, test/e2e/cluster/linearizability.test.ts and test/sim/cluster/cluster.test.ts cover this.
-scenario("acknowledged writes survive kill -9 at random moments under load", "extended", async (harness) => {
+scenario("acknowledged writes survive kill -9 at random moments under load", "short", async (harness) => {
   await harness.startCluster(3);
   const load = await harness.startLoad();
   for (let round = 0; round < 4; round += 1) {

@@ -2,7 +2,6 @@ import { expect, test } from "vitest";
 
 import { Prng } from "#shared/lib/prng.ts";
 import { KINDS, type Kind } from "#test/support/database-hosts.ts";
-import { IS_EXTENDED } from "#test/support/extended.ts";
 
 import { randomSteps, type Step } from "./databases/faults.ts";
 import { runFaultScenario } from "./databases/fault-scenario.ts";
@@ -58,11 +57,7 @@ const COMMON_FAULTS = [
   "power cut of all",
 ] as const;
 
-// By default, test/faults/netns/workload-partition.test.ts and test/sim/databases/failover.test.ts cover fast mode.
-const testedModes: readonly DurabilityMode[] =
-  IS_EXTENDED || process.env["MUSTER_NETNS"] !== "short" ? DURABILITY_MODES : ["safe"];
-
-test.skipIf(reason !== null || requestedSeeds !== undefined).each(testedModes)(
+test.skipIf(reason !== null || requestedSeeds !== undefined).each(DURABILITY_MODES)(
   "replica sets in %s mode survive each common fault on the primary's host",
   async (promise) => {
     const steps = COMMON_FAULTS.map((fault, i): Step => ({

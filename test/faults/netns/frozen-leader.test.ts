@@ -30,7 +30,7 @@ async function freezeLeader(harness: NetnsHarness, load: Load, forMs: number): P
 // By default, test/e2e/cluster/linearizability.test.ts and test/sim/cluster/cluster.test.ts cover this.
 scenario(
   "SIGSTOP of the leader for 6 s causes no stale linearizable read or stale commit",
-  "extended",
+  "short",
   async (harness) => {
     await harness.startCluster(3);
     await freezeLeader(harness, await harness.startLoad(), 6000);

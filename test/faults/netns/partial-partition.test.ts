@@ -10,7 +10,7 @@ import { scenario } from "./scenario.ts";
 // By default, test/unit/shared/cluster/consensus/edge-cases-election.test.ts covers this.
 scenario(
   "leadership is stable when a follower cannot receive or the leader cannot send",
-  "extended",
+  "short",
   async (harness) => {
     const agents = await harness.startCluster(3);
     const load = await harness.startLoad();

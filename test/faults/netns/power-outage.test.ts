@@ -54,6 +54,7 @@ scenario(
 scenario("recovers from a full power outage with all hosts at new addresses", "long", async (harness) => {
   const agents = await harness.startCluster(3);
   const load = await harness.startLoad();
+  for (const { env } of agents) env["MUSTER_MESH_BEACON"] = "on";
   await powerCut(harness, agents);
   await untilRecovered(harness, load);
 });

@@ -6,7 +6,6 @@ import { expect, test } from "vitest";
 
 import { Prng } from "#shared/lib/prng.ts";
 import { appendResult } from "#test/faults/histories/run-result.ts";
-import { IS_EXTENDED } from "#test/support/extended.ts";
 
 import { NetnsHarness } from "./harness.ts";
 import { checkConsistency } from "./consistency-check.ts";
@@ -27,18 +26,16 @@ const short = process.env["MUSTER_NETNS"] === "short";
  * Defines a fault test on real processes and a real network. The body starts a load, injects and heals faults, and may
  * return notes for the report. Every agent must then hold every acknowledged write exactly once.
  *
- * @param set `short` tests form the set run on every change, which `extended` tests join under `IS_EXTENDED`. `long`
- * tests are skipped in that set.
+ * @param set `long` tests run only with `npm run test:netns`.
  */
 export function scenario(
   name: string,
-  set: "short" | "extended" | "long",
+  set: "short" | "long",
   body: (harness: NetnsHarness) => Promise<string | void>,
 ): void {
   test(name, async (context) => {
     if (reason !== null) context.skip(reason);
-    const isInShortSet = set === "short" || (set === "extended" && IS_EXTENDED);
-    if (short && !isInShortSet) context.skip("not in the short set");
+    if (short && set === "long") context.skip("not in the short set");
     const seed = Number(process.env["MUSTER_SEED"] ?? Math.floor(Math.random() * 2 ** 32));
     await using harness = await NetnsHarness.create(new Prng(seed));
     try {

@@ -1,7 +1,6 @@
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 
 import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
-import { IS_EXTENDED } from "#test/support/extended.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 import { RedisClient, TarantoolClient, type TestClient } from "./database-clients.ts";
 import { SET, TestHosts, type TestHost } from "./database-hosts-fixture.ts";
@@ -33,7 +32,7 @@ describe.each([
   afterAll(() => stack.disposeAsync(), 60_000);
 
   test("accepts writes beyond the lease duration", async () => {
-    const untilMs = performance.now() + (IS_EXTENDED ? 3 : 2) * ENGINE_LEASE_MS;
+    const untilMs = performance.now() + 3 * ENGINE_LEASE_MS;
     for (let n = 0; performance.now() < untilMs; n += 1)
       await client.write(primary.address, `more-${n}`, "x");
   });

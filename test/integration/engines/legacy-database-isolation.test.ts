@@ -3,7 +3,6 @@ import { expect, test, vi } from "vitest";
 import { readPidFile } from "#agent/host/supervision/pid-file.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 import { FakeSystemdUnits } from "#test/support/fake-systemd-units.ts";
-import { IS_EXTENDED } from "#test/support/extended.ts";
 import { RedisClient, TarantoolClient } from "./database-clients.ts";
 import { TestHosts, type TestHost } from "./database-hosts-fixture.ts";
 
@@ -13,9 +12,7 @@ const ENGINES = [
   ["redis", async () => new RedisClient(APPLICATION)],
 ] as const;
 
-// By default, the Tarantool variant and test/unit/shared/databases/plans/legacy-process-isolation.test.ts cover
-// this.
-test.each(ENGINES.filter(([engine]) => IS_EXTENDED || engine === "tarantool"))(
+test.each(ENGINES)(
   "%s databases running as the agent's user are isolated one at a time without losing writes",
   async (engine, makeClient) => {
     using units = new FakeSystemdUnits();

@@ -13,7 +13,6 @@ import { LeaseExpiry, redisStateFile } from "#agent/databases/engines/redis/driv
 import { runWatchdog } from "#agent/databases/engines/redis/watchdog/process.ts";
 import { readOutputTail } from "#agent/host/supervision/output-log.ts";
 import { ENGINE_LEASE_MS, ENGINE_FENCE_MS } from "#shared/lib/limits.ts";
-import { IS_EXTENDED } from "#test/support/extended.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 import { UnmanagedRedis } from "./unmanaged-redis-fixture.ts";
 import { CLOSED, RedisServer, TESTER } from "./redis-server-fixture.ts";
@@ -22,7 +21,7 @@ const clock = new SystemClock();
 const AT_ONCE = { after: null, timeoutMs: 0 };
 const LONG = { timeout: 30_000 };
 /** How long a load lasts: long enough for the lease to expire if the load blocked its renewal. */
-const LOAD_MS = (IS_EXTENDED ? 4 : 2) * ENGINE_LEASE_MS;
+const LOAD_MS = 4 * ENGINE_LEASE_MS;
 
 let redis: RedisServer;
 let over: AbortController;
@@ -335,6 +334,6 @@ test("without an agent, the watchdog repeatedly disconnects a primary's clients,
   await redis.send(["REPLICAOF", "127.0.0.1", "1"]);
   const stays = client();
   // Prove that nothing happens when the next disconnection is due.
-  await pause(IS_EXTENDED ? 12_000 : 5000);
+  await pause(12_000);
   expect(stays.closed).toBe(false);
 });

@@ -9,7 +9,6 @@ import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 import { writeEverywhere } from "#test/support/fleet/split-brain-check.ts";
-import { IS_EXTENDED } from "#test/support/extended.ts";
 import { SET, TestHosts, type TestHost } from "./database-hosts-fixture.ts";
 import { UnmanagedRedis } from "./unmanaged-redis-fixture.ts";
 import { TarantoolClient, RedisClient, type TestClient } from "./database-clients.ts";
@@ -305,8 +304,7 @@ test("a Redis with existing data keeps it and reports why it cannot join", async
 
 // These tests overlap, because each mostly waits for the agent's timeouts.
 describe.concurrent("a frozen database", () => {
-  // By default, "a primary that does not answer any more is replaced" covers a Redis that hangs.
-  test.for(ENGINES.filter((engine) => IS_EXTENDED || engine === "tarantool"))(
+  test.for(ENGINES)(
     "a %s replica that hangs is restarted",
     { timeout: 150_000 },
     async (engine, { expect }) => {

@@ -6,8 +6,6 @@ import { promisify } from "node:util";
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
-import { IS_EXTENDED } from "#test/support/extended.ts";
-
 import { SystemdHosts } from "./hosts.ts";
 import { NAMES, untilAlive } from "./wait-for-members.ts";
 import { builtPackage, ROOT } from "./package-setup.ts";
@@ -67,7 +65,6 @@ describe.skipIf(deb === "")("Ansible role", () => {
     expect([first, second]).toEqual([0, 0]);
     expect(third).toBeGreaterThan(0);
     await untilAlive(hosts, 3);
-    // By default, the second run shows idempotence, for both the first host and a joined one.
-    if (IS_EXTENDED) expect(await runPlaybook(NAMES)).toEqual([0, 0, 0]);
+    expect(await runPlaybook(NAMES)).toEqual([0, 0, 0]);
   });
 });

@@ -2,7 +2,6 @@ import { basename } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, onTestFailed, test } from "vitest";
 
-import { IS_EXTENDED } from "#test/support/extended.ts";
 import { mentioned, printed } from "#test/support/manual/doc-commands.ts";
 
 import { REDIS_PIDS, SystemdHosts } from "./hosts.ts";
@@ -104,8 +103,7 @@ describe.skipIf(deb === "")("Debian package", () => {
     await untilAlive(hosts, 3);
   });
 
-  // By default, test/package/systemd/getting-started.test.ts covers the reboot of a cluster member.
-  test.runIf(IS_EXTENDED)("keeps the cluster intact through a reboot of each host", async () => {
+  test("keeps the cluster intact through a reboot of each host", async () => {
     for (const name of NAMES) {
       await hosts.reboot(name);
       await untilAlive(hosts, 3);

@@ -4,8 +4,6 @@ import { basename, join } from "node:path";
 
 import { expect, test } from "vitest";
 
-import { IS_EXTENDED } from "#test/support/extended.ts";
-
 import { SystemdHosts } from "./hosts.ts";
 import { packReleased } from "./old-package.ts";
 import { restartUnitsScript, uncompressedPackage } from "./package-setup.ts";
@@ -36,8 +34,7 @@ const UNTIL_SERVED = `for host in ${NAMES.join(" ")}; do curl -sf --retry 60 --r
 const UNTIL_MORE_REQUESTS =
   "n=$(wc -l </srv/statuses); while [ $(wc -l </srv/statuses) -lt $((n + 100)) ]; do sleep 0.1; done";
 
-// upgrade-workloads.test.ts also upgrades from 0.3.0.
-const VERSIONS = IS_EXTENDED ? (["0.4.0", "0.3.0"] as const) : (["0.4.0"] as const);
+const VERSIONS = ["0.4.0", "0.3.0"] as const;
 
 test.skipIf(deb === "").each(VERSIONS)(
   "an upgrade from %s, and then of the current package, drops no request, and its units survive a restart",

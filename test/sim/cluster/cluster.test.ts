@@ -2,7 +2,7 @@ import { createHash } from "node:crypto";
 
 import { expect, test } from "vitest";
 
-import { IS_CONTINUATION, oncePerSeed, selectSeeds } from "#test/sim/seeds.ts";
+import { oncePerSeed, selectSeeds } from "#test/sim/seeds.ts";
 import { ClusterSimulation } from "./simulation.ts";
 
 // Goal: a cluster loses no acknowledged write under host, disk, clock and network faults, and recovers on its own.
@@ -39,22 +39,19 @@ test.each(seeds)("the cluster recovers without losing acknowledged writes (SIM_S
   simulate(seed),
 );
 
-test.skipIf(IS_CONTINUATION).each([1, 2, 3])(
-  "the same seed produces an identical trace (seed %i)",
-  async (seed) => {
-    const hashes: string[] = [];
-    for (let i = 0; i < 2; i += 1) {
-      const hash = createHash("sha256");
-      await run(seed, { trace: (line) => void hash.update(line) });
-      hashes.push(hash.digest("hex"));
-    }
-    expect(hashes[1]).toBe(hashes[0]);
-  },
-);
+test.each([1, 2, 3])("the same seed produces an identical trace (seed %i)", async (seed) => {
+  const hashes: string[] = [];
+  for (let i = 0; i < 2; i += 1) {
+    const hash = createHash("sha256");
+    await run(seed, { trace: (line) => void hash.update(line) });
+    hashes.push(hash.digest("hex"));
+  }
+  expect(hashes[1]).toBe(hashes[0]);
+});
 
 // Seeds that exposed agent bugs, each also covered by a unit test. They may no longer reproduce the scenario, since any
 // change to the agent or the simulation alters a seed's run.
-test.skipIf(IS_CONTINUATION).each([
+test.each([
   [23, "an uncommitted tail meets the end of what the leader has compacted"],
   [35, "a fenced agent shows what it holds until it has left"],
   [102, "a leader's clock is set ahead by an hour: keys of idempotency live on"],

@@ -1,13 +1,12 @@
 import { expect, test } from "vitest";
 
-import { IS_CONTINUATION } from "#test/sim/seeds.ts";
 import { LargeClusterSimulation } from "./large-cluster-simulation.ts";
 
 // Simulates a cluster too large for a full mesh. `npm run sim:crowd` runs the scenario at any size.
 
 const SIZE = 40;
 
-test.skipIf(IS_CONTINUATION).each([1, 2])(
+test.each([1, 2])(
   "a large cluster forms and recovers from a power outage without a full mesh (seed %i)",
   async (seed) => {
     using sim = new LargeClusterSimulation(seed);

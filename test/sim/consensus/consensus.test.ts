@@ -7,7 +7,7 @@ import { ConsensusSimulation } from "./simulation.ts";
 // figure 3.2 of the dissertation, loses no acknowledged write, serves no stale read, and recovers once healed.
 // Method: the real core runs in a deterministic simulation. SIM_SEEDS=n runs n seeds, and SIM_SEED=k replays one.
 
-const seeds = selectSeeds(500);
+const seeds = selectSeeds(500, 100);
 const counts = new Map<string, number>();
 
 const simulate = oncePerSeed((seed) => {

@@ -10,6 +10,9 @@ import { FailoverSimulation } from "./simulation.ts";
 const TRACE_LINES = 40;
 /** Seeds of rare situations. They hold only as long as the simulation draws the same random numbers. */
 const RARE_SEEDS = [
+  15, // A restarted Tarantool cannot accept writes, and must not be elected.
+  52, // A Redis that has forgotten its position competes with one that has the writes.
+  714, // The checkpoints of a safe Redis are only lower bounds.
   8332, // A replica with a hung agent gets a new term's writes through the former primary, until an outage.
   20_042, // An agent restarts after it could not save its new term on a full disk.
   28_486, // An outage leaves both replicas empty, in the middle of their full syncs.
@@ -29,7 +32,7 @@ async function simulate(seed: number) {
   return { violations: await sim.run(), trace: sim.world.trace };
 }
 
-test.each([...selectSeeds(1000), ...RARE_SEEDS])(
+test.each([...new Set([...selectSeeds(1000), ...RARE_SEEDS])])(
   "a replica set survives faults (SIM_SEED=%i)",
   async (seed) => {
     const { violations, trace } = await simulate(seed);

@@ -1,6 +1,5 @@
 import { describe, expect, test } from "vitest";
 
-import { IS_CONTINUATION } from "#test/sim/seeds.ts";
 import { measure, lossy, type Crash } from "./measurements.ts";
 import { PlainSwim } from "./plain-swim.ts";
 import { MembershipSimulation, type MembershipProtocol } from "./simulation.ts";
@@ -10,7 +9,7 @@ import { MembershipSimulation, type MembershipProtocol } from "./simulation.ts";
 
 const SEEDS = [1, 2, 3, 4];
 
-describe.skipIf(IS_CONTINUATION)("a host failure in a cluster of 100", () => {
+describe("a host failure in a cluster of 100", () => {
   test.each(SEEDS)("is detected by all within 10 s, or 3 s if connections close (SIM_SEED=%i)", (seed) => {
     const { silent, closed } = measure({ seed, size: 100, lossRatio: 0 });
     expect(silent.allMs).toBeLessThanOrEqual(10_000);
@@ -29,7 +28,7 @@ describe.skipIf(IS_CONTINUATION)("a host failure in a cluster of 100", () => {
   );
 });
 
-test.skipIf(IS_CONTINUATION)("an idle agent sends only probes and acks, regardless of cluster size", () => {
+test("an idle agent sends only probes and acks, regardless of cluster size", () => {
   const idle = [10, 40, 160].map((size) => measure({ seed: 1, size, lossRatio: 0 }));
   for (const { idleMessages, idleBytes } of idle) {
     expect(Math.abs(idleMessages - 2)).toBeLessThan(0.05);
@@ -37,7 +36,7 @@ test.skipIf(IS_CONTINUATION)("an idle agent sends only probes and acks, regardle
   }
 });
 
-test.skipIf(IS_CONTINUATION).each([1, 2, 3])(
+test.each([1, 2, 3])(
   "none of 20 agents is marked dead in ten minutes of stalls up to 1.5 s (SIM_SEED=%i)",
   (seed) => {
     const sim = new MembershipSimulation(seed, 20, { ...lossy(0), delayMsMax: 200 });
@@ -61,7 +60,7 @@ test.skipIf(IS_CONTINUATION).each([1, 2, 3])(
   },
 );
 
-describe.skipIf(IS_CONTINUATION)("slow members (Lifeguard, section V)", () => {
+describe("slow members (Lifeguard, section V)", () => {
   const SIZE = 100;
   const RUN_MS = 50_000;
 

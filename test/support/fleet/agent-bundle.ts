@@ -1,5 +1,5 @@
 import { execFile } from "node:child_process";
-import { mkdtemp, rm } from "node:fs/promises";
+import { chmod, cp, mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { promisify } from "node:util";
@@ -20,6 +20,15 @@ export class Bundle implements AsyncDisposable {
   static async make(root = ROOT): Promise<Bundle> {
     const dir = await mkdtemp(join(tmpdir(), "muster-bundle-"));
     await run(process.execPath, [BUNDLER, "--out", dir], { cwd: root });
+    return new Bundle(dir);
+  }
+
+  /** Copies this checkout's bundle, which is rebuilt only if the sources have changed. */
+  static async current(): Promise<Bundle> {
+    await run(process.execPath, ["packaging/refresh-bundle.ts"], { cwd: ROOT });
+    const dir = await mkdtemp(join(tmpdir(), "muster-bundle-"));
+    await cp(join(ROOT, "build"), dir, { recursive: true });
+    await chmod(dir, 0o755); // Some tests run agents as another user.
     return new Bundle(dir);
   }
 

@@ -11,7 +11,7 @@ import { Bundle } from "./agent-bundle.ts";
 /** Bundles the agent once for all test projects that run agents. Starting from source takes twice as long. */
 export default async function setUpBundle(): Promise<(() => Promise<void>) | undefined> {
   if (process.env["MUSTER_TEST_MAIN"] !== undefined) return undefined;
-  const bundle = await Bundle.make();
+  const bundle = await Bundle.current();
   process.env["MUSTER_TEST_MAIN"] = bundle.main;
   process.env["MUSTER_TEST_COMPILED"] = bundle.compiled;
   const file = join(bundle.dir, "hardware.json");

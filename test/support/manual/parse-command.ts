@@ -29,6 +29,17 @@ export function parseCommand(words: readonly string[], program = musterCommand()
   }
 }
 
+let lenient: Command | undefined;
+
+function lenientProgram(): Command {
+  const program = musterCommand();
+  for (const option of allCommands(program).flatMap(({ options }) => options)) {
+    option.makeOptionMandatory(false);
+    if (option.required) Object.assign(option, { required: false, optional: true });
+  }
+  return program;
+}
+
 const OMISSIONS = new Set(["commander.missingArgument", "commander.help"]);
 const PLACEHOLDER = /'[A-Z_]+' is invalid/;
 
@@ -43,12 +54,7 @@ export function validateQuotedCommand(words: readonly string[]): string | null {
       ? (outcome.problems.find((text) => text.startsWith("--")) ?? null)
       : null;
   }
-  const program = musterCommand();
-  for (const option of allCommands(program).flatMap(({ options }) => options)) {
-    option.makeOptionMandatory(false);
-    if (option.required) Object.assign(option, { required: false, optional: true });
-  }
-  const { error } = parseCommand(words, program);
+  const { error } = parseCommand(words, (lenient ??= lenientProgram()));
   return error === null || OMISSIONS.has(error.code) || PLACEHOLDER.test(error.message)
     ? null
     : error.message;

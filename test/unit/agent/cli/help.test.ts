@@ -7,7 +7,8 @@ import { helpText } from "#agent/config/help-text.ts";
 import { parseCommand, validateQuotedCommand } from "#test/support/manual/parse-command.ts";
 
 const program = musterCommand();
-const parse = (line: string) => parseCommand(line.split(" ").slice(1));
+const parser = musterCommand();
+const parse = (line: string) => parseCommand(line.split(" ").slice(1), parser);
 const examplesIn = (help: string) => help.split(/^Examples?:$/m)[1]?.match(/(?<=^ {2})muster .*/gm) ?? [];
 
 test("every top-level command is in exactly one group", () => {

@@ -20,7 +20,7 @@ let api: FakeApi;
 let issues: IssueList;
 beforeEach(async () => {
   api = new FakeApi();
-  await api.createCluster("my.cluster", "a");
+  await api.createCluster({ host: "a" });
   for (const to of [2, 3]) await submit({ type: "level.raise", to });
   await api.addMember(B, "b");
   for (const peer of [A, B]) reportFrom(peer, {});

@@ -132,7 +132,7 @@ test("shows an error by its message, and a defect with one line per stack frame"
   const [expected, defect, frame] = log.recent.read({ lines: 2, cursor: "" }).text.split("\n");
   expect(expected).toMatch(/ WARN expected err="connect ECONNREFUSED"$/);
   expect(defect).toMatch(/ WARN defect err="TypeError: boom"$/);
-  expect(frame).toMatch(/^ {4}at .*logger\.test\.ts:\d+/);
+  expect(frame).toMatch(/^ {4}at .*logger\.test\.ts\S*:\d+/);
 });
 
 test("logs an error's type, stack and cause", async () => {

@@ -1,0 +1,120 @@
+import { globSync } from "node:fs";
+
+// Which test files run when. Patterns are relative to test/, without `.test.ts`. docs/DEVELOPING.md has the time limits.
+
+/** Tests that need only Node. */
+const NODE_ONLY = ["{unit,tidy,contract,sim}/**/*", "e2e/cluster/cluster"];
+
+/** Those of them that take too long for `npm test`: sweeps, simulations, large data, and many child processes. */
+const SLOW = [
+  "contract/cluster/*",
+  "contract/native/{dashboard-live-stream,events,issue-remedies}",
+  "contract/orchestrator/{cli-staged-changes,random-sequences}",
+  "contract/server/{blocking-reads,certificate,certificate-chain,data-loss-checks,openapi}",
+  "sim/{cluster,consensus,databases,registry}/*",
+  "sim/instances/{instances,elastic-concurrency}",
+  "sim/membership/scale",
+  "tidy/{doc-commands,node-version,vocabulary}",
+  "unit/agent/api/tls/cluster-ca",
+  "unit/agent/cli/{commands,help}",
+  "unit/agent/cluster/backup/backup-directory",
+  "unit/agent/cluster/bootstrap/actions/{join-cluster,recover-cluster,recover-cluster-timers}",
+  "unit/agent/cluster/membership/{host-facts-gossip,large-cluster}",
+  "unit/agent/cluster/registry/{bounded-growth,random-faults,registry-suite,health/consistency-checker}",
+  "unit/agent/cluster/store/{corruption,lost-writes,power-cuts,recovery,store-scrubber,store-suite}",
+  "unit/agent/cluster/store/{format-migrations,journaled-writer,purge-deleted-data,write-ahead-journal}",
+  "unit/agent/host/inventory/facts-collector",
+  "unit/agent/instances/storage/{archives/extractor,disks/disk-store-interface}",
+  "unit/agent/privileged/copy-volume",
+  "unit/agent/services/{many-services,service-manager}",
+  "unit/shared/cluster/voters/voter-planning-properties",
+  "unit/shared/databases/{ha/failsafe-lease,proxy/read-only-filters}",
+  "unit/shared/instances/disk-replicas",
+];
+
+const DRIVERS = [
+  "integration/engines/{redis-driver,redis-proxy,managed-redis,tarantool-driver,managed-tarantool}",
+  "integration/engines/{instance-drivers,process-supervisor}",
+  "integration/mesh/transport-suite",
+];
+
+const JOURNEYS = [
+  "e2e/clients/{bootstrap-scripts,orchestrator-api,ganeti-clients,openstack-clients}",
+  "e2e/databases/{sentinel,database-restore}",
+  "e2e/instances/rollouts",
+  "e2e/dashboard/dashboard",
+  "e2e/upgrade/rolling-upgrade",
+];
+
+const VM_AND_CONTAINERS = [
+  "integration/engines/{containers,virtual-machines}",
+  "package/systemd/{vms-and-containers,lvm-volumes}",
+];
+const INSTANCE_DRIVERS = ["integration/engines/{*instance*,elastic-*,haproxy-*,os-definitions,process-*}"];
+const VM_JOURNEYS = ["{e2e/instances,faults/netns}/{virtual-machines,vm-*,container-*}"];
+
+function files(patterns: readonly string[], except: readonly string[] = []): string[] {
+  const expand = (some: readonly string[]): string[] =>
+    some.flatMap((pattern) => {
+      const found = globSync(`${pattern}.test.ts`, { cwd: import.meta.dirname });
+      if (found.length === 0) throw new Error(`test/selection.ts: no test matches ${pattern}`);
+      return found;
+    });
+  return [...new Set(expand(patterns)).difference(new Set(expand(except)))].map((file) => `test/${file}`);
+}
+
+/** The steps of `.ci/run`. `quick` is `npm test`. */
+export const LANDING_SETS = {
+  quick: () => files(NODE_ONLY, SLOW),
+  slow: () => files(SLOW),
+  journeys: () => files([...DRIVERS, ...JOURNEYS]),
+  hosts: () => files(["package/systemd/getting-started", "faults/netns/partition"]),
+};
+
+/** The areas of `npm run test:extended`. A file may be in several. */
+export const AREAS = {
+  cluster: () =>
+    files(
+      [
+        "sim/{cluster,consensus,membership,registry}/*",
+        "integration/mesh/*",
+        "e2e/cluster/*",
+        "faults/netns/*",
+      ],
+      ["faults/netns/{database*,instance-*,workload-*,virtual-machines}"],
+    ),
+  databases: () =>
+    files(
+      ["{sim,e2e}/databases/*", "integration/engines/*", "{faults/netns,package/systemd}/database*"],
+      [...INSTANCE_DRIVERS, ...VM_AND_CONTAINERS],
+    ),
+  instances: () =>
+    files(
+      [
+        "{sim,e2e}/instances/*",
+        ...INSTANCE_DRIVERS,
+        "integration/programs/*",
+        "{faults/netns,package/systemd}/{instance,workload}*",
+      ],
+      VM_JOURNEYS,
+    ),
+  guests: () => files([...VM_AND_CONTAINERS, ...VM_JOURNEYS]),
+  apis: () => files(["e2e/clients/*", "integration/programs/*"]),
+  dashboard: () => files(["e2e/dashboard/*"]),
+  manual: () => files(["e2e/manual/*", "package/systemd/getting-started"]),
+  upgrades: () => files(["e2e/upgrade/*", "{integration/engines,package/systemd}/*upgrade*"]),
+  package: () => files(["package/systemd/*"], [...VM_AND_CONTAINERS, "package/systemd/*upgrade*"]),
+};
+
+/** Returns the files of the named sets and areas; without names, all test files. */
+export function selectTests(names: readonly string[]): ReadonlySet<string> {
+  if (names.length === 0) return new Set(files(["**/*"]));
+  const known = new Map(Object.entries({ ...LANDING_SETS, ...AREAS }));
+  return new Set(
+    names.flatMap((name) => {
+      const select = known.get(name);
+      if (select === undefined) throw new Error(`test/selection.ts has no set named ${name}`);
+      return select();
+    }),
+  );
+}
