@@ -10,14 +10,13 @@ type Level = "trace" | "debug" | "info" | "warn" | "error";
 export class RequestLog implements FastifyBaseLogger {
   readonly level = "info";
   readonly #make: () => Log;
-  #log: Log | null = null;
 
   constructor(make: () => Log) {
     this.#make = make;
   }
 
   child(fields: Record<string, unknown>): RequestLog {
-    return new RequestLog(() => this.#get().child(fields));
+    return new RequestLog(() => this.#make().child(fields));
   }
 
   trace(first: unknown, text?: unknown): void {
@@ -48,14 +47,10 @@ export class RequestLog implements FastifyBaseLogger {
     // Fastify requires this no-op log level.
   }
 
-  #get(): Log {
-    return (this.#log ??= this.#make());
-  }
-
   #write(level: Level, first: unknown, text: unknown): void {
     const fields = typeof first === "object" && first !== null ? first : {};
     const message = typeof text === "string" ? text : typeof first === "string" ? first : "";
-    this.#get()[level](fields, message);
+    this.#make()[level](fields, message);
   }
 }
 
