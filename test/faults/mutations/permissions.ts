@@ -59,8 +59,8 @@ export const PERMISSIONS: MutationGroup = {
       edits: [
         {
           file: "agent/privileged/systemd-units.ts",
-          find: "...COMMON_PROPERTIES,",
-          put: '...COMMON_PROPERTIES.filter((one) => one !== "NoNewPrivileges=yes"),',
+          find: "...PROGRAM_PROPERTIES,",
+          put: '...PROGRAM_PROPERTIES.filter((one) => one !== "NoNewPrivileges=yes"),',
         },
       ],
     },
