@@ -110,6 +110,20 @@ describe.skipIf(deb === "")("Debian package", () => {
     }
   });
 
+  test("refuses to run as a trial agent", async () => {
+    const settings = { trial: "on", api_listen: ["https://127.0.0.1:9443"], mesh_listen: ["127.0.0.1:9444"] };
+    const output = await hosts.run(
+      "h3",
+      `cp /etc/muster/muster.json /srv/valid.json
+       echo '${JSON.stringify(settings)}' > /etc/muster/muster.json
+       systemctl restart muster || true
+       systemctl show muster --property=ActiveState; journalctl --sync; journalctl -u muster -p err
+       cp /srv/valid.json /etc/muster/muster.json; systemctl start muster`,
+    );
+    expect(output).toMatch(/ActiveState=failed[^]*always isolates programs/);
+    await untilAlive(hosts, 3);
+  });
+
   test("reports invalid settings and does not restart", async () => {
     const output = await hosts.run(
       "h2",

@@ -3,6 +3,7 @@ cluster:
 images:
   hello:
     file: hello.mjs
+    command: [/usr/bin/env, node, /run/image/hello.mjs]
 scaling_groups:
   hello:
     image: hello

@@ -1,4 +1,3 @@
-#!/usr/bin/env node
 // To release a new version, change this file and apply cluster.yaml again.
 import { createServer } from "node:http";
 
