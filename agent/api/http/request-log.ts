@@ -10,6 +10,7 @@ type Level = "trace" | "debug" | "info" | "warn" | "error";
 export class RequestLog implements FastifyBaseLogger {
   readonly level = "info";
   readonly #make: () => Log;
+  #log: Log | null = null;
 
   constructor(make: () => Log) {
     this.#make = make;
@@ -50,7 +51,7 @@ export class RequestLog implements FastifyBaseLogger {
   #write(level: Level, first: unknown, text: unknown): void {
     const fields = typeof first === "object" && first !== null ? first : {};
     const message = typeof text === "string" ? text : typeof first === "string" ? first : "";
-    this.#make()[level](fields, message);
+    (this.#log ??= this.#make())[level](fields, message);
   }
 }
 
