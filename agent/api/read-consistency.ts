@@ -6,7 +6,13 @@ import { disconnectSignal } from "#agent/api/http/client-disconnect.ts";
 import type { Queries } from "./ports.ts";
 import { requireMatch, entityTag, isNotModified } from "#agent/api/http/conditional-requests.ts";
 import { takeReadOptions, type ReadOptions } from "#agent/api/http/read-consistency-params.ts";
-import { lastChange, readScopeOf, etagVersionOf, type ReadScope } from "./route-registry-dependencies.ts";
+import {
+  lastChange,
+  readScopeOf,
+  etagVersionOf,
+  targetVersionOf,
+  type ReadScope,
+} from "./route-registry-dependencies.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -67,7 +73,7 @@ export function registerReads(
     request.readIndex = registry.state.index;
     const scope = readScopeOf(request);
     const version = scope === null ? null : etagVersionOf(registry.state, scope);
-    const tag = entityTag(app.history, version);
+    const tag = entityTag(app.history, version, targetVersionOf(registry.state, request));
     request.etag = tag;
     if (tag === null) return done();
     requireMatch(request, tag);

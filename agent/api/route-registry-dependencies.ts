@@ -1,5 +1,6 @@
 import type { FastifyRequest } from "fastify";
 
+import { versionOf } from "#shared/registry/record-versions.ts";
 import type { Topic } from "#shared/registry/tables.ts";
 import { versionKey, type RegistryState } from "#shared/registry/state.ts";
 
@@ -33,6 +34,17 @@ export function lastChange(state: Readonly<RegistryState>, scope: ReadScope): nu
 export function etagVersionOf(state: Readonly<RegistryState>, scope: ReadScope): number | null {
   if (scope.kind === "record") return versionOfRecord(state, scope);
   return scope.hasLiveData ? null : lastChange(state, scope);
+}
+
+/** Returns the version of the `target` that a read's route declares; null if it declares none. */
+export function targetVersionOf(
+  state: Readonly<RegistryState>,
+  { routeOptions, params }: FastifyRequest,
+): number | null {
+  const { shows } = routeOptions.config;
+  if (shows === undefined || !("target" in shows)) return null;
+  const { topic, id } = shows.target(params as Readonly<Record<string, string>>, state);
+  return versionOf(state, topic, id);
 }
 
 function versionOfRecord(

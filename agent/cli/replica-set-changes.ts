@@ -1,7 +1,7 @@
 import { Argument, type Command } from "commander";
 
 import { validOrNull } from "#shared/contract/schema-validation.ts";
-import { NewReplicaSet, ReplicaSets } from "#shared/contract/tarantool-orchestrator.ts";
+import { NewReplicaSet, ReplicaSets, ReplicaSetStatus } from "#shared/contract/tarantool-orchestrator.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { cfgRows, parseCfgChange, withCfgOptions, type CfgFlags } from "./engine-options.ts";
@@ -21,7 +21,7 @@ interface Topology {
   readonly sets: Sets;
 }
 
-const SET_HELP = "replica set UUID, or one of the set's database nodes";
+const SET_HELP = "replica set name or UUID, or one of the set's database nodes";
 
 /** Registers the `muster replicasets` subcommands that stage changes. */
 export function replicaSetChangeCommands(sets: Command): void {
@@ -54,7 +54,7 @@ export function replicaSetChangeCommands(sets: Command): void {
     .argument("<nodes...>", "database nodes, by name, HOSTNAME:NAME or UUID")
     .action(async (text: string, texts: readonly string[], options: ConnectionOptions) => {
       const found = await loadTopology(options);
-      const set = findSet(found, text);
+      const set = await findSet(found, text);
       const added = texts.map((one) => findRegistered(found.nodes, one));
       for (const { uuid } of added)
         await writeOrchestrator(found.target, "POST", `${pathOf(set)}/node`, { instance_uuid: uuid });
@@ -91,7 +91,7 @@ export function replicaSetChangeCommands(sets: Command): void {
     .addArgument(new Argument("<mode>").choices(["fast", "safe"]))
     .action(async (text: string, promise: string, options: ConnectionOptions) => {
       const found = await loadTopology(options);
-      const set = findSet(found, text);
+      const set = await findSet(found, text);
       await updateSet(found.target, set, (now) => ({ replicaset: nodesOf(now), promise }));
       printStaged(options, set, `changed the durability of ${set} to ${promise}`);
     });
@@ -101,7 +101,7 @@ export function replicaSetChangeCommands(sets: Command): void {
     .argument("<name>", "letters, digits, dots, dashes and underscores")
     .action(async (text: string, name: string, options: ConnectionOptions) => {
       const found = await loadTopology(options);
-      const set = findSet(found, text);
+      const set = await findSet(found, text);
       await updateSet(found.target, set, (now) => ({ replicaset: nodesOf(now), name }));
       printStaged(options, set, `renamed replica set ${set} to ${name}`);
     });
@@ -110,7 +110,7 @@ export function replicaSetChangeCommands(sets: Command): void {
     .argument("<set>", SET_HELP)
     .action(async (text: string, options: ConnectionOptions) => {
       const found = await loadTopology(options);
-      const set = findSet(found, text);
+      const set = await findSet(found, text);
       await writeOrchestrator(found.target, "DELETE", pathOf(set));
       printStaged(options, set, `deleted replica set ${set}`);
     });
@@ -122,7 +122,7 @@ export function replicaSetChangeCommands(sets: Command): void {
     ),
   ).action(async (text: string, settings: readonly string[], options: ConnectionOptions & CfgFlags) => {
     const found = await loadTopology(options);
-    const members = Object.keys(found.sets[findSet(found, text)] ?? {});
+    const members = Object.keys(found.sets[await findSet(found, text)] ?? {});
     const change = await parseCfgChange(settings, options);
     const cfgs: [Node, Readonly<Record<string, unknown>>][] = [];
     for (const uuid of members)
@@ -185,14 +185,22 @@ async function memberOf(
   );
 }
 
-/** Finds a replica set by its uuid or by one of its nodes. */
-function findSet({ sets, nodes }: Topology, text: string): string {
+/** Finds a replica set by its uuid, its name or one of its nodes. */
+async function findSet({ target, sets, nodes }: Topology, text: string): Promise<string> {
   if (Object.hasOwn(sets, text)) return text;
+  const { cluster } = await callOrchestrator(target, "GET", "replicaset/status", parserOf(ReplicaSetStatus));
+  const primary = cluster.storages.find(({ replicaset_name }) => replicaset_name === text);
+  const named = primary && setContaining(sets, primary.uuid);
   const lower = text.toLowerCase();
   const set = nodes.some((node) => namesFor(node).some((name) => name.toLowerCase() === lower))
     ? setContaining(sets, findNode(nodes, text).uuid)
     : undefined;
-  if (set !== undefined) return set;
+  if (named !== undefined && set !== undefined && named !== set)
+    throw new CliError(
+      `${text} names both replica set ${named} and a node of replica set ${set}; use a UUID`,
+    );
+  const found = named ?? set;
+  if (found !== undefined) return found;
   throw new CliError(
     `${text} is neither a replica set nor a node in one; run \`muster replicasets\` to list them`,
   );

@@ -7,7 +7,7 @@ import type { PasswordVerifier } from "#agent/api/auth/password-verifier.ts";
 import { BootstrapAccess } from "#agent/api/bootstrap-access.ts";
 import { callerOf, isLocal, type Network, sourceOf } from "#agent/api/auth/caller-network-origin.ts";
 import { disconnectSignal } from "./client-disconnect.ts";
-import type { ValidToken, Principal, Queries } from "#agent/api/ports.ts";
+import type { ValidToken, Principal, Queries, Target } from "#agent/api/ports.ts";
 import { isCrossSite } from "./browser-requests.ts";
 import type { Credentials, FileUsers } from "#agent/ports/credentials.ts";
 import type { Registry, RegistryStatus } from "#agent/ports/registry.ts";
@@ -77,6 +77,8 @@ export type ResponseSource =
        * reads wait only for registry changes.
        */
       readonly hasLiveData?: true;
+      /** The part of these topics that a write to the same path checks If-Match against, unless it is all of them. */
+      readonly target?: (params: Readonly<Record<string, string>>, state: Queries["registry"]) => Target;
     }
   /** The response depends on one registry record, whose id is in this path parameter. */
   | { readonly record: { readonly topic: Topic; readonly param: string } };

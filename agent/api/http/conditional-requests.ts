@@ -7,15 +7,27 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { Expectation } from "#shared/registry/command-envelope.ts";
 
 // Conditional requests (RFC 9110, section 13). ETags are strong, since a version's body is the same on all agents. A
-// route with non-registry data appends a dot and its hash; If-Match ignores that suffix.
+// tag names the version of a write's target. If the response shows more than the target, a dot and a version or hash
+// of the rest follow; a write's If-Match ignores that suffix.
 
 /** An entity tag (RFC 9110, section 8.8.3). */
 const TAG = /^(W\/)?"([\x21\x23-\x7e]*)"$/;
 
-/** The ETag for a registry log index; null outside a cluster. */
-export function entityTag(history: IndexStamps, version: number | null): string | null {
-  const stamp = version === null ? null : history.stamp(version);
-  return stamp === null ? null : `"${stamp}"`;
+const SUFFIX = /\.\w+"$/;
+
+/** The ETag of a response that last changed at the log index `version`; null outside a cluster. */
+export function entityTag(
+  history: IndexStamps,
+  version: number | null,
+  targetVersion: number | null = null,
+): string | null {
+  const stamp = version === null ? null : history.stamp(targetVersion ?? version);
+  if (stamp === null) return null;
+  return targetVersion === null ? `"${stamp}"` : `"${stamp}.${version}"`;
+}
+
+export function hasSuffixedMatch({ headers }: FastifyRequest): boolean {
+  return SUFFIX.test(headers["if-match"] ?? "");
 }
 
 export function isNotModified(request: FastifyRequest, tag: string): boolean {
@@ -27,8 +39,8 @@ export function isNotModified(request: FastifyRequest, tag: string): boolean {
 export function requireMatch(request: FastifyRequest, tag: string): void {
   const header = request.headers["if-match"];
   if (header === undefined || header.trim() === "*") return;
-  const withoutSuffix = (text: string): string => text.replace(/\.\w+"$/, '"');
-  if (!parseTags("If-Match", header).some(({ text, weak }) => !weak && withoutSuffix(text) === tag))
+  const matches = (text: string): boolean => text === tag || text.replace(SUFFIX, '"') === tag;
+  if (!parseTags("If-Match", header).some(({ text, weak }) => !weak && matches(text)))
     throw failed(request.originalUrl);
 }
 
@@ -47,8 +59,7 @@ export function expectationOf(
   }
   const header = request.headers["if-match"];
   if (header === undefined) return undefined;
-  if (target === null)
-    throw bad("If-Match", "is not supported for this resource, which has no ETag; omit the header");
+  if (target === null) throw bad("If-Match", "is not supported for this resource; omit the header");
   if (header.trim() === "*") return undefined;
   const [tag, ...others] = parseTags("If-Match", header);
   if (tag === undefined || others.length > 0) throw bad("If-Match", "must be one entity tag, or *");

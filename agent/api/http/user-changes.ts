@@ -8,19 +8,25 @@ import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import { findUserByName, hasPassword } from "#shared/registry/queries/users.ts";
 import type { User } from "#shared/registry/records/user.ts";
 import { writeContext } from "./caller-context.ts";
+import { hasSuffixedMatch } from "./conditional-requests.ts";
 
 // Changes to users, for the native and the Redis Enterprise API.
 
 type Deps = Pick<ApiDeps, "commands" | "queries">;
 type Changes = Pick<CommandOf<"user.update">, "role" | "display_name" | "email_alerts">;
 
-/** If-Match applies to the whole user list, since URLs may use uids and records are keyed by name. */
-const USERS: Target = { topic: "users", id: "" };
+function findUser({ users }: Queries["registry"], text: string): User | null {
+  return users.values().find(({ uid }) => String(uid) === text) ?? findUserByName(users, text);
+}
+
+/** Returns the record of the user with this uid or name, or the user list if there is no such user. */
+export function userTarget(registry: Queries["registry"], text: string): Target {
+  return { topic: "users", id: findUser(registry, text)?.name ?? "" };
+}
 
 /** Finds a user by uid or by name. Throws `user_not_found`. */
 export function requireUser({ registry }: Queries, text: string): User {
-  const found =
-    registry.users.values().find(({ uid }) => String(uid) === text) ?? findUserByName(registry.users, text);
+  const found = findUser(registry, text);
   if (found === null) throw new AppError("user_not_found", { name: text });
   return found;
 }
@@ -36,7 +42,7 @@ export async function createUser(
   }: Changes & Readonly<Record<"name" | "password" | "nameField", string>>,
 ): Promise<User> {
   check(nameField, userNameRule(name));
-  const context = contextOf(request, password);
+  const context = contextOf(request, name, password);
   const same = findUserByName(deps.queries.registry.users, name);
   if (same !== null) throw new AppError("user_exists", { name: same.name });
   const verifier = await verifierOf(deps, password, context);
@@ -53,14 +59,14 @@ export async function changeUser(
   { name, uid }: User,
   { password, ...changes }: Changes & { readonly password?: string | undefined },
 ): Promise<User> {
-  const context = contextOf(request, password);
+  const context = contextOf(request, name, password);
   const fresh = password === undefined ? {} : { verifier: await verifierOf(deps, password, context) };
   await deps.commands.submit({ type: "user.update", name, ...changes, ...fresh }, context);
   return requireUser(deps.queries, String(uid));
 }
 
 export async function deleteUser({ commands }: Deps, request: FastifyRequest, { name }: User): Promise<void> {
-  await commands.submit({ type: "user.delete", name }, writeContext(request, USERS));
+  await commands.submit({ type: "user.delete", name }, contextOf(request, name));
 }
 
 export function toUserView(user: User): UserView {
@@ -80,8 +86,9 @@ export function toUserView(user: User): UserView {
  * Rejects an idempotency key on requests with a password: each hash has a new salt, so a retry would not match. Retries
  * are safe anyway: a user is not created twice, and updates are idempotent.
  */
-function contextOf(request: FastifyRequest, password: string | undefined): WriteContext {
-  const context = writeContext(request, USERS);
+function contextOf(request: FastifyRequest, name: string, password?: string): WriteContext {
+  // If-Match takes the user's ETag, which has a suffix, or that of the user list.
+  const context = writeContext(request, { topic: "users", id: hasSuffixedMatch(request) ? name : "" });
   if (context.key === undefined || password === undefined) return context;
   const rule = "cannot be used when setting a password; repeat the request without this header";
   throw new AppError("bad_request", { field: "Idempotency-Key", rule });

@@ -17,7 +17,11 @@ import { versionOf } from "#shared/registry/record-versions.ts";
 
 import { READ_CLUSTER, WRITE, defineRoutes } from "./route-access.ts";
 
-const READ_GROUPS: FastifyContextConfig = { ...READ_CLUSTER, shows: { topics: ["groups", "members"] } };
+const GROUPS = { topic: "groups", id: "" } as const;
+const READ_GROUPS: FastifyContextConfig = {
+  ...READ_CLUSTER,
+  shows: { topics: ["groups", "members"], target: () => GROUPS },
+};
 const Params = Type.Object({ name: Type.String({ minLength: 1, maxLength: 128 }) });
 
 const GROUP_PATH = { pathParams: { name: "Name or UUID of a host group." } };
@@ -37,7 +41,7 @@ export const groupRoutes = defineRoutes("Hosts", (route, { commands, queries }, 
     .describe("createGroup", "Create a host group")
     .handle(async (request, reply) => {
       const uuid = randomUUID();
-      await commands.submit({ type: "group.create", uuid, ...request.body }, writeContext(request));
+      await commands.submit({ type: "group.create", uuid, ...request.body }, writeContext(request, GROUPS));
       reply.code(201);
       return show(uuid);
     });

@@ -12,9 +12,10 @@ import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts"
 
 import { defineRoutes, READ_CLUSTER, WRITE } from "./route-access.ts";
 
+const SECRETS = { topic: "secrets", id: "" } as const;
 const READ_SECRETS: FastifyContextConfig = {
   ...READ_CLUSTER,
-  shows: { topics: ["secrets", "instances", "elasticClusters"] },
+  shows: { topics: ["secrets", "instances", "elasticClusters"], target: () => SECRETS },
 };
 const Params = Type.Object({ name: SecretName });
 const SECRET_PATH = { pathParams: { name: "Name of a secret." } };
@@ -54,10 +55,7 @@ export const secretRoutes = defineRoutes("Images and secrets", (route, { command
       if (value.length > SECRET_BYTES_MAX)
         throw new AppError("too_large", { what: "the secret", limit_bytes: SECRET_BYTES_MAX });
       const ciphertext = await secrets.encrypt(value.toString("base64"), secretContext(name));
-      await commands.submit(
-        { type: "secret.set", name, ciphertext },
-        writeContext(request, { topic: "secrets", id: "" }),
-      );
+      await commands.submit({ type: "secret.set", name, ciphertext }, writeContext(request, SECRETS));
       const stored = list().find((one) => one.name === name);
       if (stored === undefined) throw new AppError("not_found", { what: `the secret ${name}` });
       return stored;
@@ -69,7 +67,7 @@ export const secretRoutes = defineRoutes("Images and secrets", (route, { command
       requireSupport();
       await commands.submit(
         { type: "secret.remove", name: request.params.name },
-        writeContext(request, { topic: "secrets", id: "" }),
+        writeContext(request, SECRETS),
       );
       reply.code(204);
       return null;

@@ -30,9 +30,10 @@ import { requireGroup } from "./host-groups.ts";
 import { requireMember } from "./name-lookup.ts";
 import { defineRoutes, DIAGNOSTICS, READ_CLUSTER, WRITE } from "./route-access.ts";
 
+const STORED = { topic: "settings", id: "" } as const;
 const READ_STORED: FastifyContextConfig = {
   ...READ_CLUSTER,
-  shows: { topics: ["settings", "groups", "members"] },
+  shows: { topics: ["settings", "groups", "members"], target: () => STORED },
 };
 const HostsQuery = Type.Object({
   host: Type.Optional(
@@ -71,7 +72,7 @@ export const settingsRoutes = defineRoutes("Settings", (route, deps) => {
       const { settings, skip_unreachable: skipsUnreachable = false, ...target } = request.body;
       const parsed = Object.entries(settings).map(([name, value]) => deps.settings.parse(name, value));
       const changes = () => parsed.map((one) => ({ ...one, scope: scopeOf(queries, target) }));
-      return changeSettings(deps, changes, { ...writeContext(request), skipsUnreachable });
+      return changeSettings(deps, changes, { ...writeContext(request, STORED), skipsUnreachable });
     });
 
   route("GET /settings/effective", DIAGNOSTICS, {
@@ -117,7 +118,7 @@ export const settingsRoutes = defineRoutes("Settings", (route, deps) => {
         if (found === null) throw new AppError("not_found", { what: `revision ${revision} of the settings` });
         return found;
       };
-      return changeSettings(deps, changes, { ...writeContext(request), skipsUnreachable });
+      return changeSettings(deps, changes, { ...writeContext(request, STORED), skipsUnreachable });
     });
 });
 

@@ -65,6 +65,25 @@ describe("replica sets", () => {
     expect(staged().index).toBe(before);
   });
 
+  test("finds a set by its name, and changes it although another set changed last", async () => {
+    await muster("replicasets create tnt3 --name other");
+    expect(await muster("replicasets name tnt1 shop")).toContain(APPLY);
+    for (const line of [
+      "name other spare",
+      "durability shop safe",
+      "delete spare",
+      "add shop tnt3",
+      "cfg shop readahead=65536",
+    ])
+      expect(await muster(`replicasets ${line}`)).toContain(APPLY);
+    expect([...staged().replicaSets.values()]).toMatchObject([{ uuid: set, name: "shop", promise: "safe" }]);
+  });
+
+  test("refuses a set's name that is also that of a node in another set", async () => {
+    await muster("replicasets create tnt3 --name tnt1");
+    expect(await muster("replicasets delete tnt1")).toMatch(/^muster: tnt1 names both .*; use a UUID$/);
+  });
+
   test("refuses to remove a set's only node", async () => {
     await muster("replicasets remove tnt2");
     expect(await muster("replicasets remove tnt1")).toMatch(

@@ -8,6 +8,7 @@ import {
   type Gate,
 } from "#agent/api/http/access-control.ts";
 import { routePlugin } from "#agent/api/http/declare-route.ts";
+import { userTarget } from "#agent/api/http/user-changes.ts";
 
 import type { RedisDeps } from "./route-dependencies.ts";
 
@@ -41,6 +42,10 @@ export const READ_NODES = shows({ topics: ["members"], hasLiveData: true });
 export const READ_CLUSTER = shows({ topics: ["cluster"], hasLiveData: true });
 export const READ_SETTINGS = shows({ topics: ["cluster"] });
 export const READ_USERS = shows({ topics: ["users"] });
+export const READ_USER = shows({
+  topics: ["users"],
+  target: ({ uid = "" }, state) => userTarget(state, uid),
+});
 /** Running actions and reachable endpoints are not part of a database's records. */
 export const READ_BDBS = shows({
   topics: ["replicaSets", "nodes", "masters", "members", "jobs"],

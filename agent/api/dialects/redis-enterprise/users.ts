@@ -10,7 +10,7 @@ import { usersByUid } from "#shared/registry/queries/users.ts";
 import type { User } from "#shared/registry/records/user.ts";
 
 import { NotAcceptable } from "./errors.ts";
-import { READ, READ_USERS, WRITE, defineRoutes } from "./route-access.ts";
+import { READ, READ_USER, READ_USERS, WRITE, defineRoutes } from "./route-access.ts";
 import { roleOf, rolesAt, RoleView } from "./user-roles.ts";
 
 /** A user, without the password or its hash. */
@@ -59,7 +59,7 @@ export const userRoutes = defineRoutes("Users", (route, deps, app) => {
     .handle(async () => usersByUid(queries.registry).map(toUser));
 
   const one = { params: UserPath, response: { 200: UserView } };
-  route("GET /v1/users/:uid", READ_USERS, one)
+  route("GET /v1/users/:uid", READ_USER, one)
     .describe("getUser", "Get a user by uid or login name")
     .handle(async ({ params }) => toUser(requireUser(queries, params.uid)));
 

@@ -20,7 +20,10 @@ export const READ_NODE = shows({ record: { topic: "nodes", param: "node" } });
 /** Detected nodes are members whose node is not registered yet. */
 export const READ_DETECTED = shows({ topics: ["members", "nodes"] });
 export const READ_ROUTERS = shows({ topics: ["routers"] });
-export const READ_REPLICA_SETS = shows({ topics: ["replicaSets", "nodes"] });
+export const READ_REPLICA_SETS = shows({
+  topics: ["replicaSets", "nodes"],
+  target: ({ replicaset = "" }) => ({ topic: "replicaSets", id: replicaset }),
+});
 /** Status responses have live data: database node health is not in the registry. */
 export const READ_STATUS = shows({
   topics: ["replicaSets", "routers", "nodes", "members", "masters"],
@@ -29,6 +32,14 @@ export const READ_STATUS = shows({
 export const READ_NODE_HEALTH = shows({ topics: ["nodes", "members"], hasLiveData: true });
 export const READ_VERSIONS = shows({ topics: ["configVersions"] });
 /** All topics that a configuration version snapshots. */
-export const READ_STAGED = shows({
-  topics: ["zones", "weights", "nodes", "replicaSets", "routers", "shardings", "configVersions"],
-});
+const STAGED = [
+  "zones",
+  "weights",
+  "nodes",
+  "replicaSets",
+  "routers",
+  "shardings",
+  "configVersions",
+] as const;
+export const READ_STAGED = shows({ topics: STAGED });
+export const READ_SHARDING = shows({ topics: STAGED, target: () => ({ topic: "shardings", id: "" }) });

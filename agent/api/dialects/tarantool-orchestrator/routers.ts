@@ -28,8 +28,7 @@ export const routerRoutes = defineRoutes("Nodes", (route, { commands, queries })
     .describe("removeRouter", "Remove the router role from a node", NO_DATA)
     .handle(async (request) => {
       const uuid = request.params.node;
-      const context = writeContext(request, { topic: "routers", id: uuid });
-      await commands.submit({ type: "router.release", uuid }, context);
+      await commands.submit({ type: "router.release", uuid }, writeContext(request, ROUTERS));
       return DONE;
     });
 });

@@ -12,7 +12,7 @@ import type { DecryptedNode } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 
-import { READ_STAGED, WRITE, defineRoutes } from "./route-access.ts";
+import { READ_SHARDING, WRITE, defineRoutes } from "./route-access.ts";
 import { ShardingBody, ShardingQuery } from "./body-schemas.ts";
 import { DONE, ok, nodeViewerFor } from "./response-views.ts";
 import { requireVersion } from "./config-versions.ts";
@@ -48,7 +48,7 @@ export const shardingRoutes = defineRoutes("Configuration", (route, { commands, 
       return DONE;
     });
 
-  route("GET /api/v1/sharding/cfg", READ_STAGED, { querystring: ShardingQuery })
+  route("GET /api/v1/sharding/cfg", READ_SHARDING, { querystring: ShardingQuery })
     .describe(
       "getSharding",
       "Get the vshard configuration, which is empty if sharding is off",
