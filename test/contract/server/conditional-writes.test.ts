@@ -166,6 +166,7 @@ beforeEach(async () => {
     { ops: [{ name: "WAIT", params: {}, steps: [{ do: "hosts", work: "make", timeout_ms: 1000, tasks }] }] },
     { name: "admin" },
   );
+  // The objects under test are not the last to change, so their versions differ from those of their topics.
   const commands: readonly Command[] = [
     { type: "zone.create", name: "a" },
     { type: "zone.create", name: "b" },
@@ -185,6 +186,7 @@ beforeEach(async () => {
     { type: "router.assign", uuid: ROUTER },
     { type: "router.assign", uuid: SPARE },
     { type: "router.release", uuid: SPARE },
+    { type: "node.update", uuid: B, uri: "other:1" },
     { type: "instance.create", ...makeInstanceSpec(1), nics: [], host: SELF_PEER, memory_room: 8192 },
     {
       type: "servicecluster.report",
