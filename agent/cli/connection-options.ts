@@ -117,7 +117,7 @@ export async function targetOf(options: ConnectionOptions): Promise<Target> {
   return {
     url,
     ...trial,
-    credentials: credentials ?? (loginTokenFile === undefined ? (trial?.credentials ?? null) : null),
+    credentials,
     ...(credentials === null &&
       loginTokenFile !== undefined && { token: await readLoginToken(loginTokenFile) }),
     insecure: insecure === true,

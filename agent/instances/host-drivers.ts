@@ -59,7 +59,7 @@ interface Options {
   readonly local: string;
   /** Per-instance quota for files other than disks; see `IsolatedDriver`. */
   readonly homeMb: number;
-  readonly isTrial?: boolean;
+  readonly trialAddress?: string | undefined;
 }
 
 export interface HostDrivers extends Pick<HostInstances, "systems" | "limits">, Disposable {
@@ -84,7 +84,7 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
   const isUsed = options.systems.length > 0;
   const privileged = await findPrivileged();
   const isService = privileged !== null;
-  const isTrial = options.isTrial === true && !isService;
+  const isTrial = options.trialAddress !== undefined && !isService;
   const { systems, variants } = await expandOsVariants(options.systems, { isService, log });
   // systemd units have their own limits, and cgroups below the agent's service would block its restart.
   const groups = isUsed && privileged === null ? await ControlGroups.open() : null;
@@ -101,7 +101,7 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
   // The drivers read these at each use, because root may opt in and images may be added while the agent runs.
   const driverOptions = {
     ...options,
-    isTrial,
+    trialAddress: isTrial ? options.trialAddress : undefined,
     directory,
     groups,
     ports,

@@ -101,7 +101,7 @@ interface Options {
   readonly directory: string;
   /** Per-instance quota in MiB for files other than disks. Unlimited if 0 or omitted. */
   readonly homeMb?: number;
-  readonly isTrial?: boolean;
+  readonly trialAddress?: string | undefined;
   /** Directory for instance exports. */
   readonly exports: string;
   /** Why this host stores no new exports. It changes while the agent runs. */
@@ -237,7 +237,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
 
   /** Probes this host's capabilities without starting or changing any instance. */
   static async open(deps: Deps, options: Options): Promise<InstanceManager> {
-    const { dataDir, systems, directory, shared, balancer, homeMb = 0, isTrial = false } = options;
+    const { dataDir, systems, directory, shared, balancer, homeMb = 0, trialAddress } = options;
     await mkdir(join(dataDir, "instances"), { recursive: true, mode: 0o711 });
     if (systems.length > 0) await makeDirectory(directory, 0o711);
     let opened: InstanceManager | null = null;
@@ -247,7 +247,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     const { self } = deps.transport;
     const hostDrivers = await openDrivers(
       { ...deps, onEnd, rulesLevel: () => deps.registry.state.level },
-      { self, dataDir, systems, local: directory, homeMb, isTrial },
+      { self, dataDir, systems, local: directory, homeMb, trialAddress },
     );
     await hostDrivers.probeRegistryImages();
     const name =

@@ -299,6 +299,7 @@ function queriesOf(
 
 /** Returns the directory of this agent's Unix socket, as announced to the cluster. */
 export function socketsOf(config: Config): { readonly socketDirectory?: string } {
-  const directory = socketDirectory(config);
+  // The socket directory of a trial cluster may differ at each start.
+  const directory = config.instances.isTrial ? undefined : socketDirectory(config);
   return directory === undefined ? {} : { socketDirectory: directory };
 }

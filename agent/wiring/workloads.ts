@@ -103,10 +103,11 @@ export async function openInstances(
     }),
   };
   const balancer = balancers === null ? {} : { balancer: balancers.listen };
-  const options = settings.options(({ dataDir, instances, ganeti, database }) => ({
+  const options = settings.options(({ dataDir, instances, ganeti, database, mesh: { listen } }) => ({
     dataDir,
     backups: database.backups,
     ...instances,
+    trialAddress: instances.isTrial ? listen[0]?.address : undefined,
     exportRefusal: instances.exportRefusal ?? null,
     secretPath: ganeti.domainSecret,
     ...balancer,

@@ -1,12 +1,12 @@
 import { spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
-import { open, readFile, rm, writeFile } from "node:fs/promises";
+import { open, readFile, rm, rmdir, writeFile } from "node:fs/promises";
 import { dirname, join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 
 import { killHostProcesses } from "#agent/host/supervision/kill-host-processes.ts";
 
-import { DevClusterError, type DevAgent } from "./agent-setup.ts";
+import { DevClusterError, RUN_FILE, socketFlags, type DevAgent } from "./agent-setup.ts";
 
 const MAIN = fileURLToPath(new URL("../../main.ts", import.meta.url));
 
@@ -27,7 +27,8 @@ export class DevAgentProcesses {
    */
   async start(agent: DevAgent, onEnd: (ending: ExitDescription) => void): Promise<void> {
     const log = await open(agent.logFile, "a", 0o600);
-    const child = spawn(process.execPath, [MAIN, "--config", agent.configFile, "--log-format", "json"], {
+    const flags = ["--config", agent.configFile, ...socketFlags(agent), "--log-format", "json"];
+    const child = spawn(process.execPath, [MAIN, ...flags], {
       stdio: ["ignore", log.fd, log.fd, "ipc"],
       detached: true,
       // The example needs `node`, which a machine with only the package lacks.
@@ -79,7 +80,8 @@ async function lastErrorMessage(logFile: string): Promise<string> {
 interface RunRecord {
   readonly parent: number;
   readonly agents: readonly number[];
-  readonly basePort: number;
+  /** In the order of `agents`. */
+  readonly sockets: readonly string[];
 }
 
 /** Stores a development cluster's process ids, so that the CLI finds it and the next run can clean up. */
@@ -89,7 +91,7 @@ export class DevPidFile {
 
   constructor(dir: string) {
     this.#dir = resolve(dir);
-    this.#file = join(this.#dir, "running.json");
+    this.#file = join(this.#dir, RUN_FILE);
   }
 
   /**
@@ -113,17 +115,19 @@ export class DevPidFile {
         await new Promise((go) => setTimeout(go, 50));
       if ((await commandOf(pid)) !== "") process.kill(pid, "SIGKILL");
     }
+    // Only a temporary socket directory is empty by now.
+    for (const socket of former.sockets) await rmdir(dirname(socket)).catch(() => undefined);
     await this.clear();
   }
 
-  async firstLiveAgent(): Promise<{ readonly index: number; readonly basePort: number } | null> {
-    const { agents = [], basePort = 0 } = (await this.#load()) ?? {};
+  async firstLiveSocket(): Promise<string | null> {
+    const { agents = [], sockets = [] } = (await this.#load()) ?? {};
     const index = (await Promise.all(agents.map(commandOf))).findIndex((line) => line.includes(this.#dir));
-    return index < 0 ? null : { index, basePort };
+    return sockets[index] ?? null;
   }
 
-  async save(agents: readonly number[], basePort: number): Promise<void> {
-    await writeFile(this.#file, `${JSON.stringify({ parent: process.pid, agents, basePort })}\n`);
+  async save(agents: readonly number[], sockets: readonly string[]): Promise<void> {
+    await writeFile(this.#file, `${JSON.stringify({ parent: process.pid, agents, sockets })}\n`);
   }
 
   clear(): Promise<void> {
@@ -134,7 +138,8 @@ export class DevPidFile {
     try {
       const read = JSON.parse(await readFile(this.#file, "utf8")) as Record<keyof RunRecord, unknown>;
       const agents = Array.isArray(read.agents) ? read.agents.filter((pid) => Number.isInteger(pid)) : [];
-      return { parent: Number(read.parent), agents: agents as number[], basePort: Number(read.basePort) };
+      const sockets = Array.isArray(read.sockets) ? read.sockets.map(String) : [];
+      return { parent: Number(read.parent), agents: agents as number[], sockets };
     } catch {
       return null; // The PID file is missing or corrupt: nothing to clean up.
     }

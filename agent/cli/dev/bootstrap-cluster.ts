@@ -18,7 +18,7 @@ export async function bootstrapDevCluster(
   signal: AbortSignal,
 ): Promise<{ readonly isNew: boolean }> {
   const limit = AbortSignal.any([signal, AbortSignal.timeout(BOOTSTRAP_MS_MAX)]);
-  const states = await Promise.all(agents.map((agent) => waitForState(agent, credentials, limit, isSettled)));
+  const states = await Promise.all(agents.map((agent) => waitForState(agent, limit, isSettled)));
   const isNew = states.every((status) => status.state !== "completed");
   const members = agents.filter((_, index) => states[index]?.state === "completed");
   let nonMembers = agents.filter((_, index) => states[index]?.state !== "completed");
@@ -30,7 +30,7 @@ export async function bootstrapDevCluster(
       cluster: { nodes: [], name: "dev.muster.local" },
       credentials,
     });
-    await waitForState(first, credentials, limit, ({ state }) => state === "completed");
+    await waitForState(first, limit, ({ state }) => state === "completed");
     members.push(first);
     nonMembers = others;
   }
@@ -38,7 +38,7 @@ export async function bootstrapDevCluster(
   // Join sequentially, so that a new cluster assigns member uids in name order.
   for (const agent of nonMembers) {
     await post(agent, "join_cluster", { action: "join_cluster", cluster: { nodes }, credentials });
-    await waitForState(agent, credentials, limit, ({ state }) => state === "completed");
+    await waitForState(agent, limit, ({ state }) => state === "completed");
   }
   return { isNew };
 }
@@ -46,13 +46,12 @@ export async function bootstrapDevCluster(
 /** Polls until the agent's bootstrap status satisfies `isExpected`. `signal` aborts if an agent process exits. */
 async function waitForState(
   agent: DevAgent,
-  credentials: Credentials,
   signal: AbortSignal,
   isExpected: (status: BootstrapStatus) => boolean,
 ): Promise<BootstrapStatus> {
   let last = "the agent is not responding";
   while (!signal.aborted) {
-    const status = await bootstrapStatus(agent, credentials);
+    const status = await bootstrapStatus(agent);
     if (status !== null) {
       if (isExpected(status)) return status;
       if (status.state === "error")
@@ -67,18 +66,13 @@ async function waitForState(
 }
 
 /** Returns the agent's bootstrap status, or null if it does not respond yet. */
-async function bootstrapStatus(agent: DevAgent, credentials: Credentials): Promise<BootstrapStatus | null> {
+async function bootstrapStatus(agent: DevAgent): Promise<BootstrapStatus | null> {
   let response: ApiResponse;
   try {
-    response = await call(targetOf(agent, credentials), "GET", "/v1/bootstrap");
+    response = await call(targetOf(agent), "GET", "/v1/bootstrap");
   } catch (error) {
     if (error instanceof CliError) return null;
     throw error;
-  }
-  if (response.status === 401) {
-    throw new DevClusterError(
-      `${agent.name} belongs to a cluster with other credentials; remove its directory ${agent.dir} to start over`,
-    );
   }
   const body = response.json as {
     bootstrap_status?: { state?: unknown; error_details?: { message?: unknown } };
@@ -90,7 +84,7 @@ async function bootstrapStatus(agent: DevAgent, credentials: Credentials): Promi
 }
 
 async function post(agent: DevAgent, action: string, body: object): Promise<void> {
-  const { status, text } = await call(targetOf(agent, null), "POST", `/v1/bootstrap/${action}`, body);
+  const { status, text } = await call(targetOf(agent), "POST", `/v1/bootstrap/${action}`, body);
   if (status !== 200) throw new DevClusterError(`${agent.name} refused ${action}: ${text.slice(0, 500)}`);
 }
 
@@ -99,8 +93,7 @@ function isSettled({ state }: BootstrapStatus): boolean {
   return state === "idle" || state === "error" || state === "completed";
 }
 
-/** Returns the agent's socket, which needs no login, or else its URL, whose first certificate is self-signed. */
-export function targetOf({ socket, url }: DevAgent, credentials: Credentials | null): Target {
-  if (socket === null) return { url, credentials, insecure: true };
+/** Returns the agent's socket, which needs no login. */
+export function targetOf({ socket }: Pick<DevAgent, "socket">): Target {
   return { url: `unix:${socket}`, credentials: null, insecure: false };
 }

@@ -1,13 +1,15 @@
-import { cp, writeFile } from "node:fs/promises";
+import { existsSync } from "node:fs";
+import { cp, readFile, writeFile } from "node:fs/promises";
 import { join, relative, resolve } from "node:path";
 
 import type { Credentials } from "#agent/cli/api-client.ts";
 import { shellQuote } from "#shared/lib/human-readable-format.ts";
 
-import { CA_FILE, DEFAULT_DEV_DIR, type DevAgent } from "./agent-setup.ts";
+import { CA_FILE, DEFAULT_DEV_DIR, foreignFileError, socketFlags, type DevAgent } from "./agent-setup.ts";
 import { isAgentInstalled } from "./find-cluster.ts";
 
 const EXAMPLE = new URL("./example", import.meta.url);
+const CACERT_LINE = /^cacert = .*/m;
 const REQUESTS = [
   "/v1/bootstrap",
   "/api/v1/registry/nodes/new",
@@ -25,8 +27,12 @@ export async function writeInstructionFiles(dir: string, { username, password }:
     "write-out": "\n",
   };
   const lines = Object.entries(options).map(([name, value]) => `${name} = ${JSON.stringify(value)}\n`);
-  await writeFile(join(dir, "curlrc"), `silent\nshow-error\n${lines.join("")}`, { mode: 0o600 });
-  await writeFile(join(dir, "password"), `${password}\n`, { mode: 0o600 });
+  const file = join(dir, "curlrc");
+  const text = `silent\nshow-error\n${lines.join("")}`;
+  const former = existsSync(file) ? await readFile(file, "utf8").catch(() => "") : text;
+  // The trial's own curlrc has its random password, and differs only if the directory has moved.
+  if (former.replace(CACERT_LINE, "") !== text.replace(CACERT_LINE, "")) throw foreignFileError(file);
+  await writeFile(file, text, { mode: 0o600 });
   await cp(EXAMPLE, join(dir, "example"), { recursive: true, force: false });
 }
 
@@ -39,11 +45,8 @@ export function instructions(
 ): string {
   const file = (name: string): string => shortPath(join(dir, name));
   const host = (index: number): DevAgent => agents.at(index % agents.length) as DevAgent;
-  const login = `--url ${host(0).url} --ca ${file(CA_FILE)} --user ${username} --password-file ${file("password")}`;
-  const { socket } = host(0);
-  const flags = socket === null ? login : `--url unix:${shortPath(socket)}`;
   const isFound = dir === resolve(DEFAULT_DEV_DIR) && !isAgentInstalled() && !process.env["MUSTER_URL"];
-  const muster = isFound ? cliCommand() : `${cliCommand()} ${flags}`;
+  const muster = isFound ? cliCommand() : `${cliCommand()} --url unix:${shortPath(host(0).socket)}`;
   return [
     `Dashboard  ${host(0).url} (accept the cluster's own certificate)`,
     `Login      ${username}, password ${password}`,
@@ -64,7 +67,7 @@ export function instructions(
 }
 
 export function restartCommand(agent: DevAgent): string {
-  return `${cliCommand()} agent --config ${shortPath(agent.configFile)}`;
+  return [cliCommand(), "agent --config", shortPath(agent.configFile), ...socketFlags(agent)].join(" ");
 }
 
 /** Returns a path for the shell, relative if it is below the working directory. */

@@ -2,7 +2,6 @@ import { X509Certificate } from "node:crypto";
 import { mkdir, readFile, writeFile } from "node:fs/promises";
 import { join, resolve } from "node:path";
 
-import type { Credentials } from "#agent/cli/api-client.ts";
 import { listMembers } from "#agent/cli/members-client.ts";
 import { printLine } from "#agent/cli/terminal-output.ts";
 
@@ -10,6 +9,8 @@ import { DevAgentProcesses, DevPidFile, type ExitDescription } from "./agent-pro
 import { bootstrapDevCluster, targetOf } from "./bootstrap-cluster.ts";
 import {
   CA_FILE,
+  makeSocketDir,
+  requireNoForeignFiles,
   requireFreePorts,
   DevClusterError,
   planDevAgents,
@@ -37,12 +38,16 @@ const POLL_MS = 100;
  */
 export async function runDev(options: DevOptions): Promise<number> {
   const dir = resolve(options.dir);
-  const agents = planDevAgents(options);
+  const planned = planDevAgents(options);
+  requireNoForeignFiles(dir, planned);
   const pidFile = new DevPidFile(dir);
   await mkdir(dir, { recursive: true, mode: 0o700 });
   await pidFile.takeOver(printLine);
-  await requireFreePorts(agents);
+  await requireFreePorts(planned);
   const credentials = await loadCredentials(dir);
+  await writeInstructionFiles(dir, credentials);
+  await using socketDir = await makeSocketDir(planned);
+  const agents = planDevAgents(options, socketDir?.path);
 
   const children = new DevAgentProcesses();
   const ended = Promise.withResolvers<"stopped" | "all ended">();
@@ -72,12 +77,11 @@ export async function runDev(options: DevOptions): Promise<number> {
     }
     await pidFile.save(
       agents.flatMap(({ name }) => children.pid(name) ?? []),
-      options.basePort,
+      agents.map(({ socket }) => socket),
     );
     const { isNew } = await bootstrapDevCluster(agents, credentials, forming.signal);
-    const isWhole = await waitForMembers(agents, credentials, forming.signal);
+    const isWhole = await waitForMembers(agents, forming.signal);
     await writeCaFile(agents, join(dir, CA_FILE), { isNew, signal: forming.signal });
-    await writeInstructionFiles(dir, credentials);
     phase = "running";
     const state = isWhole ? "is ready" : "has started, but not all hosts are ready; see its status";
     printLine(`${isNew ? "A new cluster" : "The same cluster as before"} ${state}.\n`);
@@ -97,16 +101,12 @@ export async function runDev(options: DevOptions): Promise<number> {
 }
 
 /** Waits for a leader and for the facts of all members. Returns false on timeout. */
-async function waitForMembers(
-  agents: readonly DevAgent[],
-  credentials: Credentials,
-  signal: AbortSignal,
-): Promise<boolean> {
+async function waitForMembers(agents: readonly DevAgent[], signal: AbortSignal): Promise<boolean> {
   const [first] = agents as [DevAgent, ...DevAgent[]];
   const deadline = Date.now() + READY_MS_MAX;
   for (;;) {
     signal.throwIfAborted();
-    const members = await listMembers(targetOf(first, credentials));
+    const members = await listMembers(targetOf(first));
     const hasLeader = members.some(({ role }) => role === "leader");
     const known = members.filter(({ cores, liveness }) => cores !== null && liveness === "alive").length;
     if (hasLeader && known >= agents.length) return true;

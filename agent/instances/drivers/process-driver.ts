@@ -101,8 +101,8 @@ interface Options {
   /** Contains one subdirectory per instance. */
   readonly directory: string;
   readonly systems: readonly SystemSetting[];
-  /** Also runs what elsewhere needs a systemd unit. */
-  readonly isTrial?: boolean;
+  /** The loopback address of a trial host, which also runs what elsewhere needs a systemd unit. */
+  readonly trialAddress?: string | undefined;
   readonly ports?: InstancePortAllocator;
   /** Manages instance cgroups. Null if cgroups are unavailable; then only per-process memory is limited. */
   readonly groups: ControlGroups | null;
@@ -155,8 +155,8 @@ export class ProcessDriver implements Runner {
 
   async start(launch: LaunchSpec): Promise<RunningStatus> {
     const { uuid, memory, vcpus, home, untilMs, secretFiles = {} } = launch;
-    if (launch.needsIsolation === true && this.#options.isTrial !== true) throw new Error(NOT_ISOLATED);
-    const { directory, systems, groups } = this.#options;
+    const { directory, systems, groups, trialAddress } = this.#options;
+    if (launch.needsIsolation === true && trialAddress === undefined) throw new Error(NOT_ISOLATED);
     const offered = await resolveProgram(launch, systems, join(directory, uuid));
     const user = await userOf(offered.user);
     if (user !== null) await chownToUser(user, offered.user ?? "", launch);
@@ -174,6 +174,7 @@ export class ProcessDriver implements Runner {
     const perProcess = groups === null ? String(memory * 1024 + RESERVE_KIB) : "-";
     const launcher = [LAUNCH_FILE, until, perProcess, join(directory, uuid), String(OUTPUT_BYTES_MAX.hosted)];
     const instanceVariables = instanceEnvironment(launch, { directory: join(directory, uuid), port });
+    if (trialAddress !== undefined) instanceVariables["INSTANCE_ADDRESS"] = trialAddress;
     const container = launch.program?.container;
     const secrets =
       container === undefined

@@ -1,6 +1,6 @@
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
-import { chown, mkdir, mkdtempDisposable, readFile, writeFile } from "node:fs/promises";
+import { chown, mkdir, mkdtempDisposable, readFile, rmdir, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { promisify } from "node:util";
@@ -77,7 +77,11 @@ test("an archive runs as the user, in a directory too deep for sockets; its daem
   await expect.poll(() => readFile(join(cwd, "uid"), "utf8")).toBe(`${USER?.uid ?? process.getuid?.()}\n`);
   await expect(muster("status", "--url", `unix:${tmpdir()}/no-agent.sock`)).rejects.toThrow("cannot reach");
 
+  const { sockets } = JSON.parse(await readFile(join(cwd, ".muster-dev/running.json"), "utf8")) as {
+    sockets: [string];
+  };
   dev.kill("SIGKILL");
   await expect.poll(processes).toEqual([]);
+  await rmdir(dirname(sockets[0]));
   await expect(muster("status")).rejects.toThrow("cannot reach unix:/run/muster/muster.sock");
 });

@@ -1,9 +1,20 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { chmodSync, chownSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
-import { createServer } from "node:net";
+import {
+  chmodSync,
+  chownSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from "node:fs";
+import { createServer } from "node:http";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 
 import { afterAll, describe, expect, test } from "vitest";
 
@@ -13,12 +24,17 @@ import {
   DevClusterError,
   planDevAgents,
   loadCredentials,
+  makeSocketDir,
   prepareDevAgent,
+  requireNoForeignFiles,
+  socketFlags,
   type DevAgent,
 } from "#agent/cli/dev/agent-setup.ts";
 import { readConfig } from "#agent/config/read-config-sources.ts";
 import { freePorts } from "#test/support/fleet/free-port.ts";
 import { findTrialCluster } from "#agent/cli/dev/find-cluster.ts";
+import { writeInstructionFiles } from "#agent/cli/dev/instructions.ts";
+import { listenOnUnixSocket } from "#agent/api/http/unix-socket.ts";
 
 const root = mkdtempSync(join(tmpdir(), "muster-dev-"));
 afterAll(() => rmSync(root, { recursive: true }));
@@ -38,17 +54,49 @@ describe("layout", () => {
     expect(new Set(agents.map(({ dir }) => dir)).size).toBe(3);
   });
 
-  test("writes a valid config, even in a directory too deep for a unix socket", async () => {
-    for (const dir of [directory("b"), directory(`b/${"deep/".repeat(30)}`)]) {
-      const [agent] = planDevAgents({ dir, agents: 1, basePort: 9443 }) as [DevAgent];
+  test.each([80, 107, 200])(
+    "only a private socket can bootstrap an agent whose own would have %i bytes",
+    async (bytes) => {
+      const dir = directory("b").padEnd(bytes - "/muster-1/muster.sock".length, "b");
+      const options = { dir, agents: 1, basePort: 9443 };
+      await using socketDir = await makeSocketDir(planDevAgents(options));
+      const [agent] = planDevAgents(options, socketDir?.path) as [DevAgent];
       await prepareDevAgent(agent);
       await prepareDevAgent(agent); // Simulate a second start.
-      const outcome = readConfig(["--config", agent.configFile], {});
-      expect(outcome).toMatchObject({
-        type: "run",
-        config: { name: "muster-1", dataDir: join(agent.dir, "data") },
+      expect(readConfig(["--config", agent.configFile, ...socketFlags(agent)], {})).toMatchObject({
+        config: { name: "muster-1", dataDir: join(agent.dir, "data"), bootstrap: { socketOnly: true } },
       });
-    }
+      expect(statSync(dirname(agent.socket)).mode & 0o777).toBe(0o700);
+      expect(readFileSync(agent.configFile, "utf8").includes(agent.socket)).toBe(socketDir === null);
+      await using server = createServer();
+      await using _file = await listenOnUnixSocket(server, agent.socket);
+    },
+  );
+
+  test.each(["curlrc", "ca.pem", "running.json", "muster-1/muster.json"])(
+    "refuses to overwrite the user's %s",
+    async (name) => {
+      const dir = mkdtempSync(directory("own-"));
+      const file = join(dir, name);
+      mkdirSync(dirname(file), { recursive: true });
+      writeFileSync(file, "mine");
+      const prepare = async (): Promise<void> => {
+        requireNoForeignFiles(dir, planDevAgents({ dir, agents: 1, basePort: 9443 }));
+        await writeInstructionFiles(dir, await loadCredentials(dir));
+      };
+      await expect(prepare()).rejects.toThrow("would overwrite");
+      expect(readFileSync(file, "utf8")).toBe("mine");
+    },
+  );
+
+  test("rewrites its own curlrc after the directory has moved", async () => {
+    const [from, to] = [directory("from"), directory("to")];
+    const credentials = await loadCredentials(from);
+    await writeInstructionFiles(from, credentials);
+    renameSync(from, to);
+    await writeInstructionFiles(to, credentials);
+    expect(readFileSync(join(to, "curlrc"), "utf8")).toContain(join(to, "ca.pem"));
+    expect(readdirSync(to).toSorted()).toEqual(["credentials.json", "curlrc", "example"]);
   });
 
   test("reports a port that is in use", async () => {
@@ -92,7 +140,9 @@ describe("the record of a run", () => {
 
   async function writeRunRecord(dir: string, parent: number, agents: readonly number[]): Promise<DevPidFile> {
     await loadCredentials(dir); // Creates the directory.
-    writeFileSync(join(dir, "running.json"), JSON.stringify({ parent, agents }));
+    mkdirSync(join(dir, "sockets"));
+    const sockets = agents.map((_pid, index) => join(dir, `sockets/${index + 1}`));
+    writeFileSync(join(dir, "running.json"), JSON.stringify({ parent, agents, sockets }));
     return new DevPidFile(dir);
   }
 
@@ -111,6 +161,7 @@ describe("the record of a run", () => {
     expect(messages).toEqual([`stopping agent ${ours.pid}, left over from an earlier run`]);
     expect(unrelated.exitCode ?? unrelated.signalCode).toBeNull();
     unrelated.kill();
+    expect(readdirSync(dir)).toEqual(["credentials.json"]);
     await record.takeOver(() => expect.unreachable()); // No leftover agents remain.
   });
 
@@ -118,21 +169,24 @@ describe("the record of a run", () => {
     const dir = directory("j/.muster-dev");
     using second = await spawnIdleProcess(`--config ${dir}/muster-2/muster.json`);
     await writeRunRecord(dir, 0, [process.pid, second.pid ?? 0]);
-    const target = { url: `unix:${dir}/muster-2/muster.sock` };
+    const target = { url: `unix:${dir}/sockets/2` };
     expect(await findTrialCluster(directory("j/docs"))).toMatchObject({ dir, target });
     second.kill();
     await once(second, "exit");
     expect(await findTrialCluster(directory("j"))).toBeNull();
   });
 
-  test("is ignored by the CLI if it is another user's", async ({ skip }) => {
-    skip(process.getuid?.() !== 0, "only root can change an owner");
-    const dir = directory("k/.muster-dev");
-    using agent = await spawnIdleProcess(`--config ${dir}/muster-1/muster.json`);
-    await writeRunRecord(dir, 0, [agent.pid ?? 0]);
-    chownSync(dir, 65_534, 65_534);
-    expect(await findTrialCluster(directory("k"))).toBeNull();
-  });
+  test.for([".", "sockets"])(
+    "is ignored by the CLI if its directory %s is another user's",
+    async (name, { skip }) => {
+      skip(process.getuid?.() !== 0, "only root can change an owner");
+      const dir = directory(`k${name}/.muster-dev`);
+      using agent = await spawnIdleProcess(`--config ${dir}/muster-1/muster.json`);
+      await writeRunRecord(dir, 0, [agent.pid ?? 0]);
+      chownSync(join(dir, name), 65_534, 65_534);
+      expect(await findTrialCluster(dirname(dir))).toBeNull();
+    },
+  );
 
   test("fails if that run is still active", async () => {
     const other = await spawnIdleProcess("muster.js dev");
