@@ -39,6 +39,7 @@ export const RISKY_COMMANDS: readonly (readonly string[])[] = [
     users: ["role", "delete"],
     images: ["remove"],
     secrets: ["remove"],
+    sharding: ["drain"],
     topology: ["apply", "rollback"],
   }).flatMap(([group, names]) => names.map((name) => [group, name])),
 ];

@@ -228,3 +228,9 @@ export function readAssignment(
   if (at < 1) throw new InvalidArgumentError("Expected NAME=VALUE, such as PORT=8080.");
   return { ...before, [text.slice(0, at)]: text.slice(at + 1) };
 }
+
+export function decimalNumber(text: string): number {
+  if (!/^\d{1,15}(?:\.\d{1,15})?$/.test(text))
+    throw new InvalidArgumentError("Expected a number such as 2 or 0.5.");
+  return Number(text);
+}

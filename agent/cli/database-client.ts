@@ -1,6 +1,6 @@
 import { existsSync } from "node:fs";
 
-import { DATABASE_ACCESS_SINCE, DatabaseAccess } from "#shared/contract/databases.ts";
+import { DATABASE_ACCESS_SINCE, DatabaseAccess, SHARDING_ROLES_SINCE } from "#shared/contract/databases.ts";
 import { AgentStatus } from "#shared/contract/native-api.ts";
 
 import { callAndParse, CliError, parserOf, type Target } from "./api-client.ts";
@@ -17,10 +17,18 @@ export function fetchDatabaseAccess(target: Target, name: string): Promise<Datab
 }
 
 /** An older agent would silently ignore the request fields that it does not know, such as the one for TLS. */
-export async function requireCurrentCluster(target: Target): Promise<void> {
+export function requireCurrentCluster(target: Target): Promise<void> {
+  return requireLevel(target, DATABASE_ACCESS_SINCE, "0.4");
+}
+
+export function requireShardingRoles(target: Target): Promise<void> {
+  return requireLevel(target, SHARDING_ROLES_SINCE, "0.5");
+}
+
+async function requireLevel(target: Target, level: number, version: string): Promise<void> {
   const { cluster } = await callAndParse(target, "GET", "/muster/v1/status", parserOf(AgentStatus));
-  if (cluster !== null && (cluster.level ?? 1) < DATABASE_ACCESS_SINCE)
-    throw new CliError("these options need muster 0.4 or later on all hosts");
+  if (cluster !== null && (cluster.level ?? 1) < level)
+    throw new CliError(`these options need muster ${version} or later on all hosts`);
 }
 
 /** Whether an argument names an RDB file. The name of a database or a backup has no slash, but may end in `.rdb`. */

@@ -69,7 +69,7 @@ export function versionCommands(program: Command): void {
   clientCommand(version, "apply", "apply the staged changes as a new topology version")
     .option(
       "--force",
-      "apply even if the changes evict data or remove a database created by `muster databases create`",
+      "apply even if the changes evict data, strand or double buckets, or remove a database created by `muster databases create`",
     )
     .action(async (options: ConnectionOptions & Scope) => {
       const created = await post(await targetOf(options), options, "version");

@@ -8,7 +8,14 @@ import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { readSetting } from "./engine-options.ts";
 import { CliError, type Target } from "./api-client.ts";
-import { print, readSecret, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
+import {
+  decimalNumber,
+  print,
+  readSecret,
+  targetOf,
+  type ConnectionOptions,
+  clientCommand,
+} from "./connection-options.ts";
 import { formatDatabase } from "./format-database.ts";
 import { runJob } from "./jobs.ts";
 import { forcedIf, reviewLosses } from "./confirm-data-loss.ts";
@@ -18,6 +25,7 @@ import {
   fetchDatabaseAccess,
   isDumpFile,
   requireCurrentCluster,
+  requireShardingRoles,
   setPathOf,
   uploadDump,
 } from "./database-client.ts";
@@ -34,6 +42,8 @@ interface Settings {
   readonly durability?: string;
   readonly port?: string;
   readonly tls?: string;
+  readonly sharding?: string;
+  readonly weight?: number;
   readonly option?: readonly string[];
 }
 
@@ -67,7 +77,7 @@ export function databaseLifecycleCommands(databases: Command): void {
     clientCommand(databases, "create", "create a replicated database and show how to connect to it"),
   )
     .argument("<name>", "database name that applications use")
-    .option("--engine <engine>", "redis, valkey or tarantool (default: redis)")
+    .option("--engine <engine>", "redis, valkey or tarantool (default: redis; with --sharding, tarantool)")
     .option(
       "--replicas <number>",
       "number of replicas including the primary, one per host (default: 3, or fewer if there are fewer hosts)",
@@ -79,6 +89,8 @@ export function databaseLifecycleCommands(databases: Command): void {
     )
     .option("--port <number>", "port on every host that proxies to the primary (default: a free port)")
     .addOption(tlsOption())
+    .addOption(shardingOption())
+    .addOption(weightOption())
     .option("--option <name=value>", "set an engine option", collectOption)
     .option(
       "--from <source>",
@@ -92,6 +104,7 @@ export function databaseLifecycleCommands(databases: Command): void {
       const password = await chosenPassword(options);
       if (from.includes("://") || (options.tls ?? options.option ?? password) !== undefined)
         await requireCurrentCluster(target);
+      if ((options.sharding ?? options.weight) !== undefined) await requireShardingRoles(target);
       const data = isDumpFile(from)
         ? { from_file: await uploadDump(target, from) }
         : { from: options.from, from_password: fromPasswordFile && (await readSecret(fromPasswordFile)) };
@@ -208,15 +221,18 @@ export function databaseLifecycleCommands(databases: Command): void {
     )
     .option("--option <name=value>", "set an engine option; NAME= resets it to its default", collectOption)
     .addOption(tlsOption())
+    .addOption(shardingOption())
+    .addOption(weightOption())
     .option("--refuse-direct-writes", "make a `safe` Redis from 0.3.0 accept writes only on its port")
     .option("--new-password", "replace the application's password at once; see also `logins rotate`")
-    .option("--force", "apply the new memory limit even if the data does not fit")
+    .option("--force", "apply the change even if it evicts data, or strands or doubles buckets")
     .action(async (name: string, more: readonly string[], options: ConnectionOptions & ChangeOptions) => {
       const body = buildChangeRequest({ ...options, option: [...(options.option ?? []), ...more] });
       if (Object.keys(body).length === 0)
         throw new CliError("no changes were specified; see `muster databases change --help`");
       const target = await targetOf(options);
       if (options.tls !== undefined) await requireCurrentCluster(target);
+      if ((options.sharding ?? options.weight) !== undefined) await requireShardingRoles(target);
       const { replicaset, keeps_direct_writes } = await fetchDatabaseAccess(target, name);
       // An older agent would ignore the field.
       if (options.refuseDirectWrites === true && keeps_direct_writes === undefined)
@@ -233,18 +249,22 @@ export function databaseLifecycleCommands(databases: Command): void {
   clientCommand(databases, "delete", "take a final backup of a database, then delete it from all hosts")
     .argument("<name>", DATABASE_HELP)
     .option("--no-backup", "skip the final backup; the data is lost permanently")
-    .option("--force", "confirm the operation without a prompt")
+    .option("--force", "confirm the operation without a prompt, even for a shard that holds buckets")
     .action(async (name: string, options: ConnectionOptions & DeleteOptions) => {
       const target = await targetOf(options);
       const { nodes, replicaset, copies } = await fetchDatabaseAccess(target, name);
       const hosts = nodes.map(({ host }) => host).join(", ");
       const path = `${setPathOf(replicaset)}?backup=${options.backup}`;
-      const force = options.force ?? options.yes;
-      if (!(await reviewLosses(target, options, { method: "DELETE", path, force })))
+      const isAccepted = await reviewLosses(target, options, {
+        method: "DELETE",
+        path,
+        force: options.force,
+      });
+      if (!isAccepted && options.yes !== true)
         throw new CliError(
           `this would stop ${name} and delete its data on ${hosts}${options.backup ? "; a final backup would be kept" : ""}${copies === null ? "; replicas declared in their hosts' settings would keep running standalone" : ""}; use --force to confirm`,
         );
-      const job = await runJob(target, "DELETE", path);
+      const job = await runJob(target, "DELETE", forcedIf(isAccepted, path));
       print(options, job, () => escapeControls(`deleted database ${name} on ${hosts}`));
     });
 }
@@ -263,10 +283,23 @@ function buildChangeRequest(options: ChangeOptions): object {
     ...(port !== undefined && { port: Number(port) }),
     ...(readPort !== undefined && { read_port: readPort === "none" ? null : Number(readPort) }),
     ...(tls !== undefined && { tls }),
+    ...(options.sharding !== undefined && { sharding: options.sharding }),
+    ...(options.weight !== undefined && { weight: options.weight }),
     ...(settings.length > 0 && { options: lastValues(settings) }),
     ...(options.refuseDirectWrites === true && { direct_writes: false }),
     ...(newPassword === true && { new_password: true }),
   };
+}
+
+function shardingOption(): Option {
+  const help =
+    "a Tarantool's role in `muster sharding`: store buckets, or route requests on all its replicas";
+  return new Option("--sharding <role>", help).choices(["shard", "router", "none"]);
+}
+
+function weightOption(): Option {
+  const help = "a shard's share of the buckets, relative to the others (initially 1)";
+  return new Option("--weight <number>", help).argParser(decimalNumber);
 }
 
 function tlsOption(): Option {

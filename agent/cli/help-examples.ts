@@ -177,7 +177,9 @@ muster routers list
 muster routers add host1:router
 muster routers remove host1:router
 muster sharding show --role router
-muster sharding set --buckets 3000
+muster sharding status --json
+muster sharding set --buckets 3000 --application shop.lua
+muster sharding drain shard1
 muster topology diff
 muster topology show 7
 muster topology apply

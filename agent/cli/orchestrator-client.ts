@@ -78,7 +78,7 @@ function withoutLogins(method: Method, path: string): string {
   return method === "GET" && !path.includes("?") ? `${path}?logins=masked` : path;
 }
 
-function dataOf<T>(
+export function dataOf<T>(
   target: Target,
   method: Method,
   path: string,

@@ -4,6 +4,8 @@ import { ShardingConfig, type Zone } from "#shared/contract/tarantool-orchestrat
 
 import { CliError, parserOf, type Target } from "./api-client.ts";
 import {
+  decimalNumber,
+  fetchAndPrint,
   print,
   targetOf,
   wholeNumber,
@@ -15,8 +17,24 @@ import { findRegistered, listNodes } from "./database-nodes.ts";
 import { callOrchestrator, APPLY_HINT, writeOrchestrator } from "./orchestrator-client.ts";
 import { table } from "./format-table.ts";
 import { listZones } from "./zones.ts";
+import { requireShardingRoles } from "./database-client.ts";
+import { drainCommand } from "./drain-shard.ts";
+import { readText } from "./read-text-file.ts";
+import { fetchShardingStatus, formatShardingStatus, NOT_SHARDED } from "./sharding-status.ts";
 
 const BUCKETS_MAX = 1_000_000;
+const APPLICATION_BYTES_MAX = 128 * 1024;
+
+interface SetOptions {
+  readonly buckets?: number;
+  readonly force?: true;
+  readonly application?: string;
+  readonly maxSending?: number;
+  readonly maxReceiving?: number;
+  readonly disbalanceThreshold?: number;
+  readonly sendTimeout?: number;
+  readonly rebalancer?: string;
+}
 
 interface ShowOptions {
   readonly role?: "storage" | "router";
@@ -28,7 +46,11 @@ export function shardingCommands(program: Command): void {
     .command("sharding")
     .description("show or set how data is sharded across replica sets");
 
-  defaultCommand(sharding, "show", "show the shards, or print the vshard configuration")
+  defaultCommand(
+    sharding,
+    "show",
+    "show each shard's buckets and vshard's alerts, or print the vshard configuration",
+  )
     .addOption(
       new Option(
         "--role <role>",
@@ -40,26 +62,61 @@ export function shardingCommands(program: Command): void {
       const target = await targetOf(options);
       const path = `sharding/cfg${await queryOf(target, options)}`;
       const config = await callOrchestrator(target, "GET", path, parserOf(ShardingConfig));
-      const zones = options.role === undefined && options.json !== true ? await listZones(target) : [];
+      const isText = options.role === undefined && options.json !== true;
+      const zones = isText ? await listZones(target) : [];
+      const status = isText ? await fetchShardingStatus(target) : null;
       // With `--role` the output is a vshard configuration, so it is always JSON.
       const form: Pick<ConnectionOptions, "json"> = options.role === undefined ? options : { json: true };
-      print(form, config, () => shardingTable(config, zones));
+      print(form, config, () =>
+        [shardingTable(config, zones), ...(status === null ? [] : [formatShardingStatus(status)])].join(
+          "\n\n",
+        ),
+      );
     });
 
-  clientCommand(sharding, "set", "shard data across all replica sets")
+  clientCommand(sharding, "status", "show only what vshard reports, also as JSON").action(
+    fetchAndPrint(fetchShardingStatus, (status) =>
+      status === null ? NOT_SHARDED : formatShardingStatus(status),
+    ),
+  );
+
+  clientCommand(sharding, "set", "enable sharding, or change its settings")
     .option(
       "--buckets <n>",
       "number of buckets (default: the current number, initially 3000)",
       wholeNumber(1, BUCKETS_MAX),
     )
+    .option("--application <file>", "Lua file that all storages and routers run; an empty file removes it")
+    .option("--max-sending <n>", "buckets that a shard sends at once (initially 1)", wholeNumber(1, 15))
+    .option(
+      "--max-receiving <n>",
+      "buckets that a shard receives at once (initially 100)",
+      wholeNumber(1, BUCKETS_MAX),
+    )
+    .option(
+      "--disbalance-threshold <percent>",
+      "imbalance above which buckets move (initially 1)",
+      decimalNumber,
+    )
+    .option("--send-timeout <seconds>", "time limit for moving one bucket (initially none)", decimalNumber)
+    .addOption(new Option("--rebalancer <mode>", "`off` starts no further moves").choices(["auto", "off"]))
     .option(
       "--force",
       "force a change of the bucket count; use only after deleting the sharded data on all storage nodes",
     )
-    .action(async (options: ConnectionOptions & { buckets?: number; force?: true }) => {
+    .action(async (options: ConnectionOptions & SetOptions) => {
       const target = await targetOf(options);
       const { buckets: bucket_count, force } = options;
-      await writeOrchestrator(target, "POST", "sharding/cfg", { bucket_count, force });
+      const settings = {
+        application: options.application && (await readApplication(options.application)),
+        rebalancer_max_sending: options.maxSending,
+        rebalancer_max_receiving: options.maxReceiving,
+        rebalancer_disbalance_threshold: options.disbalanceThreshold,
+        rebalancer_bucket_send_timeout: options.sendTimeout,
+        rebalancer_mode: options.rebalancer,
+      };
+      if (Object.values(settings).some((value) => value !== undefined)) await requireShardingRoles(target);
+      await writeOrchestrator(target, "POST", "sharding/cfg", { bucket_count, force, ...settings });
       const { bucket_count: staged } = await callOrchestrator(
         target,
         "GET",
@@ -68,6 +125,12 @@ export function shardingCommands(program: Command): void {
       );
       print(options, { bucket_count: staged }, () => `staged sharding with ${staged} buckets; ${APPLY_HINT}`);
     });
+
+  drainCommand(sharding);
+}
+
+function readApplication(file: string): Promise<string> {
+  return readText(file, APPLICATION_BYTES_MAX, "; pass the application's Lua source");
 }
 
 async function queryOf(target: Target, { role, node }: ShowOptions): Promise<string> {

@@ -15,8 +15,13 @@ import {
 import { findRegistered, listNodes, type Node } from "./database-nodes.ts";
 import { callOrchestrator, APPLY_HINT, writeOrchestrator } from "./orchestrator-client.ts";
 import { table } from "./format-table.ts";
+import { fetchShardingStatus } from "./sharding-status.ts";
 
-type Router = Node & { readonly status: string | null; readonly total_rps: number | null };
+type Router = Node & {
+  readonly status: string | null;
+  readonly total_rps: number | null;
+  readonly problem?: string;
+};
 
 export function routerCommands(program: Command): void {
   const routers = program.command("routers").description("list, add or remove vshard routers");
@@ -58,23 +63,30 @@ async function change(
 async function listRouters(target: Target): Promise<readonly Router[]> {
   const { cluster } = await callOrchestrator(target, "GET", "replicaset/status", parserOf(ReplicaSetStatus));
   const nodes = await listNodes(target);
-  return cluster.routers.flatMap(({ uuid, status, total_rps }) => {
+  const { routers = [] } = (await fetchShardingStatus(target)) ?? {};
+  return cluster.routers.flatMap(({ uuid, status, total_rps, error }) => {
+    // Only a database reports an error or its absence; other nodes are configured externally.
+    const problem = error === undefined ? null : (error ?? routers.find((one) => one.uuid === uuid)?.problem);
     const node = nodes.find((one) => one.uuid === uuid);
-    return node === undefined ? [] : [{ ...node, status, total_rps }];
+    return node === undefined ? [] : [{ ...node, status, total_rps, ...(status && problem && { problem }) }];
   });
 }
 
 function routersTable(routers: readonly Router[]): string {
   if (routers.length === 0) return "no routers; add one with `muster routers add NODE`";
-  return table(
+  const problems = routers.flatMap(({ name, hostname, problem }) =>
+    problem === undefined ? [] : escapeControls(`${name} on ${hostname}: ${problem}`),
+  );
+  const rows = table(
     ["NODE", "HOST", "ZONE", "STATUS", "REQUESTS/S", "URI"],
-    routers.map(({ name, hostname, zone, status, total_rps, uri }) => [
+    routers.map(({ name, hostname, zone, status, total_rps, uri, problem }) => [
       name,
       hostname,
       zone ?? "-",
-      status ?? "unreachable",
+      problem === undefined ? (status ?? "unreachable") : "faulty",
       total_rps === null ? "-" : String(Math.round(total_rps)),
       uri ?? "-",
     ]),
   );
+  return [rows, ...problems].join("\n");
 }

@@ -156,8 +156,8 @@ export class Databases implements AsyncDisposable {
       const directory = join(dataDir, "engines", setting.name);
       await mkdir(directory, { recursive: true, mode: 0o700 });
       const { uuid, engine, workDir } = setting;
-      const given = uuid ?? (await DRIVERS[engine].uuidOf(workDir));
-      const localState = await openLocalState(join(directory, "instance.json"), given);
+      const dataUuid = uuid === null ? await DRIVERS[engine].uuidOf(workDir) : null;
+      const localState = await openLocalState(join(directory, "instance.json"), uuid, { dataUuid });
       const duplicate = entries.find((one) => one.localState.current.uuid === localState.current.uuid);
       if (duplicate !== undefined) {
         const names = `${duplicate.setting.name} and ${setting.name}`;

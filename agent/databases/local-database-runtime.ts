@@ -127,8 +127,8 @@ export class Database implements AsyncDisposable {
     // A custom command may run any binary, so the installed version does not apply to it.
     const isOwn = managed && setting.command === null;
     this.#installed = async () => (isOwn ? deps.installedVersion(setting.engine) : null);
-    const { shard } = hosted;
-    this.#sharder = shard && new Sharder({ ...deps, shard }, { uuid, workDir });
+    const { sharding } = hosted;
+    this.#sharder = sharding && new Sharder({ ...deps, engine, sharding }, { uuid, workDir });
     this.#reinitializer = new Reinitializer({ ...deps, ...hosted, engine }, setting);
     this.#failsafeLease = new FailsafeGrant(
       deps.localState.current.consented === null ? undefined : this.#uptimeMs() + FAILSAFE_LEASE_MS,
@@ -246,7 +246,7 @@ export class Database implements AsyncDisposable {
     const isOlder = installed !== null && report !== null && report.version !== installed;
     return {
       uuid: this.uuid,
-      applied,
+      applied: applied ?? this.#sharder?.applied ?? null,
       error: truncate(
         this.#accessError ??
           (await this.#exitReason.describe()) ??

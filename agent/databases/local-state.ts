@@ -19,6 +19,8 @@ const LocalState = Type.Object({
   promoted: Type.Union([Type.Object({ replicaset: Type.String(), term: Type.Integer() }), Type.Null()]),
   /** Whether the database's uuid was randomly generated because neither settings nor data supplied one. */
   drawn: Type.Optional(Type.Boolean()),
+  /** Set once the database has been a dedicated router. */
+  isRouter: Type.Optional(Type.Literal(true)),
   /** The job that last reinitialized the database. */
   renewedBy: Type.Optional(Type.Union([Type.Integer(), Type.Null()])),
   /** The backup restore that the data descends from, if any. */
@@ -51,18 +53,22 @@ export interface AdoptableStateStore extends LocalStateStore {
 /**
  * Opens a database's state file. Rejects with `StoreDamaged`.
  *
- * @param givenUuid The uuid from the settings or the data files, or null.
+ * @param configuredUuid The uuid from the settings, or null.
+ * @param dataUuid The uuid in the data files, or null.
  */
 export async function openLocalState(
   path: string,
-  givenUuid: string | null,
-  storage?: StateStorage,
+  configuredUuid: string | null,
+  { dataUuid = null, storage }: { readonly dataUuid?: string | null; readonly storage?: StateStorage } = {},
 ): Promise<AdoptableStateStore> {
   const file = new StateFile(path, { schema: LocalState, defaults: DEFAULTS }, storage);
   const before = await file.read().catch((error: unknown) => {
     const cause = errorMessage(error);
     throw new StoreDamaged(cause, "remove the file, and set the database's `uuid` in the configuration");
   });
+  // A router whose application calls `box.cfg` has a random uuid in its data, which nothing refers to.
+  const isOnlyRouter = before.isRouter === true && before.follows === null;
+  const givenUuid = configuredUuid ?? (isOnlyRouter ? null : dataUuid);
   const isNew = givenUuid === null && before.uuid === "";
   const uuid = givenUuid ?? (isNew ? randomUUID() : before.uuid);
   let current: LocalState = before.uuid === uuid ? before : { ...DEFAULTS, uuid, drawn: isNew };

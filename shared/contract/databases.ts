@@ -4,8 +4,10 @@ import { REPLICA_SET_NODES_MAX, SET_NAME } from "#shared/registry/limits.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import { DatabasePassword, LoginRole } from "#shared/model/database-logins.ts";
 import { Sha256 } from "#shared/model/images.ts";
+import { ShardingFields } from "#shared/model/sharding.ts";
 
 export { DATABASE_ACCESS_SINCE } from "#shared/registry/records/replica-set.ts";
+export { SHARDING_ROLES_SINCE } from "#shared/registry/records/sharding.ts";
 export { DatabasePassword, LoginRole };
 
 /** Response to an asynchronous request; follow its progress with GET jobs/{id}. */
@@ -127,6 +129,7 @@ export const NewDatabase = Type.Object({
   ),
   from_file: Type.Optional(UploadedDump),
   options: Type.Optional(Options),
+  ...ShardingFields,
   tls: Type.Optional(Tls),
   /** The application's password. By default, one is generated. */
   password: Type.Optional(DatabasePassword),
@@ -195,6 +198,7 @@ export const DatabaseChange = Type.Object({
   /** Engine options by name; a null value restores the engine's default. */
   options: Type.Optional(Options),
   tls: Type.Optional(Tls),
+  ...ShardingFields,
   direct_writes: Type.Optional(
     Type.Literal(false, {
       description:

@@ -20,6 +20,7 @@ import {
   Size,
 } from "./manifest-fields.ts";
 import { CLUSTER_SETTINGS } from "./native-api.ts";
+import { ShardingRole, ShardWeight } from "#shared/model/sharding.ts";
 
 // The file of `muster apply` and `muster export`: docs/APPLY.md.
 
@@ -93,6 +94,11 @@ const DatabaseSpec = fields({
   tls: Type.Enum(["off", "optional", "required"], {
     description: "Redis only. Default: off for a new database, else unchanged.",
   }),
+  sharding: about(ShardingRole, "Tarantool only. Default: none for a new database, else unchanged."),
+  weight: about(
+    ShardWeight,
+    "A shard's share of the buckets. Default: 1 for a new database, else unchanged.",
+  ),
   options: Type.Record(Type.String({ pattern: "^.{1,256}$" }), Type.Unknown(), {
     description: "Options of the engine.",
   }),

@@ -1,5 +1,6 @@
 import { Type, type Static } from "typebox";
 import { Nullable } from "#shared/model/nullable.ts";
+import { ShardingStatus } from "#shared/model/sharding-status.ts";
 
 // What the CLI reads of orchestrator API responses (docs/api/orchestrator.md): `data`, without logins.
 
@@ -184,6 +185,9 @@ export const ShardingConfig = Type.Object({
 });
 
 export type ShardingConfig = Static<typeof ShardingConfig>;
+
+/** GET sharding/status. */
+export const ShardingStatusResponse = Type.Object({ sharding: Nullable(ShardingStatus) });
 
 /** Hand-written zone weights: zones by ID or name; values may be numeric strings or null. */
 export const SavedWeights = Type.Record(

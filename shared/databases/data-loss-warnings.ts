@@ -24,6 +24,12 @@ import {
 import type { NodeLocation } from "#shared/databases/ha/replica-set-members.ts";
 import { UPGRADE_TASK, type ReplicaUpgradeParams } from "#shared/databases/plans/upgrade-engine.ts";
 import { keepsDirectWrites } from "#shared/registry/queries/direct-writes.ts";
+import {
+  rewindBucketLosses,
+  setBucketLosses,
+  topologyBucketLosses,
+} from "#shared/databases/sharding/bucket-losses.ts";
+import { shardingFieldsIn } from "#shared/model/sharding.ts";
 
 /** The state of the databases before a proposed change. */
 export interface DatabaseFacts {
@@ -63,6 +69,7 @@ export function versionLosses(facts: DatabaseFacts, next: ConfigVersion): Loss[]
     ...replicaSets.flatMap((set) => removalLosses(facts, set, next)),
     ...next.replicaSets.flatMap((set) => memoryLosses(facts, set, next.nodes)),
     ...next.replicaSets.flatMap((set) => bypassLosses(facts, set, set.promise)),
+    ...topologyBucketLosses(facts, next),
     ...(buckets === next.buckets ? [] : [requestedLoss("data", resharding)]),
   ];
 }
@@ -70,7 +77,7 @@ export function versionLosses(facts: DatabaseFacts, next: ConfigVersion): Loss[]
 /** Returns what a replica set without a primary loses when the operator forces a promotion. */
 export function promotionLosses(facts: DatabaseFacts, set: ReplicaSet): Loss[] {
   const text = `Database ${nameOf(set)} continues with the data on ${hostsOf(facts, [{ uuid: set.master }])}. Writes that this replica lacks are lost.`;
-  return [requestedLoss("data", text)];
+  return [requestedLoss("data", text), ...rewindBucketLosses(facts, set)];
 }
 
 export function hostRemovalLosses(facts: DatabaseFacts, peer: string): Loss[] {
@@ -82,7 +89,9 @@ export function hostRemovalLosses(facts: DatabaseFacts, peer: string): Loss[] {
         ? "its only replica"
         : `${here.length} of its ${set.nodes.length} replicas`;
     const text = `Database ${nameOf(set)} loses ${which}. The files stay on ${hostsOf(facts, here)}.`;
-    return requestedLoss("data", text);
+    const stranded = here.length === set.nodes.length ? setBucketLosses(facts, set.uuid, null) : [];
+    // A lost host must stay removable in every API, also in those without force.
+    return [requestedLoss("data", text), ...stranded.map((loss) => ({ ...loss, needs_force: false }))];
   });
 }
 
@@ -181,6 +190,7 @@ function changeLosses(facts: DatabaseFacts, change: SetChange): Loss[] {
   const text = `Applications that use the former ${outdated.join(" or ")} of database ${nameOf(set)} can no longer connect.`;
   return [
     ...memoryLosses(facts, set, nodes),
+    ...setBucketLosses(facts, set.uuid, { ...set, ...shardingFieldsIn(change) }),
     ...directWriteLosses(facts, set, change),
     ...bypassLosses(facts, set, change.promise ?? set.promise),
     ...(outdated.length > 0 ? [requestedLoss("writes", text)] : []),
@@ -227,11 +237,17 @@ function membershipLosses(
   if (nodes.length === 0) {
     const backup = hasBackup ? "A final backup is kept." : "No final backup is taken.";
     const text = `Database ${nameOf(set)}${sizeOf(facts, set)} is deleted on ${hostsOf(facts, gone)}, ${files}. ${backup}`;
-    return [identifiedBy(requestedLoss("data", text), "deletion", set.uuid, hasBackup)];
+    return [
+      identifiedBy(requestedLoss("data", text), "deletion", set.uuid, hasBackup),
+      ...setBucketLosses(facts, set.uuid, null),
+    ];
   }
   const text = `The replica of database ${nameOf(set)} on ${hostsOf(facts, gone)} is deleted, ${files}.`;
   // Scaling also applies any configuration staged for the replica set.
-  const staged = memoryLosses(facts, set, stagedConfiguration(facts.registry).nodes);
+  const staged = [
+    ...memoryLosses(facts, set, stagedConfiguration(facts.registry).nodes),
+    ...setBucketLosses(facts, set.uuid, set),
+  ];
   return gone.length > 0 ? [requestedLoss("data", text), ...staged] : staged;
 }
 
@@ -251,7 +267,10 @@ function restoreLosses(facts: DatabaseFacts, { node, backup, dump }: Params): Lo
   const set = appliedSetOf(facts.registry, String(node));
   if (set === undefined) return [];
   const text = `The data of database ${nameOf(set)}${sizeOf(facts, set)} is replaced by ${dump === undefined ? "backup " : ""}${String(backup)}, and writes stop during the restore. Each replica keeps its former files.`;
-  return [identifiedBy(requestedLoss("data", text), "restore", set.uuid, backup)];
+  return [
+    identifiedBy(requestedLoss("data", text), "restore", set.uuid, backup),
+    ...rewindBucketLosses(facts, set),
+  ];
 }
 
 function rebuildLosses({ registry }: DatabaseFacts, { node, keeps }: Params): Loss[] {

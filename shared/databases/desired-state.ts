@@ -35,6 +35,8 @@ export interface DesiredEngineState {
   /** The application's database login; null for none. */
   readonly user: Login | null;
   readonly replUser: Login | null;
+  /** Tarantool: the login for vshard, if that cannot use `user`. */
+  readonly vshardUser?: Login;
   /** Redis: further logins. */
   readonly logins?: readonly RoleLogin[];
   readonly previousPasswords?: readonly PreviousPassword[];

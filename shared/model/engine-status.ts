@@ -1,5 +1,6 @@
 import { Type, type Static } from "typebox";
 import { Nullable } from "./nullable.ts";
+import { ShardingReport } from "./sharding.ts";
 
 /** A database's replication position, as an engine-specific string. */
 export type Position = string;
@@ -95,6 +96,8 @@ const EngineReport = Type.Object({
   promise: Type.Optional(Type.Literal("safe")),
   /** Set while this node's host grants the primary a failsafe lease. */
   agreed: Type.Optional(Type.Literal(true)),
+  /** Absent if the database has no buckets and does not run vshard. */
+  sharding: Type.Optional(ShardingReport),
   /** Memory used by the database's data. */
   dataBytes: Type.Optional(Type.Number()),
   /** The database's counters since process start, and current gauges. Absent if the engine reports none. */

@@ -36,6 +36,7 @@ import { zoneRules } from "#shared/registry/reducers/zone.ts";
 import { settingRules } from "#shared/registry/reducers/setting.ts";
 import { imageRules } from "#shared/registry/reducers/image.ts";
 import { secretRules } from "#shared/registry/reducers/secret.ts";
+import { shardingRules } from "#shared/registry/reducers/sharding.ts";
 
 /**
  * All commands that change the registry. Each carries its own IDs, verifiers and times, because reducers must be
@@ -57,6 +58,7 @@ export const RULES = {
   ...replicaSetRules,
   ...replicaSetTransactionRules,
   ...routerRules,
+  ...shardingRules,
   ...configurationRules,
   ...primaryRules,
   ...serviceClusterRules,

@@ -24,6 +24,8 @@ export const SET_NAME = "^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$";
 /** Highest uid that a client may choose for a replica set. */
 export const SET_UID_MAX = 2 ** 31 - 1;
 export const BUCKETS_MAX = 1_000_000;
+/** The Lua source of the sharded application. */
+export const APPLICATION_CHARS_MAX = 128 * 1024;
 /** Number of database configuration versions retained; the oldest is evicted first. */
 export const CONFIG_VERSIONS_MAX = 16;
 /** Maximum encoded size of a database configuration version. */

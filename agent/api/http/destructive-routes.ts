@@ -27,7 +27,7 @@ export const RISKS: ReadonlyMap<string, Risk> = new Map([
   ["POST /muster/v1/databases/sets/:set/logins/:login/rotate", "requested"],
   ["DELETE /muster/v1/databases/sets/:set/logins/:login", "requested"],
   ["PATCH /muster/v1/databases/sets/:set", "guarded"],
-  ["DELETE /muster/v1/databases/sets/:set", "requested"],
+  ["DELETE /muster/v1/databases/sets/:set", "guarded"],
   ["PATCH /muster/v1/settings", "guarded"],
   ["POST /muster/v1/settings/rollback", "guarded"],
   ["POST /muster/v1/manifest/apply", "guarded"],

@@ -16,9 +16,10 @@ import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts"
 
 import { requireBackup, uploadedDump } from "./database-list-and-backups.ts";
 import { findSet, jobStarter } from "./database-lookup.ts";
-import { withStoredNames } from "./database-replica-sets.ts";
+import { requireShardingLevel, withStoredNames } from "./database-replica-sets.ts";
 import { JOB_NOTE } from "./jobs.ts";
 import { defineRoutes, WRITE } from "./route-access.ts";
+import { shardingFieldsIn } from "#shared/model/sharding.ts";
 
 const MIB = 2 ** 20;
 /** Valkey is managed as Redis. Hosts that use it report both engine names. */
@@ -40,6 +41,12 @@ export const databaseCreationRoutes = defineRoutes("Databases", (route, deps) =>
       const isRedisData = source !== null || checksum !== undefined;
       if (isRedisData || (body.options ?? body.tls ?? password) !== undefined)
         requireRulesLevel(queries.registry, DATABASE_ACCESS_SINCE, "these settings for a new database");
+      requireShardingLevel(queries, body);
+      if (from !== undefined && body.sharding === "shard")
+        throw invalid(
+          "sharding",
+          "cannot be combined with from, because the backup's buckets could be doubled; restore it first, then change its role",
+        );
       if (from !== undefined && checksum !== undefined)
         throw invalid("from_file", "cannot be combined with from");
       const backup = from === undefined || source !== null ? null : await requireBackup(queries, from);
@@ -67,7 +74,11 @@ function setSpecOf(queries: Queries, body: Body, backup: FoundBackup | null): Se
   const { registry, membership } = queries;
   const saved = backup?.settings;
   const { name, memory_mb: size, port = null, options, tls = saved?.tls ?? "off" } = body;
-  const desired = (body.engine ?? backup?.engine ?? "redis").toLowerCase();
+  const desired = (
+    body.engine ??
+    backup?.engine ??
+    ((body.sharding ?? "none") === "none" ? "redis" : "tarantool")
+  ).toLowerCase();
   if (desired === VALKEY) requireValkey(queries);
   const engine = desired === VALKEY ? "redis" : EngineKind.enum.find((kind) => kind === desired);
   if (engine === undefined) throw invalid("engine", `must be one of ${EngineKind.enum.join(", ")}`);
@@ -86,6 +97,7 @@ function setSpecOf(queries: Queries, body: Body, backup: FoundBackup | null): Se
     copies: Array.from({ length: copies }, () => crypto.randomUUID()),
     ...(options !== undefined && { options }),
     ...(tls !== "off" && { tls }),
+    ...shardingFieldsIn(body),
   };
 }
 

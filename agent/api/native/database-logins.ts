@@ -5,7 +5,7 @@ import { writeContext } from "#agent/api/http/caller-context.ts";
 import { randomPassword } from "#agent/lib/random-password.ts";
 import { NewLogin, RotationRequest, StartedJob } from "#shared/contract/databases.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
-import { extraLoginsAfter, type LoginChange } from "#shared/databases/logins.ts";
+import { extraLoginsAfter, loginOf, type LoginChange } from "#shared/databases/logins.ts";
 import { databaseJobSpec } from "#shared/databases/plans/plan-dispatch.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { DATABASE_ACCESS_SINCE } from "#shared/registry/records/replica-set.ts";
@@ -14,6 +14,7 @@ import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts"
 import { jobStarter, requireSet, SetParams } from "./database-lookup.ts";
 import { JOB_NOTE } from "./jobs.ts";
 import { defineRoutes, WRITE } from "./route-access.ts";
+import { isUriSafe, URI_LOGIN_RULE } from "#shared/databases/sharding/vshard-login.ts";
 
 const LoginParams = Type.Object({
   ...SetParams.properties,
@@ -41,12 +42,17 @@ export const databaseLoginRoutes = defineRoutes("Databases", (route, deps) => {
       new AppError("change_refused", { what: `change the logins of ${name}`, reason });
     if (node?.user === undefined)
       throw refused("it has no login yet; see `muster databases change --new-password`");
-    if (
-      nodeLocationsOf(registry).get(master)?.engine !== "redis" &&
-      (change.action === "add" || change.grace_ms)
-    )
+    const isRedis = nodeLocationsOf(registry).get(master)?.engine === "redis";
+    if (!isRedis && (change.action === "add" || change.grace_ms))
       throw refused("further logins and a grace period need Redis");
-    extraLoginsAfter(logins.open(node), change, { password, nowMs: registry.at });
+    const opened = logins.open(node);
+    if (
+      !isRedis &&
+      loginOf(opened.replUser)?.name === change.name &&
+      !isUriSafe({ name: change.name, password })
+    )
+      throw refused(`replication uses this login too, so its password ${URI_LOGIN_RULE}`);
+    extraLoginsAfter(opened, change, { password, nowMs: registry.at });
     const secret = change.action !== "remove" && {
       login: await logins.encrypt(`${change.name}:${password}`, replicaset, writeContext(request).signal),
     };

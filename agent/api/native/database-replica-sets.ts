@@ -24,9 +24,11 @@ import { JOB_NOTE } from "./jobs.ts";
 import { DATABASE_ACCESS_SINCE } from "#shared/registry/records/replica-set.ts";
 import { DIRECT_WRITES_SINCE } from "#shared/registry/queries/direct-writes.ts";
 import { jobStarter, requireSet, SetParams } from "./database-lookup.ts";
+import { SHARDING_ROLES_SINCE } from "#shared/registry/records/sharding.ts";
+import type { Queries } from "#agent/api/ports.ts";
 
 const MIB = 2 ** 20;
-const DropQuery = Type.Object({ backup: Type.Optional(Type.Boolean()) });
+const DropQuery = Type.Object({ ...ForceQuery.properties, backup: Type.Optional(Type.Boolean()) });
 
 /** A replica set's response has live data: host liveness is not in the registry. */
 const READ_SET: FastifyContextConfig = {
@@ -82,6 +84,7 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
         requireRulesLevel(queries.registry, DATABASE_ACCESS_SINCE, "TLS for databases");
       if (changes.direct_writes !== undefined)
         requireRulesLevel(queries.registry, DIRECT_WRITES_SINCE, "ending direct writes");
+      requireShardingLevel(queries, changes);
       changes.options &&= restoreMaskedSecrets(
         changes.options,
         queries.registry.nodes.get(nodes[0]?.uuid ?? "")?.cfg ?? {},
@@ -139,6 +142,15 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
       return view;
     });
 });
+
+/** A leader before that rules level would ignore the fields. */
+export function requireShardingLevel(
+  { registry }: Queries,
+  { sharding, weight }: Pick<Type.Static<typeof DatabaseChange>, "sharding" | "weight">,
+): void {
+  if ((sharding ?? weight) !== undefined)
+    requireRulesLevel(registry, SHARDING_ROLES_SINCE, "sharding roles and weights");
+}
 
 type AliasedFields = Pick<
   Type.Static<typeof DatabaseChange>,

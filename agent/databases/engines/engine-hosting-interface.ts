@@ -4,6 +4,7 @@ import type { EngineSetting, ReplicaCertificates } from "#agent/ports/database-e
 import type { ProcessWatcher, Supervisor } from "#agent/host/supervision/supervisor.ts";
 import type { DataFiles } from "./data-files.ts";
 import type { Engine } from "./engine-interface.ts";
+import type { ShardingDriver } from "./sharding-interface.ts";
 
 export interface HostingDeps {
   readonly clock: Clock;
@@ -32,8 +33,8 @@ export interface HostedEngine {
   readonly clearUpstream: () => Promise<void>;
   /** Starts the lease watchdog, if the engine needs one while it accepts writes. */
   startWatchdog(): void;
-  /** Applies a sharding configuration (see `TarantoolEngine`). Null if the engine has no sharding. */
-  readonly shard: ((sharding: object) => Promise<boolean>) | null;
+  /** Null if the engine has no sharding. */
+  readonly sharding: ShardingDriver | null;
   /** Upgrades stored data to the running version's format; primary only. Null if the engine needs no such step. */
   readonly completeUpgrade: (() => Promise<void>) | null;
 }

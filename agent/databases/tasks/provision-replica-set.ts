@@ -22,6 +22,7 @@ import { TLS_PROBE_OPTION } from "#shared/databases/tls.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
 import { cfgAfter } from "#shared/databases/plans/update-replica-set.ts";
+import { shardingFieldsIn } from "#shared/model/sharding.ts";
 
 const REPLICATION_USER = "replicator";
 const DEFAULT_ZONE = "default";
@@ -62,6 +63,7 @@ export class ReplicaSetCreator {
       ...(uid === undefined ? {} : { uid }),
       ...(tls === undefined ? {} : { tls }),
       ...(source === undefined ? {} : { source: source.address }),
+      ...shardingFieldsIn(spec),
     };
     // The primary recorded in the registry keeps its role if it stays in the set.
     const primary = nodes.some(({ uuid }) => uuid === before?.master) ? before?.master : nodes[0]?.uuid;

@@ -21,6 +21,7 @@ import { waitForRegistry } from "./wait-for-registry.ts";
 import { randomPassword } from "#agent/lib/random-password.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import { extraLoginsOf, loginOf, type ExtraLogins } from "#shared/databases/logins.ts";
+import { shardingFieldsIn } from "#shared/model/sharding.ts";
 
 const TaskParams = Type.Object({ ...SetChange.properties, engine: EngineKind });
 
@@ -100,6 +101,7 @@ export function changeSetHandler(deps: Deps): TaskHandler {
       ...(change.tls === undefined ? {} : { tls: change.tls }),
       ...(change.direct_writes === undefined ? {} : { direct_writes: change.direct_writes }),
       ...(change.cutover === undefined ? {} : { source: null }),
+      ...shardingFieldsIn(change),
     });
     await commitSet(deps, task, [...commands, { type: "config.apply_set", uuid }]);
     if (change.cutover !== undefined)

@@ -10,6 +10,9 @@ import { confirmsAtPort, quorumOf } from "./write-quorum.ts";
 import { extraLoginsOf, furtherLoginsOf, loginOf } from "#shared/databases/logins.ts";
 import { replicaTrustOf } from "#shared/databases/tls.ts";
 import { keepsDirectWrites } from "#shared/registry/queries/direct-writes.ts";
+import { substituteLoginOf } from "#shared/databases/sharding/vshard-login.ts";
+import { shardsOf } from "#shared/registry/queries/sharding.ts";
+import { SHARDING_ROLES_SINCE } from "#shared/registry/records/sharding.ts";
 
 type State = Readonly<RegistryState>;
 
@@ -72,8 +75,10 @@ export function assignmentOf(
       const before = older === null ? undefined : state.configVersions.get(older);
       const own = decryptLogins(before?.nodes.find((node) => node.uuid === uuid) ?? self);
       const tls = replicaTrustOf(state, set);
+      const vshardUser = state.level < SHARDING_ROLES_SINCE ? null : substituteLoginOf(loginOf(own.user));
       return {
         ...optionsOf(own),
+        ...(vshardUser !== null && shardsOf(state).includes(set) && { vshardUser }),
         ...furtherLoginsOf(state.level, set, own),
         replicaSet: {
           uuid: set.uuid,
@@ -98,6 +103,26 @@ export function assignmentOf(
       };
     },
   };
+}
+
+/**
+ * Returns the desired state of a router that is in no replica set; null for other nodes.
+ *
+ * @param formerSet The replica set that the node has left, if any. Its data then stays read-only.
+ */
+export function dedicatedRouterOf(
+  state: State,
+  { uuid, formerSet }: { readonly uuid: string; readonly formerSet: string | undefined },
+  decryptLogins: DecryptLogins,
+): { readonly version: number; readonly desired: DesiredEngineState } | null {
+  const applied = appliedConfiguration(state);
+  if (applied?.routers.some((router) => router.uuid === uuid) !== true) return null;
+  const { nodes, setOfNode } = indexOfVersion(applied);
+  const node = nodes.get(uuid);
+  if (node === undefined || setOfNode.has(uuid)) return null;
+  const alone = { master: { uuid, address: node.uri }, peers: [], exists: true, isOff: true };
+  const replicaSet = formerSet === undefined ? null : { uuid: formerSet, ...alone };
+  return { version: applied.version, desired: { ...optionsOf(decryptLogins(node)), replicaSet } };
 }
 
 function optionsOf({ user, replUser, cfg }: DecryptedNode): Omit<DesiredEngineState, "replicaSet"> {

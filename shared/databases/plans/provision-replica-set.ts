@@ -26,6 +26,7 @@ import {
 } from "./provisioning-tasks.ts";
 import { NODE_PORTS, portFor, portOf, SET_PORTS, usedPorts } from "./port-allocation.ts";
 import { byFewestPrimaries, hostsFor, replicaNameOn } from "./replica-placement.ts";
+import { SHARDING_ROLES_SINCE } from "#shared/registry/records/sharding.ts";
 
 // Plans the creation, scaling and deletion of a named replica set.
 
@@ -56,12 +57,14 @@ export function createDatabaseSteps(
 ): Plan {
   const { name, engine, replicaset } = spec;
   const what = `create the database ${name}`;
-  if (view.registry.shardings.size > 0 && ENGINES[engine].shards)
-    return refused(
-      what,
-      "sharding is configured across all replica sets of this engine, so the new database would become a shard",
-    );
+  if (
+    view.registry.level < SHARDING_ROLES_SINCE &&
+    view.registry.shardings.size > 0 &&
+    ENGINES[engine].shards
+  )
+    return refused(what, "until all hosts run muster 0.5, the new database would become a shard");
   const obstacle =
+    whyNoSharding(view.registry, engine, spec) ??
     (spec.tls === undefined ? null : whyNoTls(view.registry, engine)) ??
     (spec.promise === "safe" ? whyOptionsUnsafe(engine, spec.options ?? {}, copies.length) : null);
   if (obstacle !== null) return refused(what, obstacle);
@@ -212,6 +215,17 @@ export function whyNoTls({ cluster }: Readonly<RegistryState>, engine: EngineKin
   return cluster?.authority === undefined
     ? "TLS needs the cluster's CA, which exists once an agent serves https"
     : null;
+}
+
+/** Returns why a database cannot get a sharding role or weight, or null. */
+export function whyNoSharding(
+  { level }: Readonly<RegistryState>,
+  engine: EngineKind,
+  { sharding, weight }: Pick<SetSpec, "sharding" | "weight">,
+): string | null {
+  if ((sharding ?? weight) === undefined) return null;
+  if (level < SHARDING_ROLES_SINCE) return "sharding roles and weights need muster 0.5 on all hosts";
+  return ENGINES[engine].shards || sharding === "none" ? null : "sharding needs Tarantool";
 }
 
 /** Returns why options would break `safe` mode in a replica set of this size, or null. */

@@ -7,6 +7,7 @@ import { Count, Peer, Uuid } from "#shared/registry/records/shared-field-schemas
 import type { HostsStep } from "#shared/registry/records/job.ts";
 import { EncryptedLogin } from "#shared/registry/records/database-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { ShardingFields } from "#shared/model/sharding.ts";
 
 /** Host tasks that start a cluster-managed database, remove one, and set a replica set's exact members. */
 export const HOST_TASK = "databases.host";
@@ -48,6 +49,7 @@ export const JoinTaskParams = Type.Object({
   /** The operator's engine options. Unlike `cfg`, they are validated, and one that an engine rejects fails the task. */
   options: Type.Optional(EngineOptions),
   tls: Type.Optional(Type.Enum(["optional", "required"])),
+  ...ShardingFields,
   /** An external Redis to follow, and the login there, encrypted for the replica set. */
   source: Type.Optional(Type.Object({ address: Type.String(), login: Type.Optional(EncryptedLogin) })),
   /** The application login, encrypted for the first node. If absent, one named after the set is generated. */

@@ -14,7 +14,14 @@ import {
 } from "#shared/registry/records/database-node.ts";
 import { MEMORY_FACTOR, memoryOf, whyOverbooked } from "./replica-placement.ts";
 import { portFor, SET_PORTS, usedPorts } from "./port-allocation.ts";
-import { refused, whyNoTls, whyOptionsUnsafe, type PlacedSet, type Plan } from "./provision-replica-set.ts";
+import {
+  refused,
+  whyNoSharding,
+  whyNoTls,
+  whyOptionsUnsafe,
+  type PlacedSet,
+  type Plan,
+} from "./provision-replica-set.ts";
 import { supportsWriteQuorum } from "#shared/databases/ha/write-quorum.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import { usersOfDatabases } from "#shared/registry/queries/workload-references.ts";
@@ -30,6 +37,7 @@ import { PLAN_MS_MAX } from "#shared/instances/job-steps.ts";
 import { isManaged } from "#shared/registry/queries/managed-replica-sets.ts";
 import { sourceStep } from "./follow-source.ts";
 import { EngineOptions } from "./provisioning-tasks.ts";
+import { ShardingFields } from "#shared/model/sharding.ts";
 
 // Plans changes to an existing database, applied to all of its replicas at once.
 
@@ -56,6 +64,7 @@ export const SetChange = Type.Object({
   login: Type.Optional(LoginChange),
   tls: Type.Optional(Type.Enum(["off", "optional", "required"])),
   direct_writes: Type.Optional(Type.Literal(false)),
+  ...ShardingFields,
   /** Stops following the set's source. With `force`, writes that the replicas lack are lost. */
   cutover: Type.Optional(Type.Object({ force: Type.Boolean() })),
 });
@@ -141,6 +150,7 @@ export function changeSteps(view: ClusterView, { set, places }: PlacedSet, reque
   const obstacle =
     whyUnsafe(set, requested, { engine, cfg: first.node.cfg }) ??
     whyUnsupported(registry, set, requested, engine) ??
+    whyNoSharding(registry, engine, requested) ??
     whyAllMustRespond(requested, away);
   if (obstacle !== null) return refused(what, obstacle);
   for (const { node, place } of reachable) {

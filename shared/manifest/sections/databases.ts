@@ -24,6 +24,9 @@ import { isManaged } from "#shared/registry/queries/managed-replica-sets.ts";
 import { usersOfDatabases } from "#shared/registry/queries/workload-references.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { shardingFieldsIn } from "#shared/model/sharding.ts";
+import { shardingRoleOf } from "#shared/registry/queries/sharding.ts";
+import { SHARDING_ROLES_SINCE } from "#shared/registry/records/sharding.ts";
 
 type State = Readonly<RegistryState>;
 type DatabaseSpec = NonNullable<Manifest["databases"]>[string];
@@ -36,6 +39,8 @@ function describe(state: State, set: ReplicaSet) {
   const { [ENGINES[engine].memory.option]: limit, ...options } =
     state.nodes.get(set.nodes[0]?.uuid ?? "")?.cfg ?? {};
   const bytes = parseMemorySize(limit);
+  // Before that rules level, the role cannot be chosen.
+  const role = state.level < SHARDING_ROLES_SINCE ? "none" : shardingRoleOf(state, set);
   return {
     engine,
     replicas: set.copies ?? set.nodes.length,
@@ -44,6 +49,8 @@ function describe(state: State, set: ReplicaSet) {
     port: set.port ?? null,
     read_port: set.readPort ?? null,
     tls: set.tls ?? null,
+    sharding: role === "none" ? null : role,
+    weight: set.weight ?? null,
     options: options as Values,
   };
 }
@@ -79,6 +86,8 @@ function desiredOf({ state }: Draft, name: string, spec: DatabaseSpec, before: D
     port: spec.port ?? before?.port ?? null,
     read_port: spec.read_port ?? null,
     tls: spec.tls === "off" ? null : (spec.tls ?? before?.tls ?? null),
+    sharding: spec.sharding === "none" ? null : (spec.sharding ?? before?.sharding ?? null),
+    weight: spec.weight ?? before?.weight ?? null,
     options: Object.fromEntries(Object.entries(options).filter(([, value]) => value !== null)),
   };
 }
@@ -89,7 +98,11 @@ function planCreation(draft: Draft, name: string, spec: DatabaseSpec): void {
   const { engine, replicas, durability: promise, memory, port, read_port, tls, options } = desired;
   const replicaset = newUuid();
   const copies = Array.from({ length: replicas }, newUuid);
-  const optional = { ...(tls !== null && { tls }), ...(Object.keys(options).length > 0 && { options }) };
+  const optional = {
+    ...(tls !== null && { tls }),
+    ...(Object.keys(options).length > 0 && { options }),
+    ...shardingFieldsIn(spec),
+  };
   draft.newDatabases.add(name);
   draft.add({
     action: "create",
@@ -128,6 +141,8 @@ function planChange(draft: Draft, set: ReplicaSet, name: string, spec: DatabaseS
     ...(differs("port") && desired.port !== null && { port: desired.port }),
     ...(differs("read_port") && { read_port: desired.read_port }),
     ...(differs("tls") && { tls: desired.tls ?? ("off" as const) }),
+    ...(differs("sharding") && { sharding: desired.sharding ?? ("none" as const) }),
+    ...(differs("weight") && desired.weight !== null && { weight: desired.weight }),
     ...(differs("options") && { options: Object.fromEntries(options) }),
   };
   const { replicas: count } = desired;
@@ -167,6 +182,7 @@ export const databasesSection: Section = {
     const managed = managedSets(registry);
     if (managed.length < registry.replicaSets.size)
       notes.push("Replica sets that were assembled by hand are omitted.");
+    if (registry.shardings.size > 0) notes.push("The settings of `muster sharding set` are omitted.");
     return sortedMap(
       managed.map(({ set, name }) => {
         const database = describe(registry, set);

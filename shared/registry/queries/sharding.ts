@@ -1,62 +1,58 @@
+import { byText } from "#shared/lib/canonical-json.ts";
+import { ENGINES } from "#shared/model/engine-kinds.ts";
+import type { ShardingRole } from "#shared/model/sharding.ts";
 import type { Configuration } from "#shared/registry/records/database-config.ts";
-import type { DecryptedNode } from "#shared/registry/records/database-node.ts";
-import type { Weights } from "#shared/registry/records/zone.ts";
+import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
+import { SHARDING_ROLES_SINCE } from "#shared/registry/records/sharding.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { appliedConfiguration } from "./database-config.ts";
+import { enginesByUuid } from "./database-nodes.ts";
+import { isManaged } from "./managed-replica-sets.ts";
 
-interface Replica {
-  /** The URI with which vshard connects to the replica: `login:password@HOST:PORT`. */
-  readonly uri: string;
-  readonly name: string;
-  readonly master?: true;
-  /** Zone ID as a string, like the keys of `weights`; vshard ignores the weights if the types differ. */
-  readonly zone?: string;
+type State = Readonly<RegistryState>;
+
+/** Whether a replica set's engine has vshard. Nodes that no host declares count as Tarantool. */
+export function supportsSharding(
+  { nodes }: { readonly nodes: readonly { readonly uuid: string }[] },
+  engines: ReturnType<typeof enginesByUuid>,
+): boolean {
+  return nodes.every(({ uuid }) => ENGINES[engines.get(uuid) ?? "tarantool"].shards);
 }
 
-/** A configuration for `vshard.storage.cfg` and `vshard.router.cfg`. */
-interface ShardingConfig {
-  readonly bucket_count: number;
-  readonly weights?: Weights;
-  /** The vshard router's own zone. */
-  readonly zone?: string;
-  readonly sharding: Readonly<
-    Record<string, { readonly weight: 1; readonly replicas: Readonly<Record<string, Replica>> }>
-  >;
+/** A replica set's role while sharding is on. By default, one that was assembled by hand is a shard. */
+export function shardingRoleOf(state: State, set: ReplicaSet, engines = enginesByUuid(state)): ShardingRole {
+  if (!supportsSharding(set, engines)) return "none";
+  const isImplicit = state.level < SHARDING_ROLES_SINCE || state.cluster?.implicitShards?.includes(set.uuid);
+  return set.sharding ?? (!isManaged(set) || isImplicit ? "shard" : "none");
 }
 
-/**
- * Builds the vshard configuration; empty until sharding is enabled. Storages reject zones and weights, and routers need
- * their own zone. A null role gets everything but an own zone. Disabled nodes are omitted.
- */
-export function shardingConfig(
-  config: Omit<Configuration, "nodes"> & { readonly nodes: readonly DecryptedNode[] },
-  { role, uuid }: { readonly role: "storage" | "router" | null; readonly uuid: string | null },
-): ShardingConfig | object {
-  const { zones, weights, nodes, replicaSets, shardings } = config;
-  const [sharding] = shardings;
-  if (sharding === undefined) return {};
-  const byUuid = new Map(nodes.map((node) => [node.uuid, node]));
-  const isStorage = role === "storage";
-  const replicaOf = (id: string, primary: string): [string, Replica][] => {
-    const node = byUuid.get(id);
-    if (node === undefined) return [];
-    const { user, uri, name, zoneId } = node;
-    const replica: Replica = {
-      uri: user === undefined || user === "" ? uri : `${user}@${uri}`,
-      name,
-      ...(id === primary ? { master: true } : {}),
-      ...(isStorage ? {} : { zone: String(zoneId) }),
-    };
-    return [[id, replica]];
-  };
-  const sets = replicaSets.map((set) => {
-    const serving = set.nodes.filter(({ off }) => !off);
-    const replicas = Object.fromEntries(serving.flatMap((one) => replicaOf(one.uuid, set.master)));
-    return [set.uuid, { weight: 1, replicas }] as const;
-  });
-  const own = uuid === null ? undefined : byUuid.get(uuid)?.zoneId;
-  return {
-    bucket_count: sharding.bucketCount,
-    ...(isStorage || zones.length === 0 ? {} : { weights }),
-    ...(role === "router" && own !== undefined ? { zone: String(own) } : {}),
-    sharding: Object.fromEntries(sets),
-  };
+/** Returns a configuration's shards: none while sharding is off. */
+export function shardsOf(
+  state: State,
+  config: Configuration | null = appliedConfiguration(state),
+): ReplicaSet[] {
+  if (config === null || config.shardings.length === 0) return [];
+  const engines = enginesByUuid(state);
+  return config.replicaSets.filter((set) => shardingRoleOf(state, set, engines) === "shard");
+}
+
+/** Returns the uuids of a configuration's routers: single nodes, and the replicas of sets with that role. */
+export function routersOf({
+  routers,
+  replicaSets,
+}: Pick<Configuration, "routers" | "replicaSets">): string[] {
+  const replicas = replicaSets.flatMap((set) => (set.sharding === "router" ? set.nodes : []));
+  return [...new Set([...routers, ...replicas.filter(({ off }) => !off)].map(({ uuid }) => uuid))];
+}
+
+export function weightOf({ weight = 1 }: Pick<ReplicaSet, "weight">): number {
+  return weight;
+}
+
+/** The managed replica sets that are shards without having asked, which they stay when the rules level rises. */
+export function implicitShardsOf(state: State): string[] {
+  return shardsOf(state)
+    .filter(isManaged)
+    .map(({ uuid }) => uuid)
+    .toSorted(byText);
 }

@@ -11,6 +11,7 @@ interface ValidationContext {
   readonly buckets: number | undefined;
   /** Engine kind of each declared database, by UUID. */
   readonly engines: ReadonlyMap<string, EngineKind>;
+  readonly shards: Configuration["replicaSets"];
 }
 
 /**
@@ -66,11 +67,13 @@ function validateSets(
 
 const UUID = /^[\da-f]{8}(?:-[\da-f]{4}){3}-[\da-f]{12}$/i;
 
-/** The vshard bucket count cannot change once storages hold data. */
+/** Some shard must take the buckets, and their count cannot change once storages hold data. */
 function validateSharding(
   { shardings }: Configuration,
-  { buckets }: ValidationContext,
+  { buckets, shards }: ValidationContext,
 ): ValidationError | null {
+  if (shards.length > 0 && shards.every(({ weight }) => weight === 0))
+    return { where: "weight", reason: "must be above 0 for at least one shard" };
   const other = shardings.find(({ bucketCount }) => bucketCount !== buckets);
   if (buckets === undefined || other === undefined || other.replaces === buckets) return null;
   return {

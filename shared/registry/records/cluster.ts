@@ -3,6 +3,7 @@ import { Type, type Static } from "typebox";
 import { CERTIFICATE_CHARS_MAX } from "#shared/registry/limits.ts";
 import { Address, Timestamp, Count, Id } from "./shared-field-schemas.ts";
 import { HostParameterOverrides, InstancePolicyOverrides } from "./instance-policy.ts";
+import { InitialBuckets } from "./sharding.ts";
 
 /** Redis Enterprise's cluster policy; only stored and reported. `rack_aware` is stored on the cluster itself. */
 export const ClusterPolicy = Type.Object({
@@ -76,6 +77,10 @@ export const ClusterInfo = Type.Object({
   authority: Type.Optional(Authority),
   /** UUIDs of the replica sets that `keepsDirectWrites`. They are not in the topology, so that no rollback changes them. */
   directWriteSets: Type.Optional(Type.Array(Id)),
+  /** See `implicitShardsOf`. */
+  implicitShards: Type.Optional(Type.Array(Id)),
+  /** Present once vshard's buckets exist or are being created. `pending` lists those not yet confirmed. */
+  bucketBootstrap: Type.Optional(Type.Object({ pending: Type.Array(InitialBuckets) })),
 });
 export type ClusterInfo = Readonly<Static<typeof ClusterInfo>>;
 

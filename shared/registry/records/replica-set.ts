@@ -1,6 +1,7 @@
 import { Type, type Static } from "typebox";
 
 import { Count, Id } from "./shared-field-schemas.ts";
+import { ShardingRole, ShardWeight } from "#shared/model/sharding.ts";
 
 /** The rules level with TLS, further logins, sources and RDB files. */
 export const DATABASE_ACCESS_SINCE = 4;
@@ -31,5 +32,8 @@ export const ReplicaSet = Type.Object({
   tls: Type.Optional(Type.Enum(["optional", "required"])),
   /** `HOST:PORT` of an external Redis that all replicas follow. The set has no primary until its cut-over. */
   source: Type.Optional(Id),
+  /** For the default, see `shardingRoleOf`. */
+  sharding: Type.Optional(ShardingRole),
+  weight: Type.Optional(ShardWeight),
 });
 export type ReplicaSet = Readonly<Static<typeof ReplicaSet>>;

@@ -2,7 +2,7 @@ import { Type } from "typebox";
 
 import { byText } from "#shared/lib/canonical-json.ts";
 import { jsonLength } from "#shared/registry/config-version-differences.ts";
-import { BUCKETS_MAX, CONFIG_BYTES_MAX, CONFIG_VERSIONS_MAX, NODES_MAX } from "#shared/registry/limits.ts";
+import { CONFIG_BYTES_MAX, CONFIG_VERSIONS_MAX, NODES_MAX } from "#shared/registry/limits.ts";
 import { validateConfiguration } from "#shared/registry/queries/validate-database-config.ts";
 import {
   appliedConfiguration,
@@ -30,33 +30,9 @@ import { newSince, ruleSince } from "./define-command.ts";
 import { withUids } from "./replica-set-uids.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { recordsOf, type AnyKey, type AnyRecord } from "#shared/registry/tables.ts";
-
-/** Key of the single sharding record. */
-const SHARDING = "default";
-/** vshard's default bucket count. */
-const BUCKETS_DEFAULT = 3000;
-
-const Buckets = Type.Optional(Type.Integer({ minimum: 1, maximum: BUCKETS_MAX }));
-
-/** Enables sharding. `force` confirms that data sharded with a different bucket count has been deleted. */
-const setSharding = ruleSince(
-  2,
-  { bucket_count: Buckets, force: Type.Optional(Type.Boolean()) },
-  (state, { bucket_count, force = false }) => {
-    const existing = state.shardings.get(SHARDING);
-    const appliedBuckets = appliedConfiguration(state)?.buckets;
-    const bucketCount = bucket_count ?? existing?.bucketCount ?? appliedBuckets ?? BUCKETS_DEFAULT;
-    const replaces = force && appliedBuckets !== bucketCount ? appliedBuckets : undefined;
-    if (existing?.bucketCount === bucketCount && (replaces ?? existing.replaces) === existing.replaces)
-      return done([]);
-    state.shardings.set(SHARDING, {
-      name: SHARDING,
-      bucketCount,
-      ...(replaces === undefined ? {} : { replaces }),
-    });
-    return done([recordSet("shardings", SHARDING)]);
-  },
-);
+import { shardsOf } from "#shared/registry/queries/sharding.ts";
+import { SHARDING_ROLES_SINCE } from "#shared/registry/records/sharding.ts";
+import { resetBootstrap } from "./sharding.ts";
 
 /** Publishes the staged configuration as the next version, which the databases then apply. */
 const applyConfig = ruleSince(2, {}, (state, _command, { at }) => {
@@ -66,7 +42,11 @@ const applyConfig = ruleSince(2, {}, (state, _command, { at }) => {
 
 function checkApplicable(state: RegistryState, desired: Configuration): Refused | null {
   const applied = appliedConfiguration(state);
-  const error = validateConfiguration(desired, { buckets: applied?.buckets, engines: enginesByUuid(state) });
+  const error = validateConfiguration(desired, {
+    buckets: applied?.buckets,
+    engines: enginesByUuid(state),
+    shards: shardsOf(state, desired),
+  });
   if (error !== null) return refuse("cfg_error", error);
   const excess = jsonLength(desired) - CONFIG_BYTES_MAX;
   return excess > 0 && excess > desired.nodes.reduce((sum, node) => sum + encryptionOverhead(node), 0)
@@ -89,6 +69,7 @@ const applySet = ruleSince(3, { uuid: Uuid }, (state, { uuid }, { at }) => {
   const members = new Set([...set, ...former].flatMap(({ nodes }) => nodes.map((node) => node.uuid)));
   const own = set.flatMap(({ nodes }) => nodes.flatMap((node) => state.nodes.get(node.uuid) ?? []));
   const zones = own.flatMap(({ zoneId }) => state.zones.get(zoneId) ?? []);
+  const left = members.difference(new Set(own.map((node) => node.uuid)));
   const content: Configuration = {
     zones: mergeByKey(before.zones, zones, ({ id }) => id),
     weights: before.weights,
@@ -102,7 +83,7 @@ const applySet = ruleSince(3, { uuid: Uuid }, (state, { uuid }, { at }) => {
       set,
       (one) => one.uuid,
     ),
-    routers: before.routers,
+    routers: before.routers.filter((one) => state.level < SHARDING_ROLES_SINCE || !left.has(one.uuid)),
     shardings: before.shardings,
   };
   const refused = checkApplicable(state, content);
@@ -133,9 +114,9 @@ const restoreConfig = ruleSince(
     }
     const { zones, weights, nodes, routers } = target;
     const replicaSets = withUids(state, target.replicaSets);
-    const shardings = existing.shardings.map(({ name, bucketCount }) => ({
-      name,
-      bucketCount: appliedBuckets ?? bucketCount,
+    const shardings = existing.shardings.map(({ replaces: _, ...sharding }) => ({
+      ...sharding,
+      bucketCount: appliedBuckets ?? sharding.bucketCount,
     }));
     const content = { zones, weights, nodes, replicaSets, routers, shardings };
     const restored = stage(state, content);
@@ -163,10 +144,11 @@ function addVersion(
 ) {
   const version = state.nextConfigVersion;
   const carried = unaffectedSets.flatMap(({ uuid }) => carryOver(state, uuid, version));
-  const buckets = bucketsAfter(content) ?? appliedConfiguration(state)?.buckets;
+  const buckets = bucketsAfter(state, content) ?? appliedConfiguration(state)?.buckets;
+  const reset = resetBootstrap(state, content);
   state.nextConfigVersion += 1;
   state.configVersions.set(version, { version, ...content, ...(buckets === undefined ? {} : { buckets }) });
-  const touched: Touched[] = [recordSet("configVersions", String(version)), ...carried];
+  const touched: Touched[] = [recordSet("configVersions", String(version)), ...carried, ...reset];
   const newestFirst = [...state.configVersions.keys()].toSorted((a, b) => b - a);
   for (const old of newestFirst.slice(CONFIG_VERSIONS_MAX)) {
     state.configVersions.delete(old);
@@ -200,8 +182,9 @@ function carryOver(state: RegistryState, replicaset: string, version: number): T
 }
 
 /** Returns the bucket count that vshard storages will use; undefined if there are no storages. */
-function bucketsAfter({ replicaSets, shardings }: Configuration): number | undefined {
-  return replicaSets.length === 0 ? undefined : shardings[0]?.bucketCount;
+function bucketsAfter(state: RegistryState, config: Configuration): number | undefined {
+  const storages = state.level < SHARDING_ROLES_SINCE ? config.replicaSets : shardsOf(state, config);
+  return storages.length === 0 ? undefined : config.shardings[0]?.bucketCount;
 }
 
 /** Replaces the staged database configuration and returns the changed records. */
@@ -219,7 +202,6 @@ function stage(state: RegistryState, desired: Configuration): Touched[] {
 }
 
 export const configurationRules = {
-  "sharding.set": setSharding,
   "config.apply": applyConfig,
   "config.apply_set": applySet,
   "config.restore": restoreConfig,

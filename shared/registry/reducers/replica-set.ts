@@ -1,7 +1,7 @@
 import { Type, type Static } from "typebox";
 
 import { REPLICA_SET_NODES_MAX, SET_NAME, SET_UID_MAX } from "#shared/registry/limits.ts";
-import { findNodeByName } from "#shared/registry/queries/database-nodes.ts";
+import { enginesByUuid, findNodeByName } from "#shared/registry/queries/database-nodes.ts";
 import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
 import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
@@ -19,6 +19,9 @@ import { newSince, ruleSince } from "./define-command.ts";
 import { nextUid } from "./replica-set-uids.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { DIRECT_WRITES_SINCE, keepsDirectWrites } from "#shared/registry/queries/direct-writes.ts";
+import { shardingFieldsIn, ShardingRole, ShardWeight } from "#shared/model/sharding.ts";
+import { supportsSharding } from "#shared/registry/queries/sharding.ts";
+import { SHARDING_ROLES_SINCE } from "#shared/registry/records/sharding.ts";
 
 const Role = { master: Type.Optional(Type.Boolean()), off: Type.Optional(Type.Boolean()) };
 const Nodes = Type.Array(Type.Object({ uuid: Uuid, ...Role }), { maxItems: 1024 });
@@ -54,13 +57,17 @@ const SetFields = {
   uid: Uid,
   tls: Tls,
   source: Source,
+  sharding: newSince(SHARDING_ROLES_SINCE, Type.Optional(ShardingRole)),
+  weight: newSince(SHARDING_ROLES_SINCE, Type.Optional(ShardWeight)),
 };
 type SetFields = Static<Type.TObject<typeof SetFields>>;
 
 const createSet = ruleSince(2, SetFields, (state, command) => {
   const { uuid } = command;
   if (state.replicaSets.has(uuid)) return refuse("replicaset_exists", { replicaset: uuid });
-  return put(state, command);
+  // The engine is unknown once the set's hosts are removed, and the set must not turn into a shard then.
+  const isExcluded = state.level >= SHARDING_ROLES_SINCE && !supportsSharding(command, enginesByUuid(state));
+  return put(state, { ...(isExcluded && { sharding: "none" }), ...command });
 });
 
 /** Ends the replica set's exemption at once, without staging: see `keepsDirectWrites`. */
@@ -174,6 +181,8 @@ function put(state: RegistryState, { uuid, nodes, ...given }: SetFields): Outcom
     (given.uid >= state.nextSetUid || others.some((one) => one.uid === given.uid))
   )
     return refuse("bad_request", { field: "uid", rule: "was not reserved for it" });
+  if ((given.sharding ?? "none") !== "none" && !supportsSharding({ nodes }, enginesByUuid(state)))
+    return refuse("bad_request", { field: "sharding", rule: "needs Tarantool" });
   const uid = before?.uid ?? given.uid ?? nextUid(state);
   const { tls = before?.tls ?? "off", source = before?.source ?? null } = given;
   const changed: ReplicaSet = {
@@ -188,6 +197,7 @@ function put(state: RegistryState, { uuid, nodes, ...given }: SetFields): Outcom
     ...(readPort === undefined ? {} : { readPort }),
     ...(tls === "off" ? {} : { tls }),
     ...(source === null ? {} : { source }),
+    ...shardingFieldsIn({ ...before, ...given }),
   };
   state.replicaSets.set(uuid, changed);
   return done([recordSet("replicaSets", uuid)]);

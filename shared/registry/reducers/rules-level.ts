@@ -5,6 +5,8 @@ import { DIRECT_WRITES_SINCE, setsToExempt } from "#shared/registry/queries/dire
 import { done, refuse, recordSet } from "./result-types.ts";
 import { rule } from "./define-command.ts";
 import { backfillSetUids } from "./replica-set-uids.ts";
+import { implicitShardsOf } from "#shared/registry/queries/sharding.ts";
+import { SHARDING_ROLES_SINCE } from "#shared/registry/records/sharding.ts";
 
 /**
  * Submitted by the leader once all members support the next rules level, which applies from the next entry on. Agents
@@ -21,6 +23,8 @@ const raiseLevel = rule({ to: Type.Integer({ minimum: 2 }) }, (state, { to }, { 
   if (members.length > 0) return refuse("upgrade_required", { needs: `level ${to}`, members });
   const directWriteSets = to === DIRECT_WRITES_SINCE ? setsToExempt(state) : [];
   if (directWriteSets.length > 0) state.cluster = { ...state.cluster, directWriteSets };
+  const implicitShards = to === SHARDING_ROLES_SINCE ? implicitShardsOf(state) : [];
+  if (implicitShards.length > 0) state.cluster = { ...state.cluster, implicitShards };
   state.level = to;
   // The hash of a configuration version depends on the rules level.
   const versions = [...state.configVersions.keys()].map((version) =>

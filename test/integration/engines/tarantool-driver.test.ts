@@ -163,7 +163,7 @@ test("an application that calls box.cfg itself is fenced on detection, with a wa
 
 describe("the sharding configuration", () => {
   const shardingOf = (one: TestTarantool, weight: number) => {
-    const replica = { uri: `shop:x@${one.self.address}`, name: "one", master: true };
+    const replica = { uri: `shop:x@${one.self.address}`, name: "one", master: true } as const;
     const sharding = { [SET]: { weight, replicas: { [one.self.uuid]: replica } } };
     return { bucket_count: 30, sharding };
   };
@@ -172,22 +172,24 @@ describe("the sharding configuration", () => {
     const one = await harness.start();
     await one.engine.configure(memberSpec(one, [one]));
     const storage = shardingOf(one, 1);
-    expect(await one.engine.shard({ storage })).toBe(false);
+    expect(await one.engine.shard({ roles: { storage } })).toMatchObject({ has_vshard: false });
     await one.process.evalAsAdmin("heard = {} function muster_apply(cfg) table.insert(heard, cfg) end");
-    for (const weight of [1, 1, 2]) await one.engine.shard({ storage: shardingOf(one, weight) });
+    for (const weight of [1, 1, 2]) await one.engine.shard({ roles: { storage: shardingOf(one, weight) } });
     expect(await one.process.evalAsAdmin("return heard")).toEqual([
       { storage },
       { storage: shardingOf(one, 2) },
     ]);
     await one.process.evalAsAdmin("function muster_apply() error('no such zone') end");
-    await expect(one.engine.shard({ storage })).rejects.toMatchObject({ option: "muster_apply" });
+    await expect(one.engine.shard({ roles: { storage } })).rejects.toMatchObject({ option: "muster_apply" });
   });
 
   // A fake `vshard` module that records its configuration calls.
   const VSHARD = `
     local mode = ...
     told = {}
-    local function cfg_of(role) return {cfg = function(cfg, uuid) table.insert(told, {role, cfg, uuid}) end} end
+    local function cfg_of(role)
+      return {cfg = function(cfg, uuid) table.insert(told, {role, cfg, uuid}) end, rebalancer_disable = function() end}
+    end
     package.loaded.vshard = {storage = cfg_of('storage'), router = cfg_of('router')}
     package.loaded['vshard.cfg'] = {check = function(cfg) cfg.box_cfg_mode = mode return cfg end}`;
 
@@ -197,17 +199,17 @@ describe("the sharding configuration", () => {
     await one.process.evalAsAdmin(VSHARD, "auto");
     const storage = shardingOf(one, 1);
     const { uuid } = one.self;
-    expect(await one.engine.shard({ storage })).toBe(true);
+    expect(await one.engine.shard({ roles: { storage } })).toMatchObject({ has_vshard: true });
     const [[, fenced]] = (await one.process.evalAsAdmin("return told")) as [[string, typeof storage]];
     expect(fenced.sharding[SET]?.replicas[uuid]).not.toHaveProperty("master");
     await one.engine.promote({ after: null, timeoutMs: LONG_MS });
-    await one.engine.shard({ storage });
+    await one.engine.shard({ roles: { storage } });
     const manual = { ...storage, box_cfg_mode: "manual" };
     expect(await one.process.evalAsAdmin("return told[2]")).toEqual(["storage", manual, uuid]);
-    await one.engine.shard({ router: { ...storage, zone: "1" } });
+    await one.engine.shard({ roles: { storage, router: { ...storage, zone: "1" } } });
     expect(await one.process.evalAsAdmin("return told[3]")).toEqual(["router", { ...manual, zone: "1" }]);
     await one.process.evalAsAdmin(VSHARD);
-    await one.engine.shard({ storage });
+    await one.engine.shard({ roles: { storage } });
     expect(await one.process.evalAsAdmin("return told[1][2]")).toMatchObject({
       read_only: false,
       replication: [],

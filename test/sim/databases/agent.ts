@@ -118,7 +118,7 @@ export class Agent extends AgentProcess {
               )
               .catch(() => false),
         },
-        localState: await openLocalState(`${AGENT_DIR}/instance.json`, name, this.storage),
+        localState: await openLocalState(`${AGENT_DIR}/instance.json`, name, { storage: this.storage }),
         openLogins: inClearText,
         willRestart: async () => this.willRestart,
         busyTimeoutMs: () => 30_000,
@@ -154,7 +154,7 @@ export class Agent extends AgentProcess {
         return { directory, names, spaceFactor: 2 };
       },
       startWatchdog: () => {},
-      shard: null,
+      sharding: null,
       completeUpgrade: null,
     };
   }

@@ -979,6 +979,8 @@ export class RegistryOracle {
       case "job.expire":
       case "job.move":
       case "config.apply_set":
+      case "sharding.bootstrap":
+      case "sharding.bootstrapped":
         throw new Error("it is judged in configuration.test.ts");
       case "replicaset.transact":
         throw new Error("it is checked in set-transaction.test.ts");

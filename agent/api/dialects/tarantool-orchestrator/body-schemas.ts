@@ -1,7 +1,13 @@
 import { Type } from "typebox";
 
 import { PASSWORD_CHARS_MAX } from "#shared/lib/limits.ts";
-import { BUCKETS_MAX, SET_NAME, ZONE_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
+import {
+  APPLICATION_CHARS_MAX,
+  BUCKETS_MAX,
+  SET_NAME,
+  ZONE_NAME_CHARS_MAX,
+} from "#shared/registry/limits.ts";
+import { RebalancerOptions, ShardingFields } from "#shared/model/sharding.ts";
 
 // Orchestrator API request bodies. Unknown fields are ignored, so a node can be sent back as it was read.
 
@@ -37,11 +43,12 @@ export const UpdateBody = Type.Object({
 const Role = { master: Type.Optional(Type.Boolean()), off: Type.Optional(Type.Boolean()) };
 const ReplicaSetNodes = Type.Array(Type.Object({ uuid: Uuid, ...Role }), { maxItems: 1024 });
 
-/** `promise` (the durability mode) and `name` are Muster extensions. */
+/** All fields but `replicaset` are Muster extensions. `promise` is the durability mode. */
 const WholeSet = {
   replicaset: ReplicaSetNodes,
   promise: Type.Optional(Type.Union([Type.Literal("fast"), Type.Literal("safe")])),
   name: Type.Optional(Type.String({ pattern: SET_NAME })),
+  ...ShardingFields,
 };
 export const NewReplicaSetBody = Type.Object({ uuid: Type.Optional(Uuid), ...WholeSet });
 export const ReplicaSetBody = Type.Object(WholeSet);
@@ -60,6 +67,18 @@ export const ShardingBody = Type.Union([
     bucket_count: Type.Optional(Type.Integer({ minimum: 1, maximum: BUCKETS_MAX })),
     /** Deletes existing data that was sharded with a different bucket count. */
     force: Type.Optional(Type.Boolean()),
+    ...RebalancerOptions.properties,
+    sharding: Type.Optional(
+      Type.Record(Type.String(), Type.Object({ weight: ShardingFields.weight }), {
+        description: "Weights by replica set UUID, as in vshard's configuration.",
+      }),
+    ),
+    application: Type.Optional(
+      Type.String({
+        maxLength: APPLICATION_CHARS_MAX,
+        description: "Lua source for all storages and routers. An empty text removes it.",
+      }),
+    ),
   }),
 ]);
 /** Narrows the sharding configuration to what one storage or router accepts. */

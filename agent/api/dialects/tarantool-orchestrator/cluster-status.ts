@@ -10,6 +10,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 
 import { queryNodeHealth, CONFIG_PROGRESS, HEALTH, ReplicationView } from "./database-node-health.ts";
 import { toWireNode, type NodeViewer, type WireNode, LOGINS, NODE_FIELDS } from "./response-views.ts";
+import { routersOf } from "#shared/registry/queries/sharding.ts";
 
 type NodeStatus = Static<typeof RouterView>;
 type StorageStatus = Static<typeof StorageView>;
@@ -36,9 +37,9 @@ export async function clusterStatus(
   viewNode: NodeViewer,
 ): Promise<{ readonly routers: readonly NodeStatus[]; readonly storages: readonly StorageStatus[] }> {
   const { registry } = queries;
-  const routers = routersByUuid(registry);
   const sets = replicaSetsByUuid(registry).map((set) => ({ ...set, master: primaryOf(set, registry) }));
-  const uuids = [...routers, ...sets.flatMap(({ nodes }) => nodes)].map(({ uuid }) => uuid);
+  const routers = routersOf({ routers: routersByUuid(registry), replicaSets: sets });
+  const uuids = [...routers, ...sets.flatMap(({ nodes }) => nodes.map(({ uuid }) => uuid))];
   const nodes = new Map(uuids.map((uuid) => [uuid, registry.nodes.get(uuid)]));
   const health = await queryNodeHealth(queries, uuids);
 
@@ -47,7 +48,7 @@ export async function clusterStatus(
     return node === undefined ? [] : [{ ...withoutCfg(viewNode(node)), ...health.of(uuid) }];
   };
   return {
-    routers: routers.flatMap(({ uuid }) => statusOf(uuid)),
+    routers: routers.flatMap(statusOf),
     storages: sets.flatMap((set) => {
       const others = set.nodes.filter(({ uuid }) => uuid !== set.master);
       const replicas = others.flatMap(({ uuid }) => statusOf(uuid));

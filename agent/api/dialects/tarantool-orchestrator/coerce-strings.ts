@@ -1,6 +1,13 @@
 import type { FastifyInstance } from "fastify";
 
-const NUMBERS: ReadonlySet<string> = new Set(["bucket_count", "zone_id"]);
+import { RebalancerOptions } from "#shared/model/sharding.ts";
+
+const NUMBERS: ReadonlySet<string> = new Set([
+  "bucket_count",
+  "zone_id",
+  "weight",
+  ...Object.keys(RebalancerOptions.properties),
+]);
 const FLAGS: ReadonlySet<string> = new Set(["force", "master", "off"]);
 
 /**

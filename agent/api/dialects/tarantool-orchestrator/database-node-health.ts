@@ -13,6 +13,7 @@ import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 
 export interface HealthReport {
   of(uuid: string): NodeHealth;
+  readonly statusOf: (uuid: string) => EngineStatus | undefined;
   /** Returns a replica set's backup status; null if backups are disabled or no node responds. */
   backups(set: Pick<ReplicaSet, "nodes">): SetBackup | null;
   /** A replica set's durability; null if the primary does not respond. `may_lose` is null if no replica does. */
@@ -68,6 +69,7 @@ export async function queryNodeHealth(
     ),
   );
   return {
+    statusOf: (uuid) => byUuid.get(uuid),
     of: (uuid) => {
       if (!locations.has(uuid)) return { status: alive.has(uuid) ? "online" : null, total_rps: null };
       const { report = null, applied = null, error = null, copies = [] } = byUuid.get(uuid) ?? {};

@@ -18,6 +18,7 @@ import {
 import { clusterStatus, RouterView, StorageView } from "./cluster-status.ts";
 import { DONE, ok, nodeViewerFor, toWireReplicas, ReplicaView } from "./response-views.ts";
 import { byUuid, enveloped, NO_DATA, withLogins } from "./operation-docs.ts";
+import { shardingFieldsIn } from "#shared/model/sharding.ts";
 
 const SETS: Target = { topic: "replicaSets", id: "" };
 const set = (uuid: string): Target => ({ topic: "replicaSets", id: uuid });
@@ -29,11 +30,11 @@ export const replicaSetRoutes = defineRoutes("Replica sets", (route, { commands,
   route("POST /api/v1/replicaset", WRITE, { body: NewReplicaSetBody })
     .describe("createReplicaSet", "Create a replica set", enveloped(NewReplicaSet))
     .handle(async (request) => {
-      const { uuid = crypto.randomUUID(), replicaset, promise, name } = request.body;
+      const { uuid = crypto.randomUUID(), replicaset } = request.body;
       if (uuid === STATUS)
         throw new AppError("bad_request", { field: "uuid", rule: `must not be ${STATUS}` });
       await commands.submit(
-        { type: "replicaset.create", uuid, nodes: replicaset, ...extensionsOf({ promise, name }) },
+        { type: "replicaset.create", uuid, nodes: replicaset, ...extensionsOf(request.body) },
         writeContext(request, SETS),
       );
       return ok({ replicaset_uuid: uuid });
@@ -85,9 +86,9 @@ export const replicaSetRoutes = defineRoutes("Replica sets", (route, { commands,
     .describe("changeReplicaSet", "Replace the nodes of a replica set", NO_DATA)
     .handle(async (request) => {
       const uuid = request.params.replicaset;
-      const { replicaset: nodes, promise, name } = request.body;
+      const { replicaset: nodes } = request.body;
       await commands.submit(
-        { type: "replicaset.update", uuid, nodes, ...extensionsOf({ promise, name }) },
+        { type: "replicaset.update", uuid, nodes, ...extensionsOf(request.body) },
         writeContext(request, set(uuid)),
       );
       return DONE;
@@ -128,11 +129,15 @@ export const replicaSetRoutes = defineRoutes("Replica sets", (route, { commands,
 
 const STATUS = "status";
 
-type Extensions = Pick<Static<typeof ReplicaSetBody>, "promise" | "name">;
+type Extensions = Omit<Static<typeof ReplicaSetBody>, "replicaset">;
 
-/** Returns a replica set's durability mode and name, omitting undefined ones so that stored values remain. */
-function extensionsOf({ promise, name }: { [K in keyof Extensions]: Extensions[K] | undefined }): Extensions {
-  return { ...(promise !== undefined && { promise }), ...(name !== undefined && { name }) };
+/** Returns the extension fields that a request sets, so that the others keep their stored values. */
+function extensionsOf({ promise, name, ...rest }: Extensions): Extensions {
+  return {
+    ...(promise !== undefined && { promise }),
+    ...(name !== undefined && { name }),
+    ...shardingFieldsIn(rest),
+  };
 }
 
 function nodeOf({ instance_uuid, hostname_name }: Static<typeof PrimaryBody>): string {

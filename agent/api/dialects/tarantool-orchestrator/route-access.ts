@@ -30,6 +30,7 @@ export const READ_STATUS = shows({
   hasLiveData: true,
 });
 export const READ_NODE_HEALTH = shows({ topics: ["nodes", "members"], hasLiveData: true });
+export const READ_SHARDING_STATUS = shows({ topics: ["configVersions", "masters"], hasLiveData: true });
 export const READ_VERSIONS = shows({ topics: ["configVersions"] });
 /** All topics that a configuration version snapshots. */
 const STAGED = [

@@ -3,20 +3,20 @@ import { Type } from "typebox";
 import { each, Flag, Integer, object, partial, Text } from "#agent/api/openapi/operation.ts";
 import type { Target } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
-import { ZoneWeights } from "#shared/contract/tarantool-orchestrator.ts";
-import { ENGINES } from "#shared/model/engine-kinds.ts";
+import { ShardingStatusResponse, ZoneWeights } from "#shared/contract/tarantool-orchestrator.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { stagedConfiguration } from "#shared/registry/queries/database-config.ts";
-import { shardingConfig } from "#shared/registry/queries/sharding.ts";
-import type { DecryptedNode } from "#shared/registry/records/database-node.ts";
-import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { weightOf } from "#shared/registry/queries/sharding.ts";
+import { reportingNodes, shardingStatus } from "#shared/databases/sharding/status-view.ts";
+import { vshardConfig } from "#shared/databases/sharding/vshard-config.ts";
+import { RebalancerOptions, rebalancerOptionsIn } from "#shared/model/sharding.ts";
 
-import { READ_SHARDING, WRITE, defineRoutes } from "./route-access.ts";
+import { READ_SHARDING, READ_SHARDING_STATUS, WRITE, defineRoutes } from "./route-access.ts";
 import { ShardingBody, ShardingQuery } from "./body-schemas.ts";
 import { DONE, ok, nodeViewerFor } from "./response-views.ts";
 import { requireVersion } from "./config-versions.ts";
-import { byUuid, NO_DATA, withLogins } from "./operation-docs.ts";
+import { queryNodeHealth } from "./database-node-health.ts";
+import { byUuid, enveloped, NO_DATA, withLogins } from "./operation-docs.ts";
 
 const SHARDING: Target = { topic: "shardings", id: "" };
 
@@ -26,6 +26,7 @@ const Shard = object({
 });
 export const ShardingView = partial({
   bucket_count: Integer,
+  ...RebalancerOptions.properties,
   weights: ZoneWeights,
   zone: Text,
   sharding: byUuid(Shard),
@@ -34,15 +35,25 @@ export const ShardingView = partial({
 /** Orchestrator API reference, "Configuring sharding". The response is a vshard configuration. */
 export const shardingRoutes = defineRoutes("Configuration", (route, { commands, queries }) => {
   route("POST /api/v1/sharding/cfg", WRITE, { body: ShardingBody })
-    .describe("setSharding", "Shard data across all replica sets", NO_DATA)
+    .describe("setSharding", "Enable sharding, or change its settings", NO_DATA)
     .about(
-      "To change `bucket_count`, first delete the data on all storage nodes, then send this request with `force`.",
+      "Omitted fields keep their values. To change `bucket_count`, first delete the data on all storage nodes, then send this request with `force`.",
     )
     .handle(async (request) => {
-      const { bucket_count, force } = request.body ?? {};
+      const { bucket_count, force, application, sharding = {}, ...rest } = request.body ?? {};
+      const rebalancer = rebalancerOptionsIn(rest);
+      // A configuration that is sent back as it was read changes no weight.
+      const weights = Object.entries(sharding).flatMap(([uuid, { weight }]) =>
+        weight === undefined || weight === weightOf(queries.registry.replicaSets.get(uuid) ?? {})
+          ? []
+          : { uuid, weight },
+      );
       const requested = {
         ...(bucket_count !== undefined && { bucket_count }),
         ...(force !== undefined && { force }),
+        ...(application !== undefined && { application }),
+        ...(Object.keys(rebalancer).length > 0 && { rebalancer }),
+        ...(weights.length > 0 && { weights }),
       };
       await commands.submit({ type: "sharding.set", ...requested }, writeContext(request, SHARDING));
       return DONE;
@@ -70,27 +81,18 @@ export const shardingRoutes = defineRoutes("Configuration", (route, { commands, 
       if (uuid !== undefined && !config.nodes.some((node) => node.uuid === uuid)) {
         throw new AppError("node_not_registered", { node: uuid });
       }
-      const nodes = config.nodes.map(nodeViewerFor(request, queries));
-      const locations = nodeLocationsOf(registry);
-      const isUnsharded = (set: ReplicaSet): boolean =>
-        set.nodes.some(({ uuid: node }) => !ENGINES[locations.get(node)?.engine ?? "tarantool"].shards);
-      const replicaSets = config.replicaSets.filter((set) => !isUnsharded(set));
-      requireUriSafeLogins(nodes, replicaSets);
-      const sharded = { ...config, nodes, replicaSets };
-      return ok(shardingConfig(sharded, { role: role ?? null, uuid: uuid ?? null }));
+      return ok(vshardConfig(registry, config, { role, uuid, open: nodeViewerFor(request, queries) }));
+    });
+
+  route("GET /api/v1/sharding/status", READ_SHARDING_STATUS)
+    .describe(
+      "getShardingStatus",
+      "Get the buckets of each shard and vshard's alerts",
+      enveloped(ShardingStatusResponse),
+    )
+    .about("`sharding` is null while no applied topology version enables sharding.")
+    .handle(async () => {
+      const { statusOf } = await queryNodeHealth(queries, reportingNodes(queries.registry));
+      return ok({ sharding: shardingStatus(queries.registry, statusOf) });
     });
 });
-
-/** A `login:password` that vshard can parse in a URI, where it supports no escaping. */
-const LOGIN = /^[\w!$&'()*+,\-.;=~]+(?::[\w!$&'()*+,\-.;=~]*)?$/;
-
-/** Throws `cfg_error` if a login would make vshard reject the configuration or connect to the wrong address. */
-function requireUriSafeLogins(nodes: readonly DecryptedNode[], sets: readonly ReplicaSet[]): void {
-  const used = new Set(sets.flatMap((set) => set.nodes.map(({ uuid }) => uuid)));
-  const wrong = nodes.find(({ uuid, user = "" }) => used.has(uuid) && user !== "" && !LOGIN.test(user));
-  if (wrong === undefined) return;
-  throw new AppError("cfg_error", {
-    where: `the user of the node ${wrong.uuid}`,
-    reason: "may consist of letters, digits and !$&'()*+,-.;=_~ only, because vshard reads it in a URI",
-  });
-}

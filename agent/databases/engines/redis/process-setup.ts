@@ -106,7 +106,7 @@ async function hostRedis(
     data,
     clearUpstream: () => driver.clearUpstream(base, program, localState),
     startWatchdog: () => watchdog.start(),
-    shard: null,
+    sharding: null,
     completeUpgrade: null,
   };
 }

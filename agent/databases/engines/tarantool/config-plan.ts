@@ -3,7 +3,12 @@ import { changedLogins, replicationUri, desiredLogins } from "./logins.ts";
 import { formatPosition } from "./vector-clock.ts";
 import { conflictOf } from "./status-report.ts";
 import { checkOptions, defaultQuorum, fixedOptions, isDefaultQuorumFormula, type Option } from "./options.ts";
-import { CfgRefused, type Peer, type DesiredEngineState } from "#agent/databases/engines/engine-interface.ts";
+import {
+  CfgRefused,
+  Diverged,
+  type Peer,
+  type DesiredEngineState,
+} from "#agent/databases/engines/engine-interface.ts";
 import { VCLOCK_COMPARATOR } from "#shared/model/replication-positions.ts";
 import { majorityOf, QUORUM_OPTION } from "#shared/databases/ha/write-quorum.ts";
 import { optionsThatVoidSafe } from "#shared/model/durability-options.ts";
@@ -105,6 +110,8 @@ export function planChange(
 
   const isMoved = replicaSet !== null && replicaSet.uuid !== current.set_uuid;
   const createsSet = isMoved && isMaster && replicaSet.exists !== true;
+  if (isMoved && !isMaster && !current.has_data)
+    throw new Diverged("the replica was started outside this replica set, and has no data");
   if (isMoved && !createsSet && !(isMaster && takesWrites))
     throw new CfgRefused(
       "replicaset_uuid",

@@ -20,6 +20,9 @@ const PROGRAM_PARTS = [
   "succession.lua",
   "logins.lua",
   "clients.lua",
+  "sharding-report.lua",
+  "bucket-moves.lua",
+  "sharding.lua",
   "instance.lua",
 ] as const;
 
@@ -58,6 +61,9 @@ export function consoleChannel(
 }
 
 async function readProgram(): Promise<string> {
-  const parts = PROGRAM_PARTS.map((name) => readFile(new URL(`./${name}`, import.meta.url), "utf8"));
-  return (await Promise.all(parts)).join("");
+  return (await Promise.all(PROGRAM_PARTS.map(readLua))).join("");
+}
+
+export function readLua(name: string): Promise<string> {
+  return readFile(new URL(`./${name}`, import.meta.url), "utf8");
 }

@@ -7,7 +7,7 @@ import {
   type InstanceState,
   type Outcome,
 } from "./response-schemas.ts";
-import type { ControlChannel } from "./control-channel.ts";
+import { readLua, type ControlChannel } from "./control-channel.ts";
 import { checkOptions } from "./options.ts";
 import { planChange, planStart, type TarantoolInstance } from "./config-plan.ts";
 import { parsePosition, formatPosition } from "./vector-clock.ts";
@@ -30,14 +30,22 @@ import {
   ENGINE_CHANGE_MS_MAX,
   ENGINE_LEASE_RESPONSE_MS_MAX,
 } from "#shared/lib/limits.ts";
+import type {
+  ShardingDriver,
+  ShardingOutcome,
+  ShardingRequest,
+} from "#agent/databases/engines/sharding-interface.ts";
 
 /** The startup script that `tarantool` runs in the database's directory. */
 export const INIT_FILE = fileURLToPath(new URL("./init.lua", import.meta.url));
 
-type Options = Omit<TarantoolInstance, "version">;
+interface Options extends Omit<TarantoolInstance, "version"> {
+  /** Whether the agent restarts the process, and may therefore add a lease watchdog that kills it. */
+  readonly isSupervised?: boolean;
+}
 
 /** Driver for a Tarantool that was started with `INIT_FILE`. */
-export class TarantoolEngine implements Engine {
+export class TarantoolEngine implements Engine, ShardingDriver {
   readonly #options: Options;
   readonly #channel: ControlChannel;
   #queue: Promise<unknown> = Promise.resolve();
@@ -91,13 +99,15 @@ export class TarantoolEngine implements Engine {
     });
   }
 
-  /**
-   * Passes the per-role sharding config to vshard or, without vshard, to the application's `muster_apply` function.
-   * Returns whether vshard is loaded. Throws `CfgRefused`.
-   */
-  async shard(sharding: object): Promise<boolean> {
-    const { has_vshard: hasVshard = false } = await this.#execute("shard", sharding, ENGINE_CHANGE_MS_MAX);
-    return hasVshard;
+  shard(request: ShardingRequest): Promise<ShardingOutcome> {
+    return this.#execute("shard", request, ENGINE_CHANGE_MS_MAX);
+  }
+
+  configureRouter(desired: DesiredEngineState): Promise<void> {
+    return this.#enqueue(async () => {
+      const state = await this.#inspect();
+      if (!isRunning(state) || state.own_start === undefined) await this.#configure(desired);
+    });
   }
 
   /** Upgrades Tarantool's system spaces to the running version. Throws `CfgRefused`. */
@@ -160,6 +170,8 @@ export class TarantoolEngine implements Engine {
     const state = await this.#channel.call("look", {}, ENGINE_RESPONSE_MS_MAX);
     if (!stateChecker.Check(state)) throw new TypeError("Tarantool reported its state in an unknown format");
     if (isRunning(state)) this.isSelfConfigured = state.own_start !== undefined;
+    if (state.lacks_watchdog === true && this.#options.isSupervised === true)
+      await this.#execute("watch", { source: await readLua("watch.lua") });
     return state;
   }
 

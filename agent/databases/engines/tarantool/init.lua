@@ -4,8 +4,7 @@
 local fio = require('fio')
 local is_shared = fio.stat('.').uid ~= fio.stat('/proc/self').uid
 fio.umask(tonumber(is_shared and '000' or '007', 8))
--- watch.lua kills the process if it is busy when its lease expires. A copy of this script runs without it, and then
--- stops writes as soon as it can.
+-- watch.lua kills the process if it is busy when its lease expires. With a copy of this script, the agent starts it.
 local path, is_here = arg[0]:gsub('init%.lua$', 'watch.lua')
 local is_watched, lease = pcall(dofile, is_here == 1 and path or 'muster.no.watch')
 if is_watched then rawset(_G, 'muster_lease', lease) end

@@ -160,6 +160,7 @@ local calls = {}
 
 function calls.look()
     local result = {version = _TARANTOOL, uptime = tarantool.uptime()}
+    result.lacks_watchdog = rawget(_G, 'muster_lease') == nil and kept.watchdog_error == nil or nil
     if is_bare() then
         result.status = 'bare'
         result.has_data = #fio.glob('*.snap') > 0
@@ -213,6 +214,8 @@ function calls.look()
     result.is_short = result.keeps_promise and not info.ro and not has_quorum()
     result.writes_through = writes_through()
     result.data_bytes = box.info.memory().data
+    result.sharding = sharding_report()
+    result.watchdog_error = kept.watchdog_error or kept.watchdog and kept.watchdog.pid == nil and 'it has exited' or nil
     local net = box.stat.net()
     result.requests_per_second = net.REQUESTS.rps
     result.connections = net.CONNECTIONS.current
@@ -433,44 +436,18 @@ function calls.write_out()
     return {written = true}
 end
 
--- vshard must not change `read_only` or replication, because muster controls both.
-local function configure_vshard(vshard, role, cfg)
-    local ok, defaults = pcall(require('vshard.cfg').check, {sharding = {}})
-    if ok and type(defaults) == 'table' and defaults.box_cfg_mode ~= nil then
-        cfg.box_cfg_mode = 'manual'
-    else
-        -- Older vshard versions always call `box.cfg`, so pass them the current values.
-        cfg.listen, cfg.read_only = box.cfg.listen, box.cfg.read_only
-        cfg.replication = box.cfg.replication or {}
-    end
-    if role == 'router' then return vshard.router.cfg(cfg) end
-    local uuid = box.info.uuid
-    local own = cfg.sharding[set_uuid()]
-    -- Do not mark a read-only database as `master`, or vshard would make it writable.
-    if box.info.ro and own ~= nil and own.replicas[uuid] ~= nil then own.replicas[uuid].master = nil end
-    vshard.storage.cfg(cfg, uuid)
-end
+calls.shard = apply_sharding
 
--- Applies the per-role sharding config, unless it was already applied in the same database state.
-function calls.shard(sharding)
-    local vshard = package.loaded.vshard
-    if vshard ~= nil and not is_loaded() then
-        return {unavailable = 'the replica has not loaded its data yet'}
-    end
-    local hook = rawget(_G, 'muster_apply')
-    local taken = table.concat({request, tostring(vshard), tostring(hook), tostring(vshard and box.info.ro)}, ' ')
-    if kept.sharding ~= taken then
-        for role, cfg in pairs(vshard ~= nil and sharding or {}) do
-            local ok, err = pcall(configure_vshard, vshard, role, cfg)
-            if not ok then return {refused = {option = 'vshard.' .. role, reason = reason(err)}} end
-        end
-        if vshard == nil and type(hook) == 'function' then
-            local ok, err = pcall(hook, sharding)
-            if not ok then return {refused = {option = 'muster_apply', reason = reason(err)}} end
-        end
-        kept.sharding = taken
-    end
-    return {has_vshard = vshard ~= nil}
+-- Starts the lease watchdog in a process that init.lua has not started.
+function calls.watch(params)
+    if rawget(_G, 'muster_lease') ~= nil then return DONE end
+    local ok, lease, child = pcall(loadstring(params.source, '=watch'), 'spawn', params.source)
+    kept.watchdog_error = not ok and reason(lease) or nil
+    if not ok then return DONE end
+    rawset(_G, 'muster_lease', lease)
+    -- Collecting the handle would kill the watchdog.
+    kept.watchdog = child
+    return DONE
 end
 
 local ONE_AT_A_TIME = {start = true, change = true, shard = true}

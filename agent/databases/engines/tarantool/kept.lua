@@ -42,6 +42,8 @@ if kept == nil then
     }
     rawset(_G, '_muster', kept)
 end
+-- Separate, because the process may have got the rest from an older agent.
+kept.vshard = kept.vshard or {tasks = {}, applied = {}, scan = {}, replicas = {}}
 
 local function reason(err)
     return tostring(err)

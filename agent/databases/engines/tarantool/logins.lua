@@ -11,6 +11,8 @@ local GRANTS = {
         {'create,drop', 'function'},
     },
     read_user = {{'read,execute', 'universe'}},
+    -- vshard's functions run with their owner's privileges.
+    vshard_user = {{'execute', 'universe'}},
     repl_user = {{'replication'}},
 }
 

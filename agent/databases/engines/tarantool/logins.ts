@@ -7,13 +7,12 @@ import {
   type DesiredEngineState,
 } from "#agent/databases/engines/engine-interface.ts";
 import { portUser } from "#shared/databases/proxy-user-variants.ts";
+import { isUriSafe, URI_LOGIN_RULE } from "#shared/databases/sharding/vshard-login.ts";
 
 /** Tarantool's built-in users and roles. */
 const RESERVED: ReadonlySet<string> = new Set(["admin", "guest", "public", "replication", "super"]);
 /** The characters that Tarantool allows in names. */
 const PRINTABLE = /^[^\p{C}\p{Zl}\p{Zp}]+$/u;
-/** The characters allowed in the login of a Tarantool URI, which has no escaping. */
-const URI_SAFE = /^[\w!$&'()*+,\-.;=~]+$/;
 
 /** Hashes a password as Tarantool stores it ("chap-sha1"): SHA-1 twice, then base64. */
 export function hashPassword(password: string): string {
@@ -25,12 +24,14 @@ export function hashPassword(password: string): string {
 export function desiredLogins({
   user,
   replUser,
+  vshardUser,
   replicaSet,
 }: Pick<DesiredEngineState, "user" | "replUser"> & Partial<DesiredEngineState>): readonly ManagedLogin[] {
   const logins: ManagedLogin[] = [];
   for (const [purpose, login] of [
     ["user", user],
     ["repl_user", replUser],
+    ["vshard_user", vshardUser ?? null],
   ] as const) {
     if (login === null) continue;
     if (!PRINTABLE.test(login.name))
@@ -42,8 +43,8 @@ export function desiredLogins({
       );
     logins.push({ name: login.name, purpose, hash: hashPassword(login.password) });
   }
-  if (replUser !== null && !(URI_SAFE.test(replUser.name) && URI_SAFE.test(replUser.password)))
-    throw new CfgRefused("repl_user", "may consist of letters, digits and !$&'()*+,-.;=_~ only");
+  if (replUser !== null && !(isUriSafe(replUser) && replUser.password !== ""))
+    throw new CfgRefused("repl_user", URI_LOGIN_RULE);
   if (user !== null && user.name === replUser?.name && user.password !== replUser.password)
     throw new CfgRefused(
       "repl_user",
@@ -62,7 +63,7 @@ export function changedLogins(
   current: readonly ManagedLogin[],
   desired: readonly ManagedLogin[],
 ): readonly string[] {
-  return (["user", "repl_user", "read_user"] as const).filter((purpose) => {
+  return (["user", "repl_user", "read_user", "vshard_user"] as const).filter((purpose) => {
     const [before, after] = [current, desired].map((logins) =>
       logins.find((login) => login.purpose === purpose),
     );

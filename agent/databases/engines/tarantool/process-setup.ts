@@ -76,6 +76,7 @@ async function hostTarantool(
     uuid,
     listen: `${hostInUrl(listen.address)}:${listen.port}`,
     hostMemoryBytes: totalmem(),
+    isSupervised: managed,
   });
   return {
     engine,
@@ -86,7 +87,7 @@ async function hostTarantool(
     }),
     clearUpstream: async () => {},
     startWatchdog: () => {},
-    shard: (sharding) => engine.shard(sharding),
+    sharding: engine,
     completeUpgrade: () => engine.completeUpgrade(),
   };
 }

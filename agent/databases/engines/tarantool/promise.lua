@@ -33,14 +33,18 @@ local function change_spaces(is_sync, chosen)
     for _, space in ipairs(spaces) do box.space._space:update(space[1], with_sync(space, is_sync)) end
 end
 
+local function write_quorum()
+    -- In newer versions the option may be a formula.
+    local synchro = box.info.synchro
+    return synchro ~= nil and synchro.quorum or option_of('replication_synchro_quorum')
+end
+
 local function has_quorum()
     local known, own = 1, box.info.id
     for id, member in pairs(box.info.replication) do
         if id ~= own and member.downstream ~= nil and member.downstream.status == 'follow' then known = known + 1 end
     end
-    -- In newer versions the option may be a formula.
-    local synchro = box.info.synchro
-    return known >= (synchro ~= nil and synchro.quorum or option_of('replication_synchro_quorum'))
+    return known >= write_quorum()
 end
 
 local NO_QUORUM = 'too few replicas are available for a write quorum'

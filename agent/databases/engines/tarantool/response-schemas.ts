@@ -1,6 +1,8 @@
 import { Type, type Static } from "typebox";
 
 import { lazyValidator } from "#shared/lib/lazy-validator.ts";
+import { ShardingReport } from "#shared/model/sharding.ts";
+import { ShardingOutcome } from "#agent/databases/engines/sharding-interface.ts";
 
 // Schemas of the responses from instance.lua, the code that the agent runs inside Tarantool.
 
@@ -24,7 +26,7 @@ const Member = Type.Object({
 /** A login that muster created, and its purpose. `read_user` is the variant of `user` for the read port. */
 const ManagedLogin = Type.Object({
   name: Type.String(),
-  purpose: Type.Enum(["user", "repl_user", "read_user"]),
+  purpose: Type.Enum(["user", "repl_user", "read_user", "vshard_user"]),
   /** The password hash as Tarantool stores it. */
   hash: Type.String(),
 });
@@ -33,6 +35,8 @@ const Process = {
   version: Type.String(),
   /** Process uptime in seconds. */
   uptime: Type.Number(),
+  /** No lease watchdog has been started or tried. */
+  lacks_watchdog: Type.Optional(Type.Literal(true)),
 };
 
 const RunningState = Type.Object({
@@ -78,6 +82,9 @@ const RunningState = Type.Object({
   /** Names of the Tarantool options that the operator has set. */
   options: Type.Array(Type.String()),
   logins: Type.Array(ManagedLogin),
+  watchdog_error: Type.Optional(Type.String()),
+  /** Checked separately, so that an unknown vshard cannot invalidate what failover needs. */
+  sharding: Type.Optional(Type.Unknown()),
 });
 
 /** The state of a Tarantool process. `bare` means that it runs but has not loaded any data. */
@@ -101,7 +108,7 @@ const Outcome = Type.Object({
   behind: Type.Optional(Type.String()),
   position: Type.Optional(Vclock),
   prolonged: Type.Optional(Type.Boolean()),
-  has_vshard: Type.Optional(Type.Boolean()),
+  ...ShardingOutcome.properties,
   written: Type.Optional(Type.Boolean()),
   dump: Type.Optional(
     Type.Object({
@@ -122,6 +129,7 @@ export type Outcome = Static<typeof Outcome>;
 
 export const stateChecker = lazyValidator(InstanceState);
 export const outcomeChecker = lazyValidator(Outcome);
+export const shardingChecker = lazyValidator(ShardingReport);
 export const vclockChecker = lazyValidator(Vclock);
 
 export function isRunning(state: InstanceState): state is RunningState {

@@ -1,4 +1,4 @@
-import { isRunning, type InstanceState, type RunningState } from "./response-schemas.ts";
+import { isRunning, shardingChecker, type InstanceState, type RunningState } from "./response-schemas.ts";
 import { formatPosition } from "./vector-clock.ts";
 import type { EngineReport, ReplicationLink } from "#agent/databases/engines/engine-interface.ts";
 
@@ -40,6 +40,7 @@ export function reportOf(state: InstanceState): EngineReport {
     ...(state.full === undefined ? {} : { refuses: WRITE_ERRORS[state.full] }),
     ...(state.full === "memory" && { isMemoryFull: true }),
     ...(state.is_short && { lacksQuorum: true }),
+    ...(shardingChecker.Check(state.sharding) && { sharding: state.sharding }),
     dataBytes: state.data_bytes,
     ...(state.keeps_promise ? { promise: "safe" } : {}),
     ...warningOf(state),
@@ -55,6 +56,10 @@ const SELF_CONFIGURED_WARNING =
 function warningOf(state: RunningState): Pick<EngineReport, "warning"> {
   if (state.own_start === "open") return { warning: SELF_CONFIGURED_WARNING };
   if (state.is_short) return { warning: NO_QUORUM_WARNING };
+  if (state.watchdog_error !== undefined)
+    return {
+      warning: `the lease watchdog does not run, so a busy primary may acknowledge writes after a failover; restart the database: ${state.watchdog_error}`,
+    };
   return state.is_safe && !state.writes_through ? { warning: NO_FSYNC_WARNING } : {};
 }
 

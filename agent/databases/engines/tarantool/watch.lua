@@ -1,6 +1,10 @@
 -- Lease watchdog. A Tarantool busy with one command cannot stop writes on lease expiry, and might acknowledge some
--- before it checks the time. A forked process kills it in that case, unless the lease was renewed. They share the
+-- before it checks the time. A child process kills it in that case, unless the lease was renewed. They share the
 -- expiry (ms since boot; 0 while read-only) and the term in memory.
+--
+-- Without arguments, this forks. That would keep a running Tarantool's sockets and data alive, so `spawn, SOURCE` starts
+-- a new program instead, which runs this source with `watch, PID, DESCRIPTOR`.
+local mode, argument, descriptor = ...
 local ffi = require('ffi')
 local tarantool = require('tarantool')
 
@@ -9,10 +13,12 @@ local CHECK_MS = 200
 -- few extra checks allow for a stall of the whole host.
 local LATE_MS, LATE_CHECKS, LATE_CHECK_MS = 200, 5, 10
 local SIGKILL, SIGTERM, PARENT_DIES, NAME = 9, 15, 1, 15
-local READ_WRITE, SHARED_ANONYMOUS = 3, 0x21
+local READ_WRITE, SHARED, SHARED_ANONYMOUS, PAGE_BYTES, CLOSE_ON_EXEC = 3, 1, 0x21, 4096, 1
 
 for _, declaration in ipairs({
     'int fork(void);',
+    'int memfd_create(const char *name, unsigned int flags);',
+    'int ftruncate(int fd, long length);',
     'int getppid(void);',
     'int kill(int pid, int signal);',
     'int usleep(unsigned int us);',
@@ -23,7 +29,12 @@ for _, declaration in ipairs({
     pcall(ffi.cdef, declaration)
 end
 
-local lease = ffi.cast('volatile double *', ffi.C.mmap(nil, 4096, READ_WRITE, SHARED_ANONYMOUS, -1, 0))
+local lease
+
+local function map_lease(flags, fd)
+    lease = ffi.cast('volatile double *', ffi.C.mmap(nil, PAGE_BYTES, READ_WRITE, flags, fd, 0))
+    assert(ffi.cast('long', lease) ~= -1, 'cannot map shared memory')
+end
 
 local function uptime_ms()
     local file = io.open('/proc/uptime')
@@ -60,6 +71,23 @@ local function watch(instance)
     ffi.C.kill(tarantool.pid(), SIGKILL)
 end
 
+if mode == 'watch' then
+    local file = assert(require('fio').open(('/proc/%d/fd/%d'):format(argument, descriptor), {'O_RDWR'}))
+    map_lease(SHARED, file.fh)
+    watch(argument)
+end
+
 local instance = tarantool.pid()
+if mode == 'spawn' then
+    local popen = require('popen')
+    local fd = ffi.C.memfd_create('muster_lease', CLOSE_ON_EXEC)
+    assert(ffi.C.ftruncate(fd, PAGE_BYTES) == 0, 'cannot create shared memory')
+    map_lease(SHARED, fd)
+    local code = ("loadstring(os.getenv('MUSTER_WATCHDOG'))('watch', %d, %d)"):format(instance, fd)
+    local env = {MUSTER_WATCHDOG = argument, LD_LIBRARY_PATH = os.getenv('LD_LIBRARY_PATH')}
+    return lease, assert(popen.new({'/proc/self/exe', '-e', code}, {env = env, stdin = popen.opts.DEVNULL}))
+end
+
+map_lease(SHARED_ANONYMOUS, -1)
 if ffi.C.fork() == 0 then watch(instance) end
 return lease

@@ -1,0 +1,84 @@
+import { setTimeout as sleep } from "node:timers/promises";
+
+import type { Command } from "commander";
+
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
+
+import { CliError, type Target } from "./api-client.ts";
+import { forcedIf, reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
+import { clientCommand, print, targetOf, wholeNumber } from "./connection-options.ts";
+import { DATABASE_HELP, fetchDatabaseAccess, requireShardingRoles, setPathOf } from "./database-client.ts";
+import { runJob } from "./jobs.ts";
+import { fetchShardingStatus, rebalancerObstacles } from "./sharding-status.ts";
+import { printError } from "./terminal-output.ts";
+
+const POLL_INTERVAL_MS = 1000;
+const PRINT_INTERVAL_MS = 5000;
+const STALL_TIMEOUT_S = 300;
+
+export function drainCommand(sharding: Command): void {
+  clientCommand(sharding, "drain", "set a shard's weight to 0, and wait until its buckets have moved")
+    .argument("<shard>", DATABASE_HELP)
+    .option(
+      "--stall-timeout <seconds>",
+      "stop waiting if no bucket moves for this long",
+      wholeNumber(1, 86_400),
+      STALL_TIMEOUT_S,
+    )
+    .option("--force", "drain even if that also applies a staged change of the shard that loses data")
+    .action(async (name: string, options: ForceOptions & { readonly stallTimeout: number }) => {
+      const target = await targetOf(options);
+      await requireShardingRoles(target);
+      const { replicaset } = await fetchDatabaseAccess(target, name);
+      const { shard } = await observe(target, replicaset);
+      const [path, body] = [setPathOf(replicaset), { weight: 0 }];
+      const isAccepted = await reviewLosses(target, options, {
+        method: "PATCH",
+        path,
+        body,
+        force: options.force,
+      });
+      if (shard.weight > 0) await runJob(target, "PATCH", forcedIf(isAccepted, path), body);
+      const drained = await untilDrained(target, replicaset, options.stallTimeout * 1000);
+      print(options, drained, () => escapeControls(`shard ${shard.name} is drained, and can be deleted`));
+    });
+}
+
+async function observe(target: Target, replicaset: string) {
+  const status = await fetchShardingStatus(target);
+  const shard = status?.shards.find(({ uuid }) => uuid === replicaset);
+  if (status === null || shard === undefined)
+    throw new CliError("that database is not a shard; run `muster sharding` to list the shards");
+  return { status, shard };
+}
+
+/** Prints the progress. Rejects with `CliError` if the drain cannot finish, or stalls. */
+async function untilDrained(target: Target, replicaset: string, stallMs: number) {
+  let [fewest, movedMs] = [Infinity, performance.now()];
+  let printed = { line: "", atMs: -Infinity };
+  for (; ; await sleep(POLL_INTERVAL_MS)) {
+    const { status, shard } = await observe(target, replicaset);
+    const { active = Infinity, pinned = 0, sending = 0, receiving = 0, garbage = 0 } = shard.buckets ?? {};
+    const left = active + sending + receiving;
+    // A destination needs the source to recover an interrupted move.
+    const hasArrived = status.shards.every(({ buckets }) => buckets?.receiving === 0);
+    if (left + garbage === 0 && hasArrived) return shard;
+    if (shard.weight > 0)
+      throw new CliError(`the drain was canceled: the shard's weight is ${shard.weight} again`);
+    if (left > 0 && left === pinned)
+      throw new CliError(
+        `pinned buckets cannot move (${pinned}); release them with vshard.storage.bucket_unpin`,
+      );
+    const nowMs = performance.now();
+    if (left < fewest) [fewest, movedMs] = [left, nowMs];
+    const line = [
+      `buckets left: ${left === Infinity ? "unknown" : left}`,
+      ...rebalancerObstacles(status),
+    ].join("; ");
+    if (nowMs - movedMs >= stallMs)
+      throw new CliError(`the drain has stalled, and continues in the background; ${line}`);
+    if (line === printed.line || nowMs - printed.atMs < PRINT_INTERVAL_MS) continue;
+    printError(line);
+    printed = { line, atMs: nowMs };
+  }
+}

@@ -1,0 +1,76 @@
+-- Makes vshard's bucket moves survive a failover. vshard replicates them asynchronously: a source's next primary may not
+-- know that a bucket has left, and a destination's may lack a bucket that the source then deletes. So both steps wait
+-- for every replica that could be promoted.
+
+local REPLICATION_WAIT_S = 15
+
+-- Whether the in-sync and the connected replicas have this primary's writes up to `lsn`; in `safe` mode, a quorum too.
+local function is_replicated(lsn)
+    local own, confirmed, count = box.info.id, {[box.info.uuid] = true}, 1
+    for id, member in pairs(box.info.replication) do
+        local down = member.downstream
+        if id ~= own and down ~= nil and down.status == 'follow' then
+            if (down.vclock[own] or 0) < lsn then return false end
+            confirmed[member.uuid], count = true, count + 1
+        end
+    end
+    for uuid in pairs(kept.vshard.replicas) do
+        if not confirmed[uuid] then return false end
+    end
+    return not kept.is_safe or count >= write_quorum()
+end
+
+-- Waits until all writes so far would survive a failover and a power loss, or raises an error.
+local function await_durable()
+    local lsn, ends = box.info.lsn, fiber.clock() + REPLICATION_WAIT_S
+    local err = not writes_through() and sync_journal({})
+    if err then error(err) end
+    while not is_replicated(lsn) do
+        if box.info.ro or fiber.clock() >= ends then box.error(box.error.TIMEOUT) end
+        fiber.sleep(QUEUE_CHECK_S)
+    end
+    if box.info.ro then error('the replica is no longer the primary', 0) end
+end
+
+local function guard_sending(buckets)
+    for _, name in ipairs({'replace', 'update'}) do
+        buckets[name] = nil
+        local write = buckets[name]
+        buckets[name] = function(...)
+            local bucket = write(...)
+            if bucket ~= nil and bucket[2] == 'sending' and not box.is_in_txn() then await_durable() end
+            return bucket
+        end
+    end
+end
+
+local function guard_receiving(storage)
+    local state = kept.vshard
+    if storage.bucket_recv ~= state.guarded_receive then state.receive = storage.bucket_recv end
+    state.guarded_receive = function(...)
+        local ok, err = state.receive(...)
+        if not ok then return ok, err end
+        await_durable()
+        return ok
+    end
+    storage.bucket_recv = state.guarded_receive
+end
+
+local function guard_moves(storage)
+    guard_receiving(storage)
+    if box.space._bucket ~= nil then guard_sending(box.space._bucket) end
+end
+
+-- Returns a storage's connections to the nodes that `cfg` drops or demotes. A lost host closes none, so vshard would
+-- wait on them for minutes while a bucket accepts no writes.
+local function outdated_connections(storage, cfg)
+    local connections = {}
+    for set_id, set in pairs(storage.internal and storage.internal.replicasets or {}) do
+        for id, replica in pairs(set.replicas) do
+            local now = cfg.sharding[set_id] and cfg.sharding[set_id].replicas[id]
+            if now == nil or replica == set.master and not now.master then table.insert(connections, replica.conn) end
+        end
+    end
+    return connections
+end
+

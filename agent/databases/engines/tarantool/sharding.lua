@@ -1,0 +1,164 @@
+-- Runs the application and configures vshard. The request is a `ShardingRequest` of sharding-interface.ts.
+
+-- A failed task is repeated after this time, and a running one is reported after the other.
+local TASK_RETRY_S, TASK_LATE_S = 5, 60
+
+-- Runs `work` once per `key` in a fiber of its own, so that the application's code cannot hold up a failover.
+local function run_task(name, key, work)
+    local task = kept.vshard.tasks[name]
+    local is_same = task ~= nil and task.key == key
+    if is_same and fiber.clock() < (task.retry_at or math.huge) then return task end
+    if task ~= nil and task.is_running then pcall(task.fiber.cancel, task.fiber) end
+    task = {key = key, is_running = true, started_at = fiber.clock(), error = is_same and task.error or nil}
+    kept.vshard.tasks[name] = task
+    task.fiber = fiber.create(function()
+        local ok, err = pcall(work)
+        task.is_running, task.is_done = false, ok
+        task.error = not ok and reason(err) or nil
+        task.retry_at = not ok and fiber.clock() + TASK_RETRY_S or nil
+    end)
+    return task
+end
+
+local function task_problem(what, task)
+    if task == nil or task.is_done then return nil end
+    if task.error ~= nil then return what .. ' failed: ' .. task.error end
+    return fiber.clock() - task.started_at > TASK_LATE_S and what .. ' has not returned for a minute' or nil
+end
+
+-- vshard's nodes call each other's functions through the global.
+local function load_vshard()
+    if package.loaded.vshard == nil and package.search('vshard') == nil then return false end
+    rawset(_G, 'vshard', require('vshard'))
+    return true
+end
+
+local function run_application(source, roles)
+    local is = {storage = roles.storage ~= nil, router = roles.router ~= nil}
+    return run_task('application', ('%s %s %s'):format(is.storage, is.router, source), function()
+        load_vshard()
+        local ok, err = loadstring(source, '=application')
+        if ok then ok, err = pcall(ok, is) end
+        -- The application may have added vshard's directory to `package.path`.
+        if not load_vshard() then error('vshard is not installed on this host; copy it to /usr/local/share/tarantool', 0) end
+        if not ok then error(err, 0) end
+    end)
+end
+
+-- vshard must not change `read_only` or replication, because muster controls both.
+local function without_box_cfg(cfg)
+    cfg = table.deepcopy(cfg)
+    local ok, defaults = pcall(require('vshard.cfg').check, {sharding = {}})
+    if ok and type(defaults) == 'table' and defaults.box_cfg_mode ~= nil then
+        cfg.box_cfg_mode = 'manual'
+    else
+        -- Older vshard versions always call `box.cfg`, so pass them the current values.
+        cfg.listen, cfg.read_only = box.cfg.listen, box.cfg.read_only
+        cfg.replication = box.cfg.replication or {}
+    end
+    return cfg
+end
+
+-- Calls `apply` unless `target` already has this configuration. Returns the refusal, if any.
+local function apply_once(name, target, cfg, apply)
+    local key = tostring(target) .. json.encode(cfg)
+    if kept.vshard.applied[name] == key then return nil end
+    kept.vshard.applied[name] = nil
+    local ok, err = pcall(apply)
+    if not ok then return {option = name, reason = reason(err)} end
+    kept.vshard.applied[name] = key
+end
+
+-- vshard creates its schema in many transactions, and cannot resume after one that lacked a quorum.
+local function may_be_master()
+    return not box.info.ro and (box.space._bucket ~= nil or not kept.is_safe or is_promise_kept() and has_quorum())
+end
+
+local function configure_storage(storage, cfg, lagging, is_master)
+    local uuid = box.info.uuid
+    local replicas = (cfg.sharding[set_uuid()] or {replicas = {}}).replicas
+    for _, other in ipairs(lagging) do replicas[other] = nil end
+    -- Do not mark a read-only database as `master`, or vshard would make it writable.
+    if not is_master and replicas[uuid] ~= nil then replicas[uuid].master = nil end
+    kept.vshard.replicas = replicas
+    guard_moves(storage)
+    return apply_once('vshard.storage', storage, cfg, function()
+        local outdated = outdated_connections(storage, cfg)
+        storage.cfg(without_box_cfg(cfg), uuid)
+        kept.vshard.storage_cfg = cfg
+        guard_moves(storage)
+        for _, connection in ipairs(outdated) do fiber.new(connection.close, connection) end
+    end)
+end
+
+-- No bucket moves while any primary has its rebalancer disabled.
+local function hold_rebalancer(storage, holds)
+    if holds == (kept.vshard.holds == true) then return end
+    storage[holds and 'rebalancer_disable' or 'rebalancer_enable']()
+    kept.vshard.holds = holds
+end
+
+-- Continues where a former primary or process stopped. Other buckets mean that something else has bootstrapped.
+local function create_buckets(storage, range)
+    local ids = box.space._bucket.index[0]
+    local first = range.first + ids:len()
+    local is_prefix = ids:len() == 0 or ids:min()[1] == range.first and ids:max()[1] == first - 1
+    if is_prefix and first <= range.last then
+        local ok, err = storage.bucket_force_create(first, range.last - first + 1)
+        if not ok then error(err, 0) end
+    end
+    await_durable()
+end
+
+local function run_storage(storage, request, result)
+    local is_master = may_be_master()
+    result.refused = configure_storage(storage, request.roles.storage, request.lagging or {}, is_master)
+    if result.refused ~= nil then return end
+    local is_empty = box.space._bucket == nil or box.space._bucket:len() == 0
+    hold_rebalancer(storage, request.isBootstrapping == true or is_empty and not request.isReady)
+    if not request.isBootstrapping then kept.vshard.tasks.bootstrap = nil end
+    result.is_master = is_master
+    if not is_master then return end
+    local hook, range = schema_hook(), request.creates
+    local schema = hook and run_task('schema', hook, hook)
+    local bootstrap = range and run_task('bootstrap', json.encode(range), function() create_buckets(storage, range) end)
+    result.has_created = bootstrap and bootstrap.is_done
+    result.problem = result.problem or task_problem('muster_schema()', schema) or task_problem('creating the buckets', bootstrap)
+end
+
+local function apply_sharding(request)
+    local roles, result = request.roles, {}
+    local has_role = next(roles) ~= nil
+    if has_role and (package.loaded.vshard or request.application) and not is_loaded() then
+        return {unavailable = 'the replica has not loaded its data yet'}
+    end
+    local application = request.application and run_application(request.application, roles)
+    result.problem = task_problem('the application', application)
+    -- Serve no request before the application has defined its functions and triggers.
+    if application and not application.is_done and next(kept.vshard.applied) == nil then
+        result.is_starting = true
+        return result
+    end
+    local vshard, hook = package.loaded.vshard, rawget(_G, 'muster_apply')
+    result.has_vshard = vshard ~= nil
+    if vshard == nil then
+        if has_role and type(hook) == 'function' then
+            result.refused = apply_once('muster_apply', hook, roles, function() hook(roles) end)
+        end
+        return result
+    end
+    if roles.storage ~= nil then
+        run_storage(vshard.storage, request, result)
+    elseif kept.vshard.storage_cfg ~= nil then
+        -- A former shard must not go on rebalancing the others.
+        result.refused = configure_storage(vshard.storage, kept.vshard.storage_cfg, {}, false)
+        if result.refused == nil then kept.vshard.storage_cfg, kept.vshard.applied['vshard.storage'] = nil, nil end
+    end
+    local refused = roles.router and apply_once('vshard.router', vshard.router, roles.router, function()
+        local _, err = vshard.router.cfg(without_box_cfg(roles.router))
+        if err ~= nil then error(err, 0) end
+    end)
+    result.refused = result.refused or refused
+    return result
+end
+
