@@ -26,7 +26,7 @@ local function await_durable()
     local err = not writes_through() and sync_journal({})
     if err then error(err) end
     while not is_replicated(lsn) do
-        if box.info.ro or fiber.clock() >= ends then box.error(box.error.TIMEOUT) end
+        if box.info.ro or fiber.clock() >= ends then error('the replicas have not confirmed the buckets', 0) end
         fiber.sleep(QUEUE_CHECK_S)
     end
     if box.info.ro then error('the replica is no longer the primary', 0) end
@@ -44,20 +44,28 @@ local function guard_sending(buckets)
     end
 end
 
-local function guard_receiving(storage)
-    local state = kept.vshard
-    if storage.bucket_recv ~= state.guarded_receive then state.receive = storage.bucket_recv end
-    state.guarded_receive = function(...)
-        local ok, err = state.receive(...)
-        if not ok then return ok, err end
-        await_durable()
-        return ok
-    end
-    storage.bucket_recv = state.guarded_receive
+-- Passes on a reply to another shard, which acts on it, once the state behind it is durable.
+local function once_durable(reply, err)
+    if err ~= nil then return reply, err end
+    local ok, failure = pcall(await_durable)
+    if not ok then return nil, reason(failure) end
+    return reply
+end
+
+-- Replaces one of vshard's functions, or an earlier guard of it.
+local function guard(storage, name, guarded)
+    local former = kept.vshard.guards[name]
+    local original = former ~= nil and former.guard == storage[name] and former.original or storage[name]
+    storage[name] = function(...) return guarded(original, ...) end
+    kept.vshard.guards[name] = {guard = storage[name], original = original}
 end
 
 local function guard_moves(storage)
-    guard_receiving(storage)
+    guard(storage, 'bucket_recv', function(receive, ...) return once_durable(receive(...)) end)
+    guard(storage, '_call', function(call, name, ...)
+        if name == 'bucket_recv' or name == 'recovery_bucket_stat' then return once_durable(call(name, ...)) end
+        return call(name, ...)
+    end)
     if box.space._bucket ~= nil then guard_sending(box.space._bucket) end
 end
 

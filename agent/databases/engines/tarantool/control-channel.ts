@@ -22,6 +22,7 @@ const PROGRAM_PARTS = [
   "clients.lua",
   "sharding-report.lua",
   "bucket-moves.lua",
+  "bucket-triggers.lua",
   "sharding.lua",
   "instance.lua",
 ] as const;

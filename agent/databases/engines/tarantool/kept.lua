@@ -43,7 +43,7 @@ if kept == nil then
     rawset(_G, '_muster', kept)
 end
 -- Separate, because the process may have got the rest from an older agent.
-kept.vshard = kept.vshard or {tasks = {}, applied = {}, scan = {}, replicas = {}}
+kept.vshard = kept.vshard or {tasks = {}, applied = {}, scan = {}, replicas = {}, guards = {}}
 
 local function reason(err)
     return tostring(err)

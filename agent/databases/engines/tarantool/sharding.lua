@@ -81,6 +81,7 @@ local function configure_storage(storage, cfg, lagging, is_master)
     -- Do not mark a read-only database as `master`, or vshard would make it writable.
     if not is_master and replicas[uuid] ~= nil then replicas[uuid].master = nil end
     kept.vshard.replicas = replicas
+    repair_bucket_triggers()
     guard_moves(storage)
     return apply_once('vshard.storage', storage, cfg, function()
         local outdated = outdated_connections(storage, cfg)
