@@ -45,11 +45,12 @@ local function guard_sending(buckets)
 end
 
 -- Passes on a reply to another shard, which acts on it, once the state behind it is durable.
-local function once_durable(reply, err)
-    if err ~= nil then return reply, err end
+local function once_durable(...)
+    local _, err = ...
+    if err ~= nil then return ... end
     local ok, failure = pcall(await_durable)
     if not ok then return nil, reason(failure) end
-    return reply
+    return ...
 end
 
 -- Replaces one of vshard's functions, or an earlier guard of it.
