@@ -9,7 +9,7 @@ const NODE_ONLY = ["{unit,tidy,contract,sim}/**/*", "e2e/cluster/cluster"];
 const SLOW = [
   "contract/cluster/*",
   "contract/native/{dashboard-live-stream,events,issue-remedies,manifest}",
-  "contract/orchestrator/{cli-staged-changes,command-line,random-sequences}",
+  "contract/orchestrator/{cli-staged-changes,command-line,random-sequences,sharding}",
   "contract/server/{blocking-reads,certificate,certificate-chain,data-loss-checks,listeners,openapi}",
   "{sim,tidy}/**/*",
   "unit/agent/api/tls/cluster-ca",
@@ -31,6 +31,7 @@ const SLOW = [
 
 const DRIVERS = [
   "integration/engines/{redis-driver,redis-proxy,managed-redis,tarantool-driver,managed-tarantool}",
+  "integration/engines/tarantool-shard*",
   "integration/engines/{instance-drivers,process-supervisor}",
   "integration/mesh/transport-suite",
 ];

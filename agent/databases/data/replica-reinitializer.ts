@@ -207,9 +207,14 @@ export class Reinitializer implements AsyncDisposable {
     if (report?.takesWrites !== true) return PRIMARY_UNAVAILABLE;
     // After a restore, even an empty primary is authoritative.
     const isRestored = (report.generation?.index ?? 0) > (localState.current.generation?.index ?? 0);
-    if ((report.history ?? []).length === 0 && !isRestored)
+    if ((report.history ?? []).length === 0 && !isRestored && (await this.#mayHaveData()))
       return "the replica is not resynced and keeps its data, because the primary is empty";
     return this.#checkResyncSpace(report.dataBytes ?? 0);
+  }
+
+  async #mayHaveData(): Promise<boolean> {
+    const own = await this.#deps.engine.report().catch(() => null);
+    return own === null || own.history !== undefined;
   }
 
   async #checkResyncSpace(primaryBytes: number): Promise<string | null> {

@@ -22,8 +22,8 @@ function running(uuid: string, more: Partial<EngineReport> = {}): EngineStatus {
   return { uuid, applied: 1, error: null, report };
 }
 
-beforeEach(async () => {
-  api = await OrchestratorFixture.start();
+beforeEach(async ({ task }) => {
+  api = await OrchestratorFixture.start(task.meta);
   api.alive.add("peer-3");
   await api.call("POST", "/api/v1/zone", { name: "zone 1" });
   for (const [i, uuid] of ["a", "b", "c"].entries()) {
@@ -211,14 +211,18 @@ describe("the configuration for vshard", () => {
     expect(Object.keys((await sharded()).data.sharding as object)).toEqual([SET]);
   });
 
-  test("rejects a login that vshard cannot parse, without revealing it", async () => {
-    await api.call("POST", "/api/v1/sharding/cfg");
-    await api.call("PUT", "/api/v1/registry/node/b", { user: "app:hu@sh" });
-    const { error } = await sharded();
-    expect(error).toMatchObject({
-      message: "cfg_error",
-      details: expect.stringMatching(/^the user of the node b: may consist/),
-    });
-    expect(error.details).not.toContain("hu@sh");
-  });
+  test(
+    "before rules level 5, rejects a login that vshard cannot parse, without revealing it",
+    { meta: { level: 4 } },
+    async () => {
+      await api.call("POST", "/api/v1/sharding/cfg");
+      await api.call("PUT", "/api/v1/registry/node/a", { user: "app:hu@sh" });
+      const { error } = await sharded();
+      expect(error).toMatchObject({
+        message: "cfg_error",
+        details: expect.stringMatching(/^the user of the node a: may consist/),
+      });
+      expect(error.details).not.toContain("hu@sh");
+    },
+  );
 });

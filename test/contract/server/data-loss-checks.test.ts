@@ -239,6 +239,7 @@ describe("a dry run", () => {
       "instances export": `web --to ${api.name}`,
       "scaling-groups": "farm",
       "scaling-groups resize": "farm 0",
+      sharding: "shop",
       "topology rollback": "1",
     };
     const { index } = api.registry.state;
@@ -248,7 +249,7 @@ describe("a dry run", () => {
       const end = await muster.run(...words, ...own, "--dry-run").catch((error: unknown) => error);
       if (!(end instanceof DryRunExit)) refused.push(words.join(" "));
     }
-    // These commands fail because the test cluster has no login, source, backup, second host, mirrored disks or earlier release.
+    // These commands fail because the test cluster has no login, source, backup, second host, mirrored disks, earlier release or shard.
     expect(refused).toEqual([
       "databases logins rotate",
       "databases logins remove",
@@ -260,6 +261,7 @@ describe("a dry run", () => {
       "instances restore",
       "instances delete-backup",
       "scaling-groups rollback",
+      "sharding drain",
     ]);
     expect([api.registry.state.index, api.removals, api.leaves]).toEqual([index, [], []]);
   });

@@ -9,7 +9,8 @@ import {
 } from "#test/support/fleet/agent-processes.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
 import { runShardingLifeCycle } from "#test/support/sharding/life-cycle.ts";
-import { FIND_VSHARD, NO_VSHARD, VSHARD } from "#test/support/sharding/vshard.ts";
+import { manualOperator } from "#test/support/sharding/operators.ts";
+import { exampleApplication, NO_VSHARD, VSHARD } from "#test/support/sharding/vshard.ts";
 
 async function powerCycle(agent: AgentProcess): Promise<void> {
   await agent.stop("SIGKILL");
@@ -25,10 +26,10 @@ test("the manual's sharded cluster loses no write", { timeout: 900_000 }, async 
   await runShellOn(first, "mkdir client", fleet.root);
   const run = (script: string) => runShellOn(first, script, `${fleet.root}/client`);
 
-  await runShardingLifeCycle({
-    address: first.address,
-    preamble: FIND_VSHARD,
-    victim: victim.name,
+  await runShardingLifeCycle(manualOperator, {
+    members: fleet.agents,
+    socket: first.socketPath,
+    application: exampleApplication(VSHARD),
     run,
     async lose() {
       for (const pid of [victim.pid, ...(await processesUnder(victim.dir))]) process.kill(pid, "SIGSTOP");

@@ -94,7 +94,7 @@ async function inspectCluster(): Promise<void> {
 async function changeWorkloads(): Promise<void> {
   await runScript(mentioned("muster instances restart web1"));
   await runScript(mentioned("muster topology rollback 1"));
-  await runScript(mentioned("muster sharding set --buckets 3000"));
+  await runScript(mentioned("muster sharding set --help"));
   await runScript(mentioned("muster topology apply"));
   await switchFromTwo();
   await runScript(mentioned("muster databases switchover shop --to two --force", { two: two.name }));

@@ -8,7 +8,7 @@ import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { NotCaughtUp, EngineUnreachable } from "#agent/databases/engines/engine-interface.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import { ENGINE_FENCE_MS } from "#shared/lib/limits.ts";
-import { TarantoolHarness, type TestTarantool } from "./tarantool-fixture.ts";
+import { CUSTOM_START, TarantoolHarness, type TestTarantool } from "./tarantool-fixture.ts";
 import {
   STANDALONE_SPEC,
   untilReplicated,
@@ -68,15 +68,23 @@ describe("a primary that is paused or busy when its lease expires", () => {
     return untilMs + ENGINE_FENCE_MS;
   };
 
-  test("is killed if busy, so that no queued write is acknowledged", async () => {
-    const busy = await a.openDeferredWriter();
-    const { work } = await keepBusy((await promote(1)) + LONG_MS);
-    work.catch(() => {});
-    await busy.send();
-    expect(await busy.outcome()).not.toBe("done");
-    await expect(work).rejects.toThrow(EngineUnreachable);
-    await vi.waitFor(() => expect(a.process.isRunning).toBe(false), LONG_MS);
-  });
+  test.each(["muster's", "a custom"])(
+    "is killed if busy, so that no queued write is acknowledged, with %s start script",
+    async (script) => {
+      if (script === "a custom") {
+        a.process.script = ["-e", CUSTOM_START];
+        await a.restart();
+        await a.engine.configure(memberSpec(a, [a, b]));
+      }
+      const busy = await a.openDeferredWriter();
+      const { work } = await keepBusy((await promote(1)) + LONG_MS);
+      work.catch(() => {});
+      await busy.send();
+      expect(await busy.outcome()).not.toBe("done");
+      await expect(work).rejects.toThrow(EngineUnreachable);
+      await vi.waitFor(() => expect(a.process.isRunning).toBe(false), LONG_MS);
+    },
+  );
 
   test("acknowledges no write that arrived while it was paused", async () => {
     const endsMs = await promote(1);

@@ -114,9 +114,15 @@ const WRITE_MANY = `
   return wrong
 `;
 
+/** The least that an operator's own start script must do. */
+export const CUSTOM_START =
+  "require('console').listen('unix/:./admin.sock') require('fiber').sleep(math.huge)";
+
 /** An initially unconfigured Tarantool process in a temporary directory. */
 export class TarantoolProcess {
   readonly directory: string;
+  /** The arguments of `tarantool` at its next start. */
+  script: readonly string[] = [INIT_FILE];
   readonly #launcher: readonly string[];
   readonly #initLua: string | null;
   #child: ChildProcess | null = null;
@@ -155,7 +161,7 @@ export class TarantoolProcess {
   }
 
   async run(): Promise<void> {
-    const [program, ...args] = [...this.#launcher, "tarantool", INIT_FILE];
+    const [program = "", ...args] = [...this.#launcher, "tarantool", ...this.script];
     this.#child = spawn(program, args, { cwd: this.directory, stdio: ["ignore", "ignore", "pipe"] });
     let stderrTail = "";
     this.#child.stderr?.on(
@@ -333,6 +339,7 @@ export class TestTarantool implements TestInstance {
       uuid,
       listen: address,
       hostMemoryBytes: totalmem(),
+      isSupervised: true,
     });
   }
 }

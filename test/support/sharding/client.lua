@@ -1,8 +1,8 @@
--- A client of the application in docs/SHARDING.md: `tarantool client.lua MODE URI`.
+-- A client of the application in docs/SHARDING.md: `tarantool client.lua MODE URI [FIRST_ID]`.
 -- `write` writes until the file `stop` exists, and lists the acknowledged ids in the file `acknowledged`.
 -- `check` prints how many of those are intact, and how many are lost.
 local ffi, fiber, fio = require('ffi'), require('fiber'), require('fio')
-local mode, uri = ...
+local mode, uri, first_id = ...
 
 -- See KEEP_REMOTE_ERRORS in tarantool-fixture.ts.
 local gc, pointer = ffi.gc, tostring(ffi.typeof('struct error *'))
@@ -23,7 +23,7 @@ local function in_parallel(count, work)
 end
 
 if mode == 'write' then
-    local file, last = io.open('acknowledged', 'w'), 0
+    local file, last = io.open('acknowledged', 'a'), tonumber(first_id)
     file:setvbuf('line')
     in_parallel(8, function()
         while not fio.path.exists('stop') do

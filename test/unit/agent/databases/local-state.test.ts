@@ -43,6 +43,15 @@ test("a new database keeps a random uuid until it adopts another", async () => {
   expect((await openLocalState(path, null)).current).toMatchObject({ uuid: "from-before", drawn: false });
 });
 
+test("only a router keeps its uuid when its data has another", async () => {
+  const open = (dataUuid: string) => openLocalState(join(directory, "router.json"), null, { dataUuid });
+  await (await open("first")).change({ isRouter: true });
+  const router = await open("second");
+  expect(router.current.uuid).toBe("first");
+  await router.change({ follows: { replicaset: "set", master: "first" } });
+  expect((await open("second")).current.uuid).toBe("second");
+});
+
 test("reads a Tarantool's uuid from its newest snapshot", async () => {
   expect(await uuidOfTarantool(join(directory, "missing"))).toBeNull();
   const head = (uuid: string) => `SNAP\n0.13\nVersion: 2.6.0\nInstance: ${uuid}\nVClock: {1: 5}\n\n\u0001`;

@@ -194,7 +194,7 @@ describe("a change plan", () => {
   });
 
   test("lets only the primary of a new set seed it with existing data", () => {
-    const other = { set_uuid: "another", read_only: false };
+    const other = { set_uuid: "another", read_only: false, has_data: true };
     const { founds } = changes(runningAs(ALONE, { ...other, read_only: true }), inSet(A, [B])).change;
     expect(founds).toMatchObject({ uuid: SET, members: [B.uuid] });
     expect(() => changes(runningAs(ALONE, other), inSet(B, [B]))).toThrow(/^replicaset_uuid: /);

@@ -1,0 +1,1 @@
+return {check = function(cfg) cfg.box_cfg_mode = 'auto' return cfg end}
