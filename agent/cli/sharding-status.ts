@@ -1,13 +1,9 @@
-import type { Static } from "typebox";
-
-import { ShardingStatusResponse } from "#shared/contract/tarantool-orchestrator.ts";
+import { ShardingStatusResponse, type ShardingStatus } from "#shared/contract/tarantool-orchestrator.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { call, parserOf, type Target } from "./api-client.ts";
 import { table } from "./format-table.ts";
 import { dataOf } from "./orchestrator-client.ts";
-
-export type ShardingStatus = NonNullable<Static<typeof ShardingStatusResponse>["sharding"]>;
 
 export const NOT_SHARDED =
   "no sharding is applied, or the agent is older than 0.5; see `muster sharding set`";

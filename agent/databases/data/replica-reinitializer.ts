@@ -41,7 +41,7 @@ interface Deps {
   readonly clock: Clock;
   readonly log: Log;
   readonly supervisor: Pick<Supervisor, "end">;
-  readonly engine: Pick<Engine, "fenceWrites" | "flush" | "resetDataState">;
+  readonly engine: Pick<Engine, "report" | "fenceWrites" | "flush" | "resetDataState">;
   readonly localState: LocalStateStore;
   /** Starts the database process. Null for an unmanaged database. */
   readonly run: (() => void) | null;

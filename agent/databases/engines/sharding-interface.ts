@@ -10,7 +10,7 @@ export interface ShardingRequest extends NodeSharding, Partial<Omit<Admission, "
 }
 
 export const ShardingOutcome = Type.Object({
-  /** The application's first run has not completed, and nothing else was done. */
+  /** The application's first run has not completed, or the database has not joined its shard yet. */
   is_starting: Type.Optional(Type.Boolean()),
   has_vshard: Type.Optional(Type.Boolean()),
   /** Whether the storage can act as vshard's master. */

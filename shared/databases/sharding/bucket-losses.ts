@@ -8,6 +8,7 @@ import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { bucketsHeld, doubledAmong } from "./bucket-placement.ts";
 import { actualPrimaryOf } from "./vshard-config.ts";
+import { SHARDING_ROLES_SINCE } from "#shared/registry/records/sharding.ts";
 
 // Names the changes that strand buckets, so that no shard has them, or double them, so that two shards do.
 
@@ -48,6 +49,9 @@ export function rewindBucketLosses({ registry }: Facts, { uuid, name = uuid }: R
 function strandingLosses(facts: Facts, set: ReplicaSet): Loss[] {
   const { uuid, name = uuid } = set;
   const risk = strandingRiskOf(facts, set);
+  // Agents before that rules level report no buckets.
+  if (risk === null && facts.registry.level < SHARDING_ROLES_SINCE)
+    return [requestedLoss("data", `Any buckets of shard ${name} become unreachable.`)];
   const text = `Shard ${name} ${risk}, whose data becomes unreachable. To move them first, run \`muster sharding drain ${cliNameOrId(name, uuid)}\`.`;
   return risk === null ? [] : [identifiedBy(sideEffectLoss(text), "stranding", uuid)];
 }

@@ -114,10 +114,10 @@ const restoreConfig = ruleSince(
     }
     const { zones, weights, nodes, routers } = target;
     const replicaSets = withUids(state, target.replicaSets);
-    const shardings = existing.shardings.map(({ replaces: _, ...sharding }) => ({
-      ...sharding,
-      bucketCount: appliedBuckets ?? sharding.bucketCount,
-    }));
+    const shardings = existing.shardings.map((sharding) => {
+      const { replaces: _, ...settings } = sharding;
+      return { ...settings, bucketCount: appliedBuckets ?? sharding.bucketCount };
+    });
     const content = { zones, weights, nodes, replicaSets, routers, shardings };
     const restored = stage(state, content);
     const added = addVersion(state, { createdAt: at, restores: version, ...content }, preserved);

@@ -121,7 +121,7 @@ describe("force is needed", () => {
       "Shard a holds 15 buckets",
       { manifest: { databases: {} }, prune: true },
     ],
-  ])("for %s", async (request, loss, body = undefined) => {
+  ])("for %s", async (request, loss, body) => {
     const { statusCode, body: text } = await call(request, body);
     expect([statusCode, text]).toEqual([409, expect.stringContaining(loss)]);
     expect((await call(`${request}?force=true`, body)).statusCode).toBeLessThan(300);

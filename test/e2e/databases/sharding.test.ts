@@ -35,7 +35,7 @@ test("the manual's sharded cluster loses no write", { timeout: 900_000 }, async 
       for (const pid of [victim.pid, ...(await processesUnder(victim.dir))]) process.kill(pid, "SIGSTOP");
     },
     bringBack: () => powerCycle(victim),
-    restartAll: async () => void (await Promise.all(fleet.agents.map(powerCycle))),
+    restartAll: () => Promise.all(fleet.agents.map(powerCycle)),
   });
   expect(await run("grep -l 'Segmentation fault' ../*/databases/*/output.log || true")).toBe("");
 });

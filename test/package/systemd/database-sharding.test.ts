@@ -52,9 +52,9 @@ test.skipIf(deb === "")(
       socket: "/run/muster/muster.sock",
       application: exampleApplication(null),
       run: (script) => hosts.run("h1", `cd /srv; ${script}`),
-      lose: async () => void (await hosts.run("h3", "ip link set host0 down")),
+      lose: () => hosts.run("h3", "ip link set host0 down"),
       bringBack: () => hosts.reboot("h3"),
-      restartAll: async () => void (await Promise.all(NAMES.map((name) => hosts.reboot(name)))),
+      restartAll: () => Promise.all(NAMES.map((name) => hosts.reboot(name))),
     });
     expect(await hosts.run("h1", "ps -o unit:64= -C muster_lease")).toContain(
       "muster-database-custom.service",

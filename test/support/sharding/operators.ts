@@ -13,9 +13,9 @@ export interface ShardingHosts {
   readonly application: string;
   readonly run: (script: string) => Promise<string>;
   /** Silences the last host without closing its connections. */
-  lose(): Promise<void>;
+  lose(): Promise<unknown>;
   bringBack(): Promise<void>;
-  restartAll(): Promise<void>;
+  restartAll(): Promise<unknown>;
 }
 
 /** One way to manage the shards `shard1` to `shard3`. */

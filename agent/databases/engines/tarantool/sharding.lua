@@ -112,7 +112,12 @@ local function create_buckets(storage, range)
 end
 
 local function run_storage(storage, request, result)
-    local is_master = may_be_master()
+    local own = request.roles.storage.sharding[set_uuid()]
+    local replica = own and own.replicas[box.info.uuid]
+    -- The data may still be that of another replica set, or of none.
+    result.is_starting = replica == nil
+    if replica == nil then return end
+    local is_master = replica.master == true and may_be_master()
     result.refused = configure_storage(storage, request.roles.storage, request.lagging or {}, is_master)
     if result.refused ~= nil then return end
     local is_empty = box.space._bucket == nil or box.space._bucket:len() == 0

@@ -28,7 +28,11 @@ const OTHER = "2d1bc8a5-0c55-4f0e-9a4c-3f5a2c6e7b02";
 /** Builds a shard with the nodes a and b, and a second replica set with the node c. */
 function twoSets(
   second: Partial<CommandOf<"replicaset.create">> = {},
-  { level = 5, engine = "tarantool" as EngineKind, isSharded = true } = {},
+  {
+    level = 5,
+    engine = "tarantool",
+    isSharded = true,
+  }: { level?: number; engine?: EngineKind; isSharded?: boolean } = {},
 ) {
   const log = withReplicaSet(["a", "b"], { level, nodeOf: (uuid) => ({ user: `${uuid}:secret` }) });
   log.must({ type: "member.update", peer: "peer-3", engines: [{ uuid: "c", name: "c", engine }] });
