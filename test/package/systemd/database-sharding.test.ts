@@ -40,7 +40,8 @@ test.skipIf(deb === "")(
         name,
         `mkdir -p /etc/muster /usr/local/share/tarantool; tar -xf /srv/vshard.tar -C /usr/local/share/tarantool
        echo "require('console').listen('unix/:./admin.sock') require('fiber').sleep(math.huge)" >/srv/start.lua
-       echo '${JSON.stringify(settings)}' >/etc/muster/muster.json; apt-get install -y /srv/${basename(deb)}`,
+       echo '${JSON.stringify(settings)}' >/etc/muster/muster.json
+       apt-get install -y -o Dpkg::Options::=--force-confold /srv/${basename(deb)}`,
       );
     }
     const joins = [...(await hosts.run("h1", "muster up")).matchAll(/^sudo (muster join .*)$/gm)];
