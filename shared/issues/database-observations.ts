@@ -31,7 +31,7 @@ export interface SetInfo {
 }
 
 /** Combines the applied replica sets with what their hosts have reported. */
-export function observedSets(context: IssueContext): SetInfo[] {
+export function observedSets(context: Pick<IssueContext, "registry" | "membership">): SetInfo[] {
   const { registry, membership } = context;
   const applied = appliedConfiguration(registry);
   if (applied === null) return [];

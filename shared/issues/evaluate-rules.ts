@@ -6,6 +6,7 @@ import { databaseIssues } from "./databases.ts";
 import { ISSUE_KINDS, type IssueContext } from "./rule-types.ts";
 import { hostIssues } from "./hosts.ts";
 import { settingsIssues } from "./settings.ts";
+import { shardingIssues } from "./sharding.ts";
 import { workloadIssues } from "./workloads.ts";
 
 const RULES = [
@@ -14,6 +15,7 @@ const RULES = [
   authorityIssues,
   constraintIssues,
   databaseIssues,
+  shardingIssues,
   workloadIssues,
   settingsIssues,
 ];

@@ -7,6 +7,19 @@ import type { HostIssue, HostIssueKind } from "#shared/model/host-issues.ts";
 
 /** How long an issue must last to be reported. Starts and failovers take less. */
 const CONFIRM_MS = 4000;
+/** The kinds that must last longer. Sharding is polled every 5 s, so its times end just before a poll. */
+const SLOW_CONFIRM_MS: ReadonlyMap<string, number> = new Map<HostIssueKind, number>([
+  ["database_needs_resync", BACKOFF_MS],
+  // vshard is reconfigured only after a start or a failover has completed.
+  ["sharding_unreachable", 9000],
+  ["sharding_router_faulty", 9000],
+  ["sharding_router_disconnected", 14_000],
+  ["sharding_no_application", 14_000],
+  ["sharding_not_bootstrapped", 14_000],
+  ["sharding_shard_waiting", 29_000],
+  // Routers take several rounds of 10 s to find all buckets and their nearest replicas.
+  ["sharding_alert", 29_000],
+]);
 /** How long a failing instance must run to count as recovered, so that a crash loop is one issue. */
 const STEADY_MS = 8000;
 /** The `why` of an instance that started and then exited. Only such an instance can be in a crash loop. */
@@ -50,7 +63,7 @@ export function trackIssues(
     const { firstMs = fromMs, isConfirmed = false } = known.get(keyOf(issue)) ?? {};
     known.delete(keyOf(issue));
     const isOld = isStarting && isOutage(issue) && issue.kind !== "database_adrift";
-    const confirmMs = issue.kind === "database_needs_resync" ? BACKOFF_MS : CONFIRM_MS;
+    const confirmMs = SLOW_CONFIRM_MS.get(issue.kind) ?? CONFIRM_MS;
     return { issue, firstMs, lastMs: toMs, isConfirmed: isConfirmed || isOld || toMs - firstMs >= confirmMs };
   });
   const lingering = known
@@ -64,10 +77,11 @@ export function trackIssues(
 
 /** Whether to poll every second, because this issue may be about to start or end. */
 export function needsFastPolls({ issue, isConfirmed }: TrackedIssue): boolean {
+  if (issue.kind.startsWith("sharding_")) return false;
   return !isConfirmed || isOutage(issue) || issue.kind === "database_needs_resync";
 }
 
-function isOutage({ kind }: HostIssue): boolean {
+export function isOutage({ kind }: HostIssue): boolean {
   return REPLICA_FAULTS.includes(kind) || kind.startsWith("instance_");
 }
 

@@ -2,7 +2,7 @@ import { Type, type Static } from "typebox";
 
 import { HOST_ISSUE_CHARS_MAX } from "#shared/lib/limits.ts";
 
-/** A problem that only its host can detect. Gossiped when it starts or ends, as input for shared/issues. */
+/** A problem that only its host, or the leader, detects. Gossiped when it starts or ends, as input for shared/issues. */
 export const HostIssue = Type.Object({
   /** A `HostIssueKind`, although newer agents may report other kinds. */
   kind: Type.String({ maxLength: 64 }),
@@ -35,5 +35,15 @@ export type HostIssueKind =
   | "database_faulty"
   | "database_backup_late"
   | "database_backup_failed"
+  | "sharding_no_application"
+  | "sharding_not_bootstrapped"
+  | "sharding_unreachable"
+  | "sharding_buckets_missing"
+  | "sharding_buckets_doubled"
+  | "sharding_move_stuck"
+  | "sharding_shard_waiting"
+  | "sharding_router_disconnected"
+  | "sharding_router_faulty"
+  | "sharding_alert"
   | "instance_failing"
   | "instance_unhealthy";

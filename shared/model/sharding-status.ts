@@ -20,6 +20,9 @@ const ShardStatus = Type.Object({
 /** The applied sharding, as vshard reports it. */
 export const ShardingStatus = Type.Object({
   bucket_count: Type.Integer(),
+  uses_vshard: Type.Boolean({
+    description: "False if no node is known or required to run vshard. Its absence is then no problem.",
+  }),
   rebalances: Type.Boolean({ description: "Whether `rebalancer_mode` lets buckets move." }),
   bootstrapped: Type.Boolean(),
   bootstrap_obstacle: Nullable(Type.String({ description: "Why muster does not create the buckets." })),

@@ -14,6 +14,7 @@ import { detectAgentIssues, FULL, type LocalAgentStatus } from "#shared/issues/l
 import { ISSUES_PER_HOST_MAX } from "#shared/lib/limits.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
 
+import { shardingCheck } from "./sharding-check.ts";
 import { databaseCheck, otherChecks, type CheckDeps, type WorkloadCheck } from "./workload-checks.ts";
 
 const POLL_INTERVAL_MS = 5000;
@@ -61,7 +62,7 @@ export class HostIssueMonitor implements LocalHostIssues, Disposable {
       firstMs: null,
     });
     this.#databaseCheck = polled(databaseCheck(deps, options));
-    this.#checks = [this.#databaseCheck, ...otherChecks(deps).map(polled)];
+    this.#checks = [this.#databaseCheck, ...otherChecks(deps).map(polled), polled(shardingCheck(deps))];
   }
 
   start(): void {

@@ -2,6 +2,7 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { DatabaseBackups } from "#agent/ports/database-backups.ts";
 import type { EngineReports } from "#agent/ports/database-engines.ts";
 import type { LocalInstances } from "#agent/ports/instances.ts";
+import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import { holdsData } from "#shared/databases/ha/replica-set-view.ts";
@@ -19,6 +20,7 @@ export interface CheckDeps {
   readonly self: MemberId;
   readonly clock: Clock;
   readonly registry: Pick<Registry, "state" | "status">;
+  readonly membership: Pick<Membership, "view">;
   readonly engines: EngineReports;
   readonly databaseBackups: Pick<DatabaseBackups, "of">;
   readonly instances: Pick<LocalInstances, "reports">;

@@ -1,7 +1,8 @@
-import type { EngineStatus } from "#shared/model/engine-status.ts";
+import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts";
 import type { ShardingStatus } from "#shared/model/sharding-status.ts";
 import { appliedConfiguration, indexOfVersion } from "#shared/registry/queries/database-config.ts";
 import { routersOf, shardsOf, weightOf } from "#shared/registry/queries/sharding.ts";
+import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import {
   auditBuckets,
@@ -10,6 +11,7 @@ import {
   sizeOf,
   whyNoBootstrap,
   whyNotReady,
+  type ObservedShard,
 } from "./bucket-placement.ts";
 import { actualPrimaryOf } from "./vshard-config.ts";
 
@@ -23,6 +25,26 @@ export function reportingNodes(state: State): string[] {
   return [...new Set([...primaries, ...routersOf(applied)])];
 }
 
+/** Returns the applied shards, each with the status of its primary. */
+export function observedShards(
+  state: State,
+  statusOf: (node: string) => EngineStatus | undefined,
+): (ObservedShard & Pick<EngineStatus, "error">)[] {
+  return shardsOf(state).map((set) => {
+    const { report = null, error = null } = statusOf(actualPrimaryOf(state, set) ?? "") ?? {};
+    return { set, report, error };
+  });
+}
+
+/** Whether a replica set was explicitly made a shard or a router. A shard by default need not run vshard. */
+export function asksForVshard({ sharding = "none" }: ReplicaSet): boolean {
+  return sharding !== "none";
+}
+
+export function runsVshard(report: EngineReport | null | undefined): boolean {
+  return (report?.sharding?.storage ?? report?.sharding?.router) !== undefined;
+}
+
 /** Combines the applied sharding with vshard's own reports. Null while sharding is off. */
 export function shardingStatus(
   state: State,
@@ -31,11 +53,8 @@ export function shardingStatus(
   const applied = appliedConfiguration(state);
   const bucketCount = applied?.shardings[0]?.bucketCount;
   if (applied === null || bucketCount === undefined) return null;
-  const sets = shardsOf(state);
-  const shards = sets.map((set) => {
-    const { report = null, error = null } = statusOf(actualPrimaryOf(state, set) ?? "") ?? {};
-    return { set, report, error };
-  });
+  const shards = observedShards(state, statusOf);
+  const sets = shards.map(({ set }) => set);
   const targets = divideBuckets(sets, bucketCount).map(sizeOf);
   const isBootstrapped =
     state.cluster?.bucketBootstrap !== undefined || shards.some(({ report }) => bucketsHeld(report) > 0);
@@ -45,6 +64,11 @@ export function shardingStatus(
   };
   return {
     bucket_count: bucketCount,
+    uses_vshard:
+      applied.shardings[0]?.application !== undefined ||
+      state.cluster?.bucketBootstrap !== undefined ||
+      applied.replicaSets.some(asksForVshard) ||
+      reportingNodes(state).some((uuid) => runsVshard(statusOf(uuid)?.report)),
     rebalances: (applied.shardings[0]?.rebalancer?.rebalancer_mode ?? "auto") === "auto",
     bootstrapped: isBootstrapped,
     bootstrap_obstacle: isBootstrapped ? null : whyNoBootstrap(shards),

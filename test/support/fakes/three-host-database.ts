@@ -38,7 +38,13 @@ export async function addDatabase(
     nodes: nodes.map(({ uuid }) => ({ uuid, off: false })),
   };
   replicaSets.set("set", set);
-  configVersions.set(1, { version: 1, nodes, replicaSets: [set] } as unknown as ConfigVersion);
+  configVersions.set(1, {
+    version: 1,
+    nodes,
+    replicaSets: [set],
+    routers: [],
+    shardings: [],
+  } as unknown as ConfigVersion);
   const noHandover = { former: null, next: null, position: null, released: false };
   masters.set("set", {
     replicaset: "set",

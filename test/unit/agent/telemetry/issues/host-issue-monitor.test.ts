@@ -35,6 +35,7 @@ beforeEach(async () => {
     {
       self: SELF_PEER,
       registry,
+      membership: api.membership,
       clock,
       log,
       inventory: { current: () => ({ ...facts, live: { ...facts.live, storage: [] } }) },
