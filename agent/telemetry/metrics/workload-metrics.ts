@@ -5,7 +5,9 @@ import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { LocalServices } from "#agent/ports/services.ts";
 import { instanceViews, type InstanceView } from "#shared/instances/status-views.ts";
-import type { EngineStatus } from "#shared/model/engine-status.ts";
+import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts";
+import { BucketCounts, RoutedBuckets } from "#shared/model/sharding.ts";
+import { knownAlertCode } from "#shared/model/vshard-alert-codes.ts";
 import { serviceClusters } from "#shared/services/service-cluster-views.ts";
 
 interface Deps {
@@ -39,6 +41,44 @@ const DATABASE_METRICS: readonly (readonly [name: string, help: string, read: Me
     },
   ],
 ];
+
+/** Extracts a metric's values, each with its value of the metric's own label. Values with the same label add up. */
+type SeriesReader = (report: EngineReport) => readonly (readonly [label: string, value: number])[];
+
+const SHARDING_METRICS: readonly (readonly [
+  name: string,
+  help: string,
+  label: string,
+  read: SeriesReader,
+])[] = [
+  [
+    "buckets",
+    "Buckets of a shard whose primary is on this host. The active ones include the pinned ones.",
+    "state",
+    ({ takesWrites, sharding }) =>
+      takesWrites && sharding?.storage ? countsIn(BucketCounts, sharding.buckets?.counts) : [],
+  ],
+  [
+    "router_buckets",
+    "Buckets as a router on this host sees them.",
+    "state",
+    ({ sharding }) => countsIn(RoutedBuckets, sharding?.router),
+  ],
+  [
+    "alerts",
+    "Alerts that vshard raises on a storage or router of this host. Unknown codes count as OTHER.",
+    "code",
+    ({ sharding }) => sharding?.alerts.map(({ code }) => [knownAlertCode(code), 1]) ?? [],
+  ],
+];
+
+/** Returns only the counts that the schema names, because a workload can report any others. */
+function countsIn(
+  schema: { readonly properties: object },
+  counts: Readonly<Record<string, number>> = {},
+): [string, number][] {
+  return Object.entries(counts).filter(([state]) => Object.hasOwn(schema.properties, state));
+}
 
 const INSTANCE_STATES = {
   running: "running",
@@ -111,8 +151,8 @@ function databaseMetrics({ registry, databases }: Deps): readonly Metric[] {
       pendingQuery = null;
       return all.map((status) => [labelsOf(status.uuid), status] as const);
     }));
-  return DATABASE_METRICS.map(([name, help, read]) => {
-    const labelNames = ["database", "replicaset", "node"];
+  const labelNames = ["database", "replicaset", "node"];
+  const general = DATABASE_METRICS.map(([name, help, read]) => {
     const own = { name: `muster_database_${name}`, help, labelNames, registers: [], collect };
     const metric = name.endsWith("_total") ? new Counter(own) : new Gauge(own);
     async function collect(): Promise<void> {
@@ -125,4 +165,21 @@ function databaseMetrics({ registry, databases }: Deps): readonly Metric[] {
     }
     return metric;
   });
+  const sharding = SHARDING_METRICS.map(
+    ([name, help, label, read]) =>
+      new Gauge({
+        name: `muster_sharding_${name}`,
+        help,
+        labelNames: [...labelNames, label],
+        registers: [],
+        async collect() {
+          const all = await query();
+          this.reset();
+          for (const [labels, { report }] of all)
+            for (const [key, value] of report === null ? [] : read(report))
+              this.inc({ ...labels, [label]: key }, value);
+        },
+      }),
+  );
+  return [...general, ...sharding];
 }
