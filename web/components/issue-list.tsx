@@ -111,6 +111,7 @@ function TextWithCode({ text }: { readonly text: string }) {
 }
 
 function detailRouteOf({ kind, subject, hosts: [host] }: Issue): readonly string[] | null {
+  if (kind.startsWith("sharding_")) return ["databases"];
   if (subject === "") return null;
   if (kind.startsWith("database_")) return ["databases", subject.replace(/ on \S+$|:\d+$/, "")];
   if (kind.startsWith("instance_")) return ["instances", subject];

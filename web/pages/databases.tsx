@@ -7,6 +7,7 @@ import { bytes, capitalize, count } from "#web/data/formatting.ts";
 import { Action } from "#web/components/action-button.tsx";
 import { SelectField, Field, type FormValues } from "#web/components/form-fields.tsx";
 import { Empty, Loaded, Page } from "#web/components/page-layout.tsx";
+import { ShardingOverview } from "#web/components/sharding-overview.tsx";
 import { Badge } from "#web/components/small-display-components.tsx";
 
 type DatabaseNode = DatabaseList["databases"][number];
@@ -44,6 +45,7 @@ export function Databases() {
           );
         }}
       </Loaded>
+      <ShardingOverview />
     </Page>
   );
 }

@@ -34,6 +34,7 @@ const WATCHABLE: Readonly<Record<string, RefreshTriggers>> = {
   // This route queries every host that runs a database.
   "/muster/v1/databases": { topics: DATABASES, everyMs: 5000 },
   "/muster/v1/databases/sets/*": { topics: DATABASES, hasSecret: true, everyMs: 2000 },
+  "/api/v1/sharding/status": { topics: ["configVersions", "masters"], everyMs: 5000 },
   "/muster/v1/services": SERVICES,
   "/muster/v1/service-clusters": SERVICES,
   "/muster/v1/instances": INSTANCES,
