@@ -29,6 +29,7 @@ export function formatDatabase(access: DatabaseAccess, nowMs: number): string {
           ["at risk", riskOf(access, primary)],
         ] as const)
       : [["follows", `${source}; to accept writes, run \`muster databases cutover ${name}\``] as const]),
+    ...shardingRows(access),
     ["last backup", backupText(access, nowMs)],
   ];
   const connectionRows: (readonly [string, string])[] = [
@@ -90,6 +91,11 @@ function writesText({ writes, nodes }: DatabaseAccess): string {
 function primaryText(primary: DatabaseNode | undefined): string {
   if (primary === undefined) return "NONE";
   return primary.unseen_s === undefined ? primary.host : `unknown; it was ${primary.host}`;
+}
+
+function shardingRows({ sharding = "none", weight }: DatabaseAccess): (readonly [string, string])[] {
+  if (sharding === "none") return [];
+  return [["sharding", weight === undefined ? sharding : `${sharding}, weight ${weight}`]];
 }
 
 function failoverRows({ no_failover: gap }: DatabaseAccess): (readonly [string, string])[] {

@@ -3,10 +3,12 @@ import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { formatDuration } from "#shared/lib/human-readable-format.ts";
 
 import { bytes, table } from "./format-table.ts";
+import type { ShardingStatus } from "./sharding-status.ts";
 
-/** Limits on listed issues and hosts, so that the status output fits on one screen. */
+/** Limits on listed issues, hosts and shards, so that the status output fits on one screen. */
 const ISSUES_PER_KIND_MAX = 3;
 const HOSTS_SHOWN_MAX = 12;
+const SHARDS_SHOWN_MAX = 8;
 const INDENT = 13;
 /** An issue's label is the first word of its kind, except for these. Scripts may match labels at the start of a line. */
 const KIND_LABELS: Readonly<Record<string, string>> = {
@@ -94,6 +96,23 @@ export function hostsText(hosts: readonly HostRow[], issues: readonly Issue[], {
   ];
   const rest = hosts.length - shown.size;
   return table(head, rows) + (rest === 0 ? "" : `\nand ${rest} more; run \`muster status --all\``);
+}
+
+/** Formats the buckets per shard as one line. */
+export function bucketsText({ bucket_count, shards }: ShardingStatus, { all = false } = {}): string {
+  const shown = all ? shards : shards.slice(0, SHARDS_SHOWN_MAX);
+  const counts = shown.map(
+    ({ name, buckets, target }) =>
+      `${buckets?.active ?? "?"} on ${name}${buckets?.active === target ? "" : ` (target ${target})`}`,
+  );
+  const moving = shards.reduce((sum, { buckets }) => sum + (buckets?.sending ?? 0), 0);
+  const rest = shards.length - shown.length;
+  const parts = [
+    `${bucket_count} buckets: ${counts.join(", ") || "no shards"}`,
+    ...(moving === 0 ? [] : [`${moving} moving`]),
+    ...(rest === 0 ? [] : [`\`muster sharding\` lists all ${shards.length} shards`]),
+  ];
+  return escapeControls(parts.join("; "));
 }
 
 export function formatHostState({ liveness, failed_since_ms: failed, out_of_service: out }: HostRow): string {

@@ -10,8 +10,9 @@ import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { call, CliError, responseError, type Target } from "./api-client.ts";
 import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 import { EXIT } from "./exit-codes.ts";
-import { hostsText, issuesText, formatHostState } from "./format-issues.ts";
+import { bucketsText, hostsText, issuesText, formatHostState } from "./format-issues.ts";
 import { agentTable, readStatus, readStatusWithOverdueBackups, statusTable } from "./agent-status.ts";
+import { fetchShardingStatus, type ShardingStatus } from "./sharding-status.ts";
 import { printLine } from "./terminal-output.ts";
 import { formatTime } from "./format-table.ts";
 
@@ -33,8 +34,9 @@ export function statusCommands(program: Command): void {
         ? await readStatusWithOverdueBackups(target)
         : { status: await readStatus(target), late: [] };
       const { hosts = null, issues = null } = overview ?? {};
-      print(options, { ...status, late_databases: late, hosts, issues }, () =>
-        overview === null ? statusTable(status, late) : screenText(status, overview, options),
+      const sharding = overview === null || status.cluster === null ? null : await readSharding(target);
+      print(options, { ...status, late_databases: late, hosts, issues, ...(sharding && { sharding }) }, () =>
+        overview === null ? statusTable(status, late) : screenText(status, overview, sharding, options),
       );
       if (options.check === true && (status.cluster === null || issues?.length !== 0))
         process.exitCode = EXIT.unhealthy;
@@ -54,6 +56,17 @@ async function readOverview(target: Target): Promise<Overview | null> {
   return overview;
 }
 
+/** Returns null unless the cluster uses vshard. A failure must not hide the rest of the status. */
+async function readSharding(target: Target): Promise<ShardingStatus | null> {
+  try {
+    const sharding = await fetchShardingStatus(target);
+    return sharding?.uses_vshard === true ? sharding : null;
+  } catch (error) {
+    if (error instanceof CliError) return null;
+    throw error;
+  }
+}
+
 export async function requireOverview(target: Target): Promise<Overview> {
   const overview = await readOverview(target);
   if (overview === null) throw tooOld(target);
@@ -67,12 +80,20 @@ function tooOld({ url }: Target): CliError {
 }
 
 /** Formats the status with issues last, so that they stay visible when the terminal scrolls. */
-function screenText(status: AgentStatus, overview: Overview, display: { readonly all?: boolean }): string {
+function screenText(
+  status: AgentStatus,
+  overview: Overview,
+  sharding: ShardingStatus | null,
+  display: { readonly all?: boolean },
+): string {
   if (status.cluster === null) return statusTable(status);
   const { hosts, issues } = overview;
-  return [agentTable(status, hosts), hostsText(hosts, issues, display), issuesText(overview, display)].join(
-    "\n\n",
-  );
+  return [
+    agentTable(status, hosts),
+    hostsText(hosts, issues, display),
+    ...(sharding === null ? [] : [bucketsText(sharding, display)]),
+    issuesText(overview, display),
+  ].join("\n\n");
 }
 
 /**

@@ -247,6 +247,8 @@ export const DatabaseAccess = Type.Object({
   ),
   /** Why the database's layout does not survive the loss of any one host; null if it does. */
   no_failover: Type.Optional(Nullable(Type.String())),
+  /** The database's role in sharding, and a shard's weight. Absent from agents before version 0.5.0. */
+  ...ShardingFields,
   promise: Type.Enum(["fast", "safe"]),
   /** Number of set members that the cluster maintains automatically; null if the operator manages them. */
   copies: Nullable(Type.Integer()),

@@ -14,6 +14,7 @@ import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { connectionUrlOf } from "#shared/databases/connection-url.ts";
 import { extraLoginsOf, loginOf } from "#shared/databases/logins.ts";
 import { keepsDirectWrites } from "#shared/registry/queries/direct-writes.ts";
+import { shardsOf, weightOf } from "#shared/registry/queries/sharding.ts";
 
 type NodeView = DatabaseAccess["nodes"][number];
 
@@ -112,6 +113,7 @@ export async function databaseView(
     nodes,
     writes: writesOf(nodes, refusal, queries.status().quorum),
     no_failover: failoverGapOf(registry, running, queries.status().config.voters.length)?.reason ?? null,
+    ...shardingView(registry, running),
     unit: engine === null ? null : ENGINES[engine].unit,
     at_risk:
       promise === "safe" && engine !== null && supportsWriteQuorum(engine, set) && !hasOwnTls
@@ -154,6 +156,16 @@ export async function databaseView(
           ),
     sentinels: engine === "redis" ? views.flatMap(({ report }) => report?.sentinel ?? []) : [],
   };
+}
+
+/** A database without an explicit role can be a shard only while sharding is on. */
+function shardingView(
+  registry: Queries["registry"],
+  set: ReplicaSet,
+): Pick<DatabaseAccess, "sharding" | "weight"> {
+  const sharding =
+    set.sharding ?? (shardsOf(registry).some(({ uuid }) => uuid === set.uuid) ? "shard" : "none");
+  return { sharding, ...(sharding === "shard" && { weight: weightOf(set) }) };
 }
 
 /** Says whether a database accepts writes. A silent host may be running a primary, unless a quorum has none. */
