@@ -97,7 +97,8 @@ function bucketIssue({ kind, of, why, since }: HostIssue): DetectedIssue | null 
         meaning:
           "Routers may use different copies of a bucket, so acknowledged writes can seem to disappear.",
         remedy:
-          "Restore all shards from the same period. Or merge the copies' data, and remove each surplus copy with `vshard.storage.bucket_force_drop()`. Compare each shard's buckets with its target:",
+          "A shard was probably restored to a time before a move. Restore it from a later backup, or all shards from the same period. List the backups:",
+        command: "muster databases backups",
       };
     case "sharding_move_stuck":
       return {

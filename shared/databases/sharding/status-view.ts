@@ -1,3 +1,4 @@
+import { byText } from "#shared/lib/canonical-json.ts";
 import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts";
 import type { ShardingStatus } from "#shared/model/sharding-status.ts";
 import { appliedConfiguration, indexOfVersion } from "#shared/registry/queries/database-config.ts";
@@ -73,19 +74,21 @@ export function shardingStatus(
     bootstrapped: isBootstrapped,
     bootstrap_obstacle: isBootstrapped ? null : whyNoBootstrap(shards),
     ...(isBootstrapped ? auditBuckets(shards, bucketCount) : { doubled: null, missing: null }),
-    shards: shards.map((shard, i) => {
-      const { set, report, error } = shard;
-      const { buckets } = report?.sharding ?? {};
-      return {
-        uuid: set.uuid,
-        name: set.name ?? set.uuid,
-        weight: weightOf(set),
-        target: targets[i] ?? 0,
-        buckets: buckets?.counts ?? null,
-        quiet_s: buckets?.quietS ?? null,
-        problem: error ?? whyNotReady(shard, shards),
-      };
-    }),
+    shards: shards
+      .map((shard, i) => {
+        const { set, report, error } = shard;
+        const { buckets } = report?.sharding ?? {};
+        return {
+          uuid: set.uuid,
+          name: set.name ?? set.uuid,
+          weight: weightOf(set),
+          target: targets[i] ?? 0,
+          buckets: buckets?.counts ?? null,
+          quiet_s: buckets?.quietS ?? null,
+          problem: error ?? whyNotReady(shard, shards),
+        };
+      })
+      .toSorted((a, b) => byText(a.name, b.name)),
     routers: routersOf(applied).map((uuid) => {
       const { report = null, error = null } = statusOf(uuid) ?? {};
       const buckets = report?.sharding?.router ?? null;
