@@ -22,6 +22,12 @@ import {
 } from "#test/support/clients/browser.ts";
 import { seedFacts, SELF_PEER } from "#test/support/fakes/fake-api.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
+import {
+  addShardedCluster,
+  reportSharding,
+  routerWith,
+  storageWith,
+} from "#test/support/fakes/sharded-cluster.ts";
 
 // Tests dashboard scenarios that are costly with real agents: lost disks, a serial login, 300 hosts. The API, rules and
 // registry are real; host reports are fake.
@@ -94,6 +100,27 @@ async function logIn(user: string, password: string): Promise<Page> {
 
 const web = () => [...cluster.api.registry.state.instances.values()][0] as Instance;
 const issuesRegion = (at = page) => at.getByRole("region", { name: "Issues" });
+
+test("the databases page shows shards, routers and vshard's alerts, and follows a move", async () => {
+  const { api } = cluster;
+  addShardedCluster(api);
+  page = await logIn("admin", "secret");
+  await page.getByRole("navigation").getByRole("link", { name: "Databases" }).click();
+  await page.getByText("300 buckets writable").waitFor();
+  reportSharding(api, "n1", storageWith(1, 98, { sending: 2 }));
+  reportSharding(api, "n3", "down");
+  reportSharding(api, "r", routerWith({ available_rw: 200, unreachable: 100 }, "UNREACHABLE_MASTER"));
+  api.clock.advanceSync(5000);
+  for (const text of [
+    "Sending 2",
+    "98 buckets",
+    "Weight 1 · target 100 · it has no writable primary",
+    "100 buckets unreachable",
+    "About UNREACHABLE_MASTER",
+  ])
+    await page.getByText(text).waitFor();
+  await auditPage(page, "sharding");
+});
 
 describe("an issue's remedy", () => {
   const jobs = () => [...cluster.api.registry.state.jobs.values()].map(({ ops }) => ops[0]?.name);
