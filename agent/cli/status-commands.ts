@@ -34,7 +34,7 @@ export function statusCommands(program: Command): void {
         ? await readStatusWithOverdueBackups(target)
         : { status: await readStatus(target), late: [] };
       const { hosts = null, issues = null } = overview ?? {};
-      const sharding = overview === null || status.cluster === null ? null : await readSharding(target);
+      const sharding = overview?.sharded === true ? await readSharding(target) : null;
       print(options, { ...status, late_databases: late, hosts, issues, ...(sharding && { sharding }) }, () =>
         overview === null ? statusTable(status, late) : screenText(status, overview, sharding, options),
       );

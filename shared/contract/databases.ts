@@ -28,6 +28,8 @@ export type OverdueBackupSet = Type.Static<typeof OverdueBackupSets>[number];
 
 /** GET databases: all databases that hosts declare, ordered by host. */
 export const DatabaseList = Type.Object({
+  /** Set while sharding is on. */
+  sharded: Type.Optional(Type.Literal(true)),
   databases: Type.Array(
     Type.Object({
       uuid: Type.String(),

@@ -43,7 +43,12 @@ export const HostRow = Type.Object({
 export type HostRow = Static<typeof HostRow>;
 
 /** GET overview: the issues, and all hosts in order of uid. */
-export const Overview = Type.Object({ ...IssueList.properties, hosts: Type.Array(HostRow) });
+export const Overview = Type.Object({
+  ...IssueList.properties,
+  hosts: Type.Array(HostRow),
+  /** Set while sharding is on. Clients otherwise skip its status, for which the agent must load the orchestrator API. */
+  sharded: Type.Optional(Type.Literal(true)),
+});
 export type Overview = Static<typeof Overview>;
 
 const Name = Type.String({ minLength: 1, maxLength: 253 });

@@ -15,8 +15,10 @@ type Router = ShardingStatus["routers"][number];
 const ALERTS_SHOWN_MAX = 10;
 
 /** Shows the shards, routers and alerts of a cluster that uses vshard. */
-export function ShardingOverview() {
-  const query = useWatched<{ data: { sharding: ShardingStatus | null } }>("/api/v1/sharding/status");
+export function ShardingOverview({ isSharded }: { readonly isSharded: boolean }) {
+  const query = useWatched<{ data: { sharding: ShardingStatus | null } }>(
+    isSharded ? "/api/v1/sharding/status" : null,
+  );
   const issues = useSnapshot().issues.filter(({ kind }) => kind.startsWith("sharding_"));
   const status = query.value?.data.sharding;
   if (status?.uses_vshard !== true) return <Issues issues={issues} />;

@@ -45,7 +45,7 @@ export function Databases() {
           );
         }}
       </Loaded>
-      <ShardingOverview />
+      <ShardingOverview isSharded={query.value?.sharded === true} />
     </Page>
   );
 }

@@ -14,6 +14,7 @@ import {
   RestoreRequest,
   StartedJob,
 } from "#shared/contract/databases.ts";
+import { isSharded } from "#shared/databases/sharding/status-view.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
@@ -120,7 +121,11 @@ export const databaseRoutes = defineRoutes("Databases", (route, { jobs, queries,
     .handle(async () => {
       const { registry, engines } = queries;
       const statuses = await engines?.of(aliveDatabaseHosts(queries));
-      return { databases: listDatabases(registry, statuses), late: overdueBackups(registry, statuses) };
+      return {
+        databases: listDatabases(registry, statuses),
+        late: overdueBackups(registry, statuses),
+        ...(isSharded(registry) && { sharded: true as const }),
+      };
     });
 
   route("GET /databases/backups", READ_LIVE, { response: { 200: BackupList } })

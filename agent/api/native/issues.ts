@@ -1,5 +1,6 @@
 import type { Queries } from "#agent/api/ports.ts";
 import { Findings, IssueList, Overview, type HostRow } from "#shared/contract/issues-and-diagnostics.ts";
+import { isSharded } from "#shared/databases/sharding/status-view.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { ISSUES_PER_RESPONSE_MAX } from "#shared/lib/limits.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
@@ -30,7 +31,11 @@ export const issueRoutes = defineRoutes("Diagnostics", (route, { queries, clock,
     .describe("getOverview", "Get current issues and the status of each host")
     .handle(async () => {
       const lags = await diagnostics.lags();
-      return { ...listed(), hosts: hostRows(queries, lags) };
+      return {
+        ...listed(),
+        hosts: hostRows(queries, lags),
+        ...(isSharded(queries.registry) && { sharded: true as const }),
+      };
     });
 
   route("GET /doctor", DIAGNOSTICS, { response: { 200: Findings } })

@@ -18,6 +18,10 @@ import { actualPrimaryOf } from "./vshard-config.ts";
 
 type State = Readonly<RegistryState>;
 
+export function isSharded(state: State): boolean {
+  return (appliedConfiguration(state)?.shardings.length ?? 0) > 0;
+}
+
 /** Returns the nodes whose status `shardingStatus` reads: the shards' primaries and the routers. */
 export function reportingNodes(state: State): string[] {
   const applied = appliedConfiguration(state);
