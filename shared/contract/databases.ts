@@ -8,6 +8,7 @@ import { ShardingFields } from "#shared/model/sharding.ts";
 
 export { DATABASE_ACCESS_SINCE } from "#shared/registry/records/replica-set.ts";
 export { SHARDING_ROLES_SINCE } from "#shared/registry/records/sharding.ts";
+export type { ShardingStatus } from "#shared/model/sharding-status.ts";
 export { DatabasePassword, LoginRole };
 
 /** Response to an asynchronous request; follow its progress with GET jobs/{id}. */

@@ -1,4 +1,4 @@
-import type { ShardingStatus } from "#shared/model/sharding-status.ts";
+import type { ShardingStatus } from "#shared/contract/databases.ts";
 import { capitalize, count, UNKNOWN, type Tone } from "#web/data/formatting.ts";
 import { linkTo } from "#web/data/hash-route.ts";
 import { useSnapshot } from "#web/data/live-state.ts";

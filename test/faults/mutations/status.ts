@@ -45,8 +45,8 @@ export const STATUS: MutationGroup = {
       edits: [
         {
           file: "shared/issues/issue-tracking.ts",
-          find: "? BACKOFF_MS : CONFIRM_MS",
-          put: "? 0 : CONFIRM_MS",
+          find: ", BACKOFF_MS]",
+          put: ", 0]",
         },
       ],
     },

@@ -43,8 +43,15 @@ function deps() {
   return { self: SELF_PEER, registry, membership, clock, engines: { of } };
 }
 
-function gossip(troubles: readonly HostIssue[], peer = SELF_PEER): void {
-  api.membership.receive({ peer, name: peer, facts: seedFacts(), apiUrls: [], meshAddrs: [], troubles });
+function gossip(issues: readonly HostIssue[], peer = SELF_PEER): void {
+  api.membership.receive({
+    peer,
+    name: peer,
+    facts: seedFacts(),
+    apiUrls: [],
+    meshAddrs: [],
+    troubles: issues,
+  });
 }
 
 function changeHost(fields: Partial<Member>): void {
@@ -138,7 +145,7 @@ test("lists an issue once while a former leader still reports it", async () => {
   await api.addMember("12D3KooWb", "b");
   gossip([{ kind: "sharding_buckets_doubled", of: "", why: "50 of 300", since: 0 }], "12D3KooWb");
   report({ n1: storageWith(1, 150) });
-  expect(await summaries()).toHaveLength(1);
+  expect(await summaries()).toEqual(["Buckets are on more than one shard: 50 of 300"]);
 });
 
 describe("where no node reports on vshard", () => {
@@ -156,7 +163,7 @@ describe("where no node reports on vshard", () => {
   test.each([
     ["Sharding has no application, so vshard does not run on s2", NO_APPLICATION],
     ["Sharding is off, but databases have a role in it: s2", { shardings: [] }],
-  ])("an explicit shard is told: %s", async (summary, topology) => {
+  ])("an explicit shard gets the issue: %s", async (summary, topology) => {
     changeTopology(api, topology);
     changeShard(api, "s2", { sharding: "shard" });
     expect(await summaries()).toEqual([summary]);
