@@ -1,4 +1,5 @@
-import { ShardingStatusResponse, type ShardingStatus } from "#shared/contract/tarantool-orchestrator.ts";
+import type { ShardingStatus } from "#shared/contract/databases.ts";
+import { ShardingStatusResponse } from "#shared/contract/tarantool-orchestrator.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { call, parserOf, type Target } from "./api-client.ts";
@@ -17,6 +18,7 @@ export async function fetchShardingStatus(target: Target): Promise<ShardingStatu
 }
 
 export function formatShardingStatus(status: ShardingStatus): string {
+  if (!status.uses_vshard) return "no node runs vshard; see `muster sharding set --help`";
   const rows = status.shards.map(({ name, weight, target, buckets }) =>
     [name, weight, buckets?.active, target, buckets?.sending, buckets?.receiving].map((cell) =>
       String(cell ?? "-"),

@@ -63,7 +63,8 @@ async function change(
 async function listRouters(target: Target): Promise<readonly Router[]> {
   const { cluster } = await callOrchestrator(target, "GET", "replicaset/status", parserOf(ReplicaSetStatus));
   const nodes = await listNodes(target);
-  const { routers = [] } = (await fetchShardingStatus(target)) ?? {};
+  const sharding = await fetchShardingStatus(target);
+  const routers = sharding?.uses_vshard === true ? sharding.routers : [];
   return cluster.routers.flatMap(({ uuid, status, total_rps, error }) => {
     // Only a database reports an error or its absence; other nodes are configured externally.
     const problem = error === undefined ? null : (error ?? routers.find((one) => one.uuid === uuid)?.problem);

@@ -188,7 +188,6 @@ export type ShardingConfig = Static<typeof ShardingConfig>;
 
 /** GET sharding/status. */
 export const ShardingStatusResponse = Type.Object({ sharding: Nullable(ShardingStatus) });
-export type { ShardingStatus };
 
 /** Hand-written zone weights: zones by ID or name; values may be numeric strings or null. */
 export const SavedWeights = Type.Record(

@@ -41,7 +41,7 @@ test.each(["zoness", "zones make x", "members --jsno", "agent --log-levle info"]
 );
 
 const tests = repositoryFiles()
-  .filter((path) => path.endsWith(".test.ts"))
+  .filter((path) => path.endsWith(".test.ts") || path.startsWith("test/support/sharding/"))
   .map(read)
   .join("\n")
   .replaceAll(/^\s*\/\/.*$/gm, "");

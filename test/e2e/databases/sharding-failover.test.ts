@@ -37,46 +37,72 @@ const COUNT_WHOLE_BUCKETS = `
 
 const consoleOf = ({ dir }: AgentProcess, name: string) => new TarantoolProcess(join(dir, "databases", name));
 
-test.for(["fast", "safe"])(`failovers during moves lose and double no bucket in %s mode (seed ${SEED})`, { timeout: 900_000 }, async (mode, { skip }) => {
-  skip(VSHARD === null, NO_VSHARD);
-  await using fleet = await TestFleet.create();
-  const agents = await fleet.startCluster(3);
-  await untilSupportedLevel(...agents);
-  const any = () => agents.find(({ running }) => running) as AgentProcess;
-  const status = async () => (await any().get("/api/v1/sharding/status")).json.data.sharding as ShardingStatus;
-  const activeOn = async (name: string) => (await status()).shards.find((one) => one.name === name)?.buckets?.active ?? 0;
-  const primaryOf = (name: string, replicas = 2) =>
-    vi.waitFor(async () => {
-      const { nodes } = (await any().get(`/muster/v1/databases/sets/${name}`)).json as DatabaseAccess;
-      expect([nodes[0]?.state, nodes.filter(({ state }) => state === "follows").length], JSON.stringify(nodes)).toEqual(["writes", replicas]);
-      return agents.find((agent) => agent.name === nodes[0]?.host) as AgentProcess;
-    }, LONG);
+test.for(["fast", "safe"])(
+  `failovers during moves lose and double no bucket in %s mode (seed ${SEED})`,
+  { timeout: 900_000 },
+  async (mode, { skip }) => {
+    skip(VSHARD === null, NO_VSHARD);
+    await using fleet = await TestFleet.create();
+    const agents = await fleet.startCluster(3);
+    await untilSupportedLevel(...agents);
+    const any = () => agents.find(({ running }) => running) as AgentProcess;
+    const status = async () =>
+      (await any().get("/api/v1/sharding/status")).json.data.sharding as ShardingStatus;
+    const activeOn = async (name: string) =>
+      (await status()).shards.find((one) => one.name === name)?.buckets?.active ?? 0;
+    const primaryOf = (name: string, replicas = 2) =>
+      vi.waitFor(async () => {
+        const { nodes } = (await any().get(`/muster/v1/databases/sets/${name}`)).json as DatabaseAccess;
+        expect(
+          [nodes[0]?.state, nodes.filter(({ state }) => state === "follows").length],
+          JSON.stringify(nodes),
+        ).toEqual(["writes", replicas]);
+        return agents.find((agent) => agent.name === nodes[0]?.host) as AgentProcess;
+      }, LONG);
 
-  for (const [i, name] of SHARDS.entries())
-    await runShellOn(any(), `muster databases create ${name} --sharding shard --weight ${1 - i} --durability ${mode}`);
-  await any().post("/api/v1/sharding/cfg", { application: exampleApplication(VSHARD), rebalancer_max_sending: 3 });
-  await any().post("/api/v1/version", {});
-  await expect.poll(() => activeOn("source"), LONG).toBe(BUCKETS);
-  const filled = consoleOf(await primaryOf("source"), "source");
-  for (let offset = 0; offset < BUCKETS; offset += 100) await filled.evalAsAdmin(FILL, offset);
-  await runShellOn(any(), "muster databases change target --weight 1; muster databases change source --weight 0");
+    for (const [i, name] of SHARDS.entries())
+      await runShellOn(
+        any(),
+        `muster databases create ${name} --sharding shard --weight ${1 - i} --durability ${mode}`,
+      );
+    await any().post("/api/v1/sharding/cfg", {
+      application: exampleApplication(VSHARD),
+      rebalancer_max_sending: 3,
+    });
+    await any().post("/api/v1/version", {});
+    await expect.poll(() => activeOn("source"), LONG).toBe(BUCKETS);
+    const filled = consoleOf(await primaryOf("source"), "source");
+    for (let offset = 0; offset < BUCKETS; offset += 100) await filled.evalAsAdmin(FILL, offset);
+    await runShellOn(
+      any(),
+      "muster databases change target --weight 1; muster databases change source --weight 0",
+    );
 
-  const random = new Prng(SEED);
-  for (let round = 0; round < ROUNDS; round += 1) {
-    const name = SHARDS[(round + 1) % 2] ?? "";
-    for (const shard of SHARDS) await primaryOf(shard);
-    const before = await activeOn("target");
-    await vi.waitFor(async () => expect(await activeOn("target"), JSON.stringify(await status())).toBeGreaterThan(before), LONG);
-    const victim = await primaryOf(name);
-    for (const agent of agents) await consoleOf(agent, name).evalAsAdmin("box.cfg({replication = {}})");
-    await sleep(300 + random.below(700));
-    await victim.stop("SIGKILL");
-    await killProcessesUnder(victim.dir);
-    await primaryOf(name, 1);
-    await victim.start();
-  }
+    const random = new Prng(SEED);
+    for (let round = 0; round < ROUNDS; round += 1) {
+      const name = SHARDS[(round + 1) % 2] ?? "";
+      for (const shard of SHARDS) await primaryOf(shard);
+      const before = await activeOn("target");
+      await vi.waitFor(
+        async () => expect(await activeOn("target"), JSON.stringify(await status())).toBeGreaterThan(before),
+        LONG,
+      );
+      const victim = await primaryOf(name);
+      for (const agent of agents) await consoleOf(agent, name).evalAsAdmin("box.cfg({replication = {}})");
+      await sleep(300 + random.below(700));
+      await victim.stop("SIGKILL");
+      await killProcessesUnder(victim.dir);
+      await primaryOf(name, 1);
+      await victim.start();
+    }
 
-  await runShellOn(any(), "muster sharding set --max-sending 15; muster topology apply; muster sharding drain source");
-  await expect.poll(status, LONG).toMatchObject({ doubled: 0, missing: 0 });
-  expect(await consoleOf(await primaryOf("target"), "target").evalAsAdmin(COUNT_WHOLE_BUCKETS)).toBe(BUCKETS);
-});
+    await runShellOn(
+      any(),
+      "muster sharding set --max-sending 15; muster topology apply; muster sharding drain source",
+    );
+    await expect.poll(status, LONG).toMatchObject({ doubled: 0, missing: 0 });
+    expect(await consoleOf(await primaryOf("target"), "target").evalAsAdmin(COUNT_WHOLE_BUCKETS)).toBe(
+      BUCKETS,
+    );
+  },
+);

@@ -84,7 +84,10 @@ describe.each([
       return lua("return vshard.storage.internal.is_rebalancer_active");
     };
     await expect.poll(() => isOpen({})).toBe(false);
+    const activity = () => lua("return vshard.storage.internal.rebalancer_service.activity");
+    await expect.poll(activity).toBe("disabled");
     expect(await isOpen({ isReady: true })).toBe(true);
+    await expect.poll(activity).not.toBe("disabled");
     await lua("vshard.storage.bucket_force_create(11, 4)");
     await bootstrap();
     expect([await isOpen(BOOTSTRAP), await isOpen({})]).toEqual([false, true]);

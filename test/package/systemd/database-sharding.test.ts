@@ -62,7 +62,7 @@ test.skipIf(deb === "")(
     );
     for (const name of NAMES)
       expect(
-        await hosts.run(name, "grep -rls --include='*.log' 'Segmentation fault' /var/lib/muster || true"),
+        await hosts.run(name, "journalctl --unit='muster-database-*' | grep 'Segmentation fault' || true"),
       ).toBe("");
   },
 );

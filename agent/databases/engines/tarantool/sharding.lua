@@ -97,6 +97,8 @@ local function hold_rebalancer(storage, holds)
     if holds == (kept.vshard.holds == true) then return end
     storage[holds and 'rebalancer_disable' or 'rebalancer_enable']()
     kept.vshard.holds = holds
+    -- A rebalancer that has found itself disabled sleeps for an hour.
+    if not holds then storage.rebalancer_wakeup() end
 end
 
 -- Continues where a former primary or process stopped. Other buckets mean that something else has bootstrapped.
