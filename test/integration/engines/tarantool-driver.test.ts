@@ -169,6 +169,25 @@ test("an application that calls box.cfg itself is fenced on detection, with a wa
   expect(b.engine.isSelfConfigured).toBe(false);
 });
 
+test("a replica joins while the primary confirms synchronous writes, and can be promoted", async () => {
+  const [a, b] = [await harness.start(), await harness.start()];
+  await formReplicaSet([a, b]);
+  await b.loseData();
+  await a.process.evalAsAdmin(`
+    local paid = box.schema.space.create('paid', {is_sync = true})
+    paid:create_index('id')
+    box.atomic(function() for id = 1, 20000 do paid:insert({id}) end end)
+    require('fiber').create(function() while pcall(paid.insert, paid, {paid:len() + 1}) do end end)`);
+  await b.engine.configure(memberSpec(b, [a, b]));
+  await b.engine.promote({ after: await a.engine.fenceWrites(), timeoutMs: LONG_MS });
+  const count = "return box.space.paid:len()";
+  expect(await b.process.evalAsAdmin(count)).toBe(await a.process.evalAsAdmin(count));
+  await b.write("promoted", "yes");
+  await b.restart();
+  await b.engine.configure(memberSpec(b, [b, a]));
+  expect(await b.read("promoted")).toBe("yes");
+});
+
 describe("the sharding configuration", () => {
   const shardingOf = (one: TestTarantool, weight: number) => {
     const replica = { uri: `shop:x@${one.self.address}`, name: "one", master: true } as const;

@@ -2,7 +2,7 @@ import { readFileSync } from "node:fs";
 
 import { expect, vi } from "vitest";
 
-import type { ShardingStatus } from "#shared/model/sharding-status.ts";
+import type { DatabaseAccess, ShardingStatus } from "#shared/contract/databases.ts";
 import { mentioned } from "#test/support/manual/doc-commands.ts";
 import { DRAIN, type Operator, type ShardingHosts } from "./operators.ts";
 
@@ -46,6 +46,11 @@ export async function runShardingLifeCycle(
   await untilSettled({ shard1: 750, shard2: 750, shard3: 1500 });
   await untilMoreWrites();
   await hosts.bringBack();
+  for (const name of ["shard1", "shard2", "shard3"])
+    await vi.waitFor(async () => {
+      const { nodes } = JSON.parse(await run(`muster databases show ${name} --json`)) as DatabaseAccess;
+      expect(nodes).toMatchObject([{ state: "writes" }, { state: "follows" }, { state: "follows" }]);
+    }, LONG);
 
   await expect(operator.removeFirst()).rejects.toThrow("Shard shard1 holds 750 buckets");
   expect(await run(`${DRAIN} 2>&1`)).toMatch(/buckets left: \d+[^]*shard1 is drained/);

@@ -138,6 +138,22 @@ local function find_source(sources, expected_set, uuid)
     return nil, table.concat(wrong, '; ')
 end
 
+-- In 2.6.0, a join fails if the source confirms a synchronous write meanwhile. An anonymous replica fetches only the
+-- snapshot, and the rest by ordinary replication. It is registered already, so it then just stops being anonymous.
+local function join(cfg)
+    if not _TARANTOOL:match('^2%.6%.0') then return start_box(cfg) end
+    cfg.replication_anon = true
+    start_box(cfg)
+    box.cfg({replication = {}})
+    pcall(ffi.cdef, 'extern bool replication_anon; extern struct { void *queue[2]; uint32_t owner; } txn_limbo;')
+    ffi.C.replication_anon = false
+    box.cfg({replication_anon = false})
+    -- The first row may confirm a write in the snapshot, which a synchronous queue without an owner rejects.
+    local turn = table.remove(turns_in(box.space._schema))
+    if ffi.C.txn_limbo.owner == 0 then ffi.C.txn_limbo.owner = turn and turn[4] or 0 end
+    replicate_from(cfg.replication)
+end
+
 -- Creates the replica set's uuid, logins and members before any client can connect, so that replicas can join even
 -- while this database is read-only.
 local function found(set)
@@ -247,7 +263,7 @@ function calls.start(start)
     end
     cfg.read_only = not is_new or source ~= nil
     if not is_new then guard_queue(cfg) end
-    local ok, err = pcall(is_new and start_box or load_data, cfg)
+    local ok, err = pcall(source and join or is_new and start_box or load_data, cfg)
     if not ok then return {refused = {reason = reason(err)}} end
     kept.options = start.options
     if not is_new then kept.loaded = position() end
