@@ -3,7 +3,7 @@ import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { formatDuration } from "#shared/lib/human-readable-format.ts";
 
 import { bytes, table } from "./format-table.ts";
-import type { ShardingStatus } from "./sharding-status.ts";
+import type { ShardingStatus } from "#shared/contract/databases.ts";
 
 /** Limits on listed issues, hosts and shards, so that the status output fits on one screen. */
 const ISSUES_PER_KIND_MAX = 3;

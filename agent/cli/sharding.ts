@@ -28,7 +28,7 @@ const APPLICATION_BYTES_MAX = 128 * 1024;
 interface SetOptions {
   readonly buckets?: number;
   readonly force?: true;
-  readonly application?: string;
+  readonly application?: string | false;
   readonly maxSending?: number;
   readonly maxReceiving?: number;
   readonly disbalanceThreshold?: number;
@@ -86,7 +86,8 @@ export function shardingCommands(program: Command): void {
       "number of buckets (default: the current number, initially 3000)",
       wholeNumber(1, BUCKETS_MAX),
     )
-    .option("--application <file>", "Lua file that all storages and routers run; an empty file removes it")
+    .option("--application <file>", "Lua file that all storages and routers run")
+    .option("--no-application", "remove the application")
     .option("--max-sending <n>", "buckets that a shard sends at once (initially 1)", wholeNumber(1, 15))
     .option(
       "--max-receiving <n>",
@@ -108,7 +109,8 @@ export function shardingCommands(program: Command): void {
       const target = await targetOf(options);
       const { buckets: bucket_count, force } = options;
       const settings = {
-        application: options.application && (await readApplication(options.application)),
+        application:
+          options.application === undefined ? undefined : await readApplication(options.application),
         rebalancer_max_sending: options.maxSending,
         rebalancer_max_receiving: options.maxReceiving,
         rebalancer_disbalance_threshold: options.disbalanceThreshold,
@@ -129,8 +131,12 @@ export function shardingCommands(program: Command): void {
   drainCommand(sharding);
 }
 
-function readApplication(file: string): Promise<string> {
-  return readText(file, APPLICATION_BYTES_MAX, "; pass the application's Lua source");
+async function readApplication(file: string | false): Promise<string> {
+  if (file === false) return "";
+  const source = await readText(file, APPLICATION_BYTES_MAX, "; pass the application's Lua source");
+  if (source.trim() === "")
+    throw new CliError("the application is empty; to remove it, use --no-application");
+  return source;
 }
 
 async function queryOf(target: Target, { role, node }: ShowOptions): Promise<string> {

@@ -12,9 +12,10 @@ import { print, targetOf, type ConnectionOptions, clientCommand } from "./connec
 import { EXIT } from "./exit-codes.ts";
 import { bucketsText, hostsText, issuesText, formatHostState } from "./format-issues.ts";
 import { agentTable, readStatus, readStatusWithOverdueBackups, statusTable } from "./agent-status.ts";
-import { fetchShardingStatus, type ShardingStatus } from "./sharding-status.ts";
+import { fetchShardingStatus } from "./sharding-status.ts";
 import { printLine } from "./terminal-output.ts";
 import { formatTime } from "./format-table.ts";
+import type { ShardingStatus } from "#shared/contract/databases.ts";
 
 const PATH = "/muster/v1/overview";
 const WATCH_INTERVAL_MS = 2000;

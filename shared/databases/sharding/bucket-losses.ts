@@ -17,6 +17,9 @@ interface Facts {
   readonly statusOf: (node: string) => EngineStatus | undefined;
 }
 
+const NO_APPLICATION =
+  "The sharded application is removed. After a shard's next start, its buckets are unreachable unless its own command loads vshard.";
+
 /** Returns the losses from the shards that leave or join with the next configuration. */
 export function topologyBucketLosses(facts: Facts, next: Configuration): Loss[] {
   const [before, after] = [shardsOf(facts.registry), shardsOf(facts.registry, next)];
@@ -26,7 +29,10 @@ export function topologyBucketLosses(facts: Facts, next: Configuration): Loss[] 
       (set) => set.uuid === uuid && set.nodes.some((one) => nodes.some((node) => node.uuid === one.uuid)),
     );
   const bucketCount = next.shardings[0]?.bucketCount ?? 0;
+  const hadApplication = appliedConfiguration(facts.registry)?.shardings[0]?.application !== undefined;
+  const losesApplication = hadApplication && after.length > 0 && next.shardings[0]?.application === undefined;
   return [
+    ...(losesApplication ? [sideEffectLoss(NO_APPLICATION)] : []),
     ...before.flatMap((set) => (isAmong(after, set) ? [] : strandingLosses(facts, set))),
     ...after.flatMap((set) => (isAmong(before, set) ? [] : doublingLosses(facts, set, after, bucketCount))),
   ];

@@ -164,7 +164,7 @@ describe("the CLI", () => {
     await expect(muster.run("delete", "a", "--yes")).rejects.toThrow("muster sharding drain a");
   });
 
-  test("reads the application in any common encoding", async () => {
+  test("reads the application in any common encoding, and removes it only on request", async () => {
     await using muster = await startCli();
     const file = join(muster.directory, "shop.lua");
     await writeFile(file, "\uFEFFname = 'Käse'", "utf16le");
@@ -173,6 +173,11 @@ describe("the CLI", () => {
       application: "name = 'Käse'",
       rebalancer: { rebalancer_max_receiving: 7 },
     });
+    await call(APPLY);
+    await writeFile(file, "");
+    await expect(muster.run("sharding", "set", "--application", file)).rejects.toThrow("is empty");
+    await muster.run("sharding", "set", "--no-application");
+    expect((await call(APPLY)).body).toMatch(/application is removed.*--force/);
   });
 
   test("ends a drain when the shard is empty, or names what it waits for", async () => {

@@ -6,8 +6,10 @@ import type { MutationGroup } from "./mutation.ts";
 import { PERMISSIONS } from "./permissions.ts";
 import { STALE_INPUTS } from "./stale-inputs.ts";
 import { STATUS } from "./status.ts";
+import { SHARDING } from "./sharding.ts";
 
 export const MUTATION_GROUPS: readonly MutationGroup[] = [
+  SHARDING,
   BACKUPS,
   DURABILITY,
   FAILOVER,

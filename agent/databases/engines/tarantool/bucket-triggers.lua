@@ -17,15 +17,17 @@ local function repair_bucket_triggers()
     local function with_copied_rows(trigger)
         if type(trigger) ~= 'function' or not debug.getinfo(trigger, 'S').source:find('vshard.storage') then return trigger end
         local own = transaction()
-        local rows, triggers = own.rows, own.triggers
-        local function next_row(_, at)
-            local row = rows[at + 1]
-            if row ~= nil then return at + 1, row.old, row.new, box.space._bucket.id end
-        end
-        triggers[trigger] = triggers[trigger] or function(own_rows)
+        own.triggers[trigger] = own.triggers[trigger] or function(own_rows)
+            local rows = own.rows
+            -- Tarantool never frees this function, so it must not keep the rows.
+            own.rows = {}
+            local function next_row(_, at)
+                local row = rows[at + 1]
+                if row ~= nil then return at + 1, row.old, row.new, box.space._bucket.id end
+            end
             return trigger(ffi.C.box_txn_id() == own.id and own_rows or function() return next_row, nil, 0 end)
         end
-        return triggers[trigger]
+        return own.triggers[trigger]
     end
     for _, name in ipairs({'on_commit', 'on_rollback'}) do
         local register = box[name]

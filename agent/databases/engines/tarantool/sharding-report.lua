@@ -1,8 +1,8 @@
 -- Reports the buckets and vshard's own view: see `ShardingReport` in shared/model/sharding.ts.
 
 local RANGES_MAX, SPACES_MAX, ALERTS_MAX, TEXT_BYTES_MAX = 1500, 500, 16, 512
--- A count of the buckets yields after so many. One that had to is repeated only after 20 times its duration.
-local SCAN_BATCH, SCAN_PAUSE_FACTOR = 5000, 20
+-- A count of the buckets yields after so many. One that had to is repeated only after a pause for each batch.
+local SCAN_BATCH, SCAN_PAUSE_S = 5000, 0.2
 
 local COUNTED_AS = {
     active = 'active', pinned = 'active', readonly = 'sending', sending = 'sending', receiving = 'receiving',
@@ -32,15 +32,16 @@ local function scan_buckets()
     return {counts = counts, ranges = #ranges <= RANGES_MAX and ranges or nil}
 end
 
--- Returns the latest count of the buckets. `fiber.clock()` stands still until a fiber yields, so a small one is current.
+-- Returns the latest count of the buckets. A count of one batch is always current.
 local function bucket_report()
     local scan, started_at = kept.vshard.scan, fiber.clock()
     if box.space._bucket == nil then return nil end
     if started_at >= (scan.due_at or 0) then
+        local pause_s = math.floor(box.space._bucket:len() / SCAN_BATCH) * SCAN_PAUSE_S
         scan.due_at = math.huge
         fiber.create(function()
             local ok, buckets = pcall(scan_buckets)
-            scan.due_at = started_at + (fiber.clock() - started_at) * SCAN_PAUSE_FACTOR
+            scan.due_at = fiber.clock() + pause_s
             scan.buckets = ok and buckets or nil
             if not ok then return end
             local text = json.encode(buckets)

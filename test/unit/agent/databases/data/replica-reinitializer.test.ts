@@ -58,6 +58,7 @@ function build(managed = true): Reinitializer {
         },
       },
       engine: {
+        report: () => Promise.reject(new Error("no response")),
         fenceWrites: () => engine.fenceWrites(),
         flush: async () => events.push("writes") > pendingFlushes,
         resetDataState: async () => void events.push("forgotten"),
