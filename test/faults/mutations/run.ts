@@ -17,7 +17,7 @@ import type { Mutation, MutationGroup } from "./mutation.ts";
 
 const ROOT = fileURLToPath(new URL("../../..", import.meta.url));
 const NOT_COPIED = new Set([".git", ".muster-dev", "build", "dist", "node_modules"]);
-const PROJECTS = ["unit", "tidy", "contract", "sim"];
+const PROJECTS = ["unit", "tidy", "contract", "sim", "engines"];
 /** A mutation can cause an endless loop, which vitest's own timeouts do not interrupt. */
 const RUN_MS_MAX = 300_000;
 
@@ -82,7 +82,7 @@ async function runTests(copy: string, { tests }: MutationGroup): Promise<Result>
     // By default, only the tests and seeds of .ci/run count.
     env: {
       ...process.env,
-      MUSTER_TEST_SET: "quick,slow",
+      MUSTER_TEST_SET: "quick,slow,journeys",
       MUSTER_TEST_EXTENDED: "",
       SIM_SEEDS: options.seeds,
     },
