@@ -13,7 +13,6 @@ import type { EngineStatus } from "#shared/model/engine-status.ts";
 import type { ShardingStatus } from "#shared/model/sharding-status.ts";
 import { knownAlertCode } from "#shared/model/vshard-alert-codes.ts";
 import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/database-config.ts";
-import { weightOf } from "#shared/registry/queries/sharding.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { SHARDING_ROLES_SINCE } from "#shared/registry/records/sharding.ts";
 import { levelOfVersion } from "#shared/registry/rules-level.ts";
@@ -123,7 +122,7 @@ function missingBootstrap(facts: Facts): IssueObservation[] {
 function waitingShards({ shards }: Facts): IssueObservation[] {
   return shards.flatMap((shard): IssueObservation[] => {
     const { set, report } = shard;
-    const isNew = report?.takesWrites === true && bucketsHeld(report) === 0 && weightOf(set) > 0;
+    const isNew = report?.takesWrites === true && bucketsHeld(report) === 0;
     const why = isNew ? whyNotReady(shard, shards) : null;
     return why === null ? [] : [{ kind: "sharding_shard_waiting", of: nameOfSet(set), why }];
   });

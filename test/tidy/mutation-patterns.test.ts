@@ -5,6 +5,7 @@ import { describe, expect, test } from "vitest";
 
 import { MUTATION_GROUPS } from "#test/faults/mutations/groups.ts";
 import { read, ROOT } from "#test/tidy/repository-files.ts";
+import { LANDING_SETS } from "#test/selection.ts";
 
 // `npm run test:mutations` is too slow to run on every change. These tests detect mutations that no longer apply to the code.
 
@@ -12,7 +13,8 @@ describe.each(MUTATION_GROUPS)("mutations of $area", ({ tests, mutations }) => {
   test("the listed tests exist and are part of `.ci/run`", () => {
     expect(tests).not.toEqual([]);
     for (const path of tests) {
-      expect(path).toMatch(/^test\/(?:unit|tidy|contract|sim)\//);
+      expect(path).toMatch(/^test\/(?:unit|tidy|contract|sim|integration\/engines)\//);
+      if (path.startsWith("test/integration/")) expect(LANDING_SETS.journeys()).toContain(path);
       expect(existsSync(join(ROOT, path)), path).toBe(true);
     }
   });

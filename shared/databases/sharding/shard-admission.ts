@@ -1,7 +1,6 @@
 import type { BucketRange } from "#shared/model/sharding.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
-import { weightOf } from "#shared/registry/queries/sharding.ts";
 import { SHARDING_ROLES_SINCE, type InitialBuckets } from "#shared/registry/records/sharding.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import {
@@ -30,17 +29,17 @@ export function pendingBucketsOf({ cluster }: State, replicaset: string): Initia
   return cluster?.bucketBootstrap?.pending.find((one) => one.replicaset === replicaset);
 }
 
-/** Whether `admit` needs the reports of all shards. */
+/** Whether `admit` needs the reports of all shards. A weight of 0 is no exception, because it can rise at any time. */
 export function awaitsBuckets(state: State, { set, report }: ObservedShard): boolean {
-  return pendingBucketsOf(state, set.uuid) !== undefined || (bucketsHeld(report) === 0 && weightOf(set) > 0);
+  return pendingBucketsOf(state, set.uuid) !== undefined || bucketsHeld(report) === 0;
 }
 
 export function admit(state: State, own: ObservedShard, all: readonly ObservedShard[]): Admission {
   const { version = 0, buckets = 0 } = appliedConfiguration(state) ?? {};
   const mayRecord = state.level >= SHARDING_ROLES_SINCE && state.cluster?.bucketBootstrap === undefined;
   if (!awaitsBuckets(state, own)) {
-    const adopts = mayRecord && bucketsHeld(own.report) > 0;
-    return { isReady: true, ...(adopts && { command: { type: "sharding.bootstrap", version, ranges: [] } }) };
+    const command: Command = { type: "sharding.bootstrap", version, ranges: [] };
+    return { isReady: true, ...(mayRecord && { command }) };
   }
   if (all.some(({ report }) => report?.takesWrites !== true) || whyNotReady(own, all) !== null)
     return { isReady: false };

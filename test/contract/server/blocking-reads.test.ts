@@ -103,6 +103,7 @@ const ROUTES: Readonly<Record<string, { readonly path: string; readonly woken: r
     woken: ["node", "member", "router", "replicaSet"],
   },
   "/api/v1/sharding/cfg": { path: "/api/v1/sharding/cfg", woken: STAGED },
+  "/api/v1/sharding/status": { path: "/api/v1/sharding/status", woken: ["version"] },
   "/api/v1/version": { path: "/api/v1/version", woken: ["version"] },
   "/api/v1/version/:version": { path: "/api/v1/version/1", woken: ["version"] },
   "/api/v1/version/diff": { path: "/api/v1/version/diff", woken: STAGED },

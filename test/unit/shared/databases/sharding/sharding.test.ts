@@ -183,7 +183,12 @@ describe("the first buckets of a shard", () => {
     [{ schema: "pending" as const }, false],
     [{ spaces: ["items", "more"] }, true],
   ])("come from the rebalancer only with the schema: %j", (storage, isReady) => {
-    expect(decide(twoSets(), shardReport(1, 0, storage), shardReport(1, 30))).toEqual({ isReady });
+    const log = twoSets();
+    for (const weight of [1, 0]) {
+      log.must({ type: "sharding.set", weights: [{ uuid: SET, weight }] });
+      log.must({ type: "config.apply" });
+      expect(decide(log, shardReport(1, 0, storage), shardReport(1, 30))).toEqual({ isReady });
+    }
   });
 });
 
