@@ -88,6 +88,9 @@ describe.each([
     await expect.poll(activity).toBe("disabled");
     expect(await isOpen({ isReady: true })).toBe(true);
     await expect.poll(activity).not.toBe("disabled");
+    await lua("function vshard.storage.rebalancer_wakeup() woken = true end");
+    await shard({ isReady: true });
+    expect(await lua("return rawget(_G, 'woken')"), "a wake-up during a round is lost").toBe(true);
     await lua("vshard.storage.bucket_force_create(11, 4)");
     await bootstrap();
     expect([await isOpen(BOOTSTRAP), await isOpen({})]).toEqual([false, true]);

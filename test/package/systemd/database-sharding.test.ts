@@ -56,6 +56,11 @@ test.skipIf(deb === "")(
       lose: () => hosts.run("h3", "ip link set host0 down"),
       bringBack: () => hosts.reboot("h3"),
       restartAll: () => Promise.all(NAMES.map((name) => hosts.reboot(name))),
+    }).catch(async (error: unknown) => {
+      const log =
+        "journalctl -o cat --unit='muster-database-shard*' | grep -E 'rebalancer|[EFW]>' | tail -n 40";
+      for (const name of NAMES) process.stderr.write(`${name}:\n${await hosts.run(name, log).catch(String)}`);
+      throw error;
     });
     expect(await hosts.run("h1", "ps -o unit:64= -C muster_lease")).toContain(
       "muster-database-custom.service",

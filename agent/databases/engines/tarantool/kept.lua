@@ -43,7 +43,7 @@ if kept == nil then
     rawset(_G, '_muster', kept)
 end
 -- Separate, because the process may have got the rest from an older agent.
-kept.vshard = kept.vshard or {tasks = {}, applied = {}, scan = {}, replicas = {}, guards = {}}
+kept.vshard = kept.vshard or {tasks = {}, applied = {}, scan = {}, replicas = {}, guards = {}, wakes_until = 0}
 
 local function reason(err)
     return tostring(err)

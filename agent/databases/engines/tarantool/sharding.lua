@@ -2,6 +2,8 @@
 
 -- A failed task is repeated after this time, and a running one is reported after the other.
 local TASK_RETRY_S, TASK_LATE_S = 5, 60
+-- For how long after a change each of the agent's calls wakes the rebalancer.
+local WAKE_S = 60
 
 -- Runs `work` once per `key` in a fiber of its own, so that the application's code cannot hold up a failover.
 local function run_task(name, key, work)
@@ -86,7 +88,7 @@ local function configure_storage(storage, cfg, lagging, is_master)
     return apply_once('vshard.storage', storage, cfg, function()
         local outdated = outdated_connections(storage, cfg)
         storage.cfg(without_box_cfg(cfg), uuid)
-        kept.vshard.storage_cfg = cfg
+        kept.vshard.storage_cfg, kept.vshard.wakes_until = cfg, fiber.clock() + WAKE_S
         guard_moves(storage)
         for _, connection in ipairs(outdated) do fiber.new(connection.close, connection) end
     end)
@@ -94,11 +96,12 @@ end
 
 -- No bucket moves while any primary has its rebalancer disabled.
 local function hold_rebalancer(storage, holds)
-    if holds == (kept.vshard.holds == true) then return end
-    storage[holds and 'rebalancer_disable' or 'rebalancer_enable']()
-    kept.vshard.holds = holds
-    -- A rebalancer that has found itself disabled sleeps for an hour.
-    if not holds then storage.rebalancer_wakeup() end
+    if holds ~= (kept.vshard.holds == true) then
+        storage[holds and 'rebalancer_disable' or 'rebalancer_enable']()
+        kept.vshard.holds, kept.vshard.wakes_until = holds, fiber.clock() + WAKE_S
+    end
+    -- The rebalancer sleeps for an hour if it was disabled, or has judged by weights that changed during its round.
+    if not holds and fiber.clock() < kept.vshard.wakes_until then storage.rebalancer_wakeup() end
 end
 
 -- Continues where a former primary or process stopped. Other buckets mean that something else has bootstrapped.

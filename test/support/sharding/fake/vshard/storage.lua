@@ -45,7 +45,7 @@ end
 function storage._call() end
 function storage.info() return {alerts = {}} end
 function storage.rebalancer_disable() internal.is_rebalancer_active, internal.rebalancer_service = false, {activity = 'disabled'} end
-function storage.rebalancer_wakeup() internal.rebalancer_service.activity = 'idling' end
+function storage.rebalancer_wakeup() internal.rebalancer_service = {activity = 'idling'} end
 function storage.rebalancer_enable() internal.is_rebalancer_active = true end
 
 return storage
