@@ -188,6 +188,36 @@ test("a replica joins while the primary confirms synchronous writes, and can be 
   expect(await b.read("promoted")).toBe("yes");
 });
 
+test("a replica that disconnects while its acknowledgement confirms a write counts again", async () => {
+  const [a, b] = [await harness.start(), await harness.start()];
+  await a.engine.configure({ ...memberSpec(a, [a, b]), cfg: { wal_mode: "fsync" } });
+  await a.engine.promote({ after: null, timeoutMs: LONG_MS });
+  await b.engine.configure(memberSpec(b, [a, b]));
+  await a.process.evalAsAdmin(`
+    box.cfg({replication_synchro_quorum = 2, replication_synchro_timeout = 10})
+    box.schema.space.create('paid', {is_sync = true}):create_index('id')
+    local fiber = require('fiber')
+    -- A busy primary handles the acknowledgement and the disconnection together, and a slow WAL delays the confirmation.
+    fiber.create(function()
+      local now = require('clock').monotonic
+      while true do
+        local ends = now() + 0.003
+        repeat until now() > ends
+        fiber.create(pcall, box.space.paid.replace, box.space.paid, {1})
+        fiber.sleep(0)
+      end
+    end)`);
+  await b.process.evalAsAdmin(`
+    local sources, fiber = box.cfg.replication, require('fiber')
+    for round = 1, 20 do
+      box.cfg({replication = {}})
+      fiber.sleep(0.1)
+      box.cfg({replication = sources})
+      fiber.sleep(0.05 + round % 10 * 0.005)
+    end`);
+  expect(await a.process.evalAsAdmin("return box.space.paid:insert({2})")).toEqual([2]);
+});
+
 describe("the sharding configuration", () => {
   const shardingOf = (one: TestTarantool, weight: number) => {
     const replica = { uri: `shop:x@${one.self.address}`, name: "one", master: true } as const;

@@ -144,13 +144,16 @@ local function join(cfg)
     if not _TARANTOOL:match('^2%.6%.0') then return start_box(cfg) end
     cfg.replication_anon = true
     start_box(cfg)
-    box.cfg({replication = {}})
     pcall(ffi.cdef, 'extern bool replication_anon; extern struct { void *queue[2]; uint32_t owner; } txn_limbo;')
     ffi.C.replication_anon = false
     box.cfg({replication_anon = false})
     -- The first row may confirm a write in the snapshot, which a synchronous queue without an owner rejects.
     local turn = table.remove(turns_in(box.space._schema))
     if ffi.C.txn_limbo.owner == 0 then ffi.C.txn_limbo.owner = turn and turn[4] or 0 end
+    for _, member in pairs(box.info.replication) do
+        if member.upstream ~= nil and member.upstream.status ~= 'stopped' then return end
+    end
+    box.cfg({replication = {}})
     replicate_from(cfg.replication)
 end
 
@@ -189,6 +192,7 @@ function calls.look()
     watch_clients()
     watch_master()
     keep_queue_moving()
+    keep_acknowledgements()
     -- Retry a change of durability mode that lacked a quorum.
     if kept.is_safe == (box.space._schema:get(PROMISE) == nil) then pcall(keep_promise) end
 

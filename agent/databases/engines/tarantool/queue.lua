@@ -195,6 +195,29 @@ local function keep_queue_moving()
     end)
 end
 
+-- In 2.6.0, a relay that stops while its replica's acknowledgement confirms a write loses its status message. It then
+-- counts as in flight forever, so the primary ignores all later acknowledgements of that replica. The message is
+-- released before a replica subscribes again. It is found by its pointer to the relay, two words after its route.
+local function keep_acknowledgements()
+    if kept.keeps_acknowledgements or not _TARANTOOL:match('^2%.6%.0') or not ffi.abi('64bit') then return end
+    kept.keeps_acknowledgements = true
+    pcall(ffi.cdef, 'void ***replica_by_id(uint32_t id); void **relay_vclock(void *relay);')
+    local RELAY_WORD = 6
+    local function release(relay)
+        for at = ffi.C.relay_vclock(relay) - relay, 2, -1 do
+            if relay[at] == relay then
+                relay[at - 2] = nil
+                return
+            end
+        end
+    end
+    box.session.on_auth(function()
+        for id, member in pairs(box.info.replication) do
+            if member.downstream ~= nil and member.downstream.status == 'stopped' then release(ffi.C.replica_by_id(id)[RELAY_WORD]) end
+        end
+    end)
+end
+
 -- Takes over and commits the former primary's queue. The new primary has all acknowledged writes, and need not wait for
 -- replicas that may be down.
 local function claim_queue()
