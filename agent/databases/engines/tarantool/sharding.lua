@@ -100,7 +100,7 @@ local function hold_rebalancer(storage, holds)
         storage[holds and 'rebalancer_disable' or 'rebalancer_enable']()
         kept.vshard.holds, kept.vshard.wakes_until = holds, fiber.clock() + WAKE_S
     end
-    -- The rebalancer sleeps for an hour if it was disabled, or has judged by weights that changed during its round.
+    -- The rebalancer sleeps for an hour if it was disabled, or has used weights that changed during its round.
     if not holds and fiber.clock() < kept.vshard.wakes_until then storage.rebalancer_wakeup() end
 end
 
