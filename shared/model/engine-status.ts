@@ -36,10 +36,17 @@ export const DataEpoch = Type.Object({
   isSource: Type.Optional(Type.Boolean()),
 });
 
+/** An engine's version. Redis and Valkey number theirs separately; agents before 0.5.0 name no product. */
+export const EngineRelease = Type.Object({
+  version: Text,
+  product: Type.Optional(Type.Enum(["redis", "valkey", "tarantool"])),
+});
+export type EngineRelease = Readonly<Static<typeof EngineRelease>>;
+
 /** A database's self-reported status. */
 const EngineReport = Type.Object({
   uuid: Nullable(Text),
-  version: Text,
+  ...EngineRelease.properties,
   /** False until the database has been configured once. */
   configured: Type.Boolean(),
   takesWrites: Type.Boolean(),
@@ -68,6 +75,12 @@ const EngineReport = Type.Object({
   epoch: Type.Optional(DataEpoch),
   /** The position in its predecessor's stream at which a Redis primary's term began. */
   forkedAt: Type.Optional(Text),
+  /** The oldest offset from which a Redis can serve a partial sync. Absent without a backlog. */
+  backlogFrom: Type.Optional(Type.Number()),
+  /** Set while a Redis has yet to write the append-only file that it needs, as after a full sync. */
+  lacksAof: Type.Optional(Type.Literal(true)),
+  /** Set while a replica may not reconnect to its primary. See `whySyncHarms`. */
+  isSyncPaused: Type.Optional(Type.Literal(true)),
   /** How many bytes Redis has stored after a recent replication offset. */
   stored: Type.Optional(Type.Object({ after: Type.Number(), bytes: Type.Number() })),
   /** Set if replication stopped because the node has writes that its primary lacks, or cannot apply the primary's. */

@@ -192,18 +192,3 @@ export async function setDefaultUser(
   if (!isClosed) await localState.change({ password: null });
   return ["users"];
 }
-
-export async function setReplicationLogin(
-  { redis }: RedisContext,
-  login: Login | null,
-): Promise<readonly string[]> {
-  // A source before Redis 6 knows no user names.
-  const desired = {
-    masteruser: login === null || login.name === DEFAULT_USER ? "" : login.name,
-    masterauth: login?.password ?? "",
-  };
-  const current = await redis.options(Object.keys(desired));
-  const differing = Object.entries(desired).filter(([name, value]) => current[name] !== value);
-  for (const [name, value] of differing) await redis.setOption(name, value);
-  return differing.map(([name]) => name);
-}

@@ -39,7 +39,6 @@ import {
   requirePeerAccess,
   missingLoginWarning,
   setDefaultUser,
-  setReplicationLogin,
   setUsers,
   type ListedUsers,
   otherWriters,
@@ -77,6 +76,8 @@ import { evictUnauthenticated } from "./evict-unauthenticated.ts";
 import { planStartOptions, type StartOptionPlan } from "./start-options.ts";
 import { DATABASES_OPTION } from "#shared/databases/redis-start-options.ts";
 import { adaptRulesToVersion, usersOf } from "./acl-user-definitions.ts";
+import { SourceLink } from "./source-link.ts";
+import { openSyncGate } from "./sync-gate.ts";
 
 export { ClusterTls } from "./cluster-tls.ts";
 export { readAccess } from "./connection-credentials.ts";
@@ -144,7 +145,7 @@ export class RedisEngine implements Engine {
   #otherWriters: string[] = [];
   /** The options that wait for a restart of this Redis process. */
   #pending: { readonly runId: string; readonly names: readonly string[] } | null = null;
-  #source: string | null = null;
+  readonly #sourceLink = new SourceLink();
   readonly #listedUsers: ListedUsers = new Map();
   #warnings: readonly (string | null)[] = [];
   readonly #files: ConfigFilesState = { isDirty: true };
@@ -190,7 +191,7 @@ export class RedisEngine implements Engine {
         pending.length === 0
           ? null
           : `${pending.join(", ")} takes effect after a restart; run \`muster databases upgrade NAME\``,
-        this.#source === null || isConnected ? null : `the replica is not in sync with ${this.#source}`,
+        await this.#sourceLink.reconcile(database, info),
       ].filter((text) => text !== null);
       const warning = warnings.length === 0 ? null : warnings.join("; ");
       const known = { uuid: this.#uuid, configured, fenced, refuses, warning, start, peers: this.#peers };
@@ -248,7 +249,8 @@ export class RedisEngine implements Engine {
       changed.push(
         ...(await setUsers(database, users, this.#listedUsers)),
         ...(await setDefaultUser(database, user, options)),
-        ...(await setReplicationLogin(database, replicaSet?.source ? replicaSet.source.login : replUser)),
+        ...(await this.#sourceLink.configure(database, replicaSet?.source ?? null)),
+        ...(replicaSet?.source ? [] : await openSyncGate(database.redis, replUser)),
         ...((await this.#tls?.apply(database, replicaSet)) ?? []),
         ...(await this.#completeAof(database)),
         ...(await this.#setPrimary(database, replicaSet)),
@@ -260,7 +262,6 @@ export class RedisEngine implements Engine {
       const bypass =
         effective === desired ? await redirectOtherWriters(database, effective, others) : NOT_SAFE_OVER_TLS;
       this.#warnings = [await missingLoginWarning(database, effective, options), bypass, included];
-      this.#source = replicaSet?.source?.address ?? null;
       this.#peers = replicaSet === null ? [] : [replicaSet.master, ...replicaSet.peers];
       await this.#save(database);
       changed.push(...(await this.#reconcileAof(database, await database.redis.info())));
@@ -585,7 +586,7 @@ export class RedisEngine implements Engine {
   async #save(database: RedisContext): Promise<void> {
     if (!this.#files.isDirty) return;
     await this.#watchdog.takeover;
-    await saveConfig(database);
+    await saveConfig(database, this.#options.managesConfigFile);
     this.#watchdog.setFenceCommands(await scriptBlockingCommands(database.redis));
     this.#files.isDirty = false;
   }

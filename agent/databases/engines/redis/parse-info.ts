@@ -6,6 +6,7 @@ import type {
 } from "#agent/databases/engines/engine-interface.ts";
 import { splitPosition } from "#shared/model/replication-positions.ts";
 import { joinAddress } from "./address.ts";
+import type { EngineRelease } from "#shared/model/engine-status.ts";
 
 /** The replication position that Redis loaded at startup, valid until it receives new data. */
 export interface StartupPosition {
@@ -49,6 +50,15 @@ export function hasNeverConnected(info: Info): boolean {
 /** Returns the version for display. Feature checks use `redis_version`, which Valkey also reports. */
 export function versionOf(info: Info): string {
   return info.get("valkey_version") ?? info.get("redis_version") ?? "";
+}
+
+export function releaseOf(info: Info): Required<EngineRelease> {
+  return { version: versionOf(info), product: info.has("valkey_version") ? "valkey" : "redis" };
+}
+
+/** Whether Redis is loading its files or a full sync. Its data, position and persistence fields then mean nothing. */
+export function isLoading(info: Info): boolean {
+  return info.get("loading") === "1";
 }
 
 /** Returns the replication position: the replication id and a byte offset within that history. */
@@ -97,7 +107,7 @@ export function reportOf(
   const links = primary === null ? linksToReplicas(info) : [linkToPrimary(info, primary)];
   return {
     uuid: known.uuid,
-    version: versionOf(info),
+    ...releaseOf(info),
     configured: known.configured,
     takesWrites,
     position: start?.position ?? positionOf(info),
@@ -105,6 +115,10 @@ export function reportOf(
     ...(start === null || start.atMost === null ? {} : { atMost: start.atMost }),
     ...(start?.isAll === true ? { isAll: true } : {}),
     ...(history.length > 0 ? { history: [...new Set(history)] } : {}),
+    ...(isLoading(info) && { history: [] }),
+    ...(info.get("repl_backlog_active") === "1" && {
+      backlogFrom: numberOf(info, "repl_backlog_first_byte_offset") - 1,
+    }),
     ...(refuses ? { refuses, ...(isMemoryFull && { isMemoryFull }) } : {}),
     ...(known.warning ? { warning: known.warning } : {}),
     ...(info.has("used_memory_dataset") ? { dataBytes: numberOf(info, "used_memory_dataset") } : {}),

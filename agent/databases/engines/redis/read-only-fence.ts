@@ -16,6 +16,7 @@ import { isVersionAtLeast, primaryOf, positionOf, type Info } from "./parse-info
 import { REPLICA_LAG, REPLICAS_NEEDED, FENCE_REPLICA_COUNT } from "./options.ts";
 import { AGENT_USER } from "#shared/databases/proxy-user-variants.ts";
 import { userCommand, type AclUser } from "./acl-user-definitions.ts";
+import { closedGateOverrides } from "./sync-gate.ts";
 
 export async function isFenced(redis: RedisCommands): Promise<boolean> {
   return (await redis.options([REPLICAS_NEEDED]))[REPLICAS_NEEDED] === FENCE_REPLICA_COUNT;
@@ -171,11 +172,12 @@ export async function admitReplicas({ redis, localState }: RedisContext): Promis
  * Rewrites Redis's config so that a set member always restarts fenced and rejecting replicas. Another node may be
  * primary by then, and after a crash a sync could erase writes that only the replicas still have.
  */
-export async function saveConfig(database: RedisContext): Promise<void> {
+export async function saveConfig(database: RedisContext, isStartedByAgent = false): Promise<void> {
   const { redis, localState } = database;
   const overrides = [...(await incompleteAofOverrides(database))];
   if (!(await localState.read()).alone)
     overrides.push(...(await fenceOverrides(database)), ...(await blockReplicaOverrides(database)));
+  if (isStartedByAgent) overrides.push(...(await closedGateOverrides(redis)));
   await redis.save([...overrides, ...(await aofReplayOverrides(database))]);
 }
 
