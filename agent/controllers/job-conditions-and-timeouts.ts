@@ -7,6 +7,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import { awaitedStep, liveJobs, nextJobTransition } from "#shared/registry/queries/jobs.ts";
 import type { Job, JobStep } from "#shared/registry/records/job.ts";
+import { READY_TASK } from "#shared/databases/plans/provisioning-tasks.ts";
 
 interface Deps {
   readonly registry: Pick<Registry, "submit">;
@@ -27,7 +28,7 @@ interface ObservedStep {
  * Tasks that are pointless once their host is lost, because the cluster then does the same automatically. All other
  * tasks wait for the host to reboot.
  */
-const FAIL_FAST_TASKS: readonly string[] = [SWITCHOVER_TASK];
+const FAIL_FAST_TASKS: readonly string[] = [SWITCHOVER_TASK, READY_TASK];
 /** How long a task that fails once its host is lost, such as a switchover, waits for a restarting agent. */
 const FAIL_FAST_GRACE_MS = 3000;
 

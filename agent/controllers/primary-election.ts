@@ -145,7 +145,7 @@ export class PrimaryController implements Controller {
       isLeaseExpired: trustsLiveness && isLapsed,
       isUp: (peer) => alive.has(peer),
       isDown: (peer) => trustsLiveness && !alive.has(peer) && this.#isLivenessKnown(peer, nowMs),
-      quorum: supportsWriteQuorum(own[0]?.engine, set) ? quorumOf(applied, set) : null,
+      quorum: supportsWriteQuorum(own[0]?.engine, set) ? quorumOf(applied, set, master) : null,
       failover: state.cluster?.settings.automaticFailover ?? true,
       reportOf,
       predatesRestore: (node) => polled(node) !== reportOf(node),

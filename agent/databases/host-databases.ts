@@ -25,7 +25,12 @@ import {
   VALIDATE_TASK,
   SetChange,
 } from "#shared/databases/plans/update-replica-set.ts";
-import { DROP_TASK, HOST_TASK, HostedDatabase } from "#shared/databases/plans/provisioning-tasks.ts";
+import {
+  DROP_TASK,
+  HOST_TASK,
+  READY_TASK,
+  HostedDatabase,
+} from "#shared/databases/plans/provisioning-tasks.ts";
 import { SWITCHOVER_TASK } from "#shared/databases/plans/switchover.ts";
 import { COMPLETE_UPGRADE_TASK, UPGRADE_TASK } from "#shared/databases/plans/upgrade-engine.ts";
 import {
@@ -59,6 +64,7 @@ import type { Secrets } from "#agent/ports/database-logins.ts";
 import type { ImageFiles } from "#agent/ports/images.ts";
 import { SOURCE_TASK } from "#shared/databases/plans/follow-source.ts";
 import { TLS_PROBE_OPTION } from "#shared/databases/tls.ts";
+import { awaitOthers, requireReady } from "./tasks/await-ready.ts";
 
 interface Deps {
   readonly registry: Registry;
@@ -194,7 +200,7 @@ export class Databases implements AsyncDisposable {
   }
 
   readonly taskHandlers: readonly TaskHandler[] = [
-    { name: REINITIALIZE_TASK, execute: (task) => this.#databaseFor(task).reinitialize(task) },
+    { name: REINITIALIZE_TASK, execute: (task) => this.#resync(task) },
     { name: BACKUP_TASK, execute: async (task) => this.#backups.take(this.#databaseFor(task), task) },
     { name: EXPORT_TASK, execute: async (task) => this.#backups.export(this.#databaseFor(task), task) },
     { name: SOURCE_TASK, execute: async (task) => awaitSource(task, this.#partsFor(task)) },
@@ -203,7 +209,14 @@ export class Databases implements AsyncDisposable {
     { name: VALIDATE_TASK, execute: (task) => this.#validateChange(task) },
     { name: FOLLOW_TASK, execute: async (task) => waitForConfig(task, this.#partsFor(task)) },
     { name: UPGRADE_TASK, execute: async (task) => runUpgradeTask(task, this.#partsFor(task)) },
-    { name: COMPLETE_UPGRADE_TASK, execute: async (task) => runCompleteUpgradeTask(this.#partsFor(task)) },
+    {
+      name: COMPLETE_UPGRADE_TASK,
+      execute: async (task) => runCompleteUpgradeTask(task, this.#partsFor(task)),
+    },
+    {
+      name: READY_TASK,
+      execute: async (task) => requireReady(this.#databaseFor(task).uuid, task, this.#partsFor(task)),
+    },
     { name: HOST_TASK, execute: (task) => this.#provision(task) },
     { name: DROP_TASK, execute: (task) => this.#dropFor(task) },
   ];
@@ -455,7 +468,19 @@ export class Databases implements AsyncDisposable {
 
   async #restore(task: HostTask): Promise<unknown> {
     const { from } = task.params as unknown as RestoreParams;
-    return this.#databaseFor(task).restore(task, this.#backups.restoreSources(from));
+    const database = this.#databaseFor(task);
+    const result = await database.restore(task, this.#backups.restoreSources(from));
+    // The restore cannot be undone any more, so a replica that fails to sync does not fail it.
+    for (const fault of await awaitOthers(database.uuid, task, this.#partsFor(task)))
+      task.appendLog(`The data is restored, but ${fault}.`);
+    return result;
+  }
+
+  async #resync(task: HostTask): Promise<unknown> {
+    const database = this.#databaseFor(task);
+    const result = await database.reinitialize(task);
+    await requireReady(database.uuid, task, this.#partsFor(task));
+    return result;
   }
 
   #databaseFor({ params }: HostTask): Database {

@@ -1,14 +1,16 @@
 // oxlint-disable-next-line no-restricted-imports -- inspects the installed program
 import { stat } from "node:fs/promises";
+import { isDeepStrictEqual } from "node:util";
 
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { runTool } from "#agent/host/programs/run-tool.ts";
 import { firstProgram } from "#agent/host/programs/find-program.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
+import { ENGINES, EngineKind } from "#shared/model/engine-kinds.ts";
 import { DRIVERS } from "./engines/supported-engines.ts";
 import { takenPorts } from "./occupied-ports.ts";
+import type { EngineRelease } from "#shared/model/engine-status.ts";
 
 const REFRESH_INTERVAL_MS = 30_000;
 const VERSION_MS_MAX = 5000;
@@ -22,15 +24,16 @@ interface Deps {
 /** Tracks this host's installed database engines and occupied ports, for publishing to the cluster. */
 export class InstalledEngines implements Disposable {
   readonly #listeners = new Set<() => void>();
-  /** Cached versions of the installed database engines, each with a fingerprint that detects a replaced binary. */
+  /** Cached version output of the installed database engines, each with a fingerprint that detects a replaced binary. */
   readonly #versions = new Map<
     EngineKind,
-    { readonly fingerprint: string; readonly version: Promise<string | null> }
+    { readonly fingerprint: string; readonly output: Promise<string> }
   >();
   readonly #stack = new DisposableStack();
   readonly #deps: Deps;
   #binaries: Readonly<Record<string, { readonly path: string } | null | undefined>> = {};
   found: readonly string[] = [];
+  releases: Readonly<Record<string, EngineRelease>> = {};
   takenPorts: readonly number[] = [];
 
   constructor(deps: Deps) {
@@ -52,11 +55,15 @@ export class InstalledEngines implements Disposable {
     const { dev, ino, size, mtimeMs } = await stat(path);
     const fingerprint = [path, dev, ino, size, mtimeMs].join();
     const cached = this.#versions.get(kind);
-    if (cached?.fingerprint === fingerprint) return cached.version;
-    const output = runTool([path, "--version"], { timeout: VERSION_MS_MAX });
-    const version = output.then(({ stdout }) => DRIVERS[kind].parseVersion(stdout)).catch(() => null);
-    this.#versions.set(kind, { fingerprint, version });
-    return version;
+    const output =
+      cached?.fingerprint === fingerprint
+        ? cached.output
+        : runTool([path, "--version"], { timeout: VERSION_MS_MAX }).then(
+            ({ stdout }) => stdout,
+            () => "",
+          );
+    this.#versions.set(kind, { fingerprint, output });
+    return DRIVERS[kind].parseVersion(await output);
   }
 
   /** @param suspectPort An allocated port to check too, because another program may be using it. */
@@ -71,7 +78,15 @@ export class InstalledEngines implements Disposable {
       return name === "valkey-server" ? [engine, "valkey"] : [engine];
     });
     const taken = await takenPorts(this.#deps, suspectPort);
-    if (found.join() === this.found.join() && taken.join() === this.takenPorts.join()) return;
+    const releases: Record<string, EngineRelease> = {};
+    for (const kind of EngineKind.enum) {
+      const version = await this.versionOf(kind).catch(() => null);
+      const isValkey =
+        kind === "redis" && (await this.#versions.get(kind)?.output)?.startsWith("Redis") === false;
+      if (version !== null) releases[kind] = { version, product: isValkey ? "valkey" : kind };
+    }
+    if (isDeepStrictEqual([found, releases, taken], [this.found, this.releases, this.takenPorts])) return;
+    this.releases = releases;
     this.found = found;
     this.takenPorts = taken;
     this.notifyChanged();

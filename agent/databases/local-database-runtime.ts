@@ -30,6 +30,8 @@ import { runRestoreTask, type RestoreSources } from "#agent/databases/tasks/rest
 import { Sharder } from "#agent/databases/tasks/apply-sharding.ts";
 import { timedCalls } from "#agent/host/supervision/measure-method-durations.ts";
 import { raceTimeout } from "#agent/lib/timeouts.ts";
+import { describeNewerPrimary } from "#shared/databases/ha/step-sync-permission.ts";
+import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
 
 const TEXT_CHARS_MAX = 500;
 
@@ -256,6 +258,11 @@ export class Database implements AsyncDisposable {
             until: report?.dataAt === undefined ? undefined : new Date(report.dataAt).toISOString(),
           }) ??
           error ??
+          describeNewerPrimary(
+            this.#loop.state,
+            this.#localState.current,
+            appliedSetOf(this.#registry.state, this.uuid),
+          ) ??
           this.#loop.state.tenure?.error ??
           this.#sharder?.error ??
           null,
@@ -305,6 +312,7 @@ export class Database implements AsyncDisposable {
     );
     return {
       ...report,
+      ...(this.#reinitializer.isRestarting && { isRestarting: true }),
       ...(response === null && { isBusy: true }),
       ...(warning === null ? {} : { warning }),
       ...(generation === undefined ? {} : { generation }),

@@ -5,6 +5,7 @@ import type { HostInstances } from "#shared/model/instance-reports.ts";
 import type { ServiceReport } from "#shared/model/service-reports.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
 import type { SettingsReport } from "#shared/model/settings.ts";
+import type { EngineRelease } from "#shared/model/engine-status.ts";
 
 export type Liveness = "alive" | "suspect" | "dead" | "left" | "unknown";
 
@@ -22,6 +23,8 @@ export interface HostReport {
   readonly sentinel?: string;
   /** Database engines installed on the host. See `EngineKind`. */
   readonly engines?: readonly string[];
+  /** The installed versions of those engines. */
+  readonly releases?: Readonly<Record<string, EngineRelease>>;
   /** Ports next in line for database allocation that other programs on the host already use. */
   readonly takenPorts?: readonly number[];
   /** Replica set ports that are unavailable to applications on the host. */

@@ -46,6 +46,7 @@ import { sizesOf, type OwnMemberFacts } from "#shared/cluster/bootstrap/member-r
 import { isMember, isAttemptInProgress } from "#shared/cluster/bootstrap/state-machine.ts";
 import type { DeclaredEngine } from "#shared/registry/records/member.ts";
 import type { LocalSettingsReport } from "#agent/ports/settings.ts";
+import type { EngineRelease } from "#shared/model/engine-status.ts";
 
 /** Dependencies of a cluster member. Interfaces only, so simulations build the same member as the agent. */
 export interface MemberDeps extends Pick<RegistryNodeDeps, "createCore" | "compression"> {
@@ -295,6 +296,7 @@ export function publishHostState(
     /** Database engines installed on this host. `onChange` also fires when its databases change. */
     readonly installed?: {
       readonly found: readonly string[];
+      readonly releases: Readonly<Record<string, EngineRelease>>;
       readonly takenPorts: readonly number[];
       onChange(listener: () => void): Disposable;
     };
@@ -326,7 +328,7 @@ export function publishHostState(
       ...(services === undefined ? {} : { services: services.reports() }),
       ...(instances === undefined ? {} : { instances: instances.reports() }),
       ...(typeof sentinel?.address === "string" ? { sentinel: sentinel.address } : {}),
-      ...(installed === undefined ? {} : { engines: installed.found }),
+      ...(installed === undefined ? {} : { engines: installed.found, releases: installed.releases }),
       ...(installed === undefined || installed.takenPorts.length === 0
         ? {}
         : { takenPorts: installed.takenPorts }),

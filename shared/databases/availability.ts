@@ -54,5 +54,5 @@ function engineOf(state: State, { master }: ReplicaSet): EngineKind | undefined 
 function writeQuorumOf(state: State, set: ReplicaSet): number | null {
   const applied = appliedConfiguration(state);
   const waits = set.promise === "safe" && applied !== null && supportsWriteQuorum(engineOf(state, set), set);
-  return waits ? quorumOf(applied, set) : null;
+  return waits ? quorumOf(applied, set, state.masters.get(set.uuid)) : null;
 }

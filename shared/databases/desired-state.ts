@@ -23,6 +23,9 @@ export interface Source {
   readonly login: Login | null;
 }
 
+/** Whether a Redis replica may connect to its primary. `unchanged`: the primary's version is unknown. */
+export type SyncPermission = "granted" | "denied" | "unchanged";
+
 /** Another database of the same replica set. */
 export interface Peer {
   readonly uuid: string;
@@ -62,6 +65,10 @@ export interface DesiredEngineState {
     readonly epoch?: { readonly term: number; readonly at?: string };
     /** If set, writes are acknowledged only once enough replicas have them. */
     readonly promise?: "safe";
+    /** The write quorum, while new replicas keep it below a majority. */
+    readonly quorum?: number;
+    /** Absent means `granted`. */
+    readonly sync?: SyncPermission;
     /** Redis: the application may write only through the replica set's proxy port. See proxy-user-variants.ts. */
     readonly writesViaPort?: true;
     /** Despite `writesViaPort`, applications may also write at the primary's own address. */

@@ -1,5 +1,6 @@
 import type { EngineReport } from "#shared/model/engine-status.ts";
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
+import { isLoading, whyNotReady } from "./ha/readiness.ts";
 
 /** Recent status of a database on this host that belongs to a replica set. */
 export interface LocalDatabaseStatus {
@@ -79,7 +80,7 @@ export function checkHealth(
 
 function isRunning({ report }: LocalDatabaseStatus): boolean {
   // A database that is still loading reports its status but refuses other requests.
-  return report !== null && report.history?.length !== 0;
+  return report !== null && !isLoading(report);
 }
 
 /** A full primary still passes the `primary` health check, so that clients can reach it to free space. */
@@ -90,7 +91,8 @@ function isPrimary(database: LocalDatabaseStatus): boolean {
 function isReplica(database: LocalDatabaseStatus, { lagMax, hasTags }: CheckParams): boolean {
   const { isOff, inService, report, lag } = database;
   if (!isRunning(database) || report?.takesWrites === true || isOff || !inService || hasTags) return false;
-  if (report?.diverged === true) return false;
+  if (report?.diverged === true || whyNotReady(database.engine, report, null)?.state === "syncing")
+    return false;
   return lagMax === null || (lag !== null && lag <= lagMax);
 }
 

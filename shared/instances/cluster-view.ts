@@ -3,12 +3,14 @@ import type { HostFacts } from "#shared/model/host-facts.ts";
 import type { HostInstances } from "#shared/model/instance-reports.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import type { EngineRelease } from "#shared/model/engine-status.ts";
 
 interface HostView {
   readonly report: {
     readonly facts: HostFacts;
     readonly instances?: HostInstances;
     readonly engines?: readonly string[];
+    readonly releases?: Readonly<Record<string, EngineRelease>>;
     readonly takenPorts?: readonly number[];
   } | null;
   readonly liveness: "alive" | "suspect" | "dead" | "left" | "unknown";

@@ -79,7 +79,11 @@ const EngineReport = Type.Object({
   backlogFrom: Type.Optional(Type.Number()),
   /** Set while a Redis has yet to write the append-only file that it needs, as after a full sync. */
   lacksAof: Type.Optional(Type.Literal(true)),
-  /** Set while a replica may not reconnect to its primary. See `whySyncHarms`. */
+  /** Set if a Redis has discarded its data for a full sync that failed. Its append-only file still has the data. */
+  isEmptied: Type.Optional(Type.Literal(true)),
+  /** Set from shortly before a planned restart until the process has stopped. */
+  isRestarting: Type.Optional(Type.Literal(true)),
+  /** Set while a Redis replica may not reconnect. See `SyncPermission`. */
   isSyncPaused: Type.Optional(Type.Literal(true)),
   /** How many bytes Redis has stored after a recent replication offset. */
   stored: Type.Optional(Type.Object({ after: Type.Number(), bytes: Type.Number() })),

@@ -22,6 +22,7 @@ import { HostInstances } from "#shared/model/instance-reports.ts";
 import { ServiceReport, SERVICES_PER_HOST_MAX } from "#shared/model/service-reports.ts";
 import { HostIssue } from "#shared/model/host-issues.ts";
 import { SettingsReport } from "#shared/model/settings.ts";
+import { EngineRelease } from "#shared/model/engine-status.ts";
 
 const Peer = Type.String({ minLength: 1, maxLength: 128 });
 const Count = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
@@ -71,6 +72,7 @@ const FactsRecord = Type.Object({
     instances: Type.Optional(HostInstances),
     sentinel: Type.Optional(Type.String({ maxLength: 512 })),
     engines: Type.Optional(Type.Array(Type.String({ maxLength: 64 }), { maxItems: 64 })),
+    releases: Type.Optional(Type.Record(Type.String(), EngineRelease, { maxProperties: 8 })),
     takenPorts: Type.Optional(Type.Array(Type.Integer(), { maxItems: TAKEN_PORTS_MAX })),
     closedPorts: Type.Optional(Type.Array(ClosedPort, { maxItems: CLOSED_PORTS_MAX })),
     settings: Type.Optional(SettingsReport),

@@ -15,7 +15,7 @@ import { nameOf } from "#shared/registry/queries/members.ts";
 import { isOwnBackup, newBackupId } from "#shared/registry/queries/backup-ids.ts";
 import { settingsOf } from "#shared/databases/settings-recorded-in-backups.ts";
 import { backupDelayMs, isBackupLate, type BackupCandidate } from "#shared/databases/backup-policy.ts";
-import { hasCaughtUp } from "#shared/databases/ha/promotion-candidates.ts";
+import { hasCaughtUp } from "#shared/databases/ha/readiness.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { encrypt, readKeys } from "#agent/lib/backup-store/encryption.ts";
 import { verifyDump } from "./verify-dump.ts";

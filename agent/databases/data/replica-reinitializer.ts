@@ -21,6 +21,10 @@ import type { LocalStateStore } from "#agent/databases/local-state.ts";
 import { raceAbort } from "#agent/lib/timeouts.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { StagedBackup } from "./restore-staging.ts";
+import { canRead } from "#shared/databases/data-formats.ts";
+import { describeUnreadable } from "#shared/databases/ha/step-sync-permission.ts";
+import { LAG_MS } from "#shared/databases/ha/timing.ts";
+import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
 
 const CLEANUP_INTERVAL_MS = 60_000;
 const RETRY_MS = 15_000;
@@ -77,6 +81,7 @@ export class Reinitializer implements AsyncDisposable {
   #isRunning = false;
   pendingRequest: ReinitializeRequest | null = null;
   isBusy = false;
+  isRestarting = false;
   /** Retained copies of the database's earlier data, oldest first. */
   copies: readonly CopyOnDisk[] = [];
 
@@ -123,9 +128,26 @@ export class Reinitializer implements AsyncDisposable {
 
   restart(): Promise<void> {
     return this.#enqueue(async () => {
-      await this.#deps.supervisor.end(this.#setting.workDir, STOP_OPTIONS);
+      await this.#stop();
       await this.#run();
     });
+  }
+
+  /** Stops the process, once the read port has had the time to move its clients to another replica. */
+  async #stop(): Promise<void> {
+    const { registry, localState, clock, supervisor } = this.#deps;
+    const { uuid } = localState.current;
+    const servesReads = (set = appliedSetOf(registry.state, uuid)): boolean =>
+      set?.readPort !== undefined &&
+      registry.state.masters.get(set.uuid)?.readiness?.ready.includes(uuid) === true;
+    const untilMs = clock.monotonicMs() + LAG_MS;
+    this.isRestarting = true;
+    try {
+      while (servesReads() && clock.monotonicMs() < untilMs) await clock.sleep(FLUSH_POLL_INTERVAL_MS);
+      await supervisor.end(this.#setting.workDir, STOP_OPTIONS);
+    } finally {
+      this.isRestarting = false;
+    }
   }
 
   /** Replaces the data with the staged backup, retaining the old data. Returns the failure reason or null. */
@@ -205,16 +227,14 @@ export class Reinitializer implements AsyncDisposable {
       return "this replica is the primary; switch over to another replica first";
     if (primary === null || primary === uuid) return "the replica has no primary to resync from";
     if (report?.takesWrites !== true) return PRIMARY_UNAVAILABLE;
+    const own = await this.#deps.engine.report().catch(() => null);
+    if (this.#setting.engine === "redis" && own !== null && !canRead("redis", own, report))
+      return describeUnreadable(own, report, appliedSetOf(registry.state, uuid));
     // After a restore, even an empty primary is authoritative.
     const isRestored = (report.generation?.index ?? 0) > (localState.current.generation?.index ?? 0);
-    if ((report.history ?? []).length === 0 && !isRestored && (await this.#mayHaveData()))
+    if ((report.history ?? []).length === 0 && !isRestored && (own === null || own.history !== undefined))
       return "the replica is not resynced and keeps its data, because the primary is empty";
     return this.#checkResyncSpace(report.dataBytes ?? 0);
-  }
-
-  async #mayHaveData(): Promise<boolean> {
-    const own = await this.#deps.engine.report().catch(() => null);
-    return own === null || own.history !== undefined;
   }
 
   async #checkResyncSpace(primaryBytes: number): Promise<string | null> {
@@ -254,7 +274,7 @@ export class Reinitializer implements AsyncDisposable {
     generation: Generation | undefined,
     signal: AbortSignal,
   ): Promise<void> {
-    const { supervisor, localState, engine, log, clearUpstream } = this.#deps;
+    const { localState, engine, log, clearUpstream } = this.#deps;
     const { pendingRequest } = this;
     await this.#flush(signal);
     signal.throwIfAborted();
@@ -263,7 +283,7 @@ export class Reinitializer implements AsyncDisposable {
     await localState.change({ follows: null, promoted: null, renewedBy: pendingRequest?.job ?? null });
     this.#isRunning = false;
     try {
-      await raceAbort(supervisor.end(this.#setting.workDir, STOP_OPTIONS), signal);
+      await raceAbort(this.#stop(), signal);
       await engine.resetDataState();
       await clearUpstream();
       await this.#copies.setAside(this.#copyMetadata(reason));

@@ -4,8 +4,9 @@ import type { Registry } from "#agent/ports/registry.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
-import { isStreaming, type EngineStatus } from "#shared/model/engine-status.ts";
+import type { EngineStatus } from "#shared/model/engine-status.ts";
 import type { ReplicaCondition } from "#shared/databases/discovery/sentinel-command.ts";
+import { whyNotReady } from "#shared/databases/ha/readiness.ts";
 
 const REFRESH_AFTER_MS = 5000;
 const EXPIRE_AFTER_MS = 60_000;
@@ -39,7 +40,7 @@ export class ReplicaStatusCache {
     const report = cached.statuses.find((status) => status.uuid === uuid)?.report ?? null;
     if (report === null) return { isLinked: false, offset: 0 };
     return {
-      isLinked: report.replication.some(isStreaming),
+      isLinked: whyNotReady(placement.engine, report, null) === null,
       offset: ENGINES[placement.engine].comparator.progress(report.position),
     };
   }

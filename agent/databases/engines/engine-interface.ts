@@ -118,6 +118,12 @@ export class Diverged extends Error {
   override readonly name = "Diverged";
 }
 
+/** The database cannot be changed until it has loaded its data. */
+export class StillLoading extends Error {
+  override readonly name = "StillLoading";
+  override readonly message = "the replica is loading its data";
+}
+
 export class NotCaughtUp extends Error {
   override readonly name = "NotCaughtUp";
 }

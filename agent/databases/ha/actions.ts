@@ -148,9 +148,9 @@ export class DatabaseActions implements Executors {
     log.info({ replicaset, term, next: best.node, reason }, "switching over to another primary");
   }
 
-  async restart() {
+  async restart({ reason }: Params<"restart">) {
     const { log, supervisor, setting } = this.#deps;
-    log.warn({}, "restarting a hung database");
+    log.warn({ reason }, "restarting a database");
     await supervisor.kill(setting.workDir, { timeoutMs: ACTION_MS });
   }
 
@@ -158,14 +158,18 @@ export class DatabaseActions implements Executors {
     await this.#deps.engine.disconnectWriters?.();
   }
 
-  async configure({ assignment, upstream, fallback }: Params<"configure">) {
+  async configure({ assignment, upstream, fallback, sync }: Params<"configure">) {
     const { engine, localState, reinitializer, log } = this.#deps;
     const { replicaset, version } = assignment;
     const wasPrimary = localState.current.promoted?.replicaset === replicaset;
     for (const older of new Set([fallback, null])) {
       const desired = assignment.desiredState(upstream, older);
       if (desired === null) throw new Error("the replication source has left the replica set");
-      const replicaSet = desired.replicaSet && { ...desired.replicaSet, ...(wasPrimary && { exists: true }) };
+      const replicaSet = desired.replicaSet && {
+        ...desired.replicaSet,
+        ...(wasPrimary && { exists: true }),
+        ...(sync !== "granted" && { sync }),
+      };
       const changed = await engine
         .configure({ ...desired, replicaSet }, older === null ? undefined : this.#process.signal)
         .catch(async (error: unknown) => {

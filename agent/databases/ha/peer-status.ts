@@ -7,10 +7,11 @@ import { rank, whyExcluded, whyIneligible } from "#shared/databases/ha/promotion
 import { RETRY_MS } from "#shared/databases/ha/timing.ts";
 import { appliedSetMembers, nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts";
+import type { EngineRelease, EngineReport, EngineStatus } from "#shared/model/engine-status.ts";
 import { appliedConfiguration, indexOfVersion } from "#shared/registry/queries/database-config.ts";
 import { detectedNode } from "#shared/registry/queries/database-nodes.ts";
 import type { MeshEngineReports } from "#agent/databases/status-rpc.ts";
+import type { SetMember } from "#shared/databases/ha/replica-set-view.ts";
 
 export const DUPLICATE_UUID_HINT =
   "if the data directory was copied, empty the duplicate and configure a different `uuid` for it";
@@ -76,6 +77,8 @@ interface Handover {
   readonly primary: { readonly node: string; readonly report: EngineReport };
   /** The replicas to consider. Defaults to all that the operator's settings allow. */
   readonly to?: readonly string[];
+  /** The version with which the primary will follow its successor. Absent if it is leaving, or unknown. */
+  readonly returnsAs?: EngineRelease | undefined;
   /** How long to wait for a replica that only lags. */
   readonly waitMs: number;
   readonly signal: AbortSignal;
@@ -88,18 +91,20 @@ export async function awaitSuccessor(
     clock,
     reportOf,
   }: Pick<Deps, "registry"> & Pick<PeerDatabases, "reportOf"> & { readonly clock: Clock },
-  { replicaset, primary, to, waitMs, signal }: Handover,
+  { replicaset, primary, to, returnsAs, waitMs, signal }: Handover,
 ): Promise<readonly { readonly node: string; readonly obstacle: ReturnType<typeof whyIneligible> }[]> {
   const untilMs = clock.monotonicMs() + waitMs;
   const set = appliedSetMembers(registry.state, replicaset);
-  const members = set.setMembers.filter(
-    (one) => to?.includes(one.node) ?? (one.node !== primary.node && whyExcluded(one) === null),
-  );
+  const isTarget = (one: SetMember): boolean => to?.includes(one.node) ?? whyExcluded(one) === null;
+  const members = set.setMembers.filter(({ node }) => node !== primary.node);
+  const returning = returnsAs === undefined ? [] : [{ report: returnsAs }];
   for (;;) {
-    const candidates = members.map(async (one) => ({ ...one, report: await reportOf(one.node) }));
-    const choices = rank(await Promise.all(candidates), set, primary.node).map((one) => ({
+    const replicas = await Promise.all(
+      members.map(async (one) => ({ ...one, report: await reportOf(one.node) })),
+    );
+    const choices = rank(replicas.filter(isTarget), set, primary.node).map((one) => ({
       node: one.node,
-      obstacle: whyIneligible(one, { type: "handover", primary }),
+      obstacle: whyIneligible(one, { type: "handover", primary, others: [...replicas, ...returning] }),
     }));
     const best = choices.find(({ obstacle }) => obstacle === null);
     if (best !== undefined) return [best];

@@ -1,7 +1,6 @@
 import type { Clock } from "#agent/ports/clock.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import type { EngineReport } from "#shared/model/engine-status.ts";
 import type { ReinitializeParams } from "#shared/databases/plans/backup-restore-reinitialize.ts";
 import type { DatabaseLoop } from "#agent/databases/ha/database-loop.ts";
 import type { LocalStateStore } from "#agent/databases/local-state.ts";
@@ -19,17 +18,16 @@ const POLL_INTERVAL_MS = 500;
 interface Parts {
   readonly clock: Clock;
   readonly localState: LocalStateStore;
-  readonly loop: Pick<DatabaseLoop, "applied" | "error" | "wake">;
+  readonly loop: Pick<DatabaseLoop, "error" | "wake">;
   readonly reinitializer: Pick<Reinitializer, "pendingRequest" | "isBusy" | "copies">;
-  readonly report: () => Promise<EngineReport | null>;
 }
 
-/** Reinitializes a replica for a job, and resolves once it has its primary's data. */
+/** Reinitializes a replica for a job, and resolves once it has restarted empty. */
 export async function runReinitializeTask(
   { job, params, signal, appendLog }: HostTask,
   parts: Parts,
 ): Promise<object> {
-  const { clock, localState, loop, reinitializer, report } = parts;
+  const { clock, localState, reinitializer } = parts;
   const { keeps } = params as unknown as ReinitializeParams;
   if (localState.current.renewedBy !== job) {
     const spec = { job, keeps, reason: "an operator asked for a resync" };
@@ -44,8 +42,6 @@ export async function runReinitializeTask(
   }
   const copy = keeps ? (reinitializer.copies.at(-1) ?? null) : null;
   if (copy !== null) appendLog(`The replica's previous data is retained in ${copy.path}.`);
-  const hasData = async (): Promise<boolean> => ((await report())?.history ?? []).length > 0;
-  while (loop.applied === null || !(await hasData())) await clock.sleep(POLL_INTERVAL_MS, signal);
   return { copy: copy?.path ?? null };
 }
 

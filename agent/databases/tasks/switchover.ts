@@ -12,6 +12,7 @@ import { errorMessage } from "#shared/lib/error-message.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import { waitForRegistry } from "./wait-for-registry.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 
 interface Parts {
   readonly registry: Pick<Registry, "state" | "submit" | "watch">;
@@ -19,6 +20,8 @@ interface Parts {
   /** Returns the current primary's report. */
   readonly report: () => Promise<EngineReport | null>;
   readonly neighbours: Pick<PeerDatabases, "reportOf">;
+  /** Returns the engine version that a restart would run, or null if unknown. */
+  readonly installed: () => Promise<string | null>;
 }
 
 export function runSwitchoverTask({ params, signal }: HostTask, parts: Parts): Promise<unknown> {
@@ -70,15 +73,18 @@ export async function switchOver(
 async function findCandidate(
   { replicaset, node, to }: SwitchoverParams,
   signal: AbortSignal,
-  { registry, clock, report, neighbours }: Parts,
+  { registry, clock, report, neighbours, installed }: Parts,
 ): Promise<string> {
   const deadlineMs = clock.monotonicMs() + PROMOTION_MS;
+  // A host that is out of service may be about to get a newer engine.
+  const version = nodeLocationsOf(registry.state).get(node)?.inService === true ? await installed() : null;
   for (;;) {
     const own = await report();
     if (own === null) throw new Error("the primary is not responding");
+    const returnsAs = version === null ? undefined : version === own.version ? own : { version };
     const choices = await awaitSuccessor(
       { registry, clock, reportOf: (uuid) => neighbours.reportOf(uuid) },
-      { replicaset, primary: { node, report: own }, to, waitMs: REPORT_MS, signal },
+      { replicaset, primary: { node, report: own }, to, returnsAs, waitMs: REPORT_MS, signal },
     );
     const [best] = choices;
     if (best === undefined) throw new Error("the target is not an active replica in the applied topology");

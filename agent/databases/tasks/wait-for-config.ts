@@ -5,6 +5,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import type { DatabaseLoop } from "#agent/databases/ha/database-loop.ts";
+import { isLoading } from "#shared/databases/ha/readiness.ts";
 
 /** Time allowed for a database to apply a configuration version, including waiting for its primary. */
 const APPLY_TIMEOUT_MS = 60_000;
@@ -13,7 +14,7 @@ const POLL_INTERVAL_MS = 100;
 interface Parts {
   readonly registry: Pick<Registry, "state" | "readBarrier">;
   readonly clock: Clock;
-  readonly loop: Pick<DatabaseLoop, "applied" | "refused" | "error">;
+  readonly loop: Pick<DatabaseLoop, "applied" | "refused" | "error" | "state">;
 }
 
 /** Resolves once a database runs the currently applied configuration. Otherwise rejects with the reason. */
@@ -25,8 +26,9 @@ export async function waitForConfig(
   const node = String(params["node"]);
   const applied = appliedConfiguration(registry.state);
   const version = applied?.version ?? 0;
-  const deadlineMs = clock.monotonicMs() + APPLY_TIMEOUT_MS;
+  let deadlineMs = clock.monotonicMs() + APPLY_TIMEOUT_MS;
   while ((loop.applied ?? -1) < version) {
+    if (isLoading(loop.state.report)) deadlineMs = clock.monotonicMs() + APPLY_TIMEOUT_MS;
     const { refused, error } = loop;
     const isRefused = refused !== null && refused >= version && error !== null;
     if (isRefused || clock.monotonicMs() >= deadlineMs) {

@@ -39,7 +39,7 @@ export function describeBlockedElection(
   const nameOf = (node: string): string => nodeDisplayName(applied, set, node);
   const command = `muster databases switchover ${set.name ?? set.uuid} --to ${nameOf(uuid)} --force`;
   const engine = nodeLocationsOf(state).get(uuid)?.engine;
-  const quorum = supportsWriteQuorum(engine, set) ? quorumOf(applied, set) : null;
+  const quorum = supportsWriteQuorum(engine, set) ? quorumOf(applied, set, primary) : null;
   if (quorum !== null && primary.begun === true && primary.position === null) {
     const present = set.nodes.filter(({ off }) => !off).length;
     const enough = `${present - quorum + 1} of its ${present} replicas`;

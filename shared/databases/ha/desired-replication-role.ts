@@ -6,7 +6,7 @@ import type { DecryptedNode } from "#shared/registry/records/database-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { PORT_USERS_LEVEL } from "#shared/databases/proxy-user-variants.ts";
 import type { Peer, DesiredEngineState } from "#shared/databases/desired-state.ts";
-import { confirmsAtPort, quorumOf } from "./write-quorum.ts";
+import { confirmsAtPort, majorityOf, readyMajorityOf } from "./write-quorum.ts";
 import { extraLoginsOf, furtherLoginsOf, loginOf } from "#shared/databases/logins.ts";
 import { replicaTrustOf } from "#shared/databases/tls.ts";
 import { keepsDirectWrites } from "#shared/registry/queries/direct-writes.ts";
@@ -70,7 +70,8 @@ export function assignmentOf(
       if (master === undefined) return null;
       // Without a write quorum, a new primary is behind only in a switchover, where its predecessor has every write.
       // Another replica may be a recently deposed primary, whose unreplicated writes must not return.
-      const hasQuorum = quorumOf(applied, set) !== null;
+      const hasQuorum = set.promise === "safe";
+      const quorum = readyMajorityOf(set, known);
       const inSync = known?.synced?.filter((node) => hasQuorum || node === known.former);
       const before = older === null ? undefined : state.configVersions.get(older);
       const own = decryptLogins(before?.nodes.find((node) => node.uuid === uuid) ?? self);
@@ -91,6 +92,7 @@ export function assignmentOf(
           }),
           ...(known?.node === uuid && inSync !== undefined && { inSync }),
           ...(set.promise === undefined ? {} : { promise: set.promise }),
+          ...(hasQuorum && quorum < majorityOf(peers.length) && { quorum }),
           ...(state.level >= PORT_USERS_LEVEL && confirmsAtPort(applied, set) && { writesViaPort: true }),
           ...(keepsDirectWrites(state, set.uuid) && { keepsDirectWrites: true }),
           ...(state.level >= PORT_USERS_LEVEL && set.readPort !== undefined && { hasReadPort: true }),

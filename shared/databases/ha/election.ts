@@ -3,7 +3,7 @@ import type { Position } from "#shared/model/engine-status.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import { compareData, contains, reaches, withPositions, type Positioned } from "./data-position.ts";
 import { firstPrimary } from "./initial-primary.ts";
-import { rank, whyIneligible } from "./promotion-candidates.ts";
+import { olderThan, rank, whyIneligible } from "./promotion-candidates.ts";
 import {
   holdsData,
   isFailoverCandidate,
@@ -16,8 +16,9 @@ import {
   type SetMember,
   type SetView,
 } from "./replica-set-view.ts";
-import { BACKOFF_MS, REPORT_MS, RETURN_MS, STABLE_MS } from "./timing.ts";
+import { BACKOFF_MS, LOAD_MS, REPORT_MS, RETURN_MS, STABLE_MS } from "./timing.ts";
 import { intersectsEveryQuorum, majorityOf } from "./write-quorum.ts";
+import { isLoading } from "./readiness.ts";
 
 /** A replica with data. `isCaughtUp`: it has reached the former primary's final position. */
 type Candidate = Positioned & { readonly isCaughtUp: boolean };
@@ -68,18 +69,14 @@ function electSuccessor(
   // The former primary's last writes may still be in flight, unless they are stuck in its queue.
   const isInFlight = primary.position !== null && !highest.isCaughtUp && formerReport?.stuck !== true;
   if (isInFlight && vacantMs < BACKOFF_MS) return null;
-  if (quorum === null) {
-    const mayBeOutdone =
-      mayHaveLostTail(highest, primary) && unreported.some((one) => isFailoverCandidate(view, primary, one));
-    // Only a switchover that was requested after the primary was lost ends the wait.
-    const isForced =
-      view.configuredPrimary !== primary.former && isNamedByOperator(view, primary, view.configuredPrimary);
-    return mayBeOutdone && vacantMs < RETURN_MS && !isForced
+  if (quorum === null)
+    return mayBeOutdone(view, primary, highest, unreported)
       ? null
       : elect(highest, "it has the most data of the available replicas");
-  }
   const hasAll = (one: Candidate): boolean =>
     one.isCaughtUp ||
+    // A lone primary has yet to rely on the replicas that were added to it.
+    (primary.readiness?.quorum === 1 && one.node === primary.writer?.node) ||
     // An outage can interrupt the full syncs of all replicas, which leaves the primary's disk as the only copy.
     (one.isSource && mayHaveData.every(({ node }) => node === one.node)) ||
     coversAll(
@@ -90,7 +87,13 @@ function electSuccessor(
         ? all
         : witnesses.filter((other) => contains(one, other)),
     );
-  const proven = eligible.find(hasAll);
+  const reports = view.setMembers.map(({ node }) => ({ report: view.reportOf(node) }));
+  const complete = eligible.filter(hasAll);
+  const readable = complete.find((one) => olderThan(one, reports) === undefined);
+  const proven = readable ?? complete[0];
+  // Replicas that restarted need a full sync, which a newer primary cannot give them.
+  if (proven !== undefined && proven !== readable && mayBeOutdone(view, primary, proven, unreported))
+    return null;
   if (proven !== undefined) return elect(proven, "it has every acknowledged write");
   // A replica that may not be promoted can still pass its writes on.
   const holder = all.find((one) => one.isExact && hasAll(one));
@@ -136,10 +139,24 @@ function eligibleAmong(
   );
 }
 
-/** Whether a restart may have cost the replica writes that an absent one still has. */
-function mayHaveLostTail({ node, report }: Candidate, { former }: Primary): boolean {
-  const isRecent = node === former || report.uptimeS * 1000 < STABLE_MS;
-  return report.restored === true || (report.reloaded === true && isRecent);
+/** Whether to wait for an absent or loading replica, because a restart may have cost the candidate writes. */
+function mayBeOutdone(
+  view: SetView,
+  primary: Primary,
+  { node, report }: Candidate,
+  unreported: readonly SetMember[],
+): boolean {
+  const { vacantMs, configuredPrimary } = view;
+  // Only a switchover that was requested after the primary was lost ends the wait.
+  if (configuredPrimary !== primary.former && isNamedByOperator(view, primary, configuredPrimary))
+    return false;
+  const isRecent = node === primary.former || report.uptimeS * 1000 < STABLE_MS + vacantMs;
+  if (report.restored !== true && !(report.reloaded === true && isRecent)) return false;
+  return unreported.some(
+    (one) =>
+      isFailoverCandidate(view, primary, one) &&
+      vacantMs < (isUp(view, one) && isLoading(view.reportOf(one.node)) ? LOAD_MS : RETURN_MS),
+  );
 }
 
 /** Whether the nodes together hold every acknowledged write, under the current and last primary's membership. */
@@ -150,12 +167,14 @@ function coversAll(
 ): boolean {
   const responds = (node: string | null): boolean => responders.some((one) => one.node === node);
   // A replica that has yet to get its data has confirmed no write. An empty one may instead have lost its disk, so it
-  // counts only beside the former primary.
+  // counts only if it is new, or beside the former primary.
   const unsynced = setMembers.filter(({ node, engine }) => {
     const report = reportOf(node);
     if (report === null) return predatesRestore(node);
     const mayHaveSynced = primary.synced?.includes(node) ?? primary.writer !== undefined;
-    return !holdsData(report, engine) && !mayHaveSynced && responds(primary.former);
+    const isNew = primary.readiness?.joining.includes(node) === true;
+    const isEmpty = !holdsData(report, engine) && !isLoading(report);
+    return isEmpty && !mayHaveSynced && (isNew || responds(primary.former));
   });
   const now = setMembers.map(({ node }) => node);
   const before = primary.among && [...primary.among, ...(primary.former === null ? [] : [primary.former])];
@@ -170,7 +189,7 @@ function coversAll(
 /** Promotes the node that receives a restored backup, as soon as it has loaded the data. */
 export function grantAfterRestore(view: SetView, node: string): PrimaryStep {
   const report = view.reportOf(node);
-  const isLoaded = report !== null && report.history?.length !== 0;
+  const isLoaded = report !== null && !isLoading(report);
   // The former primary may still run on a failsafe lease, so members unknown to it cannot be promoted.
   const { released = false, among } = view.master ?? {};
   const isKnown = released || node === view.master?.former || (among?.includes(node) ?? true);
@@ -209,7 +228,7 @@ function electFirstPrimary(
 /** A node that is still loading its data counts as not having reported. */
 function lacksReport({ reportOf }: SetView, { node }: SetMember): boolean {
   const report = reportOf(node);
-  return report === null || report.history?.length === 0;
+  return report === null || isLoading(report);
 }
 
 /**

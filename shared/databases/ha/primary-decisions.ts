@@ -52,13 +52,15 @@ function reviewPrimary(view: SetView, master: Primary, node: string): PrimarySte
   if (isRequested && named !== undefined && canBecomePrimary(view, named)) {
     const primary = { node, report: view.reportOf(node) };
     const candidate = { ...named, report: view.reportOf(configuredPrimary) };
+    const others = followersOf(view, node);
     // A lost primary cannot report, so do not wait for it.
     const isReady =
       (isLost || hasBegun(view, master, node)) &&
-      whyIneligible(candidate, { type: "version", primary }) === null;
+      !others.some((one) => view.isPending(one.node)) &&
+      whyIneligible(candidate, { type: "version", primary, others }) === null;
     return isReady
       ? release(master, configuredPrimary, view.version, "the topology names another primary")
-      : { type: "ask", nodes: [configuredPrimary, node] };
+      : { type: "ask", nodes: [...new Set([configuredPrimary, node, ...others.map((one) => one.node)])] };
   }
   const isOutOfService = isUp(view, member) && !canBecomePrimary(view, member);
   return isOutOfService && view.recordAgeMs >= STABLE_MS ? drain(view, master, node) : null;
@@ -71,12 +73,21 @@ function drain(view: SetView, master: Primary, node: string): PrimaryStep {
   const candidates = others.map((member) => ({ ...member, report: view.reportOf(member.node) }));
   const ranked = rank(candidates, view, node);
   const primary = { node, report: view.reportOf(node) };
+  const followers = followersOf(view, node);
   const best = ranked.find(
-    (one) => view.isPending(one.node) || whyIneligible(one, { type: "drain", primary }) === null,
+    (one) =>
+      view.isPending(one.node) || whyIneligible(one, { type: "drain", primary, others: followers }) === null,
   );
-  if (best === undefined || best.report === null || !hasBegun(view, master, node))
-    return { type: "ask", nodes: [...ranked.map((one) => one.node), node] };
+  if (!best?.report || followers.some((one) => view.isPending(one.node)) || !hasBegun(view, master, node))
+    return { type: "ask", nodes: [...new Set([...ranked, ...followers].map((one) => one.node)), node] };
   return release(master, best.node, master.version, "its host is out of service");
+}
+
+/** The live Redis replicas, whose versions limit the choice of a successor. */
+function followersOf(view: SetView, primary: string) {
+  return view.setMembers
+    .filter((member) => member.engine === "redis" && member.node !== primary && isUp(view, member))
+    .map(({ node }) => ({ node, report: view.reportOf(node) }));
 }
 
 function release(

@@ -1,6 +1,8 @@
-import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
-import { isStreaming, type EngineReport } from "#shared/model/engine-status.ts";
+import { ENGINES } from "#shared/model/engine-kinds.ts";
+import { isStreaming, type EngineRelease, type EngineReport } from "#shared/model/engine-status.ts";
 import { compareRanks, holdsData, type SetMember, type SetView } from "./replica-set-view.ts";
+import { canRead, releaseName } from "#shared/databases/data-formats.ts";
+import { hasCaughtUp, isLoading, whyNotReady } from "./readiness.ts";
 
 // Eligibility and ranking of replicas for a failover, switchover, drain or agent shutdown.
 
@@ -12,6 +14,10 @@ interface Candidate extends SetMember {
   readonly report: EngineReport | null;
 }
 
+interface Follower {
+  readonly report: EngineRelease | null;
+}
+
 /** A change of the primary that can wait for a good replica. */
 interface PlannedChange {
   /**
@@ -20,6 +26,8 @@ interface PlannedChange {
    */
   readonly type: "handover" | "drain" | "version";
   readonly primary: Pick<Candidate, "node" | "report">;
+  /** The replicas that will have to follow the candidate. */
+  readonly others?: readonly Follower[];
 }
 
 /** A planned primary change or failover. `isForced`: an operator named the candidate after the primary's loss. */
@@ -40,16 +48,20 @@ interface Ineligible {
 export function whyIneligible(candidate: Candidate, change: PrimaryChange): Ineligible | null {
   const { report } = candidate;
   if (report === null) return { reason: "is not responding" };
+  if (isLoading(report)) return { reason: "is loading its data", isBehind: true };
   if (report.stuck === true)
     return { reason: "stopped with unconfirmed writes, so another replica must become primary first" };
   const isForced = change.type === "failover" && change.isForced;
   if (report.diverged === true && !isForced) return { reason: "has diverged from the primary" };
   if (change.type === "failover") return null;
-  const excluded = change.type === "version" ? null : whyExcluded(candidate);
+  const excluded =
+    (change.type === "version" ? null : whyExcluded(candidate)) ?? whyTooNew(candidate, change);
   if (excluded !== null) return { reason: excluded };
   // Without a working primary, a replica that is full is better than none.
   if (report.refuses !== undefined && change.primary.report !== null)
     return { reason: `would refuse writes: ${report.refuses}` };
+  const notReady = change.primary.report && whyNotReady(candidate.engine, report, null);
+  if (notReady?.state === "syncing") return { reason: notReady.reason, isBehind: true };
   if (isCaughtUp(candidate, report, change)) return null;
   const { comparator, unit } = ENGINES[candidate.engine];
   const behind =
@@ -83,20 +95,30 @@ function isCaughtUp({ engine }: SetMember, report: EngineReport, { type, primary
   return !holdsData(primary.report, engine) && (isFollowing || ENGINES[engine].comparator.survivesCrash);
 }
 
-/** Returns whether a replica has reached the position in the primary's earlier report. */
-export function hasCaughtUp(
-  engine: EngineKind,
-  replica: EngineReport | null,
-  primary: EngineReport,
-): boolean {
-  return replica !== null && ENGINES[engine].comparator.reaches(replica.position, primary.position);
+/** Returns a replica that could not load the candidate's data, if there is one. */
+export function olderThan(
+  { engine, report }: Candidate,
+  replicas: readonly Follower[],
+): Follower | undefined {
+  return replicas.find(
+    (one) => report !== null && one.report !== null && !canRead(engine, one.report, report),
+  );
+}
+
+/** A Tarantool keeps its schema until all replicas are upgraded, so only a newer Redis is an obstacle. */
+function whyTooNew(candidate: Candidate, { others = [] }: PlannedChange): string | null {
+  const { engine, report } = candidate;
+  const older = engine === "redis" ? olderThan(candidate, others)?.report : null;
+  if (!older || report === null) return null;
+  return `runs ${releaseName(engine, report)}, whose data a replica with ${releaseName(engine, older)} cannot load; install the same version on all hosts of the database, and run \`muster databases upgrade\``;
 }
 
 type RankedSet = Pick<SetView, "setMembers" | "configuredPrimary">;
 
 /**
- * Orders candidates with equal data, the best first: one that would accept writes, on a host in service, not the outgoing primary, of the lowest
- * `replica-priority`, in the outgoing primary's zone, named by the configuration.
+ * Orders candidates with equal data, the best first: one that would accept writes, whose data the others can load, on a
+ * host in service, not the outgoing primary, of the lowest `replica-priority`, in the outgoing primary's zone, named by
+ * the configuration.
  */
 export function rank<C extends Candidate>(
   candidates: readonly C[],
@@ -107,6 +129,7 @@ export function rank<C extends Candidate>(
   const rankOf = (one: C): readonly number[] =>
     [
       one.report?.refuses === undefined,
+      olderThan(one, candidates) === undefined,
       one.inService,
       one.node !== outgoing,
       -one.priority,

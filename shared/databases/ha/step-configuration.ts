@@ -6,6 +6,8 @@ import { predatesRestore, hasDiverged } from "./data-position.ts";
 import type { Assignment } from "./desired-replication-role.ts";
 import type { Action, Configuration, Event, Failure, Step } from "./step-types.ts";
 import { BACKOFF_MS, POLL_MS, RETRY_MS, RETURN_MS } from "./timing.ts";
+import { isLoading } from "./readiness.ts";
+import { syncPermissionOf } from "./step-sync-permission.ts";
 
 /** After this many starts without being configured, the configuration is assumed to crash the process. */
 const STARTS_MAX = 3;
@@ -21,7 +23,7 @@ export function configure(now: Step): void {
   const record = registry.masters.get(assignment?.replicaset ?? "");
   disconnectFormerWriters(now, record);
   if (state.running["data"] !== undefined) return;
-  const { term, begun, began, writer } = record ?? {};
+  const { term, begun, began, writer, readiness } = record ?? {};
   const inputs = [
     assignment?.version,
     registry.level,
@@ -31,6 +33,7 @@ export function configure(now: Step): void {
     begun,
     began?.at,
     writer?.term,
+    readiness?.quorum,
     local.promoted?.term,
   ].join();
   if (`${inputs}${now.resyncRequest}` !== config.inputs) {
@@ -60,6 +63,7 @@ export function recordConfiguration({ state, assignment, nowMs, resyncRequest }:
     dueIn(0);
   }
   if (event.type === "probe" && event.value?.diverged === true && report?.diverged !== true) dueIn(0);
+  if (event.type === "probe" && event.value && isLoading(report) && !isLoading(event.value)) dueIn(0);
   if (!("startedMs" in event) || event.type !== state.running["data"]?.type) return;
   if (event.failure !== undefined) {
     // The process has survived being configured with the accepted options.
@@ -73,6 +77,8 @@ export function recordConfiguration({ state, assignment, nowMs, resyncRequest }:
   config.failures = 0;
   if (event.type === "configure") {
     const { version: applied, master, hasSource = false } = event.assignment;
+    // A restarted replica's report prompts the check of its primary's version.
+    if (config.starts > 0 && event.sync === "unchanged") state.probeAtMs = nowMs;
     Object.assign(config, { applied, starts: 0, rejected: null, error: null, divergence: null });
     dueIn(event.upstream === master || hasSource ? BACKOFF_MS : RETRY_MS);
   } else if (event.type === "resync") {
@@ -94,6 +100,7 @@ function recordFailure(
   { name, message }: Failure,
   { version, isResyncRequested }: { readonly version: number; readonly isResyncRequested: boolean },
 ): number {
+  if (name === "StillLoading") return RETRY_MS;
   if (name !== "Diverged" || !isResyncRequested) config.error = message;
   if (name === "Diverged") {
     config.divergence = { reason: message, isNew: true };
@@ -118,7 +125,7 @@ function nextWork(now: Step, assignment: Assignment, record: Primary | undefined
   if (assignment.hasSource === true)
     return isRequested
       ? { type: "resync", reason: resyncRequest, primary, isRequested }
-      : { type: "configure", assignment, upstream: local.uuid, fallback: null };
+      : { type: "configure", assignment, upstream: local.uuid, fallback: null, sync: "granted" };
   if (record?.restore !== undefined && !assignment.isOff) {
     if (predatesRestore(record, local.generation))
       return replaceData(now, assignment, record, record.restore);
@@ -152,7 +159,7 @@ function nextWork(now: Step, assignment: Assignment, record: Primary | undefined
     };
   // Rejected options must not block a start or a change of primary.
   const fallback = rejected?.version === version && local.applied !== version ? local.applied : null;
-  return { type: "configure", assignment, upstream, fallback };
+  return { type: "configure", assignment, upstream, fallback, sync: syncPermissionOf(now, upstream) };
 }
 
 /** Whether following a new primary would silently discard writes that may have been acknowledged. */

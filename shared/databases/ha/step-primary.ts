@@ -1,13 +1,10 @@
-import { ENGINES } from "#shared/model/engine-kinds.ts";
-import type { EngineReport, Position } from "#shared/model/engine-status.ts";
-import { shareHistory } from "#shared/model/replication-positions.ts";
-import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
+import type { Position } from "#shared/model/engine-status.ts";
 import { isPositionExact } from "./data-position.ts";
 import { reasonField, type Held, type SetTerm } from "./desired-replication-role.ts";
-import { hasCaughtUp } from "./promotion-candidates.ts";
+import { announceReplicas, hasOlderReplica, recordReplica } from "./step-replicas.ts";
 import { adaptLeaseLength, announceLease, recordLeaseLength } from "./step-lease-length.ts";
 import type { Event, State, Step, Tenure } from "./step-types.ts";
-import { LAG_MS, POLL_MS, PROMOTION_MS, RETRY_MS, STABLE_MS, WRITE_ERROR_MS } from "./timing.ts";
+import { POLL_MS, PROMOTION_MS, RETRY_MS, STABLE_MS, WRITE_ERROR_MS } from "./timing.ts";
 
 /** The first rules level at which the registry records the writer and its in-sync replicas. */
 const ANNOUNCEMENTS_LEVEL = 3;
@@ -46,14 +43,8 @@ export function recordTenure(now: Step, event: Event): void {
   if (tenure === null || ("held" in event && event.held.term !== tenure.held.term)) return;
   recordLeaseLength(now, tenure, event);
   if (event.type === "started" || event.type === "exited") tenure.renewAtMs = nowMs;
-  else if (event.type === "queryPeer") {
-    if (
-      tenure.caughtUpMs !== null &&
-      event.own !== null &&
-      hasCaughtUp(now.engine, event.value ?? null, event.own)
-    )
-      tenure.caughtUpMs = { ...tenure.caughtUpMs, [event.node]: nowMs };
-  } else if ("held" in event) recordLease(now, tenure, event);
+  else if (event.type === "queryPeer") recordReplica(now, tenure, event);
+  else if ("held" in event) recordLease(now, tenure, event);
 }
 
 export function wasPromoted({ local: { promoted } }: Step, { replicaset, term }: SetTerm): boolean {
@@ -181,7 +172,10 @@ function serve(now: Step, held: Held, tenure: Tenure): void {
     start({ type: "submit", command: { type: "master.writes", replicaset, term } });
   const own = state.reportMs >= tenure.sinceMs ? state.report : null;
   if (own?.takesWrites !== true) return;
-  if (record !== undefined) announceInSync(now, record, tenure, own);
+  if (record !== undefined) announceReplicas(now, record, tenure, own);
+  const mayMove = record !== undefined && registry.cluster?.settings.automaticFailover !== false;
+  if (mayMove && now.events.some(({ type }) => type === "probe") && hasOlderReplica(now, record, own))
+    start({ type: "handOver", reason: "a replica runs an older version, which cannot load its data" });
   // A full disk is no crash, so the role moves only to a replica that is ready. Full memory does not move it: every
   // replica holds the same data, and would refuse writes too.
   if (own.refuses === undefined) tenure.refusesSinceMs = null;
@@ -192,32 +186,4 @@ function serve(now: Step, held: Held, tenure: Tenure): void {
     if (isLasting && mayHelp && start({ type: "handOver", reason: tenure.error }))
       tenure.refusesSinceMs = nowMs;
   }
-}
-
-/** Records in the registry which replicas are in sync, and so could replace the primary. */
-function announceInSync(now: Step, record: Primary, tenure: Tenure, own: EngineReport): void {
-  const { state, nowMs, start } = now;
-  const { replicaset, term } = record;
-  const among = [...(now.assignment?.others ?? [])];
-  // The replicas that were in sync with the previous primary get time to prove that they still are.
-  const caughtUpMs = (tenure.caughtUpMs ??= Object.fromEntries(
-    (record.synced ?? among).map((node) => [node, nowMs]),
-  ));
-  // A replica is classified as of its last query, so that a stall of this host does not count as lag.
-  const askedMs = (node: string): number => state.peers[node]?.askedMs ?? -Infinity;
-  const nodes = among.filter(
-    (node) => node in caughtUpMs && (state.peers[node]?.respondedMs ?? 0) - (caughtUpMs[node] ?? 0) <= LAG_MS,
-  );
-  for (const node of among) {
-    const hadAll = (caughtUpMs[node] ?? -Infinity) >= askedMs(node);
-    if (state.reportMs - askedMs(node) > (hadAll ? POLL_MS : 0)) start({ type: "queryPeer", node, own });
-  }
-  // From this position, Redis replicas learn which replication id belongs to the term.
-  const { comparator } = ENGINES[now.engine];
-  const isRecorded = record.began !== undefined && shareHistory(comparator, own.position, record.began.at);
-  const needsStart = !comparator.survivesCrash && comparator.progress(own.position) > 0 && !isRecorded;
-  if (!needsStart && JSON.stringify([nodes, among]) === JSON.stringify([record.synced, record.among])) return;
-  tenure.announced = [...new Set([...tenure.announced, ...among])];
-  const began = needsStart && { began: own.position };
-  start({ type: "submit", command: { type: "master.synced", replicaset, term, nodes, among, ...began } });
 }

@@ -3,6 +3,7 @@ import type { EngineReport, Generation, Position } from "#shared/model/engine-st
 import type { Command } from "#shared/registry/command-catalog.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { Assignment, Held, PrimaryRole, SetTerm } from "./desired-replication-role.ts";
+import type { SyncPermission } from "#shared/databases/desired-state.ts";
 
 export type Phase =
   | "unassigned"
@@ -58,10 +59,15 @@ export interface Actions {
   /** Stops writes for certain, by force if the database is hung. Returns its final position, if known. */
   fence(params: { term: number; isHung: boolean }): Position | null;
   handOver(params: { reason: string }): void;
-  restart(params: object): void;
+  restart(params: { reason: string }): void;
   disconnectWriters(params: object): void;
   /** `fallback`: an accepted configuration version whose options are applied first. */
-  configure(params: { assignment: Assignment; upstream: string; fallback: number | null }): void;
+  configure(params: {
+    assignment: Assignment;
+    upstream: string;
+    fallback: number | null;
+    sync: SyncPermission;
+  }): void;
   /** Loads the data for status reports. Returns a conflict that keeps a new replica set from starting. */
   load(params: { assignment: Assignment; status: string }): string | null;
   /** Stops replicating data that a restore has replaced. Fails with `Diverged` once a resync is possible. */
@@ -170,7 +176,13 @@ export interface State {
   peers: Readonly<
     Record<
       string,
-      { readonly askedMs: number; readonly respondedMs: number; readonly report: EngineReport | null }
+      {
+        readonly askedMs: number;
+        readonly respondedMs: number;
+        readonly report: EngineReport | null;
+        /** This primary's report at the time of the query. */
+        readonly own: EngineReport | null;
+      }
     >
   >;
   tenure: Tenure | null;

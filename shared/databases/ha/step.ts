@@ -2,6 +2,7 @@ import { configure, recordConfiguration } from "./step-configuration.ts";
 import { actAsPrimary, recordTenure, wasPromoted } from "./step-primary.ts";
 import type { Action, Event, Observation, Phase, State, Step } from "./step-types.ts";
 import { BACKOFF_MS, POLL_MS, RETRY_MS, STALL_MS } from "./timing.ts";
+import { hasSyncPermissionChanged, watchUpstream } from "./step-sync-permission.ts";
 
 // A host's decisions about one of its databases. The leader names the primary (primary-decisions.ts), the host obeys
 // here, and the engine enforces the lease.
@@ -74,9 +75,12 @@ export function step(before: Readonly<State>, observation: Observation): Decisio
     recordConfiguration(now, event);
     recordTenure(now, event);
     record(now, event);
+    if (event.type === "queryPeer" && hasSyncPermissionChanged(now, event.node))
+      state.config.dueMs = Math.min(state.config.dueMs, now.nowMs);
   }
   configure(now);
   actAsPrimary(now);
+  watchUpstream(now);
   monitor(now);
   const [phase, reason] = phaseOf(now);
   state.phase = phase;
@@ -101,7 +105,7 @@ function record({ state, nowMs }: Step, event: Event): void {
   if (type === "queryPeer")
     state.peers = {
       ...state.peers,
-      [event.node]: { askedMs: startedMs, respondedMs: nowMs, report: event.value ?? null },
+      [event.node]: { askedMs: startedMs, respondedMs: nowMs, report: event.value ?? null, own: event.own },
     };
   if (type === "probe" && event.value !== undefined)
     [state.report, state.reportMs] = [event.value, startedMs];
@@ -115,9 +119,12 @@ function record({ state, nowMs }: Step, event: Event): void {
 }
 
 /** Polls the database, and restarts it if it hangs. One that uses CPU time, as when loading data, is left alone. */
-function monitor({ state, nowMs, start, isDue }: Step): void {
+function monitor({ state, nowMs, events, isManaged, start, isDue }: Step): void {
   if (isDue(state.probeAtMs) && start({ type: "probe" })) state.probeAtMs = nowMs + POLL_MS;
-  if (state.silence?.isRestartable === true && state.silence.idleMs >= STALL_MS) start({ type: "restart" });
+  if (state.silence?.isRestartable === true && state.silence.idleMs >= STALL_MS)
+    start({ type: "restart", reason: "it hangs" });
+  if (isManaged && events.some((event) => event.type === "probe" && event.value?.isEmptied === true))
+    start({ type: "restart", reason: "a failed sync has emptied it, and its files still have the data" });
 }
 
 function phaseOf(now: Step): [Phase, reason: string] {

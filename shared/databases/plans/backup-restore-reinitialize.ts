@@ -50,7 +50,7 @@ export const RestoreSpec = Type.Object({
   dump: Type.Optional(DumpLocation),
 });
 
-const COPY_MS_MAX = 6 * 3_600_000;
+export const COPY_MS_MAX = 6 * 3_600_000;
 
 export function reinitializeJobSpec(peer: string, params: ReinitializeParams): JobSpec {
   return singleTaskJob("DATABASE_RENEW", REINITIALIZE_TASK, peer, { ...params });

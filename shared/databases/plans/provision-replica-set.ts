@@ -21,12 +21,16 @@ import {
   HOST_TASK,
   DROP_TASK,
   JOIN_TASK,
+  READY_TASK,
   JoinTaskParams,
   type HostedDatabase,
 } from "./provisioning-tasks.ts";
 import { NODE_PORTS, portFor, portOf, SET_PORTS, usedPorts } from "./port-allocation.ts";
 import { byFewestPrimaries, hostsFor, replicaNameOn } from "./replica-placement.ts";
 import { SHARDING_ROLES_SINCE } from "#shared/registry/records/sharding.ts";
+import { READINESS_SINCE } from "#shared/databases/ha/readiness.ts";
+import { COPY_MS_MAX } from "./backup-restore-reinitialize.ts";
+import { oldestFirst } from "./engine-versions.ts";
 
 // Plans the creation, scaling and deletion of a named replica set.
 
@@ -83,7 +87,7 @@ export function createDatabaseSteps(
       `the replicas need ${copies.length} different racks, but the eligible hosts span only ${racks}; add hosts in other racks or request fewer replicas`,
     );
   // The first node becomes the primary.
-  const hosts = byFewestPrimaries(view.registry, found.hosts);
+  const hosts = oldestFirst(view, engine, byFewestPrimaries(view.registry, found.hosts));
   const nodes = hosts.map(({ peer }, i) => ({ uuid: copies[i] ?? "", peer, port: own }));
   const steps: StepSpec[] = [
     hostStep(view.registry, { name, engine }, nodes),
@@ -114,7 +118,7 @@ export interface PlacedSet {
   readonly places: ReadonlyMap<string, NodeLocation>;
 }
 
-/** Plans scaling to `count` replicas. The primary stays; those on lost or out-of-service hosts go first. */
+/** Plans scaling to `count` replicas. The primary stays; those that are lost, out of service or not ready go first. */
 export function scaleSteps(
   view: ClusterView,
   { set, places }: PlacedSet,
@@ -140,7 +144,8 @@ export function scaleSteps(
   const rankOf = ({ uuid, place }: (typeof nodes)[number]): number => {
     if (uuid === primary) return 0;
     const host = registry.members.get(place?.peer ?? "");
-    return host === undefined || whyUnschedulable(view, host) !== null ? 2 : 1;
+    if (host === undefined || whyUnschedulable(view, host) !== null) return 3;
+    return registry.masters.get(replicaset)?.readiness?.ready.includes(uuid) === false ? 2 : 1;
   };
   const retained = nodes
     .filter(({ uuid }) => !lost.includes(uuid))
@@ -171,6 +176,7 @@ export function scaleSteps(
       ...(left.length === 0
         ? []
         : [dropStep(left.map(({ uuid, place }) => ({ uuid, peer: place?.peer ?? "" })))]),
+      ...readySteps(registry, added),
     ],
     log: [
       ...found.hosts.map((host) => `adding a replica of ${name} on ${host.name}`),
@@ -249,6 +255,12 @@ function hostStep(
     params: { uuid, name: replicaNameOn(registry.members.get(peer), name), engine, port },
   }));
   return { do: "hosts", work: HOST_TASK, timeout_ms: START_MS_MAX, tasks };
+}
+
+function readySteps({ level }: Readonly<RegistryState>, nodes: JoinTaskParams["nodes"]): StepSpec[] {
+  if (level < READINESS_SINCE || nodes.length === 0) return [];
+  const tasks = nodes.map(({ uuid: node, peer }) => ({ peer, params: { node } }));
+  return [{ do: "hosts", work: READY_TASK, timeout_ms: COPY_MS_MAX, tasks }];
 }
 
 function joinStep(set: JoinTaskParams, peer: MemberId): StepSpec {

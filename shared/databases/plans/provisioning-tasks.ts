@@ -13,6 +13,8 @@ import { ShardingFields } from "#shared/model/sharding.ts";
 export const HOST_TASK = "databases.host";
 export const DROP_TASK = "databases.drop";
 export const JOIN_TASK = "databases.join";
+/** The host task that waits until its replica is ready. */
+export const READY_TASK = "databases.await_ready";
 
 const Port = Type.Integer({ minimum: 1, maximum: 65_535 });
 

@@ -9,6 +9,7 @@ import { parseMemorySize } from "#shared/databases/backup-policy.ts";
 import { compareRanks } from "#shared/databases/ha/replica-set-view.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
+import { versionCheck } from "./engine-versions.ts";
 import { HOST_TASK, JOIN_TASK, unfinishedTasks, type JoinTaskParams } from "./provisioning-tasks.ts";
 
 /** Memory needed relative to data size, allowing for copies made while the engine forks or writes. */
@@ -26,7 +27,13 @@ export function hostsFor(
   { count, without = new Set(), ...set }: PlacementRequest,
 ): { readonly hosts: readonly Member[] } | { readonly reasons: readonly string[] } {
   const others = membersByUid(view.registry).filter(({ peer }) => !without.has(peer));
-  const checkedHosts = others.map((host) => ({ host, reason: whyHostIneligible(view, host, set) }));
+  const reasons = new Map(others.map((host) => [host, whyHostIneligible(view, host, set)]));
+  const eligible = others.filter((host) => reasons.get(host) === null).map(({ peer }) => peer);
+  const whyWrongVersion = versionCheck(view, set.engine, { existing: [...without], eligible });
+  const checkedHosts = others.map((host) => ({
+    host,
+    reason: reasons.get(host) ?? whyWrongVersion(host.peer),
+  }));
   const fit = checkedHosts.flatMap(({ host, reason }) => (reason === null ? [host] : []));
   if (fit.length >= count) return { hosts: spread(view, fit, count, [...without]) };
   const why = checkedHosts.flatMap(({ host, reason }) => (reason === null ? [] : [`${host.name} ${reason}`]));

@@ -58,7 +58,12 @@ export function upgradeSteps(
   if (reachable.length === 0)
     return refused(`upgrade the database ${name}`, "none of the database's hosts is responding");
   const left = reachable.filter(({ uuid }) => !done.includes(uuid));
-  const replicas = left.filter(({ uuid }) => uuid !== writer);
+  const ready = view.registry.masters.get(replicaset)?.readiness?.ready;
+  const isReady = ({ uuid }: { readonly uuid: string }): boolean => ready?.includes(uuid) !== false;
+  // Restarting a replica that is not ready costs the database nothing, and may be what that replica needs.
+  const replicas = left
+    .filter(({ uuid }) => uuid !== writer)
+    .toSorted((a, b) => Number(isReady(a)) - Number(isReady(b)));
   const next = replicas.length > 0 ? replicas : left;
   const warning = whyWritesStop(view, placed, reachable);
   const steps = next.map(({ uuid: node, peer }): StepSpec => {
@@ -78,7 +83,12 @@ export function upgradeSteps(
   });
   const unreachable =
     done.length > 0 ? [] : all.filter((replica) => !reachable.some(({ uuid }) => uuid === replica.uuid));
-  const log = unreachable.map(({ node }) => `${node.hostname} is not responding; skipping its replica`);
+  const log = [
+    ...unreachable.map(({ node }) => `${node.hostname} is not responding; skipping its replica`),
+    ...replicas
+      .filter((replica) => !replica.off && !isReady(replica))
+      .map(({ node }) => `the replica on ${node.hostname} is not in sync; the others' restarts wait for it`),
+  ];
   if (left.length > next.length) {
     // Plan the rest of the upgrade later, since the primary may have changed by then.
     const order = {

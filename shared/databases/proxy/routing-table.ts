@@ -1,6 +1,6 @@
 import { portOf } from "#shared/databases/plans/port-allocation.ts";
 import { PORT_USERS_LEVEL } from "#shared/databases/proxy-user-variants.ts";
-import { confirmsAtPort, majorityOf } from "#shared/databases/ha/write-quorum.ts";
+import { confirmsAtPort, readyMajorityOf } from "#shared/databases/ha/write-quorum.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { furtherLoginsOf, loginOf } from "#shared/databases/logins.ts";
 import { replicaTrustOf } from "#shared/databases/tls.ts";
@@ -64,7 +64,7 @@ export function routesOf(state: Readonly<RegistryState>, context: RoutingContext
       // Until its cut-over, a database can be read at its port. Redis refuses writes as a replica.
       if (set.source !== undefined) return { safe: null, target: reads().target ?? targetOf(master) };
       if (!isRedis || !confirmsAtPort(applied, set)) return { safe: null };
-      const replicas = majorityOf(set.nodes.filter(({ off }) => !off).length) - 1;
+      const replicas = readyMajorityOf(set, state.masters.get(replicaset)) - 1;
       const peers = advertised.replicas.map((node) => ({ ...targetOf(node), login: loginAt(node) }));
       return { safe: { replicas, login: loginAt(master) }, ...(hasPortUsers && { peers }), ...variants() };
     };
@@ -90,7 +90,7 @@ export function routesOf(state: Readonly<RegistryState>, context: RoutingContext
 }
 
 /**
- * Picks this host's read replica: the local one, else an in-sync one by hash to spread load. Never picks one that is
+ * Picks this host's read replica: the local one, else a ready one by hash to spread load. Never picks one that is
  * being promoted.
  */
 function readReplicaOf(
@@ -105,8 +105,9 @@ function readReplicaOf(
     readonly self: MemberId;
   },
 ): AdvertisedNode | undefined {
+  const ready = record?.readiness?.ready ?? record?.synced;
   const following = replicas.filter(
-    ({ uuid, isUp }) => isUp && uuid !== record?.node && record?.synced?.includes(uuid) !== false,
+    ({ uuid, isUp }) => isUp && uuid !== record?.node && ready?.includes(uuid) !== false,
   );
   const rankOf = (node: AdvertisedNode): number => (isHere(node) ? -1 : fnv1a52(`${self} ${node.uuid}`));
   return following.toSorted((a, b) => rankOf(a) - rankOf(b))[0];

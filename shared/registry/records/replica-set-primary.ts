@@ -14,6 +14,16 @@ const RoleChange = Type.Object({
 });
 export type RoleChange = Readonly<Static<typeof RoleChange>>;
 
+/** The replicas' state according to the primary's agent. See `whyNotReady`. */
+export const Readiness = Type.Object({
+  ready: Type.Array(Id, { maxItems: REPLICA_SET_NODES_MAX }),
+  /** The replicas that were added to the set and have never been ready. */
+  joining: Type.Array(Id, { maxItems: REPLICA_SET_NODES_MAX }),
+  /** An upper bound on a `safe` set's write quorum, so that adding replicas raises it only once they are ready. */
+  quorum: Type.Optional(Type.Integer({ minimum: 1, maximum: REPLICA_SET_NODES_MAX })),
+});
+export type Readiness = Readonly<Static<typeof Readiness>>;
+
 /**
  * Records which node of a replica set may accept writes, following the applied configuration and failovers. A new
  * primary may start only after the previous one has confirmed that it stopped writing, or its lease has expired.
@@ -51,6 +61,8 @@ export const Primary = Type.Object({
    * releases its role.
    */
   among: Type.Optional(Type.Array(Id, { maxItems: REPLICA_SET_NODES_MAX })),
+  /** Absent before rules level 5, and until a first or restored primary has reported. */
+  readiness: Type.Optional(Readiness),
   /**
    * For engines that do not track which primary wrote a replica's data: the primary's position shortly after promotion,
    * and its predecessor.

@@ -10,7 +10,7 @@ import {
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { detectedNode } from "#shared/registry/queries/database-nodes.ts";
 import { Count, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
-import type { Primary, RoleChange } from "#shared/registry/records/replica-set-primary.ts";
+import { Readiness, type Primary, type RoleChange } from "#shared/registry/records/replica-set-primary.ts";
 import { done, refuse, recordSet, type Refused, type Touched } from "./result-types.ts";
 import { newSince, ruleSince } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -109,6 +109,7 @@ const grant = ruleSince(
       ...historyWith(existing, { at, node, event: "elected", reason }),
       ...(existing === undefined ? {} : inheritSyncState(existing, node)),
       ...(existing?.writer === undefined ? {} : { writer: existing.writer }),
+      ...(existing?.readiness && restore?.awaited !== true && { readiness: existing.readiness }),
       ...(restore === undefined ? {} : restored(restore)),
     };
     return done([put(state, { ...granted, version }), ...stageNewPrimary(state, replicaset, former, node)]);
@@ -145,14 +146,16 @@ const synced = ruleSince(
     nodes: Nodes,
     among: Nodes,
     began: Type.Optional(Type.String({ maxLength: POSITION_CHARS_MAX })),
+    readiness: newSince(5, Type.Optional(Readiness)),
   },
-  (state, { replicaset, term, nodes, among, began }) => {
+  (state, { replicaset, term, nodes, among, began, readiness }) => {
     const existing = state.masters.get(replicaset);
     if (existing?.term !== term || existing.node === null) return staleTerm(replicaset);
     const others = (named: readonly string[]) => [...new Set(named)].filter((node) => node !== existing.node);
     const reported = {
       synced: others(nodes),
       among: others(among),
+      ...(readiness && { readiness }),
       ...(began === undefined ? {} : { began: { at: began, after: existing.former } }),
     };
     return done([put(state, { ...existing, ...reported })]);

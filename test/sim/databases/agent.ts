@@ -136,9 +136,11 @@ export class Agent extends AgentProcess {
     const { machines, nowMs: askedMs } = this.cluster.world;
     const machine = machines.find((one) => one.peer === peer) as Machine;
     const { engine } = machine;
+    const isLoading = engine?.isLoading;
     const data = [...(engine?.data ?? [])];
     const statuses = await this.#reports.of(peer);
-    if (statuses[0]?.report && engine !== null) this.#reported.set(peer, { machine, engine, data, askedMs });
+    if (statuses[0]?.report && engine !== null && !isLoading)
+      this.#reported.set(peer, { machine, engine, data, askedMs });
     else this.#reported.delete(peer);
     return statuses;
   }

@@ -87,6 +87,11 @@ export const FAULTS = {
 
   "database crash": (_sim, machine) => machine.killEngine(),
 
+  "newer engine"(sim, machine) {
+    machine.hasNewerEngine = true;
+    return sim.world.prng.chance(0.5) ? cutPower(sim, machine) : machine.killEngine();
+  },
+
   "agent crash"(sim, machine) {
     sim.killAgent(machine);
     return () => sim.startAgent(machine);

@@ -13,6 +13,8 @@ const AVAILABLE_MS = 1500;
 const DELIVERY_MS = 100;
 /** After a new data file, a full disk or a missed term, a restarted Redis cannot determine which writes of this last period it has. */
 const UNCERTAIN_MS = 1000;
+/** A replica that an unreadable sync has emptied gets its data back within this time, if its agent runs. */
+const RELOAD_MS = 10_000;
 
 /** A database's true data at the time of a status request. */
 export interface Testimony {
@@ -26,6 +28,7 @@ export interface Testimony {
  * Checks what the manual promises, from the true state of the databases:
  *
  * - No two databases accept writes at once, and one that cannot is not elected again and again.
+ * - A primary with a newer data format leaves the other replicas their data.
  * - `safe` loses no acknowledged write.
  * - `fast` loses none in a switchover, and in a failover none that an eligible replica has which is available or has reported.
  */
@@ -44,6 +47,9 @@ export class Oracle {
   readonly #dataFiles = new Set<unknown>([undefined]);
   readonly #startedMs = new Map<EngineProcess | null, number>();
   readonly #availableSinceMs = new Map<Machine, number>();
+  /** When each machine's database was last loading, and when it last had its data or no agent to reload it. */
+  readonly #loadingMs = new Map<Machine, number>();
+  readonly #intactMs = new Map<Machine, number>();
   /** The process of each promotion that failed on unconfirmed writes. */
   readonly #stuck: EngineProcess[] = [];
   /** The writes that the next primary may lack. */
@@ -74,6 +80,7 @@ export class Oracle {
     for (const machine of machines)
       if (!this.#isAvailable(machine)) this.#availableSinceMs.set(machine, nowMs);
     for (const { engine } of machines) if (!this.#startedMs.has(engine)) this.#startedMs.set(engine, nowMs);
+    for (const machine of machines) this.#observeData(machine);
     for (const { disk } of machines) {
       const [aof, dump] = [AOF_NAME, DUMP_NAME].map((name) => disk.files.get(`${WORK_DIR}/${name}`));
       const file = aof ?? dump;
@@ -119,7 +126,16 @@ export class Oracle {
       this.#countStuckPromotion(by?.machine.engine ?? null);
     if (command.type !== "master.grant" || before === undefined) return;
     if (before.restore?.awaited === true) this.#expectBackup();
-    else if (!this.#isSafe) this.#excuseUnavailable(before, by);
+    else if (!this.#isSafe) this.#excuseUnavailable(before, command.node, by);
+  }
+
+  #observeData(machine: Machine): void {
+    const { nowMs } = this.#cluster.world;
+    const { isLoading = false, isEmptied = false } = machine.engine ?? {};
+    if (isLoading || isEmptied) this.#loadingMs.set(machine, nowMs);
+    if (!isEmptied || !this.#isAvailable(machine)) this.#intactMs.set(machine, nowMs);
+    else if (nowMs - (this.#intactMs.get(machine) ?? 0) > RELOAD_MS)
+      this.fail(`emptied replica: ${machine.name} has lost its data to a sync that it cannot read`);
   }
 
   #countStuckPromotion(engine: EngineProcess | null): void {
@@ -135,14 +151,19 @@ export class Oracle {
     this.#excused.clear();
   }
 
-  #excuseUnavailable(record: Primary, elector: Agent | undefined): void {
+  #excuseUnavailable(record: Primary, node: string, elector: Agent | undefined): void {
     const { machines, nowMs } = this.#cluster.world;
     // Replication may still deliver writes after the election has read a replica's position.
     const sinceMs = Math.min(nowMs - AVAILABLE_MS, Math.max(this.#vacantSinceMs, nowMs - 5000));
+    // A replica that has kept running takes over at once. One that has restarted waits for those that are loading.
+    const elected = machines.find(({ name }) => name === node)?.engine ?? null;
+    const waitsForLoads = (this.#startedMs.get(elected) ?? 0) > this.#lastAcknowledgedMs;
     // No replica was available to a leader that decided while it was cut off.
     const available = (elector === this.#cluster.leader ? machines : []).flatMap((machine) => {
       const { engine, lagsUntilMs } = machine;
-      const isAvailable = Math.max(this.#availableSinceMs.get(machine) ?? 0, lagsUntilMs) < sinceMs;
+      const loadingMs = waitsForLoads ? 0 : (this.#loadingMs.get(machine) ?? 0);
+      const isAvailable =
+        Math.max(this.#availableSinceMs.get(machine) ?? 0, lagsUntilMs, loadingMs) < sinceMs;
       return engine !== null && isAvailable ? [{ machine, engine, data: engine.data }] : [];
     });
     // Interrupted replication can resume between a report and the grant. No election could know of those writes.

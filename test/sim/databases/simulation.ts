@@ -1,4 +1,4 @@
-import { majorityOf } from "#shared/databases/ha/write-quorum.ts";
+import { readyMajorityOf } from "#shared/databases/ha/write-quorum.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -15,6 +15,10 @@ const FAULTS_MAX = 6;
 const FAULT_MS_MAX = 20_000;
 /** Covers the longest backoff of a restart, an election and a reconciliation in a row. */
 const RECOVERY_MS_MAX = 180_000;
+/** How many loads, transfers and rewrites a recovery may need in a row. */
+const COPIES_MAX = 12;
+/** How often the operator reads the status once the faults are over. */
+const STATUS_EVERY_MS = 20_000;
 /** How long one primary must keep acknowledging writes for the set to count as recovered. */
 const STEADY_MS = 2000;
 
@@ -25,8 +29,9 @@ export class FailoverSimulation implements Disposable {
   readonly world: World;
   readonly cluster: Cluster;
   readonly oracle: Oracle;
-  /** The machines with a database. */
-  readonly members: readonly Machine[];
+  /** The machines with a database, and those of them that are in the replica set so far. */
+  readonly databases: readonly Machine[];
+  members: readonly Machine[];
   hasRestored = false;
   readonly #registries = new Map<Machine, RegistryState>();
   readonly #writeBytes: number;
@@ -48,12 +53,15 @@ export class FailoverSimulation implements Disposable {
       [5, 5],
     ] as const);
     this.world = world;
-    this.members = Array.from({ length: hosts }, () => world.addMachine()).slice(0, replicas);
+    this.databases = Array.from({ length: hosts }, () => world.addMachine()).slice(0, replicas);
+    this.members = this.databases.slice(0, replicas > 2 && world.prng.chance(0.15) ? -2 : undefined);
     this.#writeBytes = world.prng.pick([70, 200, 5000]);
-    if (this.durability === "safe") world.proxyQuorum = majorityOf(replicas);
     this.cluster = new Cluster(world, this.#initialRegistry());
     this.oracle = new Oracle(this.cluster, this.durability === "safe");
-    this.cluster.onCommit = (command, by) => this.oracle.onCommit(command, by);
+    this.cluster.onCommit = (command, by) => {
+      this.oracle.onCommit(command, by);
+      this.#updateProxy();
+    };
     const snapshot = encodeState(this.cluster.committed);
     for (const machine of world.machines) this.#registries.set(machine, decodeState(snapshot));
     world.record(`${this.engine}, ${this.durability}, ${replicas} replicas on ${hosts} hosts`);
@@ -74,8 +82,13 @@ export class FailoverSimulation implements Disposable {
       this.members.every(({ engine }) => engine?.isProvisioned === true),
     );
     this.#writeChance = 0.5;
-    await this.#require("no first write", () => this.oracle.acknowledged.size > 0);
+    await this.#require("no first write", () => this.oracle.acknowledged.size > 0 && this.cluster.committed.masters.get(SET)?.synced !== undefined);
+    world.copyMsMax = world.prng.chance(0.1) ? 25_000 : world.prng.pick([0, 2000]);
+    for (const machine of this.members) machine.hasNewerEngine = world.prng.chance(0.1);
+    world.record(`copies take up to ${world.copyMsMax} ms`);
+    this.#addReplicas();
     await this.#injectFaults();
+    this.#upgradeOnRequest();
     await this.#checkRecovery();
     return this.oracle.violations;
   }
@@ -90,7 +103,7 @@ export class FailoverSimulation implements Disposable {
     const agent = new Agent(machine, this.cluster, this.#registries.get(machine) as RegistryState);
     this.cluster.agents.set(machine, agent);
     this.world.record(`${machine.name} starts its agent`);
-    if (this.members.includes(machine)) void agent.startDatabase(this.engine);
+    if (this.databases.includes(machine)) void agent.startDatabase(this.engine);
   }
 
   killAgent(machine: Machine): void {
@@ -104,15 +117,30 @@ export class FailoverSimulation implements Disposable {
 
   #initialRegistry(): RegistryState {
     return withReplicaSet(
-      this.members.map(({ name }) => name),
+      this.databases.map(({ name }) => name),
       {
         hosts: this.world.machines.length,
-        level: 4,
+        level: 5,
         engine: this.engine,
         nodeOf: (uuid) => ({ uri: `${uuid}:${PORT}`, user: "shop:secret", repl_user: "replicator:secret" }),
-        set: { promise: this.durability, port: PORT + 1 },
+        set: { promise: this.durability, port: PORT + 1, nodes: this.members.map(({ name }, n) => ({ uuid: name, master: n === 0 })) },
       },
     ).state;
+  }
+
+  #updateProxy(): void {
+    const { replicaSets, masters } = this.cluster.committed;
+    const set = replicaSets.get(SET);
+    if (set?.promise === "safe") this.world.proxyQuorum = readyMajorityOf(set, masters.get(SET));
+  }
+
+  /** Some sets grow just before the faults, which then strike while the new replicas sync. */
+  #addReplicas(): void {
+    if (this.members.length === this.databases.length) return;
+    this.members = this.databases;
+    const nodes = this.members.map((machine) => ({ uuid: machine.name, master: machine === this.primary }));
+    this.cluster.operate({ type: "replicaset.update", uuid: SET, nodes });
+    this.cluster.operate({ type: "config.apply" });
   }
 
   /** Clients write to whichever database accepts writes, so they also find one that should not. */
@@ -158,6 +186,20 @@ export class FailoverSimulation implements Disposable {
     await this.#until(this.#faultsEndMs - world.nowMs + 1, () => false);
   }
 
+  /** The operator installs the newer engine only where a replica's status asks for it. */
+  #upgradeOnRequest(): void {
+    this.world.schedule.after(STATUS_EVERY_MS, () => {
+      this.#upgradeOnRequest();
+      for (const [machine, agent] of this.cluster.agents)
+        void agent.statuses().then(([status]) => {
+          if (status?.error?.includes("muster databases upgrade") !== true) return;
+          this.world.record(`the operator upgrades ${machine.name}: ${status.error}`);
+          machine.hasNewerEngine = true;
+          machine.killEngine();
+        });
+    });
+  }
+
   async #checkRecovery(): Promise<void> {
     const { world, cluster } = this;
     let steady = { term: -1, sinceMs: 0 };
@@ -180,7 +222,7 @@ export class FailoverSimulation implements Disposable {
   }
 
   async #require(violation: string, holds: () => boolean): Promise<void> {
-    await this.#until(RECOVERY_MS_MAX, holds);
+    await this.#until(RECOVERY_MS_MAX + COPIES_MAX * this.world.copyMsMax, holds);
     if (this.oracle.violations.length > 0 || holds()) return;
     for (const agent of this.cluster.agents.values())
       void agent.statuses().then((statuses) => this.world.record(JSON.stringify(statuses)));

@@ -6,6 +6,7 @@ import {
   Diverged,
   EngineUnreachable,
   RestartRequired,
+  StillLoading,
   rethrowIfUnreachable,
   type Engine,
   type EngineDump,
@@ -27,6 +28,7 @@ import { checkIncludes } from "./config-includes.ts";
 import { isAtOrAfter } from "#shared/model/replication-positions.ts";
 import {
   hasNeverConnected,
+  isLoading,
   isVersionAtLeast,
   primaryOf,
   positionOf,
@@ -77,7 +79,7 @@ import { planStartOptions, type StartOptionPlan } from "./start-options.ts";
 import { DATABASES_OPTION } from "#shared/databases/redis-start-options.ts";
 import { adaptRulesToVersion, usersOf } from "./acl-user-definitions.ts";
 import { SourceLink } from "./source-link.ts";
-import { openSyncGate } from "./sync-gate.ts";
+import { isSyncGateClosed, withSyncPermission } from "./sync-gate.ts";
 
 export { ClusterTls } from "./cluster-tls.ts";
 export { readAccess } from "./connection-credentials.ts";
@@ -171,17 +173,19 @@ export class RedisEngine implements Engine {
     return this.#call(async (database) => {
       const { redis, localState } = database;
       const { configured } = await localState.read();
-      const [info, fenced, options] = await Promise.all([
+      const [info, fenced, options, isSyncPaused] = await Promise.all([
         redis.info(),
         isFenced(redis),
         redis.options(TRACKED_OPTIONS),
+        isSyncGateClosed(redis),
       ]);
       const { start, ...tracked } = await this.#track(redis, info, fenced, options);
       const isConnected = info.get("master_link_status") === "up";
       if (isConnected || (primaryOf(info) === null && !fenced))
         await localState.change({ hasWritten: !isConnected }).catch(() => {});
       // Failures to toggle the append-only file are ignored here, because `configure` retries and reports them.
-      await this.#reconcileAof(database, info).catch(rethrowIfUnreachable);
+      if (!isLoading(info) && tracked.isEmptied !== true)
+        await this.#reconcileAof(database, info).catch(rethrowIfUnreachable);
       await evictUnauthenticated(database, info).catch(rethrowIfUnreachable);
       const refuses = await writeErrorOf(redis, info);
       const pending = this.#pending?.runId === redis.runId ? this.#pending.names : [];
@@ -196,8 +200,9 @@ export class RedisEngine implements Engine {
       const warning = warnings.length === 0 ? null : warnings.join("; ");
       const known = { uuid: this.#uuid, configured, fenced, refuses, warning, start, peers: this.#peers };
       return {
-        ...reportOf(info, known),
+        ...reportOf(info, { ...known, ...tracked }),
         ...tracked,
+        ...(isSyncPaused && { isSyncPaused }),
         ...(this.#connection.hasOperatorTls ? { tls: true } : {}),
         ...(pending.length > 0 && { pendingOptions: [...pending] }),
         ...(this.#otherWriters.length > 0 && { otherWriters: this.#otherWriters }),
@@ -221,11 +226,12 @@ export class RedisEngine implements Engine {
     await this.#tls?.renew(desired.replicaSet);
     return this.#call(async (database) => {
       const effective = this.#connection.hasOperatorTls ? withDirectWrites(desired) : desired;
-      const { user, replUser, replicaSet } = effective;
+      const { user, replicaSet } = effective;
       const { ownUser } = await database.localState.read();
       const { defaults = {}, managesConfigFile = false, locate } = this.#options;
       const options = optionsFor(effective, defaults);
-      const info = await database.redis.info();
+      // This also notes what a restarted Redis has loaded, before any option changes its files.
+      const info = await this.#requireData(database.redis);
       const version = info.get("redis_version") ?? "";
       const previousPasswords =
         desired.previousPasswords?.filter(({ untilMs }) => untilMs > this.#clock.now()) ?? [];
@@ -240,8 +246,6 @@ export class RedisEngine implements Engine {
           "Redis was started without a configuration file and would lose its settings on restart; start it with one",
         );
       const included = managesConfigFile ? null : await checkIncludes(file, locate);
-      // Note what a restarted Redis has loaded before any option changes its files.
-      await this.#track(database.redis, info, await isFenced(database.redis));
       await requirePeerAccess(database, effective, options);
       const running = await this.#setStartOptions(database, options, replicaSet);
       const changed = [...(await setOptions(database, running, this.#appendOnlyFile))];
@@ -250,10 +254,11 @@ export class RedisEngine implements Engine {
         ...(await setUsers(database, users, this.#listedUsers)),
         ...(await setDefaultUser(database, user, options)),
         ...(await this.#sourceLink.configure(database, replicaSet?.source ?? null)),
-        ...(replicaSet?.source ? [] : await openSyncGate(database.redis, replUser)),
         ...((await this.#tls?.apply(database, replicaSet)) ?? []),
         ...(await this.#completeAof(database)),
-        ...(await this.#setPrimary(database, replicaSet)),
+        ...(await withSyncPermission(database.redis, effective, () =>
+          this.#setPrimary(database, replicaSet),
+        )),
       );
       await database.localState.change({ set: replicaSet?.uuid ?? null });
       const { login } = await this.#connection.access();
@@ -286,7 +291,8 @@ export class RedisEngine implements Engine {
       if (alone || isDirty) await this.#save(database).catch(rethrowIfUnreachable);
       if (hasRestarted) return null;
       const info = await database.redis.info();
-      const { start } = await this.#track(database.redis, info, true);
+      const { start, isEmptied } = await this.#track(database.redis, info, true);
+      if (isLoading(info) || isEmptied === true) return null;
       if (start !== null) return start.isAll ? start.position : null;
       return positionOf(info);
     });
@@ -296,6 +302,7 @@ export class RedisEngine implements Engine {
     const { lease } = options;
     return this.#call(async (database) => {
       const { redis } = database;
+      await this.#requireData(redis);
       // An interrupted promotion had reached the position, and has changed the replication id since.
       const { next } = (await database.localState.read()).epochs;
       const isResumed =
@@ -508,7 +515,7 @@ export class RedisEngine implements Engine {
   /** Records the data's term and offset, and returns what Redis cannot report about them itself. */
   async #track(redis: RedisCommands, info: Info, fenced: boolean, options?: Options): Promise<Tracked> {
     const { epochs: before, firstAppending } = await this.#localState.read();
-    const epochs = withCurrentId(before, info, this.#announced);
+    const epochs = isLoading(info) ? before : withCurrentId(before, info, this.#announced);
     // On a full disk the epochs stay in memory.
     if (epochs !== before) await this.#localState.change({ epochs }).catch(() => {});
     return this.#positionTracker.observe({
@@ -518,6 +525,18 @@ export class RedisEngine implements Engine {
       epochs,
       hasUnsavedAof: firstAppending !== null,
     });
+  }
+
+  /** Throws `StillLoading` while Redis does not have its data in memory. */
+  async #requireData(redis: RedisCommands): Promise<Info> {
+    const [info, fenced, options] = await Promise.all([
+      redis.info(),
+      isFenced(redis),
+      redis.options(TRACKED_OPTIONS),
+    ]);
+    const { isEmptied } = await this.#track(redis, info, fenced, options);
+    if (isLoading(info) || isEmptied === true) throw new StillLoading();
+    return info;
   }
 
   /** Assigns the next new replication id to a term. */

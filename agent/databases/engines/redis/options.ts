@@ -74,7 +74,9 @@ export function optionsFor({ cfg, user, replicaSet }: DesiredEngineState, defaul
   return {
     ...defaults,
     // In `safe` mode, a Redis without a replica refuses writes at once instead of waiting for a confirmation.
-    ...(isSafe && replicaSet.peers.length > 0 && { [REPLICAS_NEEDED]: "1", [REPLICA_LAG]: "2" }),
+    ...(isSafe &&
+      replicaSet.peers.length > 0 &&
+      replicaSet.quorum !== 1 && { [REPLICAS_NEEDED]: "1", [REPLICA_LAG]: "2" }),
     ...Object.fromEntries(Object.entries(optionsOf(cfg)).filter(([name]) => !isOverridden(name))),
     ...(isSafe && DURABLE_REDIS_OPTIONS),
     // In protected mode, a Redis whose default user has no password accepts connections from its own host only.

@@ -87,6 +87,7 @@ export function reportOf(
   info: Info,
   known: Pick<EngineReport, "uuid" | "configured"> & {
     readonly fenced: boolean;
+    readonly isEmptied?: true;
     /** Why Redis would reject writes even as an unfenced primary. */
     readonly refuses?: string | null;
     readonly warning?: string | null;
@@ -115,7 +116,7 @@ export function reportOf(
     ...(start === null || start.atMost === null ? {} : { atMost: start.atMost }),
     ...(start?.isAll === true ? { isAll: true } : {}),
     ...(history.length > 0 ? { history: [...new Set(history)] } : {}),
-    ...(isLoading(info) && { history: [] }),
+    ...((isLoading(info) || known.isEmptied === true) && { history: [], position: ":0" }),
     ...(info.get("repl_backlog_active") === "1" && {
       backlogFrom: numberOf(info, "repl_backlog_first_byte_offset") - 1,
     }),
@@ -172,10 +173,12 @@ function linkToPrimary(info: Info, address: string): Link {
   };
 }
 
-/** Describes why the replication link is down. Returns null during the initial sync. */
+/** Describes why the replication link is down. Returns null during a full sync. */
 function whyDown(info: Info): string | null {
-  if (!hasNeverConnected(info)) return `down for ${info.get("master_link_down_since_seconds")} s`;
-  return info.get("master_sync_in_progress") === "1" ? null : "not connected yet";
+  if (info.get("master_sync_in_progress") === "1") return null;
+  return hasNeverConnected(info)
+    ? "not connected yet"
+    : `down for ${info.get("master_link_down_since_seconds")} s`;
 }
 
 /** Parses `INFO` lines like `slave0:ip=10.0.0.2,port=6379,state=online,offset=14,lag=0`. */

@@ -9,12 +9,26 @@ import type { EngineReport } from "#shared/model/engine-status.ts";
 import { splitPosition, SELECT_BYTES, UNWRITTEN_BYTES } from "#shared/model/replication-positions.ts";
 import { isAofComplete } from "./save-to-disk.ts";
 import { positionInDump } from "./rdb-header.ts";
-import { hasNeverConnected, primaryOf, positionOf, type Info, type StartupPosition } from "./parse-info.ts";
+import {
+  hasNeverConnected,
+  isLoading,
+  primaryOf,
+  positionOf,
+  type Info,
+  type StartupPosition,
+} from "./parse-info.ts";
 import type { Options } from "./options.ts";
 import { epochAt, forkPointOf, type Epochs } from "./replication-epochs.ts";
 import { readPositions, SLOTS, writePosition, type PositionRecord } from "./replication-position-file.ts";
 
-export const TRACKED_OPTIONS = ["dir", "dbfilename", "appendfsync", "appenddirname", "appendfilename"];
+export const TRACKED_OPTIONS = [
+  "dir",
+  "dbfilename",
+  "appendonly",
+  "appendfsync",
+  "appenddirname",
+  "appendfilename",
+];
 
 /** Redis at one moment. */
 export interface Sample {
@@ -26,7 +40,10 @@ export interface Sample {
   readonly hasUnsavedAof: boolean;
 }
 
-export interface Tracked extends Pick<EngineReport, "epoch" | "stored" | "forkedAt"> {
+export interface Tracked extends Pick<
+  EngineReport,
+  "epoch" | "stored" | "forkedAt" | "lacksAof" | "isEmptied"
+> {
   /** What a restarted Redis has loaded, until it gets new data. */
   readonly start: StartupPosition | null;
 }
@@ -49,6 +66,8 @@ export class PositionTracker {
   #isSaved = true;
   /** The `run_id` of the Redis whose AOF had all data at the last sample. */
   #completeAofRun: string | null = null;
+  /** The same, but kept through a replica's routine rewrites, during which the old file stays valid. */
+  #durableRun: string | null = null;
 
   constructor(clock: Clock, locate: Locate) {
     this.#locate = locate;
@@ -57,6 +76,18 @@ export class PositionTracker {
 
   /** Takes a checkpoint if one is due. Call frequently, and with `fenced` false before Redis accepts writes. */
   async observe(sample: Sample): Promise<Tracked> {
+    const { info, options } = sample;
+    const run = info.get("run_id") ?? "";
+    if (isAofComplete(info)) this.#durableRun = run;
+    if (info.get("aof_enabled") !== "1" || info.get("master_sync_in_progress") === "1")
+      this.#durableRun = null;
+    if (isLoading(info)) return { start: null };
+    if (isEmptied(sample)) return { start: null, isEmptied: true };
+    const lacksAof = syncsEachWrite(options) && options["appendonly"] === "yes" && this.#durableRun !== run;
+    return { ...(await this.#position(sample)), ...(lacksAof && { lacksAof }) };
+  }
+
+  async #position(sample: Sample): Promise<Tracked> {
     const { info, fenced } = sample;
     const isUntouched = primaryOf(info) === null ? fenced : hasNeverConnected(info);
     const live = epochOf(sample, positionOf(info));
@@ -199,6 +230,12 @@ export class PositionTracker {
       ? { stored: { after: splitPosition(first.position).offset, bytes } }
       : {};
   }
+}
+
+/** Redis closes its AOF before it loads a full sync, and reopens it only after a success. It keeps its old position. */
+function isEmptied({ info, options }: Sample): boolean {
+  const isClosed = options["appendonly"] === "yes" && info.get("aof_enabled") === "0";
+  return isClosed && info.get("master_link_status") === "down" && info.get("async_loading") !== "1";
 }
 
 function epochOf({ epochs, options }: Sample, position: string): EngineReport["epoch"] {

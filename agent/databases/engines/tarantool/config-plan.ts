@@ -132,7 +132,10 @@ export function planChange(
     ...(names.includes(QUORUM_OPTION) || !(isSafe || resetsQuorum)
       ? []
       : [
-          { name: QUORUM_OPTION, value: isSafe ? majorityOf(setSize) : defaultQuorum(self.version, setSize) },
+          {
+            name: QUORUM_OPTION,
+            value: isSafe ? (replicaSet.quorum ?? majorityOf(setSize)) : defaultQuorum(self.version, setSize),
+          },
         ]),
     ...options,
   ];

@@ -49,6 +49,10 @@ export class TarantoolEngine implements Engine, ShardingDriver {
   readonly #options: Options;
   readonly #channel: ControlChannel;
   #queue: Promise<unknown> = Promise.resolve();
+  /** The report for the time of the `start` call, in which Tarantool loads or fetches its data and rarely responds. */
+  #starting: EngineReport | null = null;
+  /** The calls of `report` that wait in the queue, maybe behind `start`. */
+  readonly #reporters = new Set<(report: EngineReport) => void>();
   /** Whether the application calls `box.cfg` before muster does, in which case its data cannot be replaced. */
   isSelfConfigured = false;
 
@@ -58,7 +62,13 @@ export class TarantoolEngine implements Engine, ShardingDriver {
   }
 
   report(): Promise<EngineReport> {
-    return this.#enqueue(async () => reportOf(await this.#inspect()));
+    if (this.#starting !== null) return Promise.resolve(this.#starting);
+    return new Promise((resolve, reject) => {
+      this.#reporters.add(resolve);
+      void this.#enqueue(async () => reportOf(await this.#inspect()))
+        .then(resolve, reject)
+        .finally(() => this.#reporters.delete(resolve));
+    });
   }
 
   validateOptions(cfg: DesiredEngineState["cfg"]): Promise<void> {
@@ -74,10 +84,10 @@ export class TarantoolEngine implements Engine, ShardingDriver {
 
   load(desired: DesiredEngineState): Promise<void> {
     return this.#enqueue(async () => {
-      const { status, version } = await this.#inspect();
-      if (status !== "bare") return;
-      const start = planStart({ ...this.#options, version }, { ...desired, replicaSet: null });
-      await this.#execute("start", { ...start, only_loads: true }, ENGINE_CHANGE_MS_MAX);
+      const state = await this.#inspect();
+      if (state.status !== "bare") return;
+      const start = planStart({ ...this.#options, version: state.version }, { ...desired, replicaSet: null });
+      await this.#start(state, { ...start, only_loads: true });
     });
   }
 
@@ -153,7 +163,7 @@ export class TarantoolEngine implements Engine, ShardingDriver {
     const self: TarantoolInstance = { ...this.#options, version: state.version };
     const isStarted = state.status === "bare";
     if (isStarted) {
-      await this.#execute("start", planStart(self, desired), ENGINE_CHANGE_MS_MAX);
+      await this.#start(state, planStart(self, desired));
       state = await this.#inspect();
     }
     if (!isRunning(state)) throw new EngineUnreachable(`Tarantool is not ready yet: ${state.status}`);
@@ -164,6 +174,16 @@ export class TarantoolEngine implements Engine, ShardingDriver {
     }
     if (change.follows) requireNotDiverged(state);
     return isStarted ? ["start", ...names] : names;
+  }
+
+  async #start(bare: InstanceState, request: object): Promise<void> {
+    this.#starting = { ...reportOf(bare), configured: true };
+    for (const respond of this.#reporters) respond(this.#starting);
+    try {
+      await this.#execute("start", request, ENGINE_CHANGE_MS_MAX);
+    } finally {
+      this.#starting = null;
+    }
   }
 
   async #inspect(): Promise<InstanceState> {

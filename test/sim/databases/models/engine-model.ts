@@ -18,6 +18,10 @@ export interface EngineProcess {
   readonly data: readonly Write[];
   /** Whether the process acts as a primary: it is neither a replica nor fenced. */
   readonly isWritable: boolean;
+  /** Whether the process is loading its files or a full sync. `data` is what it will have afterwards. */
+  readonly isLoading: boolean;
+  /** Whether the process has discarded its data for a full sync that it could not read. */
+  readonly isEmptied?: boolean;
   /** Whether a new database has joined its replica set and has the durability that the set asks for. */
   readonly isProvisioned: boolean;
   /** Returns false if the write is refused. `acknowledge` is called if and when the client learns of its success. */

@@ -20,6 +20,8 @@ export class World implements Disposable {
   readonly partitions = new Set<ReadonlySet<Machine>>();
   /** How many databases must have a write on disk before the Redis proxy acknowledges it; null without a proxy. */
   proxyQuorum: number | null = null;
+  /** The longest time that loading, transferring or rewriting all data takes. */
+  copyMsMax = 0;
   readonly trace: string[] = [];
   #ids = 0;
 
@@ -33,6 +35,11 @@ export class World implements Disposable {
 
   get nowMs(): number {
     return this.schedule.nowMs;
+  }
+
+  /** When a load, transfer or rewrite of all data ends if it starts now. */
+  copyEndsMs(): number {
+    return this.nowMs + (this.copyMsMax === 0 ? 0 : this.prng.below(this.copyMsMax));
   }
 
   addMachine(): Machine {
@@ -81,6 +88,8 @@ export class Machine {
   readonly disk = new Disk();
   readonly time: HostTime;
   hasPower = true;
+  /** Whether the installed engine has a newer data format than the initial one. */
+  hasNewerEngine = false;
   /** The database receives no replication traffic until this time. */
   lagsUntilMs = 0;
   engine: EngineProcess | null = null;

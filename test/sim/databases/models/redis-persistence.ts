@@ -25,6 +25,7 @@ export class RedisPersistence {
   /** Commands that a full disk has refused. */
   unwritten: Command[] = [];
   hasSaveFailed = false;
+  loadsUntilMs: number;
   readonly #machine: Machine;
   #rewriteEndsMs: number | null = null;
   #hasRewriteFailed = false;
@@ -37,6 +38,11 @@ export class RedisPersistence {
     const aof = isAppendOnly ? this.#file : null;
     this.aof = aof === null ? "off" : "on";
     this.data = (aof ?? machine.disk.logAt<Command>(DUMP_PATH))?.entries.filter(isWrite) ?? [];
+    this.loadsUntilMs = this.data.length === 0 ? 0 : machine.world.copyEndsMs();
+  }
+
+  get isLoading(): boolean {
+    return this.#machine.world.nowMs < this.loadsUntilMs;
   }
 
   /** Whether a power cut now would lose nothing. */
@@ -68,8 +74,8 @@ export class RedisPersistence {
   }
 
   rewrite(): void {
-    const { nowMs, prng } = this.#machine.world;
-    if (this.aof !== "off") this.#rewriteEndsMs ??= nowMs + prng.below(600);
+    const { world } = this.#machine;
+    if (this.aof !== "off") this.#rewriteEndsMs ??= world.copyEndsMs() + world.prng.below(600);
   }
 
   save(history: string, offset: number): void {
@@ -81,13 +87,12 @@ export class RedisPersistence {
     if (!disk.isFull) disk.files.set(DUMP_PATH, new LogFile(this.data, header));
   }
 
-  /** Loads a full sync. */
+  /** Begins to load a full sync. The append-only file keeps the old data until it is rewritten. */
   replace(data: readonly Write[], history: string, offset: number): void {
-    const wasOn = this.aof !== "off";
     this.setAppendOnly(false);
     this.data = [...data];
     this.save(history, offset);
-    this.setAppendOnly(wasOn);
+    if (data.length > 0) this.loadsUntilMs = this.#machine.world.copyEndsMs();
   }
 
   tick(): void {
@@ -109,6 +114,7 @@ export class RedisPersistence {
 
   info(): string[] {
     const status = (hasFailed: boolean) => (hasFailed ? "err" : "ok");
+    if (this.isLoading) return ["loading:1", "aof_enabled:0", "db0:keys=1,expires=0"];
     return [
       "rdb_bgsave_in_progress:0",
       `rdb_last_bgsave_status:${status(this.hasSaveFailed)}`,

@@ -1,3 +1,5 @@
+import { ErrorReply } from "redis";
+
 import type { Login } from "#agent/databases/engines/engine-interface.ts";
 import {
   endHold,
@@ -26,6 +28,8 @@ export class RedisProcess implements EngineProcess {
   readonly config: RedisConfig;
   readonly persistence: RedisPersistence;
   readonly replication: RedisReplication;
+  readonly isNewer: boolean;
+  isEmptied = false;
   /** The agent's open connections. */
   readonly connections = new Set<object>();
   readonly #runId: string;
@@ -39,6 +43,7 @@ export class RedisProcess implements EngineProcess {
 
   constructor(machine: Machine) {
     this.machine = machine;
+    this.isNewer = machine.hasNewerEngine;
     this.life = machine.newProcess();
     this.config = new RedisConfig(machine.disk);
     this.persistence = new RedisPersistence(machine, this.option("appendonly") === "yes");
@@ -50,6 +55,10 @@ export class RedisProcess implements EngineProcess {
 
   get data(): readonly Write[] {
     return this.persistence.data;
+  }
+
+  get isLoading(): boolean {
+    return this.persistence.isLoading;
   }
 
   get isProvisioned(): boolean {
@@ -78,7 +87,7 @@ export class RedisProcess implements EngineProcess {
     const { nowMs, proxyQuorum } = this.machine.world;
     const { replication, persistence } = this;
     const lagMs = (Number(this.option(REPLICA_LAG)) + 1) * 1000;
-    const good = [...replication.replicas].filter(({ lastIoMs }) => nowMs - lastIoMs < lagMs);
+    const good = [...replication.replicas].filter(({ sync, lastIoMs }) => !sync && nowMs - lastIoMs < lagMs);
     if (!this.isWritable || good.length < Number(this.option(REPLICAS_NEEDED))) return false;
     if (persistence.unwritten.length > 0 || !this.apply(write)) return false;
     replication.propagate(write);
@@ -122,6 +131,7 @@ export class RedisProcess implements EngineProcess {
 
   tick(): void {
     this.enforceLease();
+    if (this.isLoading) return;
     this.persistence.tick();
     this.replication.tick();
     const { nowMs, proxyQuorum } = this.machine.world;
@@ -138,6 +148,10 @@ export class RedisProcess implements EngineProcess {
     const { config, persistence, replication } = this;
     const command = ["CONFIG", "ACL", "CLIENT"].includes(name) ? `${name} ${args.shift()}` : name;
     const [first = ""] = args;
+    if (this.isLoading && ["BGSAVE", "REPLICAOF"].includes(command))
+      throw new ErrorReply("LOADING Redis is loading the dataset in memory");
+    // A sync ends before Redis serves the next command.
+    replication.finishSync();
     switch (command) {
       case "INFO":
         return this.#info();
@@ -151,9 +165,11 @@ export class RedisProcess implements EngineProcess {
         return replication.replicateFrom(this.option("replicaof") || null);
       case "CONFIG GET":
         return first in config.options ? [first, this.option(first)] : [];
-      case "CONFIG SET":
+      case "CONFIG SET": {
+        const before = this.option("appendonly");
         config.set(args);
-        return persistence.setAppendOnly(this.option("appendonly") === "yes");
+        return this.option("appendonly") === before || persistence.setAppendOnly(before === "no");
+      }
       case "CONFIG REWRITE":
         return config.rewrite();
       case "ACL LIST":
@@ -184,7 +200,7 @@ export class RedisProcess implements EngineProcess {
 
   #info(): string {
     return [
-      "redis_version:7.0.15",
+      `redis_version:${this.isNewer ? "8.0.2" : "7.0.15"}`,
       `run_id:${this.#runId}`,
       `config_file:${CONFIG_PATH}`,
       `uptime_in_seconds:${Math.floor((this.machine.world.nowMs - this.#startedMs) / 1000)}`,

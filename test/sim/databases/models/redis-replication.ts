@@ -1,3 +1,4 @@
+import type { Write } from "./engine-model.ts";
 import { PORT, type Machine } from "./machine.ts";
 import { isWrite, SELECT, type Command } from "./redis-persistence.ts";
 import type { RedisProcess } from "./redis-process.ts";
@@ -7,10 +8,20 @@ const PING_EVERY_MS = 10_000;
 const RECONNECT_MS = 1000;
 const TIMEOUT_MS = 60_000;
 
+/** A snapshot on its way to a replica. */
+interface FullSync {
+  readonly data: readonly Write[];
+  readonly id: string;
+  readonly offset: number;
+  readonly arrivesMs: number;
+  hasArrived: boolean;
+}
+
 /** A replica's connection to its source. Each side learns of its end separately. */
 interface Link {
   readonly source: RedisProcess;
   readonly replica: RedisProcess;
+  sync: FullSync | null;
   /** Index of the next command in the source's backlog. */
   next: number;
   lastIoMs: number;
@@ -81,6 +92,7 @@ export class RedisReplication {
 
   tick(): void {
     const { nowMs } = this.#machine.world;
+    this.finishSync();
     for (const link of this.replicas) if (this.#isClosed(link)) this.replicas.delete(link);
     if (this.source === null && this.replicas.size > 0 && nowMs >= this.#pingAtMs) {
       this.#pingAtMs = nowMs + PING_EVERY_MS;
@@ -92,6 +104,15 @@ export class RedisReplication {
       this.#receive(this.#link);
   }
 
+  /** Adopts the source's position once its snapshot is loaded. */
+  finishSync(): void {
+    const link = this.#link;
+    if (link?.sync?.hasArrived !== true || this.#redis.isLoading) return;
+    ({ id: this.id, offset: this.offset } = link.sync);
+    [this.#previous, this.#backlog, link.sync] = [null, [], null];
+    this.#redis.persistence.setAppendOnly(this.#redis.option("appendonly") === "yes");
+  }
+
   info(): string[] {
     const secondsSince = (ms: number) => Math.floor((this.#machine.world.nowMs - ms) / 1000);
     const lines = [
@@ -100,14 +121,17 @@ export class RedisReplication {
       `master_replid2:${this.#previous?.id ?? 0}`,
       `master_repl_offset:${this.offset}`,
       `second_repl_offset:${(this.#previous?.offset ?? -2) + 1}`,
+      `repl_backlog_active:${Number(this.#backlog !== null)}`,
+      `repl_backlog_first_byte_offset:${(this.#backlog?.[0]?.from ?? this.offset) + 1}`,
       ...[...this.replicas].map(
-        ({ replica, lastIoMs }, n) =>
-          `slave${n}:ip=${replica.machine.name},port=${PORT},state=online,lag=${secondsSince(lastIoMs)}`,
+        ({ replica, sync, lastIoMs }, n) =>
+          `slave${n}:ip=${replica.machine.name},port=${PORT},state=${sync ? "send_bulk" : "online"},lag=${secondsSince(lastIoMs)}`,
       ),
     ];
     if (this.source === null) return lines;
     lines.push(`master_host:${this.source.split(":")[0]}`, `master_port:${PORT}`);
-    if (this.#link !== null)
+    lines.push(`master_sync_in_progress:${Number(Boolean(this.#link?.sync))}`);
+    if (this.#link?.sync === null)
       return [
         ...lines,
         "master_link_status:up",
@@ -126,7 +150,7 @@ export class RedisReplication {
   }
 
   #disconnect(): void {
-    if (this.#link !== null) this.#downSinceMs = this.#machine.world.nowMs;
+    if (this.#link?.sync === null) this.#downSinceMs = this.#machine.world.nowMs;
     this.#link = null;
   }
 
@@ -150,41 +174,54 @@ export class RedisReplication {
     const source = machine.engine as RedisProcess;
     const other = source.replication;
     const login = { name: this.#redis.option("masteruser"), password: this.#redis.option("masterauth") };
-    if (!source.config.allowsSync(login) || (other.source !== null && other.#link === null)) return;
-    const partial = other.continuationOf(this.id, this.offset);
+    if (source.isLoading || !source.config.allowsSync(login)) return;
+    if (other.source !== null && other.#link?.sync !== null) return;
+    const partial = this.#redis.isEmptied ? null : other.continuationOf(this.id, this.offset);
     if (partial === null && disk.isFull) return;
-    const next = partial ?? this.#syncFully(source);
-    if (this.id !== other.id) this.#changeId(other.id);
-    this.#link = { source, replica: this.#redis, next, lastIoMs: world.nowMs, durableOffset: -1 };
+    const sync = partial === null ? other.#snapshot() : null;
+    if (sync !== null)
+      world.record(`${this.#machine.name} syncs ${sync.data.length} writes from ${machine.name}`);
+    else if (this.id !== other.id) this.#changeId(other.id);
+    const next = partial ?? other.#backlog?.length ?? 0;
+    this.#link = { source, replica: this.#redis, sync, next, lastIoMs: world.nowMs, durableOffset: -1 };
     other.replicas.add(this.#link);
   }
 
-  #syncFully({ replication: other, data, machine }: RedisProcess): number {
-    const { world, name } = this.#machine;
-    world.record(`${name} syncs ${data.length} writes from ${machine.name}`);
-    if (other.#backlog === null) {
-      other.id = world.uniqueId();
-      other.#previous = null;
-      other.#backlog = [];
-      other.#pingAtMs = world.nowMs + PING_EVERY_MS;
+  #snapshot(): FullSync {
+    const { world } = this.#machine;
+    if (this.#backlog === null) {
+      this.id = world.uniqueId();
+      this.#previous = null;
+      this.#backlog = [];
+      this.#pingAtMs = world.nowMs + PING_EVERY_MS;
     }
-    other.#hasSelected = false;
-    this.id = other.id;
-    this.offset = other.offset;
-    this.#previous = null;
-    this.#backlog = [];
+    this.#hasSelected = false;
+    const { id, offset } = this;
+    return { data: [...this.#redis.data], id, offset, arrivesMs: world.copyEndsMs(), hasArrived: false };
+  }
+
+  /** Redis discards its data before it reads the snapshot's header. */
+  #load(sync: FullSync, source: RedisProcess): void {
+    const redis = this.#redis;
+    if (this.#machine.disk.isFull) return this.#disconnect();
+    redis.isEmptied = source.isNewer && !redis.isNewer;
     this.replicas.clear();
-    this.#redis.persistence.replace(data, this.id, this.offset);
-    return other.#backlog.length;
+    this.#backlog = null;
+    redis.persistence.replace(redis.isEmptied ? [] : sync.data, sync.id, sync.offset);
+    if (redis.isEmptied) return this.#disconnect();
+    sync.hasArrived = true;
+    this.finishSync();
   }
 
   #receive(link: Link): void {
+    link.lastIoMs = this.#machine.world.nowMs;
+    if (link.sync !== null && link.lastIoMs >= link.sync.arrivesMs) this.#load(link.sync, link.source);
+    if (link.sync !== null) return;
     for (const { command } of link.source.replication.#backlog?.slice(link.next) ?? []) {
       if (isWrite(command) && !this.#redis.apply(command)) return;
       this.#feed(command);
       link.next += 1;
     }
-    link.lastIoMs = this.#machine.world.nowMs;
     if (this.#redis.persistence.isDurable) link.durableOffset = this.offset;
   }
 }

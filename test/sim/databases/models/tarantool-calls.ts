@@ -33,8 +33,9 @@ export class TarantoolCalls {
   look(): InstanceState {
     const box = this.#box;
     const { disk, world, name } = box.machine;
-    const process = { version: "2.6.0", uptime: (world.nowMs - this.#startedMs) / 1000 };
+    const process = { version: box.version, uptime: (world.nowMs - this.#startedMs) / 1000 };
     if (!box.isLoaded) return { ...process, status: "bare", has_data: disk.files.has(WAL_PATH) };
+    if (box.isLoading) return { ...process, status: "loading" };
     this.#applyDurability();
     const { schema, vclock, wal, data } = box.storage;
     const diverged = box.appliers[0]?.diverged ?? null;
@@ -70,7 +71,7 @@ export class TarantoolCalls {
     };
   }
 
-  start(start: StartRequest & { readonly only_loads?: true }): Outcome {
+  async start(start: StartRequest & { readonly only_loads?: true }): Promise<Outcome> {
     const box = this.#box;
     const { machine } = box;
     const isNew = !machine.disk.files.has(WAL_PATH);
@@ -87,6 +88,9 @@ export class TarantoolCalls {
       return { unavailable: "no source" };
     if (isNew && machine.disk.isFull) return { unavailable: DISK_FULL };
     box.load(source?.storage.wal.entries ?? []);
+    box.isLoading = machine.world.copyMsMax > 0 && box.data.length > 0;
+    if (box.isLoading) await this.#sleep(machine.world.copyEndsMs() - machine.world.nowMs);
+    box.isLoading = false;
     Object.assign(box.cfg, start.cfg);
     this.#options = start.options;
     if (!isNew) this.#loadedRows = box.storage.wal.entries.length;
@@ -132,7 +136,7 @@ export class TarantoolCalls {
 
   async fence(): Promise<Outcome> {
     const box = this.#box;
-    if (!box.isLoaded) return UNLOADED;
+    if (!box.isLoaded || box.isLoading) return UNLOADED;
     this.#requests += 1;
     box.lease = null;
     box.isReadOnly = true;
@@ -152,7 +156,7 @@ export class TarantoolCalls {
   }): Promise<Outcome> {
     const box = this.#box;
     const { uptimeMs } = box.machine;
-    if (!box.isLoaded) return UNLOADED;
+    if (!box.isLoaded || box.isLoading) return UNLOADED;
     const request = (this.#requests += 1);
     const endsMs = uptimeMs() + timeout * 1000;
     while (!box.storage.reaches(after)) {

@@ -27,6 +27,8 @@ export class TarantoolProcess implements EngineProcess {
   /** How many of this database's own rows each replica has acknowledged, and when. */
   readonly downstreams = new Map<string, { readonly lsn: number; readonly atMs: number }>();
   appliers: readonly Applier[] = [];
+  readonly version: string;
+  isLoading = false;
   isReadOnly = true;
   syncsWrites = false;
   lease: { readonly term: number; ends: number } | null = null;
@@ -36,6 +38,7 @@ export class TarantoolProcess implements EngineProcess {
 
   constructor(machine: Machine) {
     this.machine = machine;
+    this.version = machine.hasNewerEngine ? "2.7.3" : "2.6.0";
     this.life = machine.newProcess();
     this.id = String(machine.world.machines.indexOf(machine) + 1);
     this.#syncedMs = machine.world.nowMs;

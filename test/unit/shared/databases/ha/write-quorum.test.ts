@@ -17,7 +17,7 @@ test("the write quorum is a majority of the enabled nodes unless configured lowe
     const uuids = ["a", "b", "c", "d"];
     const nodes = uuids.map((uuid) => ({ uuid, cfg: { replication_synchro_quorum: quorum } }));
     const set = { promise, nodes: uuids.map((uuid) => ({ uuid, off: off.includes(uuid) })) };
-    return quorumOf({ nodes } as unknown as ConfigVersion, set as ReplicaSet);
+    return quorumOf({ nodes } as unknown as ConfigVersion, set as ReplicaSet, null);
   };
   expect([
     of(undefined, []),

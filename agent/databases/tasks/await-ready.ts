@@ -1,0 +1,105 @@
+import type { PeerDatabases } from "#agent/databases/ha/peer-status.ts";
+import type { Clock } from "#agent/ports/clock.ts";
+import type { HostTask } from "#agent/ports/jobs.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import { whyNotReady, type NotReady } from "#shared/databases/ha/readiness.ts";
+import { LAG_MS, RETRY_MS } from "#shared/databases/ha/timing.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import type { EngineKind } from "#shared/model/engine-kinds.ts";
+import type { EngineReport } from "#shared/model/engine-status.ts";
+import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
+
+/** How long a replica may show no progress, as while its primary finishes a snapshot for another one. */
+const STALLED_MS_MAX = 300_000;
+/** The same while there is no primary. The job's lock would keep an operator from forcing one. */
+const VACANT_MS_MAX = 60_000;
+const NO_PRIMARY: NotReady = { reason: "has no primary that accepts writes", state: "unreachable" };
+
+export interface ReadinessParts {
+  readonly registry: Pick<Registry, "state">;
+  readonly clock: Pick<Clock, "sleep" | "monotonicMs">;
+  readonly kind: EngineKind;
+  readonly neighbours: Pick<PeerDatabases, "reportOf" | "statusOf">;
+}
+
+type Task = Pick<HostTask, "signal" | "appendLog">;
+
+/** Resolves once a replica is ready. Rejects with `change_refused` if it makes no progress. */
+export async function requireReady(node: string, task: Task, parts: ReadinessParts): Promise<null> {
+  const reason = await awaitReady(node, task, parts);
+  if (reason !== null) throw new AppError("change_refused", { what: "finish the change", reason });
+  return null;
+}
+
+/**
+ * Waits for the other replicas of a node's set, except those whose hosts do not respond. Returns what is wrong with each
+ * one that is not ready.
+ */
+export async function awaitOthers(
+  node: string,
+  task: Task,
+  parts: ReadinessParts,
+  stalledMsMax = STALLED_MS_MAX,
+): Promise<readonly string[]> {
+  const { nodes = [] } = appliedSetOf(parts.registry.state, node) ?? {};
+  const waits = nodes
+    .filter(({ uuid, off }) => uuid !== node && !off)
+    .map(async ({ uuid }) =>
+      awaitReady(uuid, task, parts, (await parts.neighbours.statusOf(uuid)) === null ? 0 : stalledMsMax),
+    );
+  return (await Promise.all(waits)).filter((reason) => reason !== null);
+}
+
+/** Waits for as long as a replica makes progress. Returns null if it is ready, or else what is wrong. */
+async function awaitReady(
+  node: string,
+  { signal, appendLog }: Task,
+  parts: ReadinessParts,
+  stalledMsMax = STALLED_MS_MAX,
+): Promise<string | null> {
+  const { registry, clock, neighbours } = parts;
+  const replica = `replica on ${registry.state.nodes.get(node)?.hostname ?? node}`;
+  const startedMs = clock.monotonicMs();
+  const logged = new Set<string>();
+  const check = readinessCheck(node, parts);
+  for (let progressMs = startedMs; ; await clock.sleep(RETRY_MS, signal)) {
+    const obstacle = await check();
+    if (obstacle === null) return null;
+    const { reason, state } = obstacle;
+    const nowMs = clock.monotonicMs();
+    if (state === "syncing" || state === "lagging") progressMs = nowMs;
+    else if (
+      nowMs - progressMs >=
+      Math.min(stalledMsMax, obstacle === NO_PRIMARY ? VACANT_MS_MAX : Infinity)
+    ) {
+      const error = (await neighbours.statusOf(node))?.error;
+      return `the ${replica} ${reason}${error ? `: ${error}` : ""}`;
+    }
+    if (nowMs - startedMs < LAG_MS || logged.has(reason)) continue;
+    logged.add(reason);
+    appendLog(`The ${replica} ${reason}.`);
+  }
+}
+
+/** Returns a function that checks a node once. The registry must agree, because the proxies go by it. */
+export function readinessCheck(
+  node: string,
+  { registry, kind, neighbours }: ReadinessParts,
+): () => Promise<NotReady | null> {
+  let earlier: EngineReport | null = null;
+  return async () => {
+    const set = appliedSetOf(registry.state, node);
+    const { node: writer = null, readiness } = registry.state.masters.get(set?.uuid ?? "") ?? {};
+    const primary = writer === null ? null : await neighbours.reportOf(writer);
+    const report = writer === node ? primary : await neighbours.reportOf(node);
+    const obstacle = whyNotReady(kind, report, readiness === undefined ? (earlier ?? primary) : null);
+    earlier = primary;
+    if (obstacle?.state === "syncing" || report === null || set?.source !== undefined) return obstacle;
+    // A node that is disabled or in no replica set only has to load its data.
+    if (set === undefined) return null;
+    if (primary?.takesWrites !== true) return NO_PRIMARY;
+    if (writer === node) return null;
+    if (obstacle !== null || readiness?.ready.includes(node) !== false) return obstacle;
+    return { reason: "has not caught up", state: "lagging" };
+  };
+}

@@ -1,0 +1,92 @@
+import { canRead } from "#shared/databases/data-formats.ts";
+import { ENGINES } from "#shared/model/engine-kinds.ts";
+import type { EngineReport } from "#shared/model/engine-status.ts";
+import { shareHistory } from "#shared/model/replication-positions.ts";
+import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
+import type { Primary, Readiness } from "#shared/registry/records/replica-set-primary.ts";
+import { hasCaughtUp, READINESS_SINCE, whyNotReady } from "./readiness.ts";
+import type { Result, Step, Tenure } from "./step-types.ts";
+import { LAG_MS, POLL_MS } from "./timing.ts";
+import { nextQuorum } from "./write-quorum.ts";
+
+// A primary's agent watches the replicas, and records their state in the registry.
+
+/** Under steady writes a replica never has the very last one, so the position of the previous query counts too. */
+export function recordReplica(
+  { state, engine, nowMs }: Step,
+  tenure: Tenure,
+  { node, own, value = null }: Extract<Result, { type: "queryPeer" }>,
+): void {
+  if (tenure.caughtUpMs === null || own === null) return;
+  const { own: earlier = null, askedMs = 0 } = state.peers[node] ?? {};
+  if (hasCaughtUp(engine, value, own)) tenure.caughtUpMs = { ...tenure.caughtUpMs, [node]: nowMs };
+  else if (earlier !== null && askedMs >= tenure.sinceMs && hasCaughtUp(engine, value, earlier))
+    tenure.caughtUpMs = { ...tenure.caughtUpMs, [node]: Math.max(askedMs, tenure.caughtUpMs[node] ?? 0) };
+}
+
+/** Records which replicas are in sync, and so could replace the primary, and which of those are ready. */
+export function announceReplicas(now: Step, record: Primary, tenure: Tenure, own: EngineReport): void {
+  const { state, registry, nowMs, start } = now;
+  const { replicaset, term } = record;
+  const among = [...(now.assignment?.others ?? [])];
+  // The replicas that were in sync with the previous primary get time to prove that they still are.
+  const caughtUpMs = (tenure.caughtUpMs ??= Object.fromEntries(
+    (record.synced ?? among).map((node) => [node, nowMs]),
+  ));
+  // A replica is classified as of its last query, so that a stall of this host does not count as lag.
+  const askedMs = (node: string): number => state.peers[node]?.askedMs ?? -Infinity;
+  const nodes = among.filter(
+    (node) => node in caughtUpMs && (state.peers[node]?.respondedMs ?? 0) - (caughtUpMs[node] ?? 0) <= LAG_MS,
+  );
+  const readiness = registry.level < READINESS_SINCE ? undefined : readinessOf(now, record, tenure, nodes);
+  for (const node of among) {
+    const isSettled =
+      (caughtUpMs[node] ?? -Infinity) >= askedMs(node) && readiness?.ready.includes(node) !== false;
+    if (state.reportMs - askedMs(node) > (isSettled ? POLL_MS : 0)) start({ type: "queryPeer", node, own });
+  }
+  // From this position, Redis replicas learn which replication id belongs to the term.
+  const { comparator } = ENGINES[now.engine];
+  const isRecorded = record.began !== undefined && shareHistory(comparator, own.position, record.began.at);
+  const needsStart = !comparator.survivesCrash && comparator.progress(own.position) > 0 && !isRecorded;
+  if (
+    !needsStart &&
+    summaryOf({ synced: nodes, among, ...(readiness && { readiness }) }) === summaryOf(record)
+  )
+    return;
+  tenure.announced = [...new Set([...tenure.announced, ...among])];
+  const details = { ...(needsStart && { began: own.position }), ...(readiness && { readiness }) };
+  start({ type: "submit", command: { type: "master.synced", replicaset, term, nodes, among, ...details } });
+}
+
+/**
+ * Whether a failover has left a Redis primary with a ready replica that could not load its data. The former primary
+ * does not count: a rolling upgrade ends with a switchover from the last old replica.
+ */
+export function hasOlderReplica({ state, engine }: Step, record: Primary, own: EngineReport): boolean {
+  return (record.readiness?.ready ?? []).some((node) => {
+    const report = state.peers[node]?.report ?? null;
+    return engine === "redis" && node !== record.former && report !== null && !canRead(engine, report, own);
+  });
+}
+
+function readinessOf(now: Step, record: Primary, tenure: Tenure, synced: readonly string[]): Readiness {
+  const { state, registry, engine, local } = now;
+  const among = now.assignment?.others ?? [];
+  const before = record.readiness;
+  const ready = synced.filter((node) => {
+    const { report = null, askedMs = -Infinity } = state.peers[node] ?? {};
+    const obstacle = whyNotReady(engine, askedMs < tenure.sinceMs ? null : report, null);
+    // A restarting agent or a change of the primary must not move the read port's connections.
+    const wasReady = (before?.ready ?? record.synced)?.includes(node) === true;
+    return obstacle === null || (obstacle.state === "unreachable" && wasReady);
+  });
+  const isNew = (node: string): boolean =>
+    before !== undefined && (before.joining.includes(node) || record.among?.includes(node) === false);
+  const joining = among.filter((node) => isNew(node) && !ready.includes(node));
+  if (appliedSetOf(registry, local.uuid)?.promise !== "safe") return { ready, joining };
+  return { ready, joining, quorum: nextQuorum(before?.quorum, among.length + 1, joining.length) };
+}
+
+function summaryOf({ synced, among, readiness }: Pick<Primary, "synced" | "among" | "readiness">): string {
+  return JSON.stringify([synced, among, readiness?.ready, readiness?.joining, readiness?.quorum]);
+}
