@@ -23,7 +23,7 @@ import { errorMessage } from "#shared/lib/error-message.ts";
 import { StagedBackup } from "./restore-staging.ts";
 import { canRead } from "#shared/databases/data-formats.ts";
 import { describeUnreadable } from "#shared/databases/ha/step-sync-permission.ts";
-import { LAG_MS } from "#shared/databases/ha/timing.ts";
+import { LAG_MS, POLL_MS } from "#shared/databases/ha/timing.ts";
 import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
 
 const CLEANUP_INTERVAL_MS = 60_000;
@@ -137,13 +137,16 @@ export class Reinitializer implements AsyncDisposable {
   async #stop(): Promise<void> {
     const { registry, localState, clock, supervisor } = this.#deps;
     const { uuid } = localState.current;
-    const servesReads = (set = appliedSetOf(registry.state, uuid)): boolean =>
-      set?.readPort !== undefined &&
-      registry.state.masters.get(set.uuid)?.readiness?.ready.includes(uuid) === true;
+    const set = appliedSetOf(registry.state, uuid);
+    const isListed = (): boolean =>
+      registry.state.masters.get(set?.uuid ?? "")?.readiness?.ready.includes(uuid) === true;
     const untilMs = clock.monotonicMs() + LAG_MS;
     this.isRestarting = true;
     try {
-      while (servesReads() && clock.monotonicMs() < untilMs) await clock.sleep(FLUSH_POLL_INTERVAL_MS);
+      // The primary may be about to list this replica, on the strength of an earlier report.
+      if (set?.readPort !== undefined)
+        do await clock.sleep(POLL_MS);
+        while (isListed() && clock.monotonicMs() < untilMs);
       await supervisor.end(this.#setting.workDir, STOP_OPTIONS);
     } finally {
       this.isRestarting = false;

@@ -3,17 +3,26 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { whyNotReady, type NotReady } from "#shared/databases/ha/readiness.ts";
-import { LAG_MS, RETRY_MS } from "#shared/databases/ha/timing.ts";
+import { LAG_MS, RETRY_MS, STABLE_MS } from "#shared/databases/ha/timing.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
 import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
+import { canRead } from "#shared/databases/data-formats.ts";
 
 /** How long a replica may show no progress, as while its primary finishes a snapshot for another one. */
 const STALLED_MS_MAX = 300_000;
-/** The same while there is no primary. The job's lock would keep an operator from forcing one. */
-const VACANT_MS_MAX = 60_000;
-const NO_PRIMARY: NotReady = { reason: "has no primary that accepts writes", state: "unreachable" };
+
+/** An obstacle, which may have a shorter limit. */
+type Obstacle = NotReady & { readonly limitMs?: number };
+
+/** The job's lock would keep an operator from forcing a promotion. */
+const NO_PRIMARY: Obstacle = {
+  reason: "has no primary that accepts writes",
+  state: "unreachable",
+  limitMs: STABLE_MS,
+};
+const TOO_OLD: Obstacle = { reason: "cannot sync", state: "stopped", limitMs: LAG_MS };
 
 export interface ReadinessParts {
   readonly registry: Pick<Registry, "state">;
@@ -65,13 +74,10 @@ async function awaitReady(
   for (let progressMs = startedMs; ; await clock.sleep(RETRY_MS, signal)) {
     const obstacle = await check();
     if (obstacle === null) return null;
-    const { reason, state } = obstacle;
+    const { reason, state, limitMs = Infinity } = obstacle;
     const nowMs = clock.monotonicMs();
     if (state === "syncing" || state === "lagging") progressMs = nowMs;
-    else if (
-      nowMs - progressMs >=
-      Math.min(stalledMsMax, obstacle === NO_PRIMARY ? VACANT_MS_MAX : Infinity)
-    ) {
+    else if (nowMs - progressMs >= Math.min(stalledMsMax, limitMs)) {
       const error = (await neighbours.statusOf(node))?.error;
       return `the ${replica} ${reason}${error ? `: ${error}` : ""}`;
     }
@@ -85,7 +91,7 @@ async function awaitReady(
 export function readinessCheck(
   node: string,
   { registry, kind, neighbours }: ReadinessParts,
-): () => Promise<NotReady | null> {
+): () => Promise<Obstacle | null> {
   let earlier: EngineReport | null = null;
   return async () => {
     const set = appliedSetOf(registry.state, node);
@@ -99,6 +105,7 @@ export function readinessCheck(
     if (set === undefined) return null;
     if (primary?.takesWrites !== true) return NO_PRIMARY;
     if (writer === node) return null;
+    if (obstacle?.state === "stopped" && !canRead(kind, report, primary)) return TOO_OLD;
     if (obstacle !== null || readiness?.ready.includes(node) !== false) return obstacle;
     return { reason: "has not caught up", state: "lagging" };
   };

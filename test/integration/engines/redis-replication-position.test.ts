@@ -1,11 +1,15 @@
+import { randomBytes } from "node:crypto";
+
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 
 import type { EngineReport, Login, DesiredEngineState } from "#agent/databases/engines/engine-interface.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 import { RedisServer } from "./redis-server-fixture.ts";
+import { EXTRA_REDIS_VERSIONS } from "#test/support/redis-versions.ts";
 
 const REPLICATION: Login = { name: "copier", password: "kept-by-the-copier" };
+const NEWER = EXTRA_REDIS_VERSIONS.find(({ name }) => name.startsWith("redis-8"));
 const LONG = { timeout: 40_000, interval: 200 };
 const AT_ONCE = { after: null, timeoutMs: 0 };
 /** With these options a position counts as durable at once, instead of after five seconds. */
@@ -45,6 +49,40 @@ describe("the replication position of a restarted Redis", () => {
     await server.reopen();
     return server.engine.report();
   };
+
+  test("is unknown while Redis loads its data, and correct afterwards", async () => {
+    await form([...SYNCED_AOF, "key-load-delay 100000", "loading-process-events-interval-bytes 1024"]);
+    await one.send(["SAVE"]);
+    for (let key = 0; key < 15; key += 1) await one.write(`k${key}`, randomBytes(2048).toString("hex"));
+    await one.send(["BGREWRITEAOF"]);
+    const { position } = await one.engine.report();
+    await vi.waitFor(async () => {
+      await one.engine.report();
+      expect(await one.readPositionFile()).toContain(`"position":"${position}"`);
+      expect(await one.send(["INFO"])).toContain("aof_rewrite_in_progress:0");
+    }, LONG);
+    await one.kill();
+    const loaded = one.restart();
+    await vi.waitFor(async () => expect((await one.engine.report()).history).toEqual([]), LONG);
+    await loaded;
+    expect(await one.engine.report()).toMatchObject({ position, restored: true });
+  });
+
+  // Skipped where .ci/setup has found no Redis 8.
+  test.skipIf(NEWER === undefined)("is void after a full sync that Redis could not read", async () => {
+    await form(SYNCED_AOF);
+    await vi.waitFor(async () => expect(await two.engine.report()).not.toHaveProperty("lacksAof"), LONG);
+    const newer = stack.use(await RedisServer.start({ program: `${NEWER?.directory}/redis-server` }));
+    await newer.engine.configure(specOf(newer, two));
+    await newer.engine.promote(AT_ONCE);
+    await two.engine.configure(specOf(newer, one));
+    const emptied = { isEmptied: true, history: [], position: ":0" };
+    await vi.waitFor(async () => expect(await two.engine.report()).toMatchObject(emptied), LONG);
+    await expect(two.engine.promote(AT_ONCE)).rejects.toThrow("loading");
+    await newer.kill();
+    await crash(two);
+    expect(await two.read("first")).toBe("x");
+  });
 
   test("with an AOF, is the last position known to be on disk", async () => {
     await form(["appendonly yes"]);

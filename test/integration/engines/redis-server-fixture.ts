@@ -58,6 +58,8 @@ interface StartOptions {
   readonly lines?: readonly string[];
   /** The login that the agent's driver must use. */
   readonly login?: Login | null;
+  /** The server's binary, if not the one in PATH. */
+  readonly program?: string;
   readonly hasFile?: boolean;
   /** Directory in which the server's temporary directory is created. */
   readonly parentDirectory?: string;
@@ -74,6 +76,7 @@ export class RedisServer implements TestInstance, AsyncDisposable {
   watchdog!: LeaseExpiry;
   readonly #clock = new DriverClock();
   readonly #port: number;
+  readonly #program: string;
   readonly #login: Login | null;
   readonly #defaults: Readonly<Record<string, string>>;
   #process: ChildProcess | null = null;
@@ -81,9 +84,14 @@ export class RedisServer implements TestInstance, AsyncDisposable {
   #engine: RedisEngine;
   #application: Client | null = null;
 
-  private constructor(directory: string, port: number, { login = null, defaults = {} }: StartOptions) {
+  private constructor(
+    directory: string,
+    port: number,
+    { login = null, defaults = {}, program = "redis-server" }: StartOptions,
+  ) {
     this.directory = directory;
     this.#port = port;
+    this.#program = program;
     this.#login = login;
     this.#defaults = defaults;
     this.self = { uuid: randomUUID(), address: `127.0.0.1:${port}` };
@@ -296,7 +304,7 @@ export class RedisServer implements TestInstance, AsyncDisposable {
   }
 
   async #run(args: readonly string[] = [this.file]): Promise<void> {
-    const process = spawn("redis-server", args, { stdio: ["ignore", "pipe", "inherit"] });
+    const process = spawn(this.#program, args, { stdio: ["ignore", "pipe", "inherit"] });
     this.#process = process;
     const outputLines: string[] = [];
     for await (const line of createInterface(process.stdout)) {

@@ -82,7 +82,11 @@ export class FailoverSimulation implements Disposable {
       this.members.every(({ engine }) => engine?.isProvisioned === true),
     );
     this.#writeChance = 0.5;
-    await this.#require("no first write", () => this.oracle.acknowledged.size > 0 && this.cluster.committed.masters.get(SET)?.synced !== undefined);
+    await this.#require(
+      "no first write",
+      () =>
+        this.oracle.acknowledged.size > 0 && this.cluster.committed.masters.get(SET)?.synced !== undefined,
+    );
     world.copyMsMax = world.prng.chance(0.1) ? 25_000 : world.prng.pick([0, 2000]);
     for (const machine of this.members) machine.hasNewerEngine = world.prng.chance(0.1);
     world.record(`copies take up to ${world.copyMsMax} ms`);
@@ -123,7 +127,11 @@ export class FailoverSimulation implements Disposable {
         level: 5,
         engine: this.engine,
         nodeOf: (uuid) => ({ uri: `${uuid}:${PORT}`, user: "shop:secret", repl_user: "replicator:secret" }),
-        set: { promise: this.durability, port: PORT + 1, nodes: this.members.map(({ name }, n) => ({ uuid: name, master: n === 0 })) },
+        set: {
+          promise: this.durability,
+          port: PORT + 1,
+          nodes: this.members.map(({ name }, n) => ({ uuid: name, master: n === 0 })),
+        },
       },
     ).state;
   }

@@ -22,7 +22,12 @@ let nodeStates: Record<string, NodeState>;
 function reportOf(node: string): EngineReport | null {
   const { changes, ...more } = nodeStates[node] ?? {};
   if (changes === undefined) return null;
-  return { position: `{"1":${changes}}`, takesWrites: node === "a", ...more } as EngineReport;
+  return {
+    position: `{"1":${changes}}`,
+    takesWrites: node === "a",
+    replication: [],
+    ...more,
+  } as unknown as EngineReport;
 }
 
 async function start(level: number, engine: "tarantool" | "redis" = "tarantool"): Promise<void> {

@@ -38,6 +38,8 @@ const ROWS: readonly (readonly [string, Replica, string, boolean])[] = [
   ["does not respond", { report: null }, "c", false],
   ["refuses writes", { report: { refuses: "disk full" }, priority: 1 }, "c", false],
   ["has diverged", { report: { diverged: true, position: '{"1":9,"2":1}' } }, "c", false],
+  ["is loading", { report: { history: [] }, priority: 1 }, "c", false],
+  ["runs a newer version", { report: { version: "3.3.0" }, priority: 1 }, "c", true],
   ["is stuck", { report: { stuck: true } }, "c", false],
   ["is behind and disconnected", { report: { position: '{"1":3}', replication: [] } }, "c", false],
 ];
@@ -50,7 +52,12 @@ function clusterWith({ report = {}, priority = 100, zone = 1, isDrained }: Repli
   if (isDrained === true) Object.assign(log.state.members.get("peer-2") ?? {}, { outOfService: "drained" });
   const replication = [{ uuid: "a", address: null, state: "follow", lagS: 0, error: null }];
   const reportOf = (node: string): EngineReport | null => {
-    const healthy = { position: '{"1":9}', takesWrites: node === "a", replication } as EngineReport;
+    const healthy = {
+      version: "2.6.0",
+      position: '{"1":9}',
+      takesWrites: node === "a",
+      replication,
+    } as EngineReport;
     return node === "b" ? report && { ...healthy, ...report } : healthy;
   };
   const clock = new FakeClock();
@@ -124,6 +131,7 @@ describe.each(ROWS)("candidate selection with a replica that %s", (_, replica, c
     const done = switchOver({ replicaset: SET, node: "a", to: ["b", "c"] }, over.signal, {
       ...agent,
       neighbours: agent,
+      installed: async () => null,
     });
     await agent.clock.advance(0);
     over.abort();

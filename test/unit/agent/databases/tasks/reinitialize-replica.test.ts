@@ -22,9 +22,8 @@ test.each([
   const outcome = runReinitializeTask(task as never, {
     clock,
     reinitializer,
-    loop: { applied: 1, error: null, wake },
+    loop: { error: null, wake },
     localState: { current: { renewedBy: null } } as never,
-    report: async () => ({ history: ["a"] }) as never,
   }).then(() => "resynced", errorMessage);
   let result: string | undefined;
   void outcome.then((text) => (result = text));

@@ -19,7 +19,9 @@ const must = async (command: Command): Promise<void> => {
   expect((await registry.submit(command, { by: "test" })).result).toMatchObject({ ok: true });
 };
 const reportOf = async (node: string): Promise<EngineReport | null> =>
-  changeCounts[node] === undefined ? null : ({ position: `{"1":${changeCounts[node]}}` } as EngineReport);
+  changeCounts[node] === undefined
+    ? null
+    : ({ position: `{"1":${changeCounts[node]}}`, replication: [] } as unknown as EngineReport);
 
 beforeEach(async () => {
   clock = new FakeClock();
@@ -32,7 +34,7 @@ beforeEach(async () => {
 function requestSwitchover(to: readonly string[]) {
   const spec = { replicaset: SET, node: "a", to: [...to] };
   const report = () => reportOf("a");
-  const parts = { registry, clock, report, neighbours: { reportOf } } as const;
+  const parts = { registry, clock, report, neighbours: { reportOf }, installed: async () => null } as const;
   return switchOver(spec, AbortSignal.timeout(10_000), parts);
 }
 

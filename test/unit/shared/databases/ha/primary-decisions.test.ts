@@ -6,6 +6,7 @@ import { predatesRestore } from "#shared/databases/ha/data-position.ts";
 import { nextStep, releaseMsOf } from "#shared/databases/ha/primary-decisions.ts";
 import type { PrimaryStep, SetMember, SetView } from "#shared/databases/ha/replica-set-view.ts";
 import { RETURN_MS, REPORT_MS, BACKOFF_MS, STALL_MS, STABLE_MS } from "#shared/databases/ha/timing.ts";
+import { redisReport } from "#test/support/fakes/redis-report.ts";
 
 /** Number of changes each database reports; null means no report. An unlisted database's host is down. */
 type ChangeCounts = Readonly<Record<string, number | null>>;
@@ -216,12 +217,12 @@ describe("a configuration version that names another primary", () => {
     ["is disconnected", { position: "new:800", replication: [{ ...down, error: "down for 9 s" }] }],
     ["follows the former primary", { position: "old:800", replication: [{ ...LINK, uuid: "c" }] }],
   ])("does not cause a switchover while the target %s", (_what, report) =>
-    expect(named(report)).toEqual(query("b", "a")),
+    expect(named(report)).toEqual(query("b", "a", "c")),
   );
 
   test.each<[string, Partial<EngineReport>]>([
     ["is streaming writes", { position: "new:800", replication: [LINK] }],
-    ["already has all writes", { position: "new:900", replication: [down] }],
+    ["already has all writes", { position: "new:900", replication: [{ ...down, error: "down for 1 s" }] }],
   ])("causes a switchover when the target %s", (_what, report) =>
     expect(named(report)).toEqual(release("b", 2)),
   );
@@ -922,5 +923,42 @@ describe("a replica set with a write quorum", () => {
   test("one replica suffices if the former primary reported its final position", () => {
     const master = { ...FREE, position: '{"1":9}' };
     expect(decide({ ...LOST, master, changeCounts: { b: 9 } })).toEqual(grant("b"));
+  });
+});
+
+describe("an election among Redis replicas that load, join or differ in version", () => {
+  const RESTARTED = { restored: true, isAll: true } as const;
+  const LOADING = { history: [], position: ":0" };
+  const elect = (reports: Readonly<Record<string, Partial<EngineReport>>>, more: Case = {}) => {
+    const step = decide({
+      engine: "redis",
+      master: FREE,
+      vacantMs: 2 * RETURN_MS,
+      changeCounts: Object.fromEntries(Object.keys(reports).map((node) => [node, 0])),
+      reportOf: (node) => (node in reports ? redisReport(reports[node]) : null),
+      ...more,
+    });
+    return step?.type === "master.grant" ? step.node : null;
+  };
+
+  test("a restarted replica waits for one that is loading, but a running one does not", () => {
+    expect(elect({ a: LOADING, b: RESTARTED })).toBeNull();
+    expect(elect({ a: LOADING, b: {} })).toBe("b");
+  });
+
+  test("a newer replica wins only if no older one provably has all writes", () => {
+    const b = { version: "8.8.0", position: "h:12" };
+    expect(elect({ a: {}, b, c: {} }, { quorum: 2 })).toBe("c");
+    expect(elect({ b, c: {} }, { quorum: 2 })).toBe("b");
+  });
+
+  test.each([
+    [["d", "e"], "b"],
+    [[], null],
+  ])("empty replicas block it unless they are new: %j", (joining, expected) => {
+    const empty = { position: "new:0", history: undefined as never };
+    const master = { ...FREE, synced: ["b", "c"], readiness: { ready: ["b", "c"], joining } };
+    const nodes = ["a", "b", "c", "d", "e"];
+    expect(elect({ b: {}, c: {}, d: empty, e: empty }, { master, nodes, quorum: 2 })).toBe(expected);
   });
 });

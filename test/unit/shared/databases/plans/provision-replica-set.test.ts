@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 
 import { createDatabaseSteps, type SetSpec } from "#shared/databases/plans/provision-replica-set.ts";
 import { HOST_TASK } from "#shared/databases/plans/provisioning-tasks.ts";
-import { memoryOf } from "#shared/databases/plans/replica-placement.ts";
+import { hostsFor, memoryOf } from "#shared/databases/plans/replica-placement.ts";
 import { jobCommand } from "#shared/jobs/job-spec.ts";
 import { databaseJobSpec } from "#shared/databases/plans/plan-dispatch.ts";
 import { makeHostView, clusterViewOf, withHosts } from "#test/support/instances/instance-builders.ts";
@@ -117,4 +117,28 @@ test("parses memory limits in Redis notation", () => {
     1e9,
     512,
   ]);
+});
+
+test("a new database avoids incompatible engines, and its primary has the oldest", () => {
+  const hosts = (
+    [
+      ["redis", "8.8.0"],
+      ["valkey", "9.1.0"],
+      ["redis", "8.8.0"],
+      ["redis", "7.0.15"],
+    ] as const
+  ).map(([product, version]) => {
+    const { liveness, report } = host(["redis"]);
+    return { liveness, report: report && { ...report, releases: { redis: { product, version } } } };
+  });
+  const view = clusterViewOf(withHosts(4, { level: 3 }), hosts);
+  const plan = createDatabaseSteps(view, { ...SPEC, copies: ["a", "b", "c"] });
+  expect(plannedHosts(plan)).toEqual(["peer-4", "peer-1", "peer-3"]);
+  expect(hostsFor(view, { ...SPEC, count: 2, without: new Set(["peer-1"]) })).toEqual({
+    reasons: [
+      "too few hosts can run a replica (2 more needed, 1 eligible)",
+      "tnt2.public.i has Valkey 9.1, which cannot load the data of Redis 8.8",
+      "tnt4.public.i has Redis 7.0, which cannot load the data of Redis 8.8",
+    ],
+  });
 });

@@ -72,6 +72,7 @@ describe("report", () => {
     expect(reportOf(info(...PRIMARY), KNOWN)).toEqual({
       uuid: "u",
       version: "7.0.15",
+      product: "redis",
       configured: true,
       takesWrites: true,
       position: "new:84",
