@@ -45,7 +45,13 @@ export function cfgRows(cfg: Cfg): readonly (readonly [string, string])[] {
   ]);
 }
 
-export function readSetting(text: string, hint: string): readonly [string, unknown] {
+/** Reads the argument of `--option`. `NAME=` yields null, which resets the option; `NAME=""` the empty string. */
+export function readOptionChange(text: string): readonly [string, unknown] {
+  const [name, value] = readSetting(text, "use NAME= to reset an option to its default");
+  return [name, text === `${name}=` ? null : value];
+}
+
+function readSetting(text: string, hint: string): readonly [string, unknown] {
   const at = text.indexOf("=");
   if (at < 1) throw new CliError(`${text} is not of the form NAME=VALUE; ${hint}`);
   return [text.slice(0, at), parseValue(text.slice(at + 1))];

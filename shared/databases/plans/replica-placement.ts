@@ -6,6 +6,7 @@ import type { Member } from "#shared/registry/records/member.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { parseMemorySize } from "#shared/databases/backup-policy.ts";
+import { replicaBufferBytesFor } from "#shared/databases/redis-buffers.ts";
 import { compareRanks } from "#shared/databases/ha/replica-set-view.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
@@ -17,6 +18,8 @@ export const MEMORY_FACTOR = 1.5;
 const MIB = 2 ** 20;
 
 interface PlacementRequest extends Omit<JoinTaskParams, "nodes"> {
+  /** Set for a new database. One that exists must keep fitting the hosts that it was sized for. */
+  readonly countsBuffers?: boolean;
   readonly count: number;
   readonly without?: ReadonlySet<MemberId>;
 }
@@ -47,7 +50,7 @@ export function hostsFor(
 function whyHostIneligible(
   view: ClusterView,
   host: Member,
-  { engine, name, memory }: Omit<JoinTaskParams, "nodes">,
+  { engine, name, memory, countsBuffers = false }: Omit<PlacementRequest, "count">,
 ): string | null {
   const unfit = whyUnschedulable(view, host);
   if (unfit !== null) return unfit;
@@ -60,9 +63,16 @@ function whyHostIneligible(
     return `already has a database named ${name}`;
   const free = report.facts.live.memory_free;
   if (memory === null) return null;
-  if (free < memory * MEMORY_FACTOR)
-    return `has too little memory: ${Math.floor(free / MIB)} MiB free, ${Math.ceil((memory * MEMORY_FACTOR) / MIB)} MiB needed`;
-  return whyOverbooked(view, host.peer, memory);
+  const buffers = countsBuffers ? bufferGrowth(engine, 0, memory) : 0;
+  const needed = memory * MEMORY_FACTOR + buffers;
+  if (free < needed)
+    return `has too little memory: ${Math.floor(free / MIB)} MiB free, ${Math.ceil(needed / MIB)} MiB needed`;
+  return whyOverbooked(view, host.peer, memory + buffers);
+}
+
+/** Returns how many more bytes the replica buffer may take when the memory limit rises. The backlog is within the limit. */
+export function bufferGrowth(engine: EngineKind, fromBytes: number, toBytes: number): number {
+  return engine === "redis" ? replicaBufferBytesFor(toBytes) - replicaBufferBytesFor(fromBytes) : 0;
 }
 
 /**

@@ -12,7 +12,7 @@ import {
   type DecryptedNode,
   type RegisteredNode,
 } from "#shared/registry/records/database-node.ts";
-import { MEMORY_FACTOR, memoryOf, whyOverbooked } from "./replica-placement.ts";
+import { bufferGrowth, MEMORY_FACTOR, memoryOf, whyOverbooked } from "./replica-placement.ts";
 import { portFor, SET_PORTS, usedPorts } from "./port-allocation.ts";
 import {
   refused,
@@ -156,12 +156,14 @@ export function changeSteps(view: ClusterView, { set, places }: PlacedSet, reque
   for (const { node, place } of reachable) {
     const before = memoryOf(node.cfg, engine);
     const more = typeof requested.memory === "number" && before !== null ? requested.memory - before : 0;
-    if (more <= 0) continue;
+    if (before === null || more <= 0) continue;
+    const buffers = bufferGrowth(engine, before, before + more);
+    const needed = more * MEMORY_FACTOR + buffers;
     const free = liveReportOf(view, place.peer)?.facts.live.memory_free ?? 0;
     const why =
-      free < more * MEMORY_FACTOR
-        ? `has too little free memory: ${Math.floor(free / 2 ** 20)} MiB free, ${Math.ceil((more * MEMORY_FACTOR) / 2 ** 20)} MiB needed`
-        : whyOverbooked(view, place.peer, more);
+      free < needed
+        ? `has too little free memory: ${Math.floor(free / 2 ** 20)} MiB free, ${Math.ceil(needed / 2 ** 20)} MiB needed`
+        : whyOverbooked(view, place.peer, more + buffers);
     if (why !== null) return refused(what, `${node.hostname} ${why}`);
   }
   const change: SetChange = { ...requested, ...(port === null ? {} : { port }) };

@@ -13,6 +13,9 @@ const DEFAULT_FILE_NAMES = {
 };
 /** Temporary files that Redis leaves behind when it exits during a write. */
 const TEMPORARY = /^temp-.*\.(?:rdb|aof)$/;
+/** The exact names that Redis gives an unfinished snapshot, full sync and append-only file. It never loads them. */
+const UNFINISHED = /^temp-(?:\d+(?:\.\d+)?\.rdb|rewriteaof-(?:bg-)?\d+\.aof)$/;
+const UNFINISHED_INCREMENT = "appendonlydir/temp-appendonly.aof.incr";
 export const INCLUDE_DEPTH_MAX = 16;
 
 export interface ConfigBase {
@@ -45,6 +48,16 @@ export async function redisFiles(
   const dump = { name: options.get("dbfilename") ?? DEFAULT_FILE_NAMES.dbfilename, obstacle };
   // A full sync is stored twice: as the received dump, and then in the new append-only file.
   return { directory, names, spaceFactor: 2.2, dump };
+}
+
+/** Removes the files that a killed Redis was writing. No Redis may be running in the directory. */
+export async function removeUnfinishedFiles(workDir: string): Promise<void> {
+  const directory = new WorkloadPath(workDir);
+  const names = (await directory.list()).filter((name) => UNFINISHED.test(name));
+  for (const name of [...names, UNFINISHED_INCREMENT]) {
+    const file = directory.below(name);
+    if ((await file.stat())?.isFile() === true) await file.remove();
+  }
 }
 
 export async function startOptions(

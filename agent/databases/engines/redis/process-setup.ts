@@ -13,7 +13,7 @@ import { syncData } from "#agent/databases/engines/data-files.ts";
 import { isolationOf } from "#agent/databases/engines/process-isolation.ts";
 import { runEngine } from "#agent/databases/engines/run-sandboxed.ts";
 import { isLoopback } from "./address.ts";
-import { redisFiles } from "./data-files.ts";
+import { redisFiles, removeUnfinishedFiles } from "./data-files.ts";
 import { redisPrograms } from "./binary-names.ts";
 import { logicalDatabasesOf } from "#shared/databases/redis-start-options.ts";
 
@@ -66,6 +66,8 @@ async function hostRedis(
       ? new driver.ClusterTls({ clock, certificates, localState }, { directory, port })
       : null;
   const prepare = async (): Promise<readonly string[]> => {
+    // Until muster has run its own Redis in the directory, the files may be another's.
+    if (isOwn && (await localState.read()).configured) await removeUnfinishedFiles(workDir).catch(() => {});
     const extraArgs = isOwn
       ? await driver.prepareStart(file, workDir, localState, await tls?.startOptions())
       : await driver.prepareCustomStart(base, program, localState);

@@ -53,9 +53,18 @@ test("places replicas on hosts with the engine and enough memory, preferring dif
     facts: {
       what: "create the database shop",
       reason:
-        "too few hosts can run a replica (4 needed, 3 eligible); tnt4.public.i does not have redis (install redis-server); tnt5.public.i has too little memory: 1000 MiB free, 1536 MiB needed",
+        "too few hosts can run a replica (4 needed, 3 eligible); tnt4.public.i does not have redis (install redis-server); tnt5.public.i has too little memory: 1000 MiB free, 1792 MiB needed",
     },
   });
+});
+
+test("only a new Redis database needs memory for its replica buffer", () => {
+  const small = host(["redis", "tarantool"], 1600);
+  const view = clusterViewOf(withHosts(2, { level: 3 }), [small, small]);
+  expect(plannedHosts(createDatabaseSteps(view, SPEC))).toMatchObject({ kind: "change_refused" });
+  expect(plannedHosts(createDatabaseSteps(view, { ...SPEC, engine: "tarantool" }))).toHaveLength(2);
+  expect(plannedHosts(createDatabaseSteps(view, SPEC, { do: "answer", result: {} }))).toHaveLength(2);
+  expect(hostsFor(view, { ...SPEC, count: 1 })).toHaveProperty("hosts");
 });
 
 test("skips ports in use on any host", () => {

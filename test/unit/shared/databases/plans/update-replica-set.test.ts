@@ -91,6 +91,13 @@ test("rejects an invalid change with a reason before modifying anything", () => 
   expect(planned(tarantool, { memory: 128 * MIB }, [full, full, full])).toMatchObject({ lines: [] });
 });
 
+test("a higher memory limit for Redis also needs memory for the larger replica buffer", () => {
+  const log = makeReplicaSet();
+  log.must({ type: "node.update", uuid: "a", cfg: { maxmemory: 1024 * MIB } });
+  const hosts = [makeHostView({}, { memory: 2000 })];
+  expect(planned(log, { memory: 2048 * MIB }, hosts)).toContain("2000 MiB free, 2048 MiB needed");
+});
+
 test("a null option restores the engine's default", () => {
   const cfg = { maxmemory: 1, "maxmemory-policy": "allkeys-lru", hz: 20 };
   const change = { replicaset: SET, memory: null, options: { HZ: 10, "maxmemory-policy": null } };
