@@ -65,8 +65,10 @@ export function formatDatabase(access: DatabaseAccess, nowMs: number): string {
       : [
           `run \`muster databases upgrade ${name}\` to restart the replicas one at a time with the installed version`,
         ]),
-    ...nodes.flatMap(({ host, error, warning }) =>
-      [error, warning].flatMap((text) => (text === null ? [] : [`${host}: ${text}`])),
+    ...nodes.flatMap(({ host, error, warning, sync }) =>
+      [error, warning, sync?.restart_reason ?? null].flatMap((text) =>
+        text === null ? [] : [`${host}: ${text}`],
+      ),
     ),
     ...closed.map(({ host, reason }) => `${host} is not listening on port ${port}: ${reason}`),
   ];
@@ -108,9 +110,10 @@ function failoverRows({ no_failover: gap }: DatabaseAccess): (readonly [string, 
   ];
 }
 
-function stateText({ state, is_primary: isPrimary, unseen_s: unseenS }: DatabaseNode): string {
+function stateText({ state, sync, is_primary: isPrimary, unseen_s: unseenS }: DatabaseNode): string {
   if (unseenS !== undefined)
     return unseenS === null ? "unknown" : `unknown, last seen ${formatDuration(unseenS * 1000)} ago`;
+  if (sync !== undefined) return sync.summary;
   return isPrimary === true && state === "waits" ? "primary, refusing writes" : STATES[state];
 }
 

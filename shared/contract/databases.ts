@@ -5,6 +5,7 @@ import { Nullable } from "#shared/model/nullable.ts";
 import { DatabasePassword, LoginRole } from "#shared/model/database-logins.ts";
 import { Sha256 } from "#shared/model/images.ts";
 import { ShardingFields } from "#shared/model/sharding.ts";
+import { SyncStatus } from "#shared/model/sync-status.ts";
 
 export { DATABASE_ACCESS_SINCE } from "#shared/registry/records/replica-set.ts";
 export { SHARDING_ROLES_SINCE } from "#shared/registry/records/sharding.ts";
@@ -232,6 +233,8 @@ export const DatabaseAccess = Type.Object({
       unseen_s: Type.Optional(Nullable(Type.Number())),
       /** The node's state. `waits`: responsive, but neither replicating nor accepting writes; `silent`: unresponsive. */
       state: Type.Enum(["writes", "follows", "waits", "off", "silent"]),
+      /** Set while the replica loads its data or is in a full sync. Absent from agents before version 0.5.0. */
+      sync: Type.Optional(SyncStatus),
       /** Replication lag: `lag` in `unit`, and `lag_s` in seconds as the engine reports it. Null if unknown. */
       lag: Nullable(Type.Number()),
       lag_s: Nullable(Type.Number()),

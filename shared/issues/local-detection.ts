@@ -1,4 +1,5 @@
 import { whyNotWritable } from "#shared/databases/availability.ts";
+import { describeOverflow } from "#shared/databases/sync-status.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import type { CertificateOrigin } from "#shared/model/api-certificate.ts";
 import type { EngineStatus } from "#shared/model/engine-status.ts";
@@ -25,6 +26,8 @@ const FULL_BELOW = { share: 0.01, bytes: 16 * 2 ** 20 };
 export const FULL = "full";
 /** How often a manual backup is expected when automatic backups are off. */
 const MANUAL_BACKUP_INTERVAL_MS = 2 * DAY_MS;
+/** A single restart of a full sync is no issue: any lost connection causes one. */
+const SYNC_RESTARTS_MAX = 1;
 
 export interface CertificateStatus {
   readonly path: string;
@@ -134,12 +137,15 @@ function databaseIssueOf(
     if (refusal !== null)
       return { kind: "database_unwritable", why: (report.takesWrites ? null : error) ?? refusal };
   }
+  // Not `database_adrift`, whose remedy is yet another sync.
+  if (error === null && (report.syncRestarts ?? 0) > SYNC_RESTARTS_MAX)
+    return { kind: "database_faulty", why: "its full sync keeps restarting" };
   if (primary !== null && primary !== uuid) {
     const link = report.replication.find((one) => one.uuid === primary);
     if (report.diverged === true || link?.error !== null)
       return { kind: "database_adrift", why: error ?? link?.error ?? "" };
   }
-  const why = error ?? report.warning;
+  const why = error ?? describeOverflow(report) ?? report.warning;
   return why === undefined ? null : { kind: "database_faulty", why };
 }
 

@@ -43,6 +43,15 @@ export const EngineRelease = Type.Object({
 });
 export type EngineRelease = Readonly<Static<typeof EngineRelease>>;
 
+/** How much of a full sync Redis has received, or how much of that or of its own files it has loaded. */
+const SyncProgress = Type.Object({
+  phase: Type.Enum(["receiving", "loading"]),
+  bytes: Type.Number(),
+  /** Null if the primary streams its snapshot while writing it. */
+  totalBytes: Nullable(Type.Number()),
+});
+export type SyncProgress = Readonly<Static<typeof SyncProgress>>;
+
 /** A database's self-reported status. */
 const EngineReport = Type.Object({
   uuid: Nullable(Text),
@@ -85,6 +94,11 @@ const EngineReport = Type.Object({
   isRestarting: Type.Optional(Type.Literal(true)),
   /** Set while a Redis replica may not reconnect. See `SyncPermission`. */
   isSyncPaused: Type.Optional(Type.Literal(true)),
+  sync: Type.Optional(SyncProgress),
+  /** How often a Redis replica's current full sync has started over. Absent: never. */
+  syncRestarts: Type.Optional(Type.Integer()),
+  /** The output buffer limit at which a Redis primary dropped a replica that has yet to recover. */
+  overflowedLimitBytes: Type.Optional(Type.Number()),
   /** How many bytes Redis has stored after a recent replication offset. */
   stored: Type.Optional(Type.Object({ after: Type.Number(), bytes: Type.Number() })),
   /** Set if replication stopped because the node has writes that its primary lacks, or cannot apply the primary's. */

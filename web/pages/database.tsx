@@ -28,6 +28,13 @@ const STATES: Readonly<Record<Node["state"], readonly [Tone, string]>> = {
   off: ["quiet", "Off"],
   silent: ["bad", "Not responding"],
 };
+const SYNC_PHASES: Readonly<Record<NonNullable<Node["sync"]>["phase"], string>> = {
+  waiting: "Not replicating",
+  paused: "Not replicating",
+  receiving: "Syncing",
+  loading: "Loading",
+  persisting: "Syncing",
+};
 
 export function Database({ name }: { readonly name: string }) {
   const query = useWatched<DatabaseAccess>(NATIVE + path`/databases/sets/${name}`);
@@ -115,9 +122,10 @@ function headlineOf({ writes, nodes }: DatabaseAccess, healthy: number): readonl
   return healthy < nodes.length ? ["warn", "Degraded"] : ["good", "Serving"];
 }
 
-function stateOf({ state, is_primary: isPrimary, unseen_s: unseenS }: Node): readonly [Tone, string] {
+function stateOf({ state, sync, is_primary: isPrimary, unseen_s: unseenS }: Node): readonly [Tone, string] {
   if (unseenS !== undefined)
     return ["bad", unseenS === null ? "Unknown" : `Unknown, last seen ${duration(unseenS * 1000)} ago`];
+  if (sync !== undefined) return ["warn", SYNC_PHASES[sync.phase]];
   return isPrimary === true && state === "waits" ? ["bad", "Primary, refusing writes"] : STATES[state];
 }
 
@@ -156,7 +164,7 @@ function Actions({ name, replicaset, nodes, copies }: DatabaseAccess) {
 }
 
 function Replica({ set, node }: { readonly set: DatabaseAccess; readonly node: Node }) {
-  const { host, address, state, lag, error, warning } = node;
+  const { host, address, state, lag, sync, error, warning } = node;
   const [tone, text] = stateOf(node);
   const url = NATIVE + path`/databases/sets/${set.replicaset}/switch`;
   return (
@@ -172,6 +180,7 @@ function Replica({ set, node }: { readonly set: DatabaseAccess; readonly node: N
           <p class="muted small under">
             {address}
             {state === "follows" && lag !== null && ` · ${amount(lag, set.unit, "no")} lag`}
+            {sync && ` · ${sync.summary}`}
           </p>
         </div>
         {state === "follows" && (
@@ -186,6 +195,7 @@ function Replica({ set, node }: { readonly set: DatabaseAccess; readonly node: N
           </Action>
         )}
       </div>
+      {sync?.restart_reason && <p class="muted small">{capitalize(sync.restart_reason)}</p>}
       {(error ?? warning) && <p class="muted small">{capitalize(error ?? warning ?? "")}</p>}
     </div>
   );

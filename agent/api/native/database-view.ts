@@ -13,6 +13,7 @@ import type { DecryptedNode, RegisteredNode } from "#shared/registry/records/dat
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { connectionUrlOf } from "#shared/databases/connection-url.ts";
 import { extraLoginsOf, loginOf } from "#shared/databases/logins.ts";
+import { syncStatusOf } from "#shared/databases/sync-status.ts";
 import { keepsDirectWrites } from "#shared/registry/queries/direct-writes.ts";
 import { shardsOf, weightOf } from "#shared/registry/queries/sharding.ts";
 
@@ -63,6 +64,7 @@ export async function databaseView(
       const link = report?.replication.find((one) => one.uuid === primaryUuid);
       // Redis keeps a link to a lost primary for a minute, although it expects a ping every 10 s.
       const isLinked = !isPrimary && isStreaming(link) && (primaryReport !== null || link.lagS <= 10);
+      const sync = report === null || off ? null : syncStatusOf(report, link, primaryReport);
       return {
         uuid: node.uuid,
         host: node.hostname,
@@ -71,6 +73,7 @@ export async function databaseView(
         is_primary: isPrimary,
         ...(status === null && !off && { unseen_s: unseenMs === null ? null : Math.round(unseenMs / 1000) }),
         state: stateOf({ off, takesWrites, report, isLinked }),
+        ...(sync !== null && { sync }),
         lag: isPrimary || off ? null : lagOf(report),
         lag_s: isPrimary || off ? null : (link?.lagS ?? null),
         data_bytes: report?.dataBytes ?? null,

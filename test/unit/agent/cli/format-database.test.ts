@@ -89,3 +89,11 @@ test("lists the changes of the primary once there has been a failover", () => {
     render({ history: [elected, { ...elected, event: "demoted", reason: "its host is down" }] }),
   ).toContain("2026-01-02T03:00:00Z  db1      demoted  its host is down");
 });
+
+test("shows a sync's progress, and why it restarts", () => {
+  const progress = { phase: "loading", bytes: 1, total_bytes: 2, summary: "loading, 50% of 2 B" } as const;
+  const sync = { ...progress, restarts: 1, restart_reason: "the buffer is full" };
+  const lines = render({ nodes: [makeNode(2, { state: "waits", sync })] });
+  expect(lines).toContainEqual(expect.stringMatching(/^db2 .* loading, 50% of 2 B /));
+  expect(lines).toContain("db2: the buffer is full");
+});

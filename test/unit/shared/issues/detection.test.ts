@@ -426,6 +426,12 @@ describe("a host", () => {
     ["is disconnected", { replication: [{ ...link, error: "down" }] }, ["database_adrift"]],
     ["follows the wrong node", { replication: [{ ...link, uuid: "on-c" }] }, ["database_adrift"]],
     ["has diverged", { replication: [link], diverged: true }, ["database_adrift"]],
+    ["restarted its sync once", { replication: [{ ...link, lagS: null }], syncRestarts: 1 }, []],
+    [
+      "keeps restarting its sync",
+      { replication: [{ ...link, lagS: null }], syncRestarts: 2 },
+      ["database_faulty"],
+    ],
     ["warns", { replication: [link], warning: "no login" }, ["database_faulty"]],
   ])("classifies a replica that %s", (_how, report, expected) => {
     const status: EngineStatus = {
