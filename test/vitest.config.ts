@@ -155,6 +155,7 @@ export default defineConfig({
             "test/integration/engines/redis-driver.test.ts",
             "test/integration/engines/redis-durability.test.ts",
             "test/integration/engines/redis-proxy.test.ts",
+            "test/integration/engines/redis-sizing.test.ts",
           ],
           env: { PATH: `${directory}:${process.env["PATH"]}` },
           testTimeout: 60 * SECONDS,

@@ -6,7 +6,7 @@ import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import { parseSizeMib } from "#shared/lib/parse-size.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { readSetting } from "./engine-options.ts";
+import { readOptionChange } from "./engine-options.ts";
 import { CliError, type Target } from "./api-client.ts";
 import {
   decimalNumber,
@@ -219,7 +219,11 @@ export function databaseLifecycleCommands(databases: Command): void {
       "--read-port <number>",
       "port on every host that proxies to a read-only replica; `none` disables it",
     )
-    .option("--option <name=value>", "set an engine option; NAME= resets it to its default", collectOption)
+    .option(
+      "--option <name=value>",
+      `set an engine option; NAME= resets it to its default, and 'NAME=""' makes it empty`,
+      collectOption,
+    )
     .addOption(tlsOption())
     .addOption(shardingOption())
     .addOption(weightOption())
@@ -271,10 +275,7 @@ export function databaseLifecycleCommands(databases: Command): void {
 
 function buildChangeRequest(options: ChangeOptions): object {
   const { name, memory, durability, replicas, port, readPort, tls, option = [], newPassword } = options;
-  const settings = option.map((text) => {
-    const [key, value] = readSetting(text, "use NAME= to reset an option to its default");
-    return [key, value === "" ? null : value] as const;
-  });
+  const settings = option.map(readOptionChange);
   return {
     ...(name !== undefined && { name }),
     ...(memory !== undefined && { memory_mb: memory === "none" ? null : mebibytes(memory) }),

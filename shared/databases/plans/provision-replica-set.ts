@@ -78,7 +78,7 @@ export function createDatabaseSteps(
   const port = spec.port ?? portFor(view, SET_PORTS);
   const own = portFor(view, NODE_PORTS);
   if (port === null || own === null || own === port) return refused(what, "no port is free");
-  const found = hostsFor(view, { ...spec, count: copies.length });
+  const found = hostsFor(view, { ...spec, count: copies.length, countsBuffers: restore === undefined });
   if ("reasons" in found) return refused(what, found.reasons.join("; "));
   const racks = new Set(found.hosts.map((host) => host.rack_id)).size;
   if (distinctRacks && racks < copies.length)

@@ -78,6 +78,8 @@ import { evictUnauthenticated } from "./evict-unauthenticated.ts";
 import { planStartOptions, type StartOptionPlan } from "./start-options.ts";
 import { DATABASES_OPTION } from "#shared/databases/redis-start-options.ts";
 import { adaptRulesToVersion, usersOf } from "./acl-user-definitions.ts";
+import { withSizedDefaults } from "./sized-defaults.ts";
+import { SyncMonitor } from "./sync-monitor.ts";
 import { SourceLink } from "./source-link.ts";
 import { isSyncGateClosed, withSyncPermission } from "./sync-gate.ts";
 
@@ -148,6 +150,7 @@ export class RedisEngine implements Engine {
   /** The options that wait for a restart of this Redis process. */
   #pending: { readonly runId: string; readonly names: readonly string[] } | null = null;
   readonly #sourceLink = new SourceLink();
+  readonly #syncMonitor = new SyncMonitor();
   readonly #listedUsers: ListedUsers = new Map();
   #warnings: readonly (string | null)[] = [];
   readonly #files: ConfigFilesState = { isDirty: true };
@@ -203,6 +206,7 @@ export class RedisEngine implements Engine {
         ...reportOf(info, { ...known, ...tracked }),
         ...tracked,
         ...(isSyncPaused && { isSyncPaused }),
+        ...(await this.#syncMonitor.observe(redis, info, this.#clock.monotonicMs())),
         ...(this.#connection.hasOperatorTls ? { tls: true } : {}),
         ...(pending.length > 0 && { pendingOptions: [...pending] }),
         ...(this.#otherWriters.length > 0 && { otherWriters: this.#otherWriters }),
@@ -229,9 +233,13 @@ export class RedisEngine implements Engine {
       const { user, replicaSet } = effective;
       const { ownUser } = await database.localState.read();
       const { defaults = {}, managesConfigFile = false, locate } = this.#options;
-      const options = optionsFor(effective, defaults);
+      const given = optionsFor(effective, defaults);
       // This also notes what a restarted Redis has loaded, before any option changes its files.
       const info = await this.#requireData(database.redis);
+      const options =
+        this.#options.ownsCommand === true
+          ? withSizedDefaults(given, info, this.#appendOnlyFile.problem)
+          : given;
       const version = info.get("redis_version") ?? "";
       const previousPasswords =
         desired.previousPasswords?.filter(({ untilMs }) => untilMs > this.#clock.now()) ?? [];

@@ -196,7 +196,7 @@ function linksToReplicas(info: Info): Link[] {
 }
 
 /** Returns the values of fields such as `db0` and `db5`. */
-function numberedFields(info: Info, prefix: string): string[] {
+export function numberedFields(info: Info, prefix: string): string[] {
   const values: string[] = [];
   info.forEach((value, name) => {
     if (name.startsWith(prefix) && /^\d+$/.test(name.slice(prefix.length))) values.push(value);
@@ -204,7 +204,7 @@ function numberedFields(info: Info, prefix: string): string[] {
   return values;
 }
 
-function numberOf(info: Info, name: string): number {
+export function numberOf(info: Info, name: string): number {
   return Number(info.get(name) ?? 0);
 }
 

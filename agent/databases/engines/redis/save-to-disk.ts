@@ -4,6 +4,7 @@ import type { Locate } from "#agent/databases/engines/untrusted-paths.ts";
 import type { EngineDump } from "#agent/databases/engines/engine-interface.ts";
 import type { RedisCommands } from "./typed-command-wrappers.ts";
 import { positionInDump } from "./rdb-header.ts";
+import { memoryWithoutBuffers } from "./sized-defaults.ts";
 import { positionOf, versionOf, type Info } from "./parse-info.ts";
 
 /** Tracks whether this agent has started a Redis background save. */
@@ -47,7 +48,7 @@ export async function pollDump(
     files: [dbfilename],
     position: written?.position ?? positionOf(info),
     version: versionOf(info),
-    memoryBytes: Number(info.get("used_memory") ?? 0),
+    memoryBytes: memoryWithoutBuffers(info),
   };
 }
 
