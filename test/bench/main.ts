@@ -21,6 +21,7 @@ import { benchReplicationInProcess } from "#test/bench/replication-in-process.ts
 import { benchJobs } from "#test/bench/job-throughput.ts";
 import { benchInstanceMemory } from "#test/bench/instance-memory.ts";
 import { benchLargeClusters } from "#test/bench/large-clusters.ts";
+import { benchLargeDatabase } from "#test/bench/large-databases/steps.ts";
 import { benchVms } from "#test/bench/vm-migration.ts";
 import { benchReads } from "#test/bench/read-throughput.ts";
 import { benchLargeRegistry } from "#test/bench/large-registry.ts";
@@ -35,8 +36,9 @@ import { benchIdleDatabases } from "#test/bench/idle-databases.ts";
 import { benchConfigurationSize } from "#test/bench/configuration-size.ts";
 
 // `npm run bench`: benchmarks bundled agents as processes on loopback against etcd and Serf, without assertions.
-// Regenerates docs/results/bench.md in about 50 minutes. `npm run bench -- --only commit,many` runs only the named
+// Regenerates docs/results/bench.md in about an hour. `npm run bench -- --only commit,many` runs only the named
 // parts, and `--list` lists them. `--against` adds the agents of other commits to `start`, `commit` and `reads`.
+// `--redis-mb` and `--tarantool-mb` size `large-databases`; 0 leaves an engine out.
 
 const { values } = parseArgs({
   options: {
@@ -49,6 +51,9 @@ const { values } = parseArgs({
     seconds: { type: "string", default: "2" },
     minutes: { type: "string", default: "1" },
     sizes: { type: "string", default: "10,30,60" },
+    "redis-mb": { type: "string", default: "2048" },
+    "tarantool-mb": { type: "string", default: "500" },
+    "write-mb-per-s": { type: "string", default: "5" },
   },
 });
 const runs = Number(values.runs);
@@ -104,13 +109,20 @@ const CHAPTERS: Readonly<Record<string, () => Promise<void>>> = {
     await benchReplicationVirtualTime(report, [20, 50, 200]);
   },
   "idle-databases": () => withFleet((fleet) => benchIdleDatabases(report, fleet)),
+  "large-databases": async () => {
+    const megabytesPerSecond = Number(values["write-mb-per-s"]);
+    for (const engine of ["redis", "tarantool"] as const) {
+      const load = { engine, megabytes: Number(values[`${engine}-mb`]), megabytesPerSecond };
+      if (load.megabytes > 0) await withFleet((fleet) => benchLargeDatabase(report, fleet, load));
+    }
+  },
   configuration: async () => benchConfigurationSize(report),
   idle: () => withFleet((fleet) => benchIdleUsage(report, fleet)),
 };
 
 if (values.help) {
   console.log(
-    "npm run bench [-- [--list] [--only CHAPTER,…] [--against COMMIT,…] [--runs N] [--rounds N] [--seconds N] [--minutes N] [--sizes N,…]]",
+    "npm run bench [-- [--list] [--only CHAPTER,…] [--against COMMIT,…] [--runs N] [--rounds N] [--seconds N] [--minutes N] [--sizes N,…] [--redis-mb N] [--tarantool-mb N] [--write-mb-per-s N]]",
   );
 } else if (values.list) {
   console.log(Object.keys(CHAPTERS).join("\n"));
