@@ -91,8 +91,7 @@ function isPrimary(database: LocalDatabaseStatus): boolean {
 function isReplica(database: LocalDatabaseStatus, { lagMax, hasTags }: CheckParams): boolean {
   const { isOff, inService, report, lag } = database;
   if (!isRunning(database) || report?.takesWrites === true || isOff || !inService || hasTags) return false;
-  if (report?.diverged === true || whyNotReady(database.engine, report, null)?.state === "syncing")
-    return false;
+  if (report?.diverged === true || whyNotReady(report)?.state === "syncing") return false;
   return lagMax === null || (lag !== null && lag <= lagMax);
 }
 

@@ -1,6 +1,7 @@
 import { formatBytes } from "#shared/lib/human-readable-format.ts";
 import type { EngineReport, ReplicationLink } from "#shared/model/engine-status.ts";
 import type { SyncStatus } from "#shared/model/sync-status.ts";
+import { isInFullSync, isLoading } from "./ha/readiness.ts";
 
 type Phase = SyncStatus["phase"];
 
@@ -46,8 +47,8 @@ function phaseOf(report: EngineReport, link: ReplicationLink | undefined): Phase
   if (report.takesWrites) return null;
   if (report.sync !== undefined) return report.sync.phase;
   // Tarantool reports no amounts, and neither do agents before 0.5.0.
-  if (report.configured && report.history?.length === 0) return "loading";
-  if (link?.error === null && link.lagS === null) return "receiving";
+  if (report.configured && isLoading(report)) return "loading";
+  if (isInFullSync(report)) return "receiving";
   if (link?.error === null) return report.lacksAof === true ? "persisting" : null;
   if (report.isSyncPaused === true) return "paused";
   return link !== undefined && report.syncRestarts !== undefined ? "waiting" : null;

@@ -13,6 +13,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 
 import { EXITED, hasIssue, type IssueObservation } from "./issue-tracking.ts";
 import { REGISTRY_AGE_MS_MAX } from "./rule-types.ts";
+import { whyNotReady } from "#shared/databases/ha/readiness.ts";
 
 // Detects a host's own issues.
 
@@ -142,7 +143,8 @@ function databaseIssueOf(
     return { kind: "database_faulty", why: "its full sync keeps restarting" };
   if (primary !== null && primary !== uuid) {
     const link = report.replication.find((one) => one.uuid === primary);
-    if (report.diverged === true || link?.error !== null)
+    const isSyncing = error === null && whyNotReady(report)?.state === "syncing";
+    if (report.diverged === true || (link?.error !== null && !isSyncing))
       return { kind: "database_adrift", why: error ?? link?.error ?? "" };
   }
   const why = error ?? describeOverflow(report) ?? report.warning;

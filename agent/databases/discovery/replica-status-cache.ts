@@ -40,7 +40,7 @@ export class ReplicaStatusCache {
     const report = cached.statuses.find((status) => status.uuid === uuid)?.report ?? null;
     if (report === null) return { isLinked: false, offset: 0 };
     return {
-      isLinked: whyNotReady(placement.engine, report, null) === null,
+      isLinked: whyNotReady(report) === null,
       offset: ENGINES[placement.engine].comparator.progress(report.position),
     };
   }

@@ -2,7 +2,7 @@ import type { PeerDatabases } from "#agent/databases/ha/peer-status.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { whyNotReady, type NotReady } from "#shared/databases/ha/readiness.ts";
+import { hasCaughtUp, whyNotReady, type NotReady } from "#shared/databases/ha/readiness.ts";
 import { LAG_MS, RETRY_MS, STABLE_MS } from "#shared/databases/ha/timing.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
@@ -21,6 +21,12 @@ const NO_PRIMARY: Obstacle = {
   reason: "has no primary that accepts writes",
   state: "unreachable",
   limitMs: STABLE_MS,
+};
+const SYNC_RESTARTS_MAX = 2;
+const SYNC_LOOP: Obstacle = {
+  reason: "keeps restarting its sync; `muster databases show` says why",
+  state: "stopped",
+  limitMs: 0,
 };
 const TOO_OLD: Obstacle = { reason: "cannot sync", state: "stopped", limitMs: LAG_MS };
 
@@ -98,15 +104,17 @@ export function readinessCheck(
     const { node: writer = null, readiness } = registry.state.masters.get(set?.uuid ?? "") ?? {};
     const primary = writer === null ? null : await neighbours.reportOf(writer);
     const report = writer === node ? primary : await neighbours.reportOf(node);
-    const obstacle = whyNotReady(kind, report, readiness === undefined ? (earlier ?? primary) : null);
+    const target = earlier ?? primary;
+    const isCaughtUp =
+      readiness?.ready.includes(node) ?? (target === null || hasCaughtUp(kind, report, target));
+    const obstacle = whyNotReady(report, isCaughtUp);
     earlier = primary;
+    if (obstacle !== null && (report?.syncRestarts ?? 0) > SYNC_RESTARTS_MAX) return SYNC_LOOP;
     if (obstacle?.state === "syncing" || report === null || set?.source !== undefined) return obstacle;
     // A node that is disabled or in no replica set only has to load its data.
     if (set === undefined) return null;
     if (primary?.takesWrites !== true) return NO_PRIMARY;
     if (writer === node) return null;
-    if (obstacle?.state === "stopped" && !canRead(kind, report, primary)) return TOO_OLD;
-    if (obstacle !== null || readiness?.ready.includes(node) !== false) return obstacle;
-    return { reason: "has not caught up", state: "lagging" };
+    return obstacle?.state === "stopped" && !canRead(kind, report, primary) ? TOO_OLD : obstacle;
   };
 }

@@ -60,7 +60,7 @@ export function whyIneligible(candidate: Candidate, change: PrimaryChange): Inel
   // Without a working primary, a replica that is full is better than none.
   if (report.refuses !== undefined && change.primary.report !== null)
     return { reason: `would refuse writes: ${report.refuses}` };
-  const notReady = change.primary.report && whyNotReady(candidate.engine, report, null);
+  const notReady = change.primary.report && whyNotReady(report);
   if (notReady?.state === "syncing") return { reason: notReady.reason, isBehind: true };
   if (isCaughtUp(candidate, report, change)) return null;
   const { comparator, unit } = ENGINES[candidate.engine];

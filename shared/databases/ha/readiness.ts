@@ -20,13 +20,9 @@ export interface NotReady {
 /**
  * Returns why a replica is not ready, or null.
  *
- * @param primary An earlier report of the primary, whose position the replica must have reached. Null skips that.
+ * @param isCaughtUp See `hasCaughtUp`. A caller that does not know the primary's position omits it.
  */
-export function whyNotReady(
-  engine: EngineKind,
-  report: EngineReport | null,
-  primary: EngineReport | null,
-): NotReady | null {
+export function whyNotReady(report: EngineReport | null, isCaughtUp = true): NotReady | null {
   if (report === null) return { reason: "is not responding", state: "unreachable" };
   if (report.isRestarting === true) return { reason: "is restarting", state: "syncing" };
   if (isLoading(report)) return { reason: "is loading its data", state: "syncing" };
@@ -37,8 +33,7 @@ export function whyNotReady(
     return { reason: "is not replicating", state: hasNeverSynced ? "stopped" : "unreachable" };
   }
   if (report.lacksAof === true) return { reason: "is writing its append-only file", state: "syncing" };
-  if (primary === null || hasCaughtUp(engine, report, primary)) return null;
-  return { reason: "has not caught up", state: "lagging" };
+  return isCaughtUp ? null : { reason: "has not caught up", state: "lagging" };
 }
 
 /** Whether a database is loading its data. It then serves no client, and its position means nothing. */
@@ -57,7 +52,7 @@ export function hasCaughtUp(
 }
 
 /** A Tarantool has no uuid until it has joined. A Redis's link is down without an error. */
-function isInFullSync({ configured, uuid, replication }: EngineReport): boolean {
+export function isInFullSync({ configured, uuid, replication }: EngineReport): boolean {
   return (
     (configured && uuid === null) ||
     replication.some(({ state, error }) => state === "down" && error === null)

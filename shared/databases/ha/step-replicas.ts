@@ -70,12 +70,12 @@ export function hasOlderReplica({ state, engine }: Step, record: Primary, own: E
 }
 
 function readinessOf(now: Step, record: Primary, tenure: Tenure, synced: readonly string[]): Readiness {
-  const { state, registry, engine, local } = now;
+  const { state, registry, local } = now;
   const among = now.assignment?.others ?? [];
   const before = record.readiness;
   const ready = synced.filter((node) => {
     const { report = null, askedMs = -Infinity } = state.peers[node] ?? {};
-    const obstacle = whyNotReady(engine, askedMs < tenure.sinceMs ? null : report, null);
+    const obstacle = whyNotReady(askedMs < tenure.sinceMs ? null : report);
     // A restarting agent or a change of the primary must not move the read port's connections.
     const wasReady = (before?.ready ?? record.synced)?.includes(node) === true;
     return obstacle === null || (obstacle.state === "unreachable" && wasReady);

@@ -74,6 +74,17 @@ describe("synchronous spaces", () => {
     await failOverAndBack();
   });
 
+  test("a primary that is its own quorum commits the writes that were pending at its crash", async () => {
+    await crashWithPendingWrite();
+    for (const id of [3, 4]) {
+      await a.engine.configure({ ...memberSpec(a, [a, b, c]), cfg: { replication_synchro_quorum: 1 } });
+      await vi.waitFor(() => a.engine.promote({ after: null, timeoutMs: LONG_MS }), 5000);
+      expect(await a.process.evalAsAdmin(PAY, id)).toBe(true);
+      await vi.waitFor(async () => expect(await paidAt(b)).toHaveLength(id), LONG_MS);
+      await a.restart();
+    }
+  });
+
   test("a dead primary's pending writes block neither a fence nor the next primary, which commits them", async () => {
     await crashWithPendingWrite();
     for (const each of [a, c]) await each.engine.fenceWrites();

@@ -141,15 +141,15 @@ end
 -- In 2.6.0, a join fails if the source confirms a synchronous write meanwhile. An anonymous replica fetches only the
 -- snapshot, and the rest by ordinary replication. It is registered already, so it then just stops being anonymous.
 local function join(cfg)
-    if not _TARANTOOL:match('^2%.6%.0') then return start_box(cfg) end
+    if not IS_2_6_0 then return start_box(cfg) end
     cfg.replication_anon = true
     start_box(cfg)
-    pcall(ffi.cdef, 'extern bool replication_anon; extern struct { void *queue[2]; uint32_t owner; } txn_limbo;')
+    pcall(ffi.cdef, 'extern bool replication_anon;')
     ffi.C.replication_anon = false
     box.cfg({replication_anon = false})
     -- The first row may confirm a write in the snapshot, which a synchronous queue without an owner rejects.
     local turn = table.remove(turns_in(box.space._schema))
-    if ffi.C.txn_limbo.owner == 0 then ffi.C.txn_limbo.owner = turn and turn[4] or 0 end
+    if limbo().owner == 0 then limbo().owner = turn and turn[4] or 0 end
     for _, member in pairs(box.info.replication) do
         if member.upstream ~= nil and member.upstream.status ~= 'stopped' then return end
     end

@@ -120,8 +120,22 @@ local function is_queue_stuck()
     return kept.probe ~= nil and kept.probe:is_empty() and kept.has_probed == true
 end
 
+-- Returns the internal synchronous queue of 2.6.0.
+local function limbo()
+    pcall(ffi.cdef, 'extern struct { void *queue[2]; uint32_t owner; } txn_limbo; void txn_limbo_force_empty(void *, int64_t);')
+    return ffi.C.txn_limbo
+end
+
+-- A primary that is its own quorum may have no replica to take its queue over, and may commit it alone. Tarantool offers
+-- that only for another node's queue. The call yields, which compiled code must not.
+local function commit_own_queue()
+    if limbo().owner == box.info.id then ffi.C.txn_limbo_force_empty(limbo(), box.info.lsn) end
+end
+jit.off(commit_own_queue)
+
 local function release_queue()
     if kept.quorum == nil then return end
+    if kept.quorum == 1 and IS_2_6_0 then commit_own_queue() end
     if kept.probe == nil then
         kept.probe = fiber.channel(1)
         fiber.create(function() kept.probe:put((pass_barrier())) end)
@@ -199,7 +213,7 @@ end
 -- counts as in flight forever, so the primary ignores all later acknowledgements of that replica. The message is
 -- released before a replica subscribes again. It is found by its pointer to the relay, two words after its route.
 local function keep_acknowledgements()
-    if kept.keeps_acknowledgements or not _TARANTOOL:match('^2%.6%.0') or not ffi.abi('64bit') then return end
+    if kept.keeps_acknowledgements or not IS_2_6_0 or not ffi.abi('64bit') then return end
     kept.keeps_acknowledgements = true
     pcall(ffi.cdef, 'void ***replica_by_id(uint32_t id); void **relay_vclock(void *relay);')
     local RELAY_WORD = 6

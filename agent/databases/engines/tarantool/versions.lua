@@ -48,3 +48,6 @@ end
 -- process crashes if they reach a quorum.
 local HAS_STUCK_QUEUES = box.ctl.promote == nil and box.ctl.clear_synchro_queue ~= nil
 
+-- Debian's version, whose defects muster works around through its internals.
+local IS_2_6_0 = _TARANTOOL:match('^2%.6%.0') ~= nil
+

@@ -4,6 +4,7 @@ import type { InstanceState, Outcome, Vclock } from "#agent/databases/engines/ta
 import { DEFAULT_OPTIONS, type TarantoolProcess } from "./tarantool-process.ts";
 import { Applier, connectTo } from "./tarantool-replication.ts";
 import { WAL_PATH } from "./tarantool-storage.ts";
+import { QUORUM_OPTION } from "#shared/databases/ha/write-quorum.ts";
 
 type Lease = NonNullable<TarantoolProcess["lease"]>;
 
@@ -186,8 +187,9 @@ export class TarantoolCalls {
     return { written: true };
   }
 
-  /** Whether its own writes were queued when the previous process ended. Only another primary can settle them. */
+  /** Whether its own writes were queued when the previous process ended. Without a quorum, only another primary can settle them. */
   #isStuck(): boolean {
+    if (this.#box.cfg[QUORUM_OPTION] === 1) return false;
     return !this.#hasBeenWritable && this.#box.storage.queue.some(({ origin }) => origin === this.#box.id);
   }
 

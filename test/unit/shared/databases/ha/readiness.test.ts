@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { whyNotReady } from "#shared/databases/ha/readiness.ts";
+import { hasCaughtUp, whyNotReady } from "#shared/databases/ha/readiness.ts";
 import { FULL_SYNC, linkTo, redisReport } from "#test/support/fakes/redis-report.ts";
 
 const DOWN = [{ ...linkTo("a"), state: "down", lagS: null, error: "down for 1 s" }];
@@ -16,5 +16,6 @@ test.each<[string, Parameters<typeof redisReport>[0], string | undefined]>([
   ["has not connected since its restart", { replication: DOWN, restored: true }, "stopped"],
   ["has diverged", { diverged: true }, "stopped"],
 ])("the state of a replica that %s", (_, report, state) => {
-  expect(whyNotReady("redis", redisReport(report), redisReport())?.state).toBe(state);
+  const replica = redisReport(report);
+  expect(whyNotReady(replica, hasCaughtUp("redis", replica, redisReport()))?.state).toBe(state);
 });
