@@ -1,6 +1,7 @@
 import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
+import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 import type { AdvertisedSet } from "./advertised-sets.ts";
@@ -20,6 +21,17 @@ export function withProxyPorts(
     const engine = locations.get(advertised.master.uuid)?.engine;
     if (set?.port === undefined || engine === undefined || ENGINES[engine].hasQuorum) return advertised;
     if (set.promise !== "safe" && set.tls === undefined) return advertised;
-    return { ...advertised, master: { ...advertised.master, port: String(set.port) } };
+    const master = { ...advertised.master, port: String(set.port) };
+    return { ...advertised, master, replicas: reachableReplicas(advertised, set) };
   });
+}
+
+/** With TLS, a replica's own port refuses plaintext, and its certificate names no host. The read port has neither limit. */
+function reachableReplicas(
+  { replicas }: AdvertisedSet,
+  { tls, readPort }: ReplicaSet,
+): AdvertisedSet["replicas"] {
+  if (tls === undefined) return replicas;
+  if (readPort !== undefined) return replicas.map((replica) => ({ ...replica, port: String(readPort) }));
+  return tls === "optional" ? [] : replicas;
 }

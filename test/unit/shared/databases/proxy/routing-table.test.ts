@@ -63,6 +63,23 @@ test("in safe mode, Redis replies are held until a quorum has the write", () => 
 });
 
 test.each([
+  [{ tls: "optional", read_port: 10_100 }, ["10100", "10100"]],
+  [{ tls: "optional" }, []],
+  [{ tls: "required" }, ["3301", "3301"]],
+  [{ promise: "safe", read_port: 10_100 }, ["3301", "3301"]],
+] as const)("with %j, the Sentinels advertise replicas on the ports %j", (settings, ports) => {
+  const { log } = makeFixture();
+  const nodes = NODES.map((uuid, i) => ({ uuid, master: i === 0 }));
+  log.must({ type: "replicaset.update", uuid: SET, nodes, ...settings });
+  log.must({ type: "config.apply" });
+  const [set] = withProxyPorts(
+    advertisedSets(log.state, () => true),
+    log.state,
+  );
+  expect(set?.replicas.map(({ port }) => port)).toEqual(ports);
+});
+
+test.each([
   [2, 0, 1],
   [3, 0, 1],
   [4, 0, 2],
