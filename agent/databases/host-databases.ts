@@ -59,7 +59,7 @@ import { ProvisionedDatabases } from "./provisioned-databases.ts";
 import type { MeshEngineReports } from "./status-rpc.ts";
 import { OrphanCleaner } from "#agent/databases/data/orphan-cleanup.ts";
 import { STOP_OPTIONS } from "./data/replica-reinitializer.ts";
-import { awaitSource } from "#agent/databases/tasks/await-source.ts";
+import { awaitSource, requireSourceForResync } from "#agent/databases/tasks/await-source.ts";
 import type { Secrets } from "#agent/ports/database-logins.ts";
 import type { ImageFiles } from "#agent/ports/images.ts";
 import { SOURCE_TASK } from "#shared/databases/plans/follow-source.ts";
@@ -446,7 +446,8 @@ export class Databases implements AsyncDisposable {
 
   #partsFor(task: HostTask) {
     const { openLogins = inClearText } = this.#deps;
-    return { ...this.#databaseFor(task).parts, neighbours: this.#neighbours, openLogins };
+    const { parts, uuid } = this.#databaseFor(task);
+    return { ...parts, uuid, neighbours: this.#neighbours, openLogins };
   }
 
   /** Rejects with `cfg_error` if a change would give a database invalid options. */
@@ -469,7 +470,8 @@ export class Databases implements AsyncDisposable {
   async #restore(task: HostTask): Promise<unknown> {
     const { from } = task.params as unknown as RestoreParams;
     const database = this.#databaseFor(task);
-    const result = await database.restore(task, this.#backups.restoreSources(from));
+    const sources = this.#backups.restoreSources(from);
+    const result = await database.restore(task, { ...sources, neighbours: this.#neighbours });
     // The restore cannot be undone any more, so a replica that fails to sync does not fail it.
     for (const fault of await awaitOthers(database.uuid, task, this.#partsFor(task)))
       task.appendLog(`The data is restored, but ${fault}.`);
@@ -478,6 +480,7 @@ export class Databases implements AsyncDisposable {
 
   async #resync(task: HostTask): Promise<unknown> {
     const database = this.#databaseFor(task);
+    await requireSourceForResync(this.#partsFor(task));
     const result = await database.reinitialize(task);
     await requireReady(database.uuid, task, this.#partsFor(task));
     return result;

@@ -26,7 +26,7 @@ import { LegacyIsolator } from "#agent/databases/data/legacy-process-isolation.t
 import type { LocalStateStore } from "./local-state.ts";
 import { runReinitializeTask } from "#agent/databases/tasks/reinitialize-replica.ts";
 import { Reinitializer } from "#agent/databases/data/replica-reinitializer.ts";
-import { runRestoreTask, type RestoreSources } from "#agent/databases/tasks/restore-backup.ts";
+import { runRestoreTask, type RestoreDeps } from "#agent/databases/tasks/restore-backup.ts";
 import { Sharder } from "#agent/databases/tasks/apply-sharding.ts";
 import { timedCalls } from "#agent/host/supervision/measure-method-durations.ts";
 import { raceTimeout } from "#agent/lib/timeouts.ts";
@@ -206,7 +206,7 @@ export class Database implements AsyncDisposable {
     return runReinitializeTask(task, { ...this.parts, localState: this.#localState });
   }
 
-  restore(task: HostTask, sources: RestoreSources): Promise<unknown> {
+  restore(task: HostTask, sources: RestoreDeps): Promise<unknown> {
     return runRestoreTask(task, { ...this.parts, ...sources, uuid: this.uuid, data: this.#hosted.data });
   }
 

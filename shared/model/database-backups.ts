@@ -1,5 +1,6 @@
 import { EngineKind } from "./engine-kinds.ts";
 import { Type, type Static } from "typebox";
+import { EngineRelease } from "./engine-status.ts";
 import { Nullable } from "./nullable.ts";
 import { StoredBackup } from "./stored-backups.ts";
 
@@ -31,6 +32,8 @@ export const DatabaseBackup = Type.Object({
   node: Text,
   engine: EngineKind,
   engineVersion: Text,
+  /** Distinguishes Redis from Valkey. Absent for Tarantool, and in backups from before 0.5. */
+  product: EngineRelease.properties.product,
   /** Engine-specific replication position of the backed-up data. */
   position: Text,
   /** Approximate memory that the backup's data uses when loaded. */

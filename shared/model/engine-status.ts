@@ -117,6 +117,8 @@ const EngineReport = Type.Object({
   isBusy: Type.Optional(Type.Literal(true)),
   /** A non-fatal limitation of the database and its cause, for the operator. */
   warning: Type.Optional(Text),
+  /** Why a replica does not connect to the external Redis that it follows. `warning` includes it. */
+  sourceObstacle: Type.Optional(Text),
   /** Set if Redis uses TLS with the operator's own files, which the proxy cannot inspect. */
   tls: Type.Optional(Type.Literal(true)),
   /** Options that take effect at the database's next start. Absent: none. */

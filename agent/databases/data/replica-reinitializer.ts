@@ -228,6 +228,9 @@ export class Reinitializer implements AsyncDisposable {
     await registry.readBarrier({ timeoutMs: ENGINE_LEASE_MS, signal });
     if (primaryRoleOf(registry.state, uuid, self).type !== "none")
       return "this replica is the primary; switch over to another replica first";
+    // The task that requests the resync has checked the external Redis.
+    if (this.pendingRequest !== null && appliedSetOf(registry.state, uuid)?.source !== undefined)
+      return this.#checkResyncSpace(0);
     if (primary === null || primary === uuid) return "the replica has no primary to resync from";
     if (report?.takesWrites !== true) return PRIMARY_UNAVAILABLE;
     const own = await this.#deps.engine.report().catch(() => null);

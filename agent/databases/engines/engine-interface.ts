@@ -13,7 +13,7 @@ export interface Lease {
 }
 
 /** A point-in-time snapshot of a database, in files that do not change until `releaseDump`. */
-export interface EngineDump {
+export interface EngineDump extends Pick<EngineReport, "product"> {
   /** The dump's directory. Reported by the database and therefore untrusted, like its files. See `Locate`. */
   readonly directory: string;
   /** File paths relative to the dump's directory. */

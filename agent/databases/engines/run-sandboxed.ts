@@ -1,6 +1,7 @@
 import { runInSandbox, type SandboxOptions } from "#agent/host/supervision/sandbox.ts";
+import { explainRdbFailure } from "#shared/databases/rdb-failures.ts";
 
-/** Runs an engine's program on a database's files, in a sandbox. Resolves with its output; rejects with its last lines. */
+/** Runs an engine's program on a database's files, in a sandbox. Resolves with its output; rejects with the cause, or its last lines. */
 export async function runEngine(command: readonly string[], options: SandboxOptions): Promise<string> {
   const { succeeded, output } = await runInSandbox(command, options);
   if (succeeded) return output.trim();
@@ -12,5 +13,6 @@ export async function runEngine(command: readonly string[], options: SandboxOpti
     .slice(-3)
     .join("; ")
     .slice(-300);
-  throw new Error(`the backup cannot be opened: ${reason || "the engine failed without a message"}`);
+  const cause = explainRdbFailure(output) ?? (reason || "the engine failed without a message");
+  throw new Error(`the dump cannot be opened: ${cause}`);
 }

@@ -173,6 +173,7 @@ export function scaleSteps(
     steps: [
       ...(added.length === 0 ? [] : [hostStep(registry, { name, engine }, added)]),
       joinStep({ ...spec, nodes: [...stay, ...added] }, at.peer),
+      ...(set.source === undefined || added.length === 0 ? [] : [sourceStep(added, "synced")]),
       ...(left.length === 0
         ? []
         : [dropStep(left.map(({ uuid, place }) => ({ uuid, peer: place?.peer ?? "" })))]),

@@ -80,7 +80,7 @@ import { DATABASES_OPTION } from "#shared/databases/redis-start-options.ts";
 import { adaptRulesToVersion, usersOf } from "./acl-user-definitions.ts";
 import { withSizedDefaults } from "./sized-defaults.ts";
 import { SyncMonitor } from "./sync-monitor.ts";
-import { SourceLink } from "./source-link.ts";
+import { followerOptions, SourceLink } from "./source-link.ts";
 import { isSyncGateClosed, withSyncPermission } from "./sync-gate.ts";
 
 export { ClusterTls } from "./cluster-tls.ts";
@@ -149,7 +149,7 @@ export class RedisEngine implements Engine {
   #otherWriters: string[] = [];
   /** The options that wait for a restart of this Redis process. */
   #pending: { readonly runId: string; readonly names: readonly string[] } | null = null;
-  readonly #sourceLink = new SourceLink();
+  readonly #sourceLink: SourceLink;
   readonly #syncMonitor = new SyncMonitor();
   readonly #listedUsers: ListedUsers = new Map();
   #warnings: readonly (string | null)[] = [];
@@ -166,6 +166,7 @@ export class RedisEngine implements Engine {
     this.#appendOnlyFile = new AppendOnlyFile(deps.clock, options.locate);
     this.#positionTracker = new PositionTracker(deps.clock, options.locate);
     this.#localState = options.localState;
+    this.#sourceLink = new SourceLink(deps.clock);
     const requestExtraConnections = () => this.#watchdog.raiseClientLimit();
     const target = { ...options, createClient: deps.createClient ?? socketClient, requestExtraConnections };
     this.#connection = new RedisConnection(deps, target);
@@ -198,7 +199,7 @@ export class RedisEngine implements Engine {
         pending.length === 0
           ? null
           : `${pending.join(", ")} takes effect after a restart; run \`muster databases upgrade NAME\``,
-        await this.#sourceLink.reconcile(database, info),
+        await this.#sourceLink.reconcile(database, info, start?.position),
       ].filter((text) => text !== null);
       const warning = warnings.length === 0 ? null : warnings.join("; ");
       const known = { uuid: this.#uuid, configured, fenced, refuses, warning, start, peers: this.#peers };
@@ -210,6 +211,7 @@ export class RedisEngine implements Engine {
         ...(this.#connection.hasOperatorTls ? { tls: true } : {}),
         ...(pending.length > 0 && { pendingOptions: [...pending] }),
         ...(this.#otherWriters.length > 0 && { otherWriters: this.#otherWriters }),
+        ...(this.#sourceLink.obstacle !== null && { sourceObstacle: this.#sourceLink.obstacle }),
       };
     }, ENGINE_RESPONSE_MS_MAX);
   }
@@ -255,7 +257,8 @@ export class RedisEngine implements Engine {
         );
       const included = managesConfigFile ? null : await checkIncludes(file, locate);
       await requirePeerAccess(database, effective, options);
-      const running = await this.#setStartOptions(database, options, replicaSet);
+      const following = replicaSet?.source && followerOptions(version);
+      const running = await this.#setStartOptions(database, { ...options, ...following }, replicaSet);
       const changed = [...(await setOptions(database, running, this.#appendOnlyFile))];
       await this.#setMembership(database, effective);
       changed.push(
@@ -374,7 +377,7 @@ export class RedisEngine implements Engine {
 
   async resetDataState(): Promise<void> {
     this.#positionTracker.reset();
-    await this.#localState.change({ promotion: null });
+    await this.#localState.change({ promotion: null, sourcePosition: null, sourceSyncs: 0 });
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

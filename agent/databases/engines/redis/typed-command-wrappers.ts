@@ -127,6 +127,15 @@ export class RedisCommands {
     this.#lastInfo = null;
   }
 
+  /** Whether a replica has reached its primary, which has yet to respond to its request to sync. */
+  async isInHandshake(): Promise<boolean> {
+    return ((await this.#send(["ROLE"])) as unknown[])[3] === "handshake";
+  }
+
+  async disconnectPrimary(): Promise<void> {
+    await this.#send(["CLIENT", "KILL", "TYPE", "master"]);
+  }
+
   /** Makes a replica give up its current attempt to connect, which repeating its primary's address would not. */
   async reconnectTo(address: string): Promise<void> {
     const { host, port } = splitAddress(address);
