@@ -2,7 +2,7 @@ import { Type } from "typebox";
 
 import { REPLICA_SET_NODES_MAX, SET_NAME } from "#shared/registry/limits.ts";
 import { Nullable } from "#shared/model/nullable.ts";
-import { DatabasePassword, LoginRole } from "#shared/model/database-logins.ts";
+import { DatabasePassword, LoginName, LoginRole } from "#shared/model/database-logins.ts";
 import { Sha256 } from "#shared/model/images.ts";
 import { ShardingFields } from "#shared/model/sharding.ts";
 import { SyncStatus } from "#shared/model/sync-status.ts";
@@ -141,7 +141,7 @@ export const NewDatabase = Type.Object({
 
 /** Body of POST databases/sets/{name}/logins. By default, a password is generated. */
 export const NewLogin = Type.Object({
-  name: Type.String({ pattern: "^[A-Za-z0-9][A-Za-z0-9._-]{0,31}$" }),
+  name: LoginName,
   role: LoginRole,
   password: Type.Optional(DatabasePassword),
 });

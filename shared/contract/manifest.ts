@@ -1,5 +1,6 @@
 import { Type, type Static } from "typebox";
 
+import { LoginName, LoginRole } from "#shared/model/database-logins.ts";
 import { IMAGE_NAME } from "#shared/model/images.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import * as limits from "#shared/registry/limits.ts";
@@ -102,6 +103,10 @@ const DatabaseSpec = fields({
   options: Type.Record(Type.String({ pattern: "^.{1,256}$" }), Type.Unknown(), {
     description: "Options of the engine.",
   }),
+  logins: about(
+    byName(LoginName, LoginRole, `at most 32 ${WORD}`),
+    "Redis only: the roles of further logins. A new login gets a generated password. Default: unchanged.",
+  ),
 });
 
 const UserSpec = fields({

@@ -8,7 +8,9 @@ import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { DesiredEngineState, Login, PreviousPassword, RoleLogin } from "./desired-state.ts";
 import { AGENT_USER, DEFAULT_USER, PORT_USERS_LEVEL } from "./proxy-user-variants.ts";
 
-const EXTRA_LOGINS_MAX = 16;
+export const EXTRA_LOGINS_MAX = 16;
+/** The user that the replicas of a database that muster created log in as. */
+export const REPLICATION_USER = "replicator";
 
 /** What a node's `extraLogins` holds, as encrypted JSON. */
 export interface ExtraLogins {
@@ -32,6 +34,12 @@ export const LoginChange = Type.Object({
   login: Type.Optional(EncryptedLogin),
 });
 export type LoginChange = Readonly<Static<typeof LoginChange>>;
+
+/** The roles of further logins by name, as a job carries them. Null removes a login; unnamed ones stay. */
+export const LoginRoles = Type.Record(Type.String(), Type.Union([LoginRole, Type.Null()]));
+export type LoginRoles = Readonly<Static<typeof LoginRoles>>;
+/** The rules level from which every host applies `LoginRoles`. */
+export const LOGIN_ROLES_SINCE = 5;
 
 /** Parses `name:password`. The password may contain colons, the name may not. */
 export function loginOf(text: string | undefined): Login | null {
@@ -98,4 +106,20 @@ export function extraLoginsAfter(
     logins: extra.logins.map((one) => (one === existing ? { ...one, password } : one)),
     previous: [...previous, ...replaced],
   };
+}
+
+/** Gives further logins their roles. Only one that is missing gets its password from `newPasswords`. */
+export function withLoginRoles(
+  extra: ExtraLogins,
+  roles: LoginRoles,
+  newPasswords: ReadonlyMap<string, string>,
+): ExtraLogins {
+  const logins = new Map(extra.logins.map((login) => [login.name, login]));
+  for (const [name, role] of Object.entries(roles)) {
+    const password = logins.get(name)?.password ?? newPasswords.get(name);
+    if (role === null || password === undefined) logins.delete(name);
+    else logins.set(name, { name, password, role });
+  }
+  const previous = extra.previous.filter(({ name }) => roles[name] !== null);
+  return { ...extra, logins: [...logins.values()], previous };
 }

@@ -1,5 +1,7 @@
 import { Type, type Static } from "typebox";
 
+export const LoginName = Type.String({ pattern: "^[A-Za-z0-9][A-Za-z0-9._-]{0,31}$" });
+
 export const LoginRole = Type.Enum(["admin", "read-write", "read-only", "monitoring"]);
 export type LoginRole = Static<typeof LoginRole>;
 

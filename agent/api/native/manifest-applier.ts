@@ -72,6 +72,7 @@ async function plan(deps: Deps, { by }: WriteContext, input: Input): Promise<Dra
     newUuid: () => randomUUID(),
     parseSetting: (name, value) => settings.parse(name, value),
     reports,
+    openLogins: queries.logins.open,
   });
   const draft = await runTimeSliced(steps, clock);
   await validateSettingsIn(

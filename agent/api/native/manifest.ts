@@ -18,7 +18,8 @@ const ExportQuery = Type.Object({
   with_secrets: Type.Optional(Type.Boolean({ description: "Do not mask values that look like passwords." })),
   with_origin: Type.Optional(
     Type.Boolean({
-      description: "Add `exported_from`, which the command line of 0.4.0 refuses. Since 0.5.0.",
+      description:
+        "Add `exported_from` and databases' `logins`, which the command line of 0.4.0 refuses. Since 0.5.0.",
     }),
   ),
 });
@@ -31,7 +32,11 @@ export const manifestRoutes = defineRoutes("Manifest", (route, deps, app) => {
       await requireManifestSupport(deps);
       const { with_secrets: showsSecrets = false, with_origin: namesOrigin = false } = request.query;
       if (showsSecrets) app.accessAudit.secretRead(request);
-      return exportManifest(deps.queries, { showsSecrets, namesOrigin });
+      return exportManifest(deps.queries, {
+        showsSecrets,
+        namesOrigin,
+        openLogins: deps.queries.logins.open,
+      });
     });
 
   route("GET /manifest/schema", READ, { response: { 200: Type.Unknown() } })

@@ -3,6 +3,7 @@ import { isDeepStrictEqual } from "node:util";
 import { Type } from "typebox";
 import { Value } from "typebox/value";
 
+import type { EngineReports } from "#agent/ports/database-engines.ts";
 import type { HostTask, TaskHandler } from "#agent/ports/jobs.ts";
 import {
   CHANGE_TASK,
@@ -16,17 +17,19 @@ import { canonicalJson } from "#shared/lib/canonical-json.ts";
 import { EngineKind } from "#shared/model/engine-kinds.ts";
 import type { EncryptedLogin } from "#shared/registry/records/database-node.ts";
 import type { SetCommand } from "#shared/registry/reducers/replica-set-transaction.ts";
+import { requireCommonHistory } from "./check-cutover.ts";
 import { commitSet, type TransactionDeps } from "./replica-set-transaction.ts";
 import { waitForRegistry } from "./wait-for-registry.ts";
 import { randomPassword } from "#agent/lib/random-password.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import { extraLoginsOf, loginOf, type ExtraLogins } from "#shared/databases/logins.ts";
+import { extraLoginsOf, loginOf, withLoginRoles, type ExtraLogins } from "#shared/databases/logins.ts";
 import { shardingFieldsIn } from "#shared/model/sharding.ts";
 
 const TaskParams = Type.Object({ ...SetChange.properties, engine: EngineKind });
 
 interface Deps extends TransactionDeps {
   readonly clock: Pick<Clock, "now">;
+  readonly engines: Pick<EngineReports, "of">;
 }
 
 /** Decrypts a login that a job carries. `uuid` is the id that the login was encrypted for. */
@@ -57,10 +60,13 @@ export function changeSetHandler(deps: Deps): TaskHandler {
     const { state } = registry;
     const set = state.replicaSets.get(uuid);
     if (set === undefined) throw new AppError("replicaset_not_found", { replicaset: uuid });
+    if (change.cutover?.force === true && set.source !== undefined)
+      await requireCommonHistory(state, set, deps.engines);
     const commands: SetCommand[] = [];
     const user = change.user && decryptLogin(logins, uuid, change.user);
     const generated = change.new_password === true ? randomPassword() : null;
     const chosen = loginOf(change.login?.login && decryptLogin(logins, uuid, change.login.login));
+    const newPasswords = new Map(Object.keys(change.logins ?? {}).map((login) => [login, randomPassword()]));
     const nowMs = clock.now();
     for (const { uuid: node } of set.nodes) {
       const known = state.nodes.get(node);
@@ -73,11 +79,12 @@ export function changeSetHandler(deps: Deps): TaskHandler {
         commands.push(
           loginCommands(logins.open(known), { name: name ?? set.name ?? uuid, password: generated }),
         );
-      if ((change.login ?? change.cutover ?? known.extraLogins) === undefined) continue;
+      if ((change.login ?? change.logins ?? change.cutover ?? known.extraLogins) === undefined) continue;
       const before = logins.open(known);
       if (chosen !== null && chosen.name === loginOf(before.user)?.name)
         commands.push(loginCommands(before, chosen));
-      const extra = extraLoginsAfterChange(before, change, { password: chosen?.password ?? "", nowMs });
+      const changed = extraLoginsAfterChange(before, change, { password: chosen?.password ?? "", nowMs });
+      const extra = withLoginRoles(changed, change.logins ?? {}, newPasswords);
       if (!isDeepStrictEqual(extra, extraLoginsOf(before)))
         commands.push({
           type: "node.update",

@@ -30,6 +30,7 @@ import {
   extraLoginsOf,
   LoginChange,
   loginOf,
+  LoginRoles,
   type ExtraLogins,
 } from "#shared/databases/logins.ts";
 import { DATABASES_OPTION, startOptionsIn } from "#shared/databases/redis-start-options.ts";
@@ -62,6 +63,7 @@ export const SetChange = Type.Object({
   /** A login that the caller chose, encrypted for the replica set. Agents before level 4 ignore it. */
   user: Type.Optional(EncryptedLogin),
   login: Type.Optional(LoginChange),
+  logins: Type.Optional(LoginRoles),
   tls: Type.Optional(Type.Enum(["off", "optional", "required"])),
   direct_writes: Type.Optional(Type.Literal(false)),
   ...ShardingFields,
