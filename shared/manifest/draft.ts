@@ -9,6 +9,7 @@ import type { Loss } from "#shared/model/data-loss-warning.ts";
 import { forecastWorkloads } from "#shared/planner/data-loss-forecast.ts";
 import { simulateJob, type PlanningContext } from "#shared/planner/job-planner.ts";
 import { ruleOf, type Command } from "#shared/registry/command-catalog.ts";
+import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
 import type { SettingChange } from "#shared/registry/queries/settings.ts";
 import type { Stage } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -22,6 +23,7 @@ export interface ApplyOptions {
   /** Returns a setting's name and value as the registry stores them. Throws `bad_request`. */
   readonly parseSetting: (name: string, value: unknown) => Pick<SettingChange, "key" | "value">;
   readonly reports: DatabaseReports;
+  readonly openLogins: DecryptLogins;
 }
 
 /** One change and the job steps that make it. */

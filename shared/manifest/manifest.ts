@@ -10,7 +10,7 @@ import type { Steps } from "#shared/lib/time-slicing.ts";
 import { sideEffectLoss } from "#shared/model/data-loss-warning.ts";
 import type { PlanningContext } from "#shared/planner/job-planner.ts";
 import { Draft, type ApplyOptions } from "./draft.ts";
-import { compact, type Section, type Values } from "./section.ts";
+import { compact, type ExportContext, type Section, type Values } from "./section.ts";
 import {
   clusterSection,
   groupsSection,
@@ -91,16 +91,19 @@ export function applyJobSpec({ action, stages, locks }: Draft): JobSpec {
 /** Describes a cluster. `notes` name what an empty cluster needs besides the manifest. */
 export function exportManifest(
   view: ClusterView,
-  { showsSecrets, namesOrigin }: { readonly showsSecrets: boolean; readonly namesOrigin: boolean },
+  {
+    namesOrigin,
+    ...options
+  }: Pick<ExportContext, "showsSecrets" | "openLogins"> & { readonly namesOrigin: boolean },
 ): { readonly manifest: Values; readonly notes: string[] } {
   const notes: string[] = [];
   const { cluster, level } = view.registry;
+  const hasNewFields = namesOrigin && level >= ORIGIN_SINCE;
   const manifest = compact({
-    exported_from:
-      namesOrigin && level >= ORIGIN_SINCE && cluster !== null
-        ? { name: cluster.name, id: cluster.id }
-        : null,
-    ...Object.fromEntries(SECTIONS.map((one) => [one.key, one.export({ view, showsSecrets, notes })])),
+    exported_from: hasNewFields && cluster !== null ? { name: cluster.name, id: cluster.id } : null,
+    ...Object.fromEntries(
+      SECTIONS.map((one) => [one.key, one.export({ ...options, view, hasNewFields, notes })]),
+    ),
   });
   const secrets = [...view.registry.secrets.keys()].toSorted(byText);
   if (secrets.length > 0)

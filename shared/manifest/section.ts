@@ -9,13 +9,17 @@ import { MASK } from "#shared/lib/mask-secrets.ts";
 import { parseSizeMib } from "#shared/lib/parse-size.ts";
 import type { Steps } from "#shared/lib/time-slicing.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
+import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
 import { invalid, type Draft } from "./draft.ts";
 
 export type Values = Readonly<Record<string, unknown>>;
 
-interface ExportContext {
+export interface ExportContext {
   readonly view: ClusterView;
   readonly showsSecrets: boolean;
+  /** Whether the client and all hosts accept the fields that 0.5.0 has added. */
+  readonly hasNewFields: boolean;
+  readonly openLogins: DecryptLogins;
   readonly notes: string[];
 }
 

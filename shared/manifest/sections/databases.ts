@@ -4,8 +4,10 @@ import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import { backupJobSpec, lockOf } from "#shared/databases/plans/backup-restore-reinitialize.ts";
 import { orderStep } from "#shared/databases/plans/plan-dispatch.ts";
 import { REPLICAS_DEFAULT } from "#shared/databases/plans/provision-replica-set.ts";
+import { isKind } from "#shared/errors/app-error.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import { withoutSecrets } from "#shared/lib/mask-secrets.ts";
+import { planLogins, rolesOf } from "#shared/manifest/database-logins.ts";
 import { invalid, type Draft } from "#shared/manifest/draft.ts";
 import {
   compact,
@@ -16,6 +18,7 @@ import {
   requireUnchanged,
   sortedMap,
   unmask,
+  type ExportContext,
   type Section,
   type Values,
 } from "#shared/manifest/section.ts";
@@ -103,12 +106,14 @@ function planCreation(draft: Draft, name: string, spec: DatabaseSpec): void {
     ...(Object.keys(options).length > 0 && { options }),
     ...shardingFieldsIn(spec),
   };
+  const logins = planLogins(draft, { name, engine }, spec.logins);
+  const later = { ...(read_port !== null && { read_port }), ...logins.change };
   draft.newDatabases.add(name);
   draft.add({
     action: "create",
     kind: "database",
     name,
-    fields: diff(null, desired, masked),
+    fields: [...diff(null, desired, masked), ...logins.fields],
     path: ["databases", name],
     steps: [
       orderStep({
@@ -116,7 +121,8 @@ function planCreation(draft: Draft, name: string, spec: DatabaseSpec): void {
         set: { replicaset, name, engine, promise, memory: bytesOf(memory), port, copies, ...optional },
       }),
     ],
-    untriedSteps: read_port === null ? [] : [orderStep({ what: "change_database", replicaset, read_port })],
+    untriedSteps:
+      Object.keys(later).length === 0 ? [] : [orderStep({ what: "change_database", replicaset, ...later })],
     locks: locksOf(replicaset, name),
   });
 }
@@ -129,7 +135,9 @@ function planChange(draft: Draft, set: ReplicaSet, name: string, spec: DatabaseS
   const before = describe(draft.state, set);
   const desired = desiredOf(draft, name, spec, before);
   requireUnchanged([...path, "engine"], before.engine, desired.engine);
-  const fields = diff(before, desired, masked);
+  const node = draft.state.nodes.get(set.master);
+  const logins = planLogins(draft, { name, engine: before.engine, node }, spec.logins);
+  const fields = [...diff(before, desired, masked), ...logins.fields];
   if (fields.length === 0) return;
   const differs = (field: keyof Database): boolean => !isSame(before[field], desired[field]);
   const options = Object.keys({ ...before.options, ...desired.options })
@@ -144,6 +152,7 @@ function planChange(draft: Draft, set: ReplicaSet, name: string, spec: DatabaseS
     ...(differs("sharding") && { sharding: desired.sharding ?? ("none" as const) }),
     ...(differs("weight") && desired.weight !== null && { weight: desired.weight }),
     ...(differs("options") && { options: Object.fromEntries(options) }),
+    ...logins.change,
   };
   const { replicas: count } = desired;
   const uuids = Array.from({ length: count }, draft.options.newUuid);
@@ -176,9 +185,26 @@ function requireDistinctPorts(databases: Readonly<Record<string, DatabaseSpec>>)
     }
 }
 
+function exportLogins({ view, openLogins, hasNewFields, notes }: ExportContext, set: ReplicaSet): Values {
+  const node = view.registry.nodes.get(set.master);
+  try {
+    const roles = node?.extraLogins === undefined ? {} : rolesOf(openLogins(node));
+    if (hasNewFields || Object.keys(roles).length === 0) return roles;
+  } catch (error) {
+    if (!isKind(error, "logins_unavailable")) throw error;
+  }
+  notes.push(`The further logins of ${set.name} are omitted.`);
+  return {};
+}
+
 export const databasesSection: Section = {
   key: "databases",
-  export({ view: { registry }, showsSecrets, notes }) {
+  export(context) {
+    const {
+      view: { registry },
+      showsSecrets,
+      notes,
+    } = context;
     const managed = managedSets(registry);
     if (managed.length < registry.replicaSets.size)
       notes.push("Replica sets that were assembled by hand are omitted.");
@@ -186,7 +212,8 @@ export const databasesSection: Section = {
     return sortedMap(
       managed.map(({ set, name }) => {
         const database = describe(registry, set);
-        return [name, compact(showsSecrets ? database : masked(database))];
+        const logins = exportLogins(context, set);
+        return [name, compact({ ...(showsSecrets ? database : masked(database)), logins })];
       }),
     );
   },

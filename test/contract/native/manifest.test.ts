@@ -196,6 +196,11 @@ test.each([
     "scaling_groups/farm: No valid host was found",
   ],
   [{ databases: { shop: null } }, "databases/shop: cannot create the database shop: too few hosts"],
+  [
+    { databases: { shop: { logins: { shop: "admin" } } } },
+    "databases/shop/logins/shop: the name is reserved",
+  ],
+  [{ databases: { shop: { engine: "tarantool", logins: { app: "admin" } } } }, "further logins need Redis"],
 ])("a manifest that would fail changes nothing: %j", async (part, message) => {
   await cluster.apply(MANIFEST);
   const { index } = cluster.state;

@@ -218,3 +218,31 @@ test("a safe database with TLS and further logins survives the loss of its prima
   );
   expect(await ask(urlOf("rediss", report, port, at), "GET", "a")).toBe("1");
 });
+
+test("a manifest creates, changes and prunes further logins, and an export names them without passwords", async () => {
+  const file = join(own.dir, "logins.json");
+  const apply = async (logins?: object, ...flags: string[]) => {
+    const { manifest } = (await own.get("/muster/v1/manifest")).json;
+    await writeFile(
+      file,
+      JSON.stringify({ databases: { ...manifest.databases, crm: { replicas: 2, logins } } }),
+    );
+    await cli.runJson("apply", "-f", file, ...flags);
+    return (await own.get("/muster/v1/manifest?with_origin=true")).json.manifest.databases.crm.logins;
+  };
+  const logins = { billing: "read-only", grafana: "monitoring" };
+  expect(await apply(logins)).toEqual(logins);
+  const password = await passwordOf("crm", "billing");
+  const { port, nodes } = await cli.databases("show", "crm");
+  for (const { address } of nodes)
+    expect(await ask(`redis://billing:${password}@${address}`, "GET", "a")).toBeNull();
+  const { out } = await cli.run("export", "--with-secrets");
+  expect(out).toContain("billing: read-only");
+  expect(out).not.toContain(password);
+
+  expect(await apply({ billing: "read-write" })).toEqual({ ...logins, billing: "read-write" });
+  expect(await ask(urlOf("redis", `billing:${password}`, port), "SET", "a", "1")).toBe("OK");
+  expect(await apply(undefined, "--prune")).toHaveProperty("billing");
+  expect(await apply({ grafana: "monitoring" }, "--prune")).toEqual({ grafana: "monitoring" });
+  expect(await ask(urlOf("redis", `billing:${password}`, port), "PING")).toContain("WRONGPASS");
+});
