@@ -1,7 +1,7 @@
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
-import { isOlder } from "#shared/lib/compare-versions.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
-import type { EngineStatus } from "#shared/model/engine-status.ts";
+import type { EngineRelease, EngineStatus } from "#shared/model/engine-status.ts";
+import { canRead, releaseName } from "./data-formats.ts";
 
 /** How long a node has to make a due backup before the next node takes over. */
 const TAKEOVER_DELAY_MS = 15 * 60_000;
@@ -88,24 +88,55 @@ const UNITS: Readonly<Record<string, number>> = {
 
 interface RestoreTarget {
   readonly engine: EngineKind;
-  /** Engine version of the database to restore into; null if it is not running. */
-  readonly version: string | null;
+  /** The release of the database to restore into; null if it is not running. */
+  readonly release: EngineRelease | null;
   readonly cfg: Readonly<Record<string, unknown>>;
 }
 
-/** @param subject What the message calls the data. */
-export function whyNotRestorable(
-  { engine, engineVersion, memoryBytes }: Pick<DatabaseBackup, "engine" | "engineVersion" | "memoryBytes">,
-  target: RestoreTarget,
-  subject = "the backup",
+type BackedUp = Pick<DatabaseBackup, "engine" | "engineVersion" | "product" | "memoryBytes">;
+
+export function whyNotRestorable(backup: BackedUp, target: RestoreTarget): string | null {
+  const { engine, release } = target;
+  if (engine !== backup.engine)
+    return `the backup is from ${backup.engine}, but this database runs ${engine}`;
+  const data = { subject: "the backup", release: releaseOfBackup(backup) };
+  return (
+    (release && whyUnreadable(engine, data, { name: "this database", release })) ??
+    whyTooLarge(backup.memoryBytes, target, data.subject)
+  );
+}
+
+export function releaseOfBackup({ engineVersion: version, product }: BackedUp): EngineRelease {
+  return { version, ...(product && { product }) };
+}
+
+/** Returns why an engine cannot load the data that another release wrote, or null. */
+export function whyUnreadable(
+  engine: EngineKind,
+  data: { readonly subject: string; readonly release: EngineRelease },
+  reader: { readonly name: string; readonly release: EngineRelease },
 ): string | null {
-  if (engine !== target.engine)
-    return `${subject} is from ${engine}, but this database runs ${target.engine}`;
-  const series = (version: string): string => /\d+\.\d+/.exec(version)?.[0] ?? "0.0";
-  if (target.version !== null && isOlder(`${series(target.version)}.0`, `${series(engineVersion)}.0`))
-    return `${subject} is from ${engine} ${series(engineVersion)}, but this database runs ${series(target.version)}; upgrade the database first`;
+  if (canRead(engine, reader.release, data.release)) return null;
+  // An unknown product is the other's.
+  const [writes, reads] = [
+    { ...reader.release, ...data.release },
+    { ...data.release, ...reader.release },
+  ];
+  const advice =
+    writes.product === reads.product
+      ? "upgrade the database first"
+      : "Redis and Valkey share only the formats up to Redis 7.2 and Valkey 8";
+  return `${data.subject} is in the format of ${releaseName(engine, writes)}, but ${reader.name} runs ${releaseName(engine, reads)}; ${advice}`;
+}
+
+/** @param subject What the message calls the data. */
+export function whyTooLarge(
+  memoryBytes: number,
+  { engine, cfg }: Omit<RestoreTarget, "release">,
+  subject: string,
+): string | null {
   const { option, defaultBytes } = ENGINES[engine].memory;
-  const given = parseMemorySize(target.cfg[option]) ?? defaultBytes;
+  const given = parseMemorySize(cfg[option]) ?? defaultBytes;
   if (given === null || given === 0 || given >= memoryBytes) return null;
   const needed = `${Math.ceil(memoryBytes / 2 ** 20)} MiB`;
   return `${subject} needs ${needed} of memory, but ${option} limits this database to ${Math.floor(given / 2 ** 20)} MiB; raise the limit first`;

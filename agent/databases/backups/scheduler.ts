@@ -275,7 +275,14 @@ export class BackupScheduler implements AsyncDisposable {
       const id = newBackupId(registry.state, { at, host, node: name }, taken);
       const origin = { version: 1, id, node: name, host, engine: kind, engineVersion, at, position } as const;
       const settings = settingsOf(registry.state, uuid, kind);
-      const manifest = { ...origin, ...of, memoryBytes, checked, ...(settings && { settings }) };
+      const manifest = {
+        ...origin,
+        ...of,
+        memoryBytes,
+        checked,
+        ...(dump.product && { product: dump.product }),
+        ...(settings && { settings }),
+      };
       const plain: NewBackup<DatabaseBackup> = { directory, files, manifest };
       const final =
         keys === null ? plain : await encrypt(plain, { keys, into: join(directory, "encrypted") }, signal);

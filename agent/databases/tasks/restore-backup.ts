@@ -11,10 +11,15 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import { ENCRYPTED_VERSION } from "#shared/model/stored-backups.ts";
-import type { EngineReport } from "#shared/model/engine-status.ts";
+import type { EngineRelease, EngineReport } from "#shared/model/engine-status.ts";
 import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import { settingDifferences, settingsOf } from "#shared/databases/settings-recorded-in-backups.ts";
-import { whyNotRestorable } from "#shared/databases/backup-policy.ts";
+import {
+  releaseOfBackup,
+  whyNotRestorable,
+  whyTooLarge,
+  whyUnreadable,
+} from "#shared/databases/backup-policy.ts";
 import type { DumpLocation, RestoreParams } from "#shared/databases/plans/backup-restore-reinitialize.ts";
 import { decrypt, readKeys } from "#agent/lib/backup-store/encryption.ts";
 import { fetchBackup, fetchManifest } from "#agent/lib/backup-store/download.ts";
@@ -23,10 +28,11 @@ import type { BackupSource } from "#agent/lib/backup-store/store-interface.ts";
 import { DRIVERS } from "#agent/databases/engines/supported-engines.ts";
 import type { DataFiles } from "#agent/databases/engines/data-files.ts";
 import type { DatabaseLoop } from "#agent/databases/ha/database-loop.ts";
+import type { PeerDatabases } from "#agent/databases/ha/peer-status.ts";
 import { RESTORE_REASON, type Reinitializer } from "#agent/databases/data/replica-reinitializer.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import type { DumpTransfer } from "#agent/databases/backups/dump-transfer.ts";
-import { memoryOfDump } from "#agent/databases/engines/redis/rdb-header.ts";
+import { describeDump } from "#agent/databases/engines/redis/rdb-header.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import { DATABASE_BACKUPS } from "#agent/databases/backups/peer-transfer.ts";
 
@@ -51,7 +57,11 @@ interface Fetched {
   readonly backup?: DatabaseBackup;
 }
 
-interface Parts extends RestoreSources {
+export interface RestoreDeps extends RestoreSources {
+  readonly neighbours: Pick<PeerDatabases, "statusOf">;
+}
+
+interface Parts extends RestoreDeps {
   readonly uuid: string;
   readonly kind: EngineKind;
   readonly registry: Pick<Registry, "state" | "submit" | "readBarrier">;
@@ -60,6 +70,7 @@ interface Parts extends RestoreSources {
   readonly reinitializer: Pick<Reinitializer, "staged" | "copies" | "requireSpaceFor" | "isManaged">;
   readonly data: () => Promise<DataFiles>;
   readonly report: () => Promise<EngineReport | null>;
+  readonly installed: () => Promise<string | null>;
 }
 
 /**
@@ -127,17 +138,52 @@ async function stageBackup(task: HostTask, replicaset: string, parts: Parts): Pr
     location === undefined
       ? await fetchStored(task, cfg, parts)
       : await fetchDump(location, signal, cfg, parts);
+  const [file = ""] = files;
+  const staged = new WorkloadPath(directory);
+  const format =
+    kind === "redis" ? (await describeDump(staged.below(file)))?.format : backup && releaseOfBackup(backup);
+  await requireReadable(format ?? null, parts);
   const scratch = join(directory, "..", VERIFY_DIRECTORY);
   await verifyDump({ engine: kind, directory, files, memoryBytes, cfg }, { scratch, signal });
   const loaded = { directory, files, memoryBytes: memoryBytesToLoad(memoryBytes), signal };
   await DRIVERS[kind].rewriteIdentity(loaded, { uuid, replicaset });
-  const [file = ""] = files;
-  const staged = new WorkloadPath(directory);
   if (dump !== undefined && file !== dump.name) await staged.below(file).moveTo(staged.below(dump.name));
   await reinitializer.staged.finish(job);
   const settings = settingsOf(registry.state, uuid, kind);
   if (settings === null || backup === undefined) return;
   for (const line of settingDifferences(backup.settings, settings)) appendLog(line);
+}
+
+/** Rejects unless every responding replica can read the restored data. */
+async function requireReadable(format: EngineRelease | null, parts: Parts): Promise<void> {
+  const { uuid, kind, registry, neighbours, report, installed } = parts;
+  const hostOf = (node: string): string => registry.state.nodes.get(node)?.hostname ?? node;
+  const check = (
+    subject: string,
+    written: EngineRelease | null,
+    node: string,
+    release: EngineRelease | null,
+  ): void => {
+    const name = `the replica on ${hostOf(node)}`;
+    const reason =
+      written && release && whyUnreadable(kind, { subject, release: written }, { name, release });
+    if (reason !== null) throw new Error(reason);
+  };
+  const own = releaseAfterRestart(await report(), await installed());
+  check("it", format, uuid, own);
+  for (const { uuid: node, off } of appliedSetOf(registry.state, uuid)?.nodes ?? []) {
+    if (off || node === uuid) continue;
+    const status = await neighbours.statusOf(node);
+    const release = releaseAfterRestart(status?.report ?? null, status?.installed);
+    check("it", format, node, release);
+    // A Redis sends the data to its replicas in its own format.
+    if (kind === "redis") check(`data restored on ${hostOf(uuid)}`, own, node, release);
+  }
+}
+
+/** A restore restarts the replicas, which then run the installed version. */
+function releaseAfterRestart(running: EngineRelease | null, installed?: string | null): EngineRelease | null {
+  return running && { ...running, version: installed ?? running.version };
 }
 
 async function fetchStored(
@@ -147,8 +193,7 @@ async function fetchStored(
 ): Promise<Fetched> {
   const { backup: id } = params as unknown as RestoreParams;
   const backup = await fetchManifest(DATABASE_BACKUPS, source, id, signal);
-  const version = (await report())?.version ?? null;
-  const incompatibility = whyNotRestorable(backup, { engine: kind, version, cfg });
+  const incompatibility = whyNotRestorable(backup, { engine: kind, release: await report(), cfg });
   if (incompatibility !== null) throw new Error(incompatibility);
   const keys = backup.version === ENCRYPTED_VERSION ? await readKeys(encryptionKeyFile) : null;
   await reinitializer.requireSpaceFor(backup.bytes * (keys === null ? 1 : 2));
@@ -160,7 +205,6 @@ async function fetchStored(
   return { directory, files, memoryBytes: backup.memoryBytes, backup };
 }
 
-/** Fetches an RDB file. Whether this Redis version can read it shows when it is verified. */
 async function fetchDump(
   location: DumpLocation,
   signal: AbortSignal,
@@ -171,24 +215,19 @@ async function fetchDump(
   const directory = await reinitializer.staged.begin();
   const path = new WorkloadPath(directory).below(IMPORTED_FILE);
   await using file = await open(path.text, "wx", 0o600);
-  const whyTooLarge = (memoryBytes: number): string | null =>
-    whyNotRestorable(
-      { engine: kind, engineVersion: "", memoryBytes },
-      { engine: kind, version: null, cfg },
-      "the file",
-    );
+  const whyUnfit = (memoryBytes: number) => whyTooLarge(memoryBytes, { engine: kind, cfg }, "the file");
   let [bytes, checkedBytes] = [0, 0];
   for await (const chunk of dumps.read(location, signal)) {
     // The size of a compressed file's content is not known in advance.
     if (bytes >= checkedBytes) await reinitializer.requireSpaceFor((checkedBytes += SPACE_CHECK_BYTES));
     await file.writeFile(chunk);
     bytes += chunk.length;
-    if (whyTooLarge(bytes) !== null) break;
+    if (whyUnfit(bytes) !== null) break;
   }
-  const recorded = await memoryOfDump(path);
+  const recorded = await describeDump(path);
   if (recorded === null) throw new Error("it is not an RDB file; create one with `redis-cli --rdb dump.rdb`");
-  const memoryBytes = Math.max(recorded, bytes);
-  const incompatibility = whyTooLarge(memoryBytes);
+  const memoryBytes = Math.max(recorded.memoryBytes, bytes);
+  const incompatibility = whyUnfit(memoryBytes);
   if (incompatibility !== null) throw new Error(incompatibility);
   return { directory, files: [IMPORTED_FILE], memoryBytes };
 }

@@ -46,7 +46,7 @@ export function createFromBackup(state: Readonly<RegistryState>, request: SetSpe
 function memoryFor({ engine, memory: requested }: SetSpec, backup: Backup): number | null {
   const memory = requested ?? backup.settings?.memory ?? null;
   const cfg = memory === null ? {} : { [ENGINES[engine].memory.option]: memory };
-  const unfit = whyNotRestorable(backup, { engine, version: null, cfg });
+  const unfit = whyNotRestorable(backup, { engine, release: null, cfg });
   if (unfit === null) return memory;
   if (engine !== backup.engine || requested !== null)
     throw new AppError("bad_request", {

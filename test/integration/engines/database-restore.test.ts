@@ -117,6 +117,7 @@ describe.each([
       6,
     );
     await refused({ engineVersion: "99.1.2" }, "upgrade the database first", 7);
+    if (engine === "redis") expect(about).toHaveProperty("product");
     await refused({ bytes: 1e15 }, "free up space", 8);
     if (engine === "tarantool") await refused({ memoryBytes: 1e15 }, "raise the limit first", 9);
     await expect(a.restore("no-such-backup", b, 10)).rejects.toThrow("no-such-backup");

@@ -1,15 +1,28 @@
 import type { WorkloadPath } from "#agent/lib/files/workload-path.ts";
+import type { EngineRelease } from "#shared/model/engine-status.ts";
 
 const HEADER_BYTES = 1024;
 /** Byte widths of binary-encoded RDB integers, by prefix byte. */
 const INTEGER_WIDTHS: Readonly<Record<number, number>> = { 0xc0: 1, 0xc1: 2, 0xc2: 4 };
 
-/** Returns the memory that an RDB file's data used when it was saved, or 0. Null if it is no RDB file. */
-export async function memoryOfDump(path: WorkloadPath): Promise<number | null> {
+/** The first release that wrote each RDB version. An unknown version is left for the engine to validate. */
+const FORMATS: Readonly<Record<string, EngineRelease>> = {
+  REDIS0010: { product: "redis", version: "7.0" },
+  REDIS0011: { product: "redis", version: "7.2" },
+  REDIS0012: { product: "redis", version: "7.4" },
+  REDIS0013: { product: "redis", version: "8.6" },
+  REDIS0014: { product: "redis", version: "8.8" },
+  VALKEY080: { product: "valkey", version: "9.0" },
+};
+
+/** Returns an RDB file's format, and the memory that its data used when it was saved (or 0). Null for other files. */
+export async function describeDump(
+  path: WorkloadPath,
+): Promise<{ readonly format: EngineRelease | null; readonly memoryBytes: number } | null> {
   const head = await headOf(path);
-  return /^(?:REDIS\d{4}|VALKEY\d{3})/.test(head.toString("latin1"))
-    ? Number(fieldIn(head, "used-mem")) || 0
-    : null;
+  const [signature] = /^(?:REDIS\d{4}|VALKEY\d{3})/.exec(head.toString("latin1")) ?? [];
+  if (signature === undefined) return null;
+  return { format: FORMATS[signature] ?? null, memoryBytes: Number(fieldIn(head, "used-mem")) || 0 };
 }
 
 /** Returns an RDB file's replication position and creation time (Unix ms), or null if it has no position. */

@@ -5,7 +5,7 @@ import type { EngineDump } from "#agent/databases/engines/engine-interface.ts";
 import type { RedisCommands } from "./typed-command-wrappers.ts";
 import { positionInDump } from "./rdb-header.ts";
 import { memoryWithoutBuffers } from "./sized-defaults.ts";
-import { positionOf, versionOf, type Info } from "./parse-info.ts";
+import { positionOf, releaseOf, type Info } from "./parse-info.ts";
 
 /** Tracks whether this agent has started a Redis background save. */
 export interface DumpState {
@@ -47,7 +47,7 @@ export async function pollDump(
     directory: dir,
     files: [dbfilename],
     position: written?.position ?? positionOf(info),
-    version: versionOf(info),
+    ...releaseOf(info),
     memoryBytes: memoryWithoutBuffers(info),
   };
 }

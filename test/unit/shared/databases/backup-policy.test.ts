@@ -92,10 +92,10 @@ test.each<[what: string, beforeMs: number, lacksBytes: number, removed: string[]
 const MIB = 2 ** 20;
 test.each<[what: string, target: Partial<Parameters<typeof whyNotRestorable>[1]>, why: string | null]>([
   ["same version", {}, null],
-  ["newer version", { version: "7.2.1" }, null],
-  ["not running", { version: null }, null],
+  ["newer version", { release: { version: "7.2.1" } }, null],
+  ["not running", { release: null }, null],
   ["another engine", { engine: "tarantool" }, "this database runs tarantool"],
-  ["older version", { version: "6.2.19" }, "runs 6.2; upgrade the database first"],
+  ["older version", { release: { version: "6.2.19" } }, "runs Redis 6.2; upgrade the database first"],
   [
     "too little memory",
     { cfg: { maxmemory: "99mb" } },
@@ -105,9 +105,26 @@ test.each<[what: string, target: Partial<Parameters<typeof whyNotRestorable>[1]>
   ["no memory limit", { cfg: { maxmemory: 0 } }, null],
 ])("compatibility of a Redis 7.0 backup with a restore target: %s", (_, target, why) => {
   const backup = { engine: "redis", engineVersion: "7.0.15", memoryBytes: 100 * MIB } as const;
-  const found = whyNotRestorable(backup, { engine: "redis", version: "7.0.2", cfg: {}, ...target });
+  const found = whyNotRestorable(backup, {
+    engine: "redis",
+    release: { version: "7.0.2" },
+    cfg: {},
+    ...target,
+  });
   if (why === null) expect(found).toBeNull();
   else expect(found).toContain(why);
+});
+
+test.each([
+  [{ engineVersion: "8.8.0", product: "redis" }, { version: "9.1.0", product: "valkey" }, false],
+  [{ engineVersion: "8.1.0", product: "valkey" }, { version: "7.2.4", product: "redis" }, true],
+  [{ engineVersion: "9.0.0" }, { version: "9.1.0", product: "valkey" }, true],
+] as const)("a backup from %j restores to %j: %s", (origin, release, restores) => {
+  const why = whyNotRestorable(
+    { engine: "redis", memoryBytes: 1, ...origin },
+    { engine: "redis", release, cfg: {} },
+  );
+  expect(why === null).toBe(restores);
 });
 
 test("assumes 256 MiB for Tarantool unless memtx_memory is set", () => {
@@ -116,7 +133,7 @@ test("assumes 256 MiB for Tarantool unless memtx_memory is set", () => {
     engineVersion: "2.6.0-0-g47aa4e01e",
     memoryBytes: 300 * MIB,
   } as const;
-  const target = { engine: "tarantool", version: "2.6.0-0-g47aa4e01e" } as const;
+  const target = { engine: "tarantool", release: null } as const;
   expect(whyNotRestorable(backup, { ...target, cfg: {} })).toContain("memtx_memory");
   expect(whyNotRestorable(backup, { ...target, cfg: { memtx_memory: 512 * MIB } })).toBeNull();
 });
