@@ -132,9 +132,10 @@ export function databaseLifecycleCommands(databases: Command): void {
       const target = await targetOf(options);
       const path = `${setPathOf(name)}/cutover`;
       await reviewLosses(target, options, { method: "POST", path, body: { force }, promptsInDoubt: true });
-      await runJob(target, "POST", path, { force });
+      const { log } = await runJob(target, "POST", path, { force });
+      const notes = log.map(({ text }) => text);
       const access = await waitUntilSettled(target, name);
-      print(options, access, () => formatDatabase(access, Date.now()));
+      print(options, { ...access, ...(notes.length > 0 && { notes }) }, () => withNotes(notes, access));
     });
 
   clientCommand(databases, "show", "show a database's primary, replicas and connection details")

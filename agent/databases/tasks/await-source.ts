@@ -1,72 +1,121 @@
 import { Value } from "typebox/value";
 
-import { probeSource } from "#agent/databases/engines/redis/source-probe.ts";
+import { probeQuietSource } from "#agent/databases/engines/redis/source-final-position.ts";
+import { probeSource, readSourceSettings } from "#agent/databases/engines/redis/source-probe.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { Source } from "#shared/databases/desired-state.ts";
+import type { DesiredEngineState, Source } from "#shared/databases/desired-state.ts";
 import { assignmentOf } from "#shared/databases/ha/desired-replication-role.ts";
 import { SourceTaskParams } from "#shared/databases/plans/follow-source.ts";
+import { whyNotFollowable, whyTooFewDatabases } from "#shared/databases/source/source-facts.ts";
+import { sourceSettingNotes } from "#shared/databases/source/source-settings.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
-import { isStreaming, type EngineReport } from "#shared/model/engine-status.ts";
-import { isAtOrAfter, PING_BYTES, splitPosition } from "#shared/model/replication-positions.ts";
+import { isStreaming, type EngineReport, type Position } from "#shared/model/engine-status.ts";
+import { isAtOrAfter, splitPosition } from "#shared/model/replication-positions.ts";
+import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
 
 const POLL_MS = 200;
-/** How long a replica may be disconnected from the source in all. Transferring and loading data do not count. */
-const DISCONNECTED_MS_MAX = 60_000;
-/** A source must get no writes for this long before a cut-over. */
-const QUIET_MS = 1000;
+/** How long a replica may be kept from syncing in all. Awaiting, transferring and loading a snapshot do not count. */
+const BLOCKED_MS_MAX = { synced: 60_000, final: 8000 };
 
 interface Parts {
+  readonly uuid: string;
   readonly registry: Pick<Registry, "state" | "readBarrier">;
   readonly clock: Pick<Clock, "sleep">;
   readonly openLogins: DecryptLogins;
   readonly report: () => Promise<EngineReport | null>;
 }
 
+type Following = DesiredEngineState & { readonly source: Source };
+
 /** Waits until a replica has the data of the external Redis that it follows. See `SourceTaskParams`. */
-export async function awaitSource({ params, signal }: HostTask, parts: Parts): Promise<null> {
-  const { registry, clock, openLogins, report } = parts;
+export async function awaitSource({ params, signal, appendLog }: HostTask, parts: Parts): Promise<null> {
+  const { registry } = parts;
   const { node, until } = Value.Parse(SourceTaskParams, params);
   await registry.readBarrier({ timeoutMs: ENGINE_LEASE_MS, signal });
-  const source = assignmentOf(registry.state, node, openLogins)?.desiredState(node)?.replicaSet?.source;
-  if (source === undefined) return null;
-  const refused = (reason: string): AppError =>
-    until === "final"
-      ? new AppError("change_refused", {
-          what: "cut over",
-          reason: `${reason}; --force cuts over regardless`,
-        })
-      : new AppError("change_refused", { what: `follow ${source.address}`, reason });
-  const host = registry.state.nodes.get(node)?.hostname ?? node;
-  const target = await positionOf(source, until === "final", clock, signal).catch((error: unknown) => {
+  const following = followingOf(parts);
+  if (following === null) return null;
+  const { source, cfg, user, logins = [] } = following;
+  const { name = "NAME", nodes = [] } = appliedSetOf(registry.state, node) ?? {};
+  try {
+    // This also fails early if the host cannot reach the source.
+    const settings = await readSourceSettings(source);
+    await catchUp(following, until, parts, signal);
+    const database = { name, cfg, logins: [user, ...logins].flatMap((login) => login?.name ?? []) };
+    if (nodes[0]?.uuid === node) for (const line of sourceSettingNotes(settings, database)) appendLog(line);
+    return null;
+  } catch (error) {
     signal.throwIfAborted();
-    throw refused(`${errorMessage(error)} (seen from ${host})`);
-  });
-  for (let disconnectedMs = 0; disconnectedMs < DISCONNECTED_MS_MAX; await clock.sleep(POLL_MS, signal)) {
-    const now = await report();
-    const link = now?.replication.find(({ address }) => address === source.address);
-    if (now === null) continue;
-    if (isStreaming(link) && (until === "synced" || isAtOrAfter(now.position, target))) return null;
-    if (link?.error !== null) disconnectedMs += POLL_MS;
+    const reason = `${errorMessage(error)} (seen from ${registry.state.nodes.get(node)?.hostname ?? node})`;
+    throw new AppError(
+      "change_refused",
+      until === "final"
+        ? {
+            what: `cut over from ${source.address}`,
+            reason: reason.includes("--force") ? reason : `${reason}; --force cuts over regardless`,
+          }
+        : { what: `follow ${source.address}`, reason },
+    );
   }
-  throw refused(`the replica on ${host} cannot sync; see the logs of both Redis servers`);
 }
 
-async function positionOf(
-  source: Source,
-  mustBeQuiet: boolean,
-  clock: Parts["clock"],
+/** Rejects with `change_refused` if a replica follows a source that could not replace its data. */
+export async function requireSourceForResync(parts: Parts): Promise<void> {
+  const following = followingOf(parts);
+  if (following === null) return;
+  const { source, cfg } = following;
+  const release = (await parts.report()) ?? { version: "" };
+  const reason = await probeSource(source).then(
+    (facts) =>
+      whyNotFollowable(facts, { name: "this replica", release, cfg }) ??
+      (facts.databases === 0 ? "it is empty" : null),
+    errorMessage,
+  );
+  if (reason !== null)
+    throw new AppError("change_refused", { what: `resync from ${source.address}`, reason });
+}
+
+function followingOf({ uuid, registry: { state }, openLogins }: Parts): Following | null {
+  if (appliedSetOf(state, uuid)?.source === undefined) return null;
+  const desired = assignmentOf(state, uuid, openLogins)?.desiredState(uuid);
+  return desired?.replicaSet?.source === undefined ? null : { ...desired, source: desired.replicaSet.source };
+}
+
+/** The target is taken once the link is up, because a source drops a replica whose sync has overrun its buffer. */
+async function catchUp(
+  { source, cfg }: Following,
+  until: SourceTaskParams["until"],
+  { clock, report }: Parts,
   signal: AbortSignal,
-): Promise<string> {
-  const { position: before } = await probeSource(source);
-  if (!mustBeQuiet) return before;
-  await clock.sleep(QUIET_MS, signal);
-  const { position } = await probeSource(source);
-  if (Math.abs(splitPosition(position).offset - splitPosition(before).offset) > PING_BYTES)
-    throw new Error(`${source.address} still gets writes, or keys expire there; stop its applications first`);
-  return position;
+): Promise<void> {
+  const findTarget = async (): Promise<Position | null> => {
+    if (until === "synced")
+      return probeSource(source).then(
+        ({ position }) => position,
+        () => null,
+      );
+    const facts = await probeQuietSource(source, clock, signal);
+    const reason = whyTooFewDatabases(facts, cfg);
+    if (reason !== null) throw new Error(reason);
+    return facts.position;
+  };
+  let target: Position | null = null;
+  for (let blockedMs = 0; ; await clock.sleep(POLL_MS, signal)) {
+    const now = await report();
+    if (now === null) continue;
+    const link = now.replication.find(({ address }) => address === source.address);
+    if (isStreaming(link)) {
+      target ??= await findTarget();
+      if (target !== null && isAtOrAfter(now.position, target)) return;
+      if (target !== null && splitPosition(target).history === splitPosition(now.position).history) continue;
+    }
+    target = null;
+    const isSyncing = link !== undefined && !isStreaming(link) && now.sourceObstacle === undefined;
+    if (!isSyncing && (blockedMs += POLL_MS) >= BLOCKED_MS_MAX[until])
+      throw new Error(now.sourceObstacle ?? "the replica cannot sync; see the logs of both Redis servers");
+  }
 }

@@ -13,18 +13,19 @@ import type { SetCommand } from "#shared/registry/reducers/replica-set-transacti
 import { changeSetHandler, decryptLogin, encryptExtraLogins } from "./update-replica-set.ts";
 import { commitSet, type TransactionDeps } from "./replica-set-transaction.ts";
 import { waitForRegistry } from "./wait-for-registry.ts";
-import { probeSource } from "#agent/databases/engines/redis/source-probe.ts";
+import { probeSource, readSourceSettings } from "#agent/databases/engines/redis/source-probe.ts";
 import { randomPassword } from "#agent/lib/random-password.ts";
 import type { Source } from "#shared/databases/desired-state.ts";
-import { extraLoginsOf, loginOf, NO_EXTRA_LOGINS } from "#shared/databases/logins.ts";
-import { whyNotFollowable } from "#shared/databases/plans/follow-source.ts";
+import { extraLoginsOf, loginOf, NO_EXTRA_LOGINS, REPLICATION_USER } from "#shared/databases/logins.ts";
+import { whyNotContinued } from "#shared/databases/source/reconnection.ts";
+import { whyNotFollowable } from "#shared/databases/source/source-facts.ts";
+import { carriedOptions } from "#shared/databases/source/source-settings.ts";
 import { TLS_PROBE_OPTION } from "#shared/databases/tls.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
 import { cfgAfter } from "#shared/databases/plans/update-replica-set.ts";
 import { shardingFieldsIn } from "#shared/model/sharding.ts";
 
-const REPLICATION_USER = "replicator";
 const DEFAULT_ZONE = "default";
 const POLL_MS = 100;
 
@@ -105,14 +106,13 @@ export class ReplicaSetCreator {
     const given = spec.user && decryptLogin(logins, nodes[0]?.uuid ?? "", spec.user);
     const user = first === undefined ? (given ?? `${name}:${randomPassword()}`) : first.user;
     const repl_user = first === undefined ? `${REPLICATION_USER}:${randomPassword()}` : first.replUser;
-    const source = spec.source && {
-      address: spec.source.address,
-      login: loginOf(spec.source.login && decryptLogin(logins, replicaset, spec.source.login)),
-    };
-    const cfg = first?.cfg ?? (await this.#initialOptions(spec, signal));
-    if (source !== undefined) await this.#checkSource(source, spec, cfg, signal);
     const inherited = first?.extraLogins === undefined ? null : extraLoginsOf(first);
-    const extra = source?.login ? { ...NO_EXTRA_LOGINS, source: source.login } : inherited;
+    const address = spec.source?.address ?? state.replicaSets.get(replicaset)?.source;
+    const login = loginOf(spec.source?.login && decryptLogin(logins, replicaset, spec.source.login));
+    const source = address === undefined ? null : { address, login: login ?? inherited?.source ?? null };
+    const cfg = first?.cfg ?? (await this.#initialOptions(spec, source, signal));
+    if (source !== null) await this.#checkSource(source, spec, cfg, signal);
+    const extra = login === null ? inherited : { ...NO_EXTRA_LOGINS, source: login };
     const commands = nodes
       .filter(({ uuid }) => !state.nodes.has(uuid))
       .map(async ({ uuid, peer, port }): Promise<SetCommand> => ({
@@ -129,12 +129,19 @@ export class ReplicaSetCreator {
   }
 
   /** Returns a new set's engine options. Rejects with `cfg_error` if a replica would refuse the operator's. */
-  async #initialOptions(spec: JoinTaskParams, signal: AbortSignal): Promise<Record<string, unknown>> {
+  async #initialOptions(
+    spec: JoinTaskParams,
+    source: Source | null,
+    signal: AbortSignal,
+  ): Promise<Record<string, unknown>> {
     const { replicaset, name, engine, memory, nodes, options = {}, tls } = spec;
     const { engines } = this.#deps;
     const required = { ...options, ...(tls !== undefined && TLS_PROBE_OPTION) };
-    // Of a backup's options, only those that every replica accepts are used. The restore reports the rest.
-    const saved = new Map(Object.entries(spec.saved_cfg ?? {}));
+    const settings =
+      source &&
+      (await readSourceSettings(source).catch((error: unknown) => refuse(source, errorMessage(error))));
+    // Of a backup's or a source's options, only those that every replica accepts are used. A later step reports the rest.
+    const saved = new Map(Object.entries({ ...spec.saved_cfg, ...(settings && carriedOptions(settings)) }));
     for (const { uuid, peer } of saved.size + Object.keys(required).length === 0 ? [] : nodes) {
       // An engine cannot validate options while it starts.
       await this.#reportOf({ uuid, peer }, signal);
@@ -150,20 +157,29 @@ export class ReplicaSetCreator {
     return cfgAfter(base, { replicaset, options, ...(memory !== null && { memory }) }, engine);
   }
 
-  /** Rejects with `change_refused` if the new replicas could not follow the source. */
+  /** Rejects with `change_refused` if the new replicas could not follow the source, or would get other data than the rest. */
   async #checkSource(
     source: Source,
-    { nodes: [first] }: JoinTaskParams,
+    { nodes }: JoinTaskParams,
     cfg: Readonly<Record<string, unknown>>,
     signal: AbortSignal,
   ): Promise<void> {
-    if (first === undefined) return;
-    const { version } = await this.#reportOf(first, signal);
-    const reason = await probeSource(source).then(
-      (facts) => whyNotFollowable(facts, { version, cfg }),
-      errorMessage,
-    );
-    if (reason !== null) throw new AppError("change_refused", { what: `follow ${source.address}`, reason });
+    const { registry, engines } = this.#deps;
+    const facts = await probeSource(source).catch((error: unknown) => refuse(source, errorMessage(error)));
+    for (const node of nodes) {
+      let reason: string | null = null;
+      if (registry.state.nodes.has(node.uuid)) {
+        const report = (await engines.of(node.peer).catch(() => [])).find(
+          ({ uuid }) => uuid === node.uuid,
+        )?.report;
+        if (report?.sourceObstacle !== undefined && report.history !== undefined)
+          reason = whyNotContinued(facts, report.position);
+      } else {
+        const name = `the replica on ${registry.state.members.get(node.peer)?.name}`;
+        reason = whyNotFollowable(facts, { name, release: await this.#reportOf(node, signal), cfg });
+      }
+      if (reason !== null) refuse(source, reason);
+    }
   }
 
   async #reportOf(
@@ -189,4 +205,8 @@ export class ReplicaSetCreator {
     }
     return zonesById(registry.state)[0]?.id ?? 0;
   }
+}
+
+function refuse({ address }: Source, reason: string): never {
+  throw new AppError("change_refused", { what: `follow ${address}`, reason });
 }

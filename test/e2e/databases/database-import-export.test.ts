@@ -115,11 +115,13 @@ test("an RDB file becomes a database, which exports a file that Redis reads", as
 test("a file that cannot be loaded is refused with the reason, and changes nothing", async () => {
   const files: [string, RegExp][] = [
     [await saveOld("text.rdb", () => Buffer.from("*1\r\n$4\r\nPING\r\n")), /not an RDB file/],
-    [await saveOld("short.rdb", (bytes) => bytes.subarray(0, 100_000)), /cannot be opened/],
-    [await saveOld("newer.rdb", (bytes) => bytes.fill("0099", 5, 9)), /version 99/],
+    [await saveOld("short.rdb", (bytes) => bytes.subarray(0, 100_000)), /it is incomplete/],
+    [await saveOld("flipped.rdb", (bytes) => bytes.fill("x", bytes.length - 8)), /checksum does not match/],
+    [await saveOld("valkey.rdb", (bytes) => bytes.fill("VALKEY080", 0, 9)), /format of Valkey 9.0, but/],
+    [await saveOld("newer.rdb", (bytes) => bytes.fill("0099", 5, 9)), /version 99, which is too new/],
   ];
   await ask(`${old.url}/20`, "SET", "far", "x");
-  files.push([await saveOld("wide.rdb"), /more than 16 databases/]);
+  files.push([await saveOld("wide.rdb"), /more than 16 databases; raise/]);
   const restore = mentioned("muster databases restore").split(" ").slice(1);
   for (const [file, reason] of files)
     expect((await cli.run(...restore, "shop", file, "--force")).err).toMatch(reason);
@@ -208,4 +210,32 @@ test("a database follows a running Redis until a cut-over, which waits for its w
   expect(await ask(url, "DBSIZE")).toBe(20_003);
   expect(await ask(old.url, "INFO", "replication")).toMatch(/role:master\r\nconnected_slaves:0/);
   expect(JSON.stringify((await own.get("/muster/v1/jobs")).json) + own.output).not.toContain(OLD_PASSWORD);
+});
+
+test("a following database takes the source's options, scales, and resyncs after the source has changed", async () => {
+  await ask(old.url, "CONFIG", "SET", "maxmemory-policy", "allkeys-lru", "maxmemory", "64mb");
+  await ask(old.url, "ACL", "SETUSER", "billing");
+  const { out } = await cli.run("databases", "create", "cache", "--replicas", "1", "--from", old.url);
+  expect(out).toMatch(/--memory 64M[^]*no login here: billing/);
+  const url = await urlOf("cache");
+  expect(await ask(url, "INFO", "memory")).toContain("maxmemory_policy:allkeys-lru");
+
+  const { nodes } = await cli.databases("scale", "cache", "2");
+  const readAll = (key: string) =>
+    Promise.all(nodes.map(({ address }) => ask(url?.replace(/@.*/, `@${address}`), "GET", key)));
+  expect(await readAll("meanwhile")).toEqual(["x", "x"]);
+
+  // Two promotions leave no trace of the history that the replicas have.
+  for (const primary of ["127.0.0.1 0", "NO ONE", "127.0.0.1 0", "NO ONE"])
+    await ask(old.url, "REPLICAOF", ...primary.split(" "));
+  await ask(old.url, "SET", "rewritten", "x");
+  expect((await cli.run("databases", "cutover", "cache")).err).toContain("its history has changed");
+  expect(await readAll("rewritten")).toEqual([null, null]);
+
+  await cli.runJson("databases", "resync", `${nodes[0]?.host}:cache`);
+  expect((await cli.run("databases", "cutover", "cache", "--force")).err).toContain("unrelated data");
+  await cli.runJson("databases", "resync", `${nodes[1]?.host}:cache`);
+  expect(await readAll("rewritten")).toEqual(["x", "x"]);
+  expect((await cli.run("databases", "cutover", "cache")).out).toContain("billing");
+  expect(await ask(url, "SET", "own", "x")).toBe("OK");
 });

@@ -61,6 +61,7 @@ interface StartOptions {
   /** The server's binary, if not the one in PATH. */
   readonly program?: string;
   readonly hasFile?: boolean;
+  readonly managesConfigFile?: boolean;
   /** Directory in which the server's temporary directory is created. */
   readonly parentDirectory?: string;
   /** Default Redis options, passed to `RedisEngine`. */
@@ -79,6 +80,7 @@ export class RedisServer implements TestInstance, AsyncDisposable {
   readonly #program: string;
   readonly #login: Login | null;
   readonly #defaults: Readonly<Record<string, string>>;
+  readonly #managesConfigFile: boolean;
   #process: ChildProcess | null = null;
   #isWatched = false;
   #engine: RedisEngine;
@@ -87,13 +89,14 @@ export class RedisServer implements TestInstance, AsyncDisposable {
   private constructor(
     directory: string,
     port: number,
-    { login = null, defaults = {}, program = "redis-server" }: StartOptions,
+    { login = null, defaults = {}, program = "redis-server", managesConfigFile = false }: StartOptions,
   ) {
     this.directory = directory;
     this.#port = port;
     this.#program = program;
     this.#login = login;
     this.#defaults = defaults;
+    this.#managesConfigFile = managesConfigFile;
     this.self = { uuid: randomUUID(), address: `127.0.0.1:${port}` };
     this.#engine = this.#driver();
   }
@@ -299,6 +302,7 @@ export class RedisServer implements TestInstance, AsyncDisposable {
         ownership: UNMANAGED_OWNERSHIP,
         localState,
         defaults: this.#defaults,
+        managesConfigFile: this.#managesConfigFile,
       },
     );
   }

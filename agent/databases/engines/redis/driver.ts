@@ -199,7 +199,7 @@ export class RedisEngine implements Engine {
         pending.length === 0
           ? null
           : `${pending.join(", ")} takes effect after a restart; run \`muster databases upgrade NAME\``,
-        await this.#sourceLink.reconcile(database, info, start?.position),
+        await this.#sourceLink.reconcile(database, info, { start, ...tracked }),
       ].filter((text) => text !== null);
       const warning = warnings.length === 0 ? null : warnings.join("; ");
       const known = { uuid: this.#uuid, configured, fenced, refuses, warning, start, peers: this.#peers };

@@ -48,6 +48,10 @@ const State = Type.Object({
   /** The lease's term and the `run_id` at promotion. Null if the database has been fenced since. */
   promotion: Type.Union([Type.Object({ term: Type.Number(), runId: Type.String() }), Type.Null()]),
   epochs: Epochs,
+  /** A lower bound of the data's position in the stream of the external Redis that the database follows. */
+  sourcePosition: Type.Union([Type.String(), Type.Null()]),
+  /** The full syncs attempted from that Redis since the link to it was last stable. */
+  sourceSyncs: Type.Number(),
   /** Options for Redis's command line, which it reads only at startup. */
   startOptions: Type.Record(Type.String(), Type.String()),
   /** The key and certificate from the cluster's CA, in `pem`. Null if Redis has never used the cluster's TLS. */
@@ -88,6 +92,8 @@ const DEFAULTS: State = {
   sealedAt: null,
   promotion: null,
   epochs: { known: [] },
+  sourcePosition: null,
+  sourceSyncs: 0,
   startOptions: {},
   tlsIdentity: null,
   usesTls: false,

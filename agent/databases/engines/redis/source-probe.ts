@@ -1,55 +1,86 @@
-import { lookup } from "node:dns/promises";
-import { addAbortSignal } from "node:stream";
-
-import { outboundAddressFilter } from "#agent/lib/outbound/address-filter.ts";
-import { PipelineConnection } from "#agent/lib/redis-pipeline-connection.ts";
 import type { Source } from "#shared/databases/desired-state.ts";
-import { DEFAULT_USER } from "#shared/databases/proxy-user-variants.ts";
-import { errorMessage } from "#shared/lib/error-message.ts";
-import { splitAddress } from "./address.ts";
-import { highestDatabaseOf, parseInfo, positionOf, versionOf } from "./parse-info.ts";
-import type { SourceFacts } from "#shared/databases/plans/follow-source.ts";
+import type { SourceFacts } from "#shared/databases/source/source-facts.ts";
+import { SOURCE_OPTIONS, type SourceSettings } from "#shared/databases/source/source-settings.ts";
+import {
+  highestDatabaseOf,
+  isLoading,
+  isVersionAtLeast,
+  parseInfo,
+  positionOf,
+  primaryOf,
+  releaseOf,
+  versionOf,
+  type Info,
+} from "./parse-info.ts";
+import { forkPointOf } from "./replication-epochs.ts";
+import { connectToSource, printable } from "./source-connection.ts";
 
-const PROBE_MS_MAX = 10_000;
-/** A Redis on the same host is a legitimate source. */
-const isAllowed = outboundAddressFilter([
-  { family: "ipv4", address: "127.0.0.0", prefixLength: 8 },
-  { family: "ipv6", address: "::1", prefixLength: 128 },
-]);
+const OPTION_VALUE = /^[\w$-]{0,32}$/;
+/** Parts of the server that it lists as modules. */
+const BUILT_IN_MODULES = new Set(["lua", "vectorset"]);
 
 /** Checks that an external Redis can be followed, without changing it. Rejects with the reason for the operator. */
-export async function probeSource({ address, login }: Source): Promise<SourceFacts> {
-  const { host, port } = splitAddress(address);
-  const unreachable = (error: unknown): never => {
-    throw new Error(`no Redis without TLS responds at ${address}: ${errorMessage(error)}`);
-  };
-  const resolved = await lookup(host, { all: true }).catch(unreachable);
-  if (!resolved.every((one) => isAllowed(one.address))) throw new Error(`${host} is a reserved address`);
-  const connection = new PipelineConnection({ host, port: Number(port) });
-  const socket = addAbortSignal(AbortSignal.timeout(PROBE_MS_MAX), connection.socket);
-  // Before Redis 6, AUTH takes no user name.
-  const auth =
-    login === null
-      ? ["PING"]
-      : ["AUTH", ...(login.name === DEFAULT_USER ? [] : [login.name]), login.password];
-  const replies = await connection.send([auth, ["INFO"], ["REPLCONF", "capa", "eof"]]).catch(unreachable);
-  socket.destroy();
-  const [loggedIn, text, replicates] = replies;
-  if (loggedIn instanceof Error)
-    throw new Error(`${address} refuses the login: ${loggedIn.message.slice(0, 200)}`);
+export async function probeSource(source: Source): Promise<SourceFacts> {
+  const { address } = source;
+  using connection = await connectToSource(source);
+  const [text, replicates] = await connection.send([["INFO"], ["REPLCONF", "capa", "eof"]]);
   if (typeof text !== "string") throw new Error(`${address} does not permit INFO`);
   const info = parseInfo(text);
   const mode = info.get("redis_mode") ?? info.get("server_mode") ?? "standalone";
   if (mode !== "standalone")
-    throw new Error(`${address} is in ${mode} mode; only a standalone Redis can be followed`);
+    throw new Error(`${address} is in ${printable(mode)} mode; only a standalone Redis can be followed`);
   if (replicates instanceof Error)
     throw new Error(
       `${address} does not accept replicas with this login, as with most hosted services; import an RDB file instead`,
     );
+  return factsOf(info);
+}
+
+function factsOf(info: Info): SourceFacts {
+  const numberOf = (name: string): number => Number(info.get(name) ?? 0);
+  const primary = primaryOf(info);
   return {
-    version: versionOf(info),
+    release: { ...releaseOf(info), version: printable(versionOf(info)) },
     position: positionOf(info),
-    memoryBytes: Number(info.get("used_memory") ?? 0),
+    forkedAt: forkPointOf(info),
+    backlogFrom:
+      info.get("repl_backlog_active") === "1" ? numberOf("repl_backlog_first_byte_offset") - 1 : null,
+    upstream:
+      primary === null
+        ? null
+        : { address: printable(primary), isLinked: info.get("master_link_status") === "up" },
+    isLoading: isLoading(info),
+    // NaN differs from itself, so a server without this counter never passes for unchanged.
+    changes: Number(info.get("rdb_changes_since_last_save")),
+    savedAtS: numberOf("rdb_last_save_time"),
+    memoryBytes: numberOf("used_memory") - numberOf("mem_not_counted_for_evict"),
     databases: highestDatabaseOf(info) + 1,
+  };
+}
+
+/** Reads as much of a source's settings as the login may. */
+export async function readSourceSettings(source: Source): Promise<SourceSettings> {
+  using connection = await connectToSource(source);
+  const [reply, users, ...pairs] = await connection.send([
+    ["INFO"],
+    ["ACL", "USERS"],
+    ...SOURCE_OPTIONS.map((name) => ["CONFIG", "GET", name]),
+  ]);
+  const text = typeof reply === "string" ? reply : "";
+  const info = parseInfo(text);
+  const options = SOURCE_OPTIONS.flatMap((name, i) => {
+    const pair = pairs[i];
+    // `CONFIG` is often disabled, but `INFO` has some options too.
+    const value: unknown = Array.isArray(pair) ? pair[1] : info.get(name.replaceAll("-", "_"));
+    return typeof value === "string" && OPTION_VALUE.test(value) ? [[name, value] as const] : [];
+  });
+  const unlisted = isVersionAtLeast(versionOf(info), "6.0") ? null : [];
+  return {
+    options: Object.fromEntries(options),
+    memoryLimitBytes: Number(info.get("maxmemory")) || 0,
+    users: Array.isArray(users) ? users.map(String).map(printable) : unlisted,
+    modules: [...text.matchAll(/^module:name=([^,\r]+)/gm)]
+      .map(([, name = ""]) => printable(name))
+      .filter((name) => !BUILT_IN_MODULES.has(name)),
   };
 }
