@@ -36,9 +36,9 @@ import { benchIdleDatabases } from "#test/bench/idle-databases.ts";
 import { benchConfigurationSize } from "#test/bench/configuration-size.ts";
 
 // `npm run bench`: benchmarks bundled agents as processes on loopback against etcd and Serf, without assertions.
-// Regenerates docs/results/bench.md in about an hour. `npm run bench -- --only commit,many` runs only the named
+// Regenerates docs/results/bench.md in about 80 minutes. `npm run bench -- --only commit,many` runs only the named
 // parts, and `--list` lists them. `--against` adds the agents of other commits to `start`, `commit` and `reads`.
-// `--redis-mb` and `--tarantool-mb` size `large-databases`; 0 leaves an engine out.
+// `--redis-mb` and `--tarantool-mb` size `large-redis` and `large-tarantool`.
 
 const { values } = parseArgs({
   options: {
@@ -109,16 +109,20 @@ const CHAPTERS: Readonly<Record<string, () => Promise<void>>> = {
     await benchReplicationVirtualTime(report, [20, 50, 200]);
   },
   "idle-databases": () => withFleet((fleet) => benchIdleDatabases(report, fleet)),
-  "large-databases": async () => {
-    const megabytesPerSecond = Number(values["write-mb-per-s"]);
-    for (const engine of ["redis", "tarantool"] as const) {
-      const load = { engine, megabytes: Number(values[`${engine}-mb`]), megabytesPerSecond };
-      if (load.megabytes > 0) await withFleet((fleet) => benchLargeDatabase(report, fleet, load));
-    }
-  },
+  "large-redis": () => benchLarge("redis"),
+  "large-tarantool": () => benchLarge("tarantool"),
   configuration: async () => benchConfigurationSize(report),
   idle: () => withFleet((fleet) => benchIdleUsage(report, fleet)),
 };
+
+function benchLarge(engine: "redis" | "tarantool"): Promise<void> {
+  const load = {
+    engine,
+    megabytes: Number(values[`${engine}-mb`]),
+    megabytesPerSecond: Number(values["write-mb-per-s"]),
+  };
+  return withFleet((fleet) => benchLargeDatabase(report, fleet, load));
+}
 
 if (values.help) {
   console.log(

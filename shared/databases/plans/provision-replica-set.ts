@@ -92,7 +92,7 @@ export function createDatabaseSteps(
   const steps: StepSpec[] = [
     hostStep(view.registry, { name, engine }, nodes),
     joinStep({ ...spec, port, nodes }, nodes[0]?.peer ?? ""),
-    ...(spec.source === undefined ? [] : [sourceStep(nodes, "synced")]),
+    ...(spec.source === undefined ? [] : [sourceStep(nodes, "synced"), ...readySteps(view.registry, nodes)]),
     { do: "answer", result: { replicaset, name } },
     ...(restore === undefined ? [] : [restore]),
   ];
@@ -258,7 +258,10 @@ function hostStep(
   return { do: "hosts", work: HOST_TASK, timeout_ms: START_MS_MAX, tasks };
 }
 
-function readySteps({ level }: Readonly<RegistryState>, nodes: JoinTaskParams["nodes"]): StepSpec[] {
+export function readySteps(
+  { level }: Readonly<RegistryState>,
+  nodes: readonly { readonly uuid: string; readonly peer: MemberId }[],
+): StepSpec[] {
   if (level < READINESS_SINCE || nodes.length === 0) return [];
   const tasks = nodes.map(({ uuid: node, peer }) => ({ peer, params: { node } }));
   return [{ do: "hosts", work: READY_TASK, timeout_ms: COPY_MS_MAX, tasks }];

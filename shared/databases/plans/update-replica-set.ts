@@ -15,6 +15,7 @@ import {
 import { bufferGrowth, MEMORY_FACTOR, memoryOf, whyOverbooked } from "./replica-placement.ts";
 import { portFor, SET_PORTS, usedPorts } from "./port-allocation.ts";
 import {
+  readySteps,
   refused,
   whyNoSharding,
   whyNoTls,
@@ -179,6 +180,11 @@ export function changeSteps(view: ClusterView, { set, places }: PlacedSet, reque
   const needsRestart = engine === "redis" && startOptionsIn(options).length > 0;
   const restart = { what: "upgrade_database", replicaset, reconfigure: true };
   const placed = reachable.map(({ uuid, place }) => ({ uuid, peer: place.peer }));
+  // A cut-over gives the replicas a primary, and `safe` mode may need new append-only files.
+  const { ready = [] } = registry.masters.get(replicaset)?.readiness ?? {};
+  const unsettled = placed.filter(
+    ({ uuid }) => cutover !== undefined || (change.promise === "safe" && ready.includes(uuid)),
+  );
   const tasks = (params: object) =>
     reachable.map(({ uuid, place }) => ({ peer: place.peer, params: { ...params, node: uuid } }));
   return {
@@ -189,6 +195,7 @@ export function changeSteps(view: ClusterView, { set, places }: PlacedSet, reque
       ...(cutover?.force === false ? [sourceStep(placed, "final")] : []),
       hostsStep(CHANGE_TASK, [{ peer: at.place.peer, params: { ...change, engine } }]),
       hostsStep(FOLLOW_TASK, tasks({})),
+      ...readySteps(registry, unsettled),
       ...(needsRestart ? [{ do: "plan", order: restart, timeout_ms: PLAN_MS_MAX } as const] : []),
       { do: "answer", result: { replicaset, name: requested.name ?? name } },
     ],

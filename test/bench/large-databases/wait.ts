@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 
 /** A step that takes longer has failed. */
-export const STEP_MS_MAX = 420_000;
+export const STEP_MS_MAX = 900_000;
 
 /** Polls until the check holds. An error counts as "not yet". */
 export async function until(what: string, check: () => Promise<boolean>, intervalMs = 250): Promise<void> {

@@ -10,6 +10,26 @@ export const FAILOVER: MutationGroup = {
   tests: ["test/sim/databases/failover.test.ts"],
   mutations: [
     {
+      name: "a position is recorded while Redis loads its data",
+      edits: [
+        {
+          file: "agent/databases/engines/redis/replication-position-tracker.ts",
+          find: "if (isLoading(info)) return { start: null };",
+          put: "",
+        },
+      ],
+    },
+    {
+      name: "a replica syncs from a primary whose data it cannot load",
+      edits: [
+        {
+          file: "shared/databases/ha/step-sync-permission.ts",
+          find: '"granted" : "denied";',
+          put: '"granted" : "granted";',
+        },
+      ],
+    },
+    {
       name: "a Redis that kept running wins against later writes on another's disk",
       edits: [{ file: ELECTION, find: BY_DATA, put: `Number(b.isExact) - Number(a.isExact) || ${BY_DATA}` }],
     },
