@@ -168,12 +168,12 @@ export function writeRows(): readonly (readonly string[])[] {
   });
 }
 
-/** Figures from different machines cannot be compared, so all must come from the same kind of processor. */
+/** Figures from different machines cannot be compared, so all in the tables must come from one kind of processor. */
 function partOf(name: string): Part {
   const parts = readParts();
   const part = parts.find((one) => one.part === name);
   if (part === undefined) throw new Error(`${name} was not measured`);
-  if (new Set(parts.map(({ machine }) => machine.split(",")[0])).size > 1)
+  if (part.machine.split(",")[0] !== parts[0]?.machine.split(",")[0])
     throw new Error("the results come from several machines; run all benchmarks on one");
   return part;
 }
