@@ -21,7 +21,7 @@ import {
 } from "./parse-info.ts";
 import type { Tracked } from "./replication-position-tracker.ts";
 import { probeSource } from "./source-probe.ts";
-import { closeSyncGate, openSyncGate } from "./sync-gate.ts";
+import { closeSyncGate, openSyncGate, openSyncGateWithoutLogin } from "./sync-gate.ts";
 
 /** How long the gate stays open at most. Redis tries to connect once a second. */
 const OPEN_MS = 1500;
@@ -133,7 +133,9 @@ export class SourceLink {
     if (plan.sync === "full") await localState.change({ sourceSyncs: sourceSyncs + 1 }).catch(() => {});
     this.#hasTried = true;
     this.#activeMs = this.#openUntilMs = this.#clock.monotonicMs() + OPEN_MS;
-    await openSyncGate(redis, source.login);
+    if (source.login === null && isVersionAtLeast(facts.release.version, "6.0"))
+      await openSyncGateWithoutLogin(redis);
+    else await openSyncGate(redis, source.login);
   }
 
   /** Returns a new result, or null. Probes run in the background, because a status report cannot wait for them. */

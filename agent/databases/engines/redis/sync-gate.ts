@@ -19,6 +19,14 @@ export function openSyncGate(redis: RedisCommands, login: Login | null): Promise
   });
 }
 
+/**
+ * Lets a replica connect to a Redis 6 or later that has no password, and so accepts any. If the replica sent none,
+ * closing the gate during its handshake would leave it waiting a minute for a reply to `AUTH`.
+ */
+export function openSyncGateWithoutLogin(redis: RedisCommands): Promise<readonly string[]> {
+  return setLogin(redis, { ...CLOSED, masteruser: DEFAULT_USER });
+}
+
 export function closeSyncGate(redis: RedisCommands): Promise<readonly string[]> {
   return setLogin(redis, CLOSED);
 }
