@@ -7,7 +7,7 @@ import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import type { LocalSettings } from "#agent/config/raw-settings.ts";
 import { readConfig } from "#agent/config/read-config-sources.ts";
 import { explainFailure } from "#agent/wiring/explain-failure.ts";
-import { releaseMemoryWhenIdle, growYoungHeap } from "#agent/wiring/heap-tuning.ts";
+import { limitHeapGrowth, releaseMemoryWhenIdle, growYoungHeap } from "#agent/wiring/heap-tuning.ts";
 import { printsToJournal } from "#agent/telemetry/log/journald.ts";
 import { createLog, type RootLog } from "#agent/telemetry/log/logger.ts";
 import { prioritizeOwnSession } from "#agent/host/supervision/scheduling-priority.ts";
@@ -73,6 +73,7 @@ async function run(local: LocalSettings): Promise<number> {
     started.resolve(() => agent.reload());
     growYoungHeap(true);
     releaseMemoryWhenIdle();
+    limitHeapGrowth();
     void prioritizeOwnSession();
     log.info({ urls: agent.urls, data_dir: config.dataDir }, "agent is ready");
     let restartEndsMs = 0;

@@ -22,6 +22,14 @@ export function growYoungHeap(grow: boolean): void {
 }
 
 /**
+ * Makes V8 collect once the heap has grown by half. By default it may quadruple first, as it does during the transfer of
+ * a backup. This waits until the agent has started, because the flag invalidates cached code too.
+ */
+export function limitHeapGrowth(): void {
+  setTimeout(() => v8.setFlagsFromString("--heap-growing-percent=50"), CHECK_INTERVAL_MS).unref();
+}
+
+/**
  * Forces a full collection when the agent is idle, freeing run-once compiled code and heap grown at startup or under
  * load. An idle agent allocates so little that it would otherwise keep this memory for hours. Collecting takes tens of
  * milliseconds and recompiling hot code takes seconds, so busy agents and large heaps are skipped.

@@ -1,6 +1,6 @@
 import { createHash } from "node:crypto";
 // oxlint-disable-next-line no-restricted-imports -- works in a private directory and in the backup directory
-import { constants, createReadStream } from "node:fs";
+import { constants } from "node:fs";
 // oxlint-disable-next-line no-restricted-imports -- works in a private directory and in the backup directory
 import { open, realpath, rename, rm, stat } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
@@ -15,7 +15,7 @@ import { DUMP_URL_CONTEXT, type DumpLocation } from "#shared/databases/plans/bac
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { isUnder } from "#shared/lib/file-path-checks.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
-import { IMAGE_CHUNK_BYTES } from "#shared/model/images.ts";
+import { chunksOf } from "#agent/lib/files/read-chunks.ts";
 
 const GZIP_MAGIC = 0x1f;
 /** An import stops if its source sends nothing for this long. */
@@ -127,8 +127,4 @@ export class DumpTransfer {
     if (!isUnder(real, await realpath(root))) throw outside;
     return real;
   }
-}
-
-function chunksOf(file: string, signal: AbortSignal): AsyncIterable<Buffer> {
-  return createReadStream(file, { highWaterMark: IMAGE_CHUNK_BYTES, signal });
 }

@@ -13,7 +13,7 @@ import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { FileChunk } from "#agent/ports/images.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { IMAGE_CHUNK_BYTES } from "#shared/model/images.ts";
+import { CHUNK_BYTES } from "#agent/lib/files/read-chunks.ts";
 
 const TRANSFERS_MAX = 32;
 const QUEUED_CHUNKS_MAX = 256;
@@ -58,7 +58,7 @@ export class ImageStore {
     if (!(await this.has(checksum))) return null;
     await using file = await open(this.pathOf(checksum), "r");
     const { size } = await file.stat();
-    const { buffer, bytesRead } = await file.read(Buffer.alloc(IMAGE_CHUNK_BYTES), { position: offset });
+    const { buffer, bytesRead } = await file.read(Buffer.alloc(CHUNK_BYTES), { position: offset });
     return { size, offset, data: buffer.toString("base64", 0, bytesRead) };
   }
 

@@ -1,5 +1,4 @@
 import { createHash } from "node:crypto";
-import { createReadStream } from "node:fs";
 import { open, readFile, readdir, rename, rm, stat } from "node:fs/promises";
 import { dirname, join } from "node:path";
 
@@ -19,9 +18,9 @@ import {
   type BackupStore,
   type NewBackup,
 } from "./store-interface.ts";
+import { CHUNK_BYTES, chunksOf } from "#agent/lib/files/read-chunks.ts";
 
 const UNFINISHED_SUFFIX = ".unfinished";
-const CHUNK_BYTES = 1024 * 1024;
 /** Fraction of the backup disk to leave free, because the agent's own data may be on it. */
 const RESERVE_FRACTION = 0.1;
 
@@ -124,10 +123,10 @@ async function copyHashed(
   const hash = createHash("sha256");
   let bytes = 0;
   await using file = await open(to, "w", 0o600);
-  for await (const chunk of createReadStream(from, { highWaterMark: CHUNK_BYTES, signal })) {
-    hash.update(chunk as Buffer);
-    bytes += (chunk as Buffer).length;
-    await file.writeFile(chunk as Buffer);
+  for await (const chunk of chunksOf(from, signal)) {
+    hash.update(chunk);
+    bytes += chunk.length;
+    await file.writeFile(chunk);
   }
   await file.sync();
   return { bytes, sha256: hash.digest("hex") };
@@ -135,7 +134,6 @@ async function copyHashed(
 
 async function hashOf(path: string, signal: AbortSignal): Promise<string> {
   const hash = createHash("sha256");
-  for await (const chunk of createReadStream(path, { highWaterMark: CHUNK_BYTES, signal }))
-    hash.update(chunk as Buffer);
+  for await (const chunk of chunksOf(path, signal)) hash.update(chunk);
   return hash.digest("hex");
 }

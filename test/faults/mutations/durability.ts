@@ -31,15 +31,19 @@ export const DURABILITY: MutationGroup = {
       edits: [
         {
           file: "shared/databases/proxy/routing-table.ts",
-          find: "const replicas = majorityOf(",
-          put: "const replicas = 1 || majorityOf(",
+          find: "const replicas = readyMajorityOf(",
+          put: "const replicas = 1 || readyMajorityOf(",
         },
       ],
     },
     {
       name: "disabled nodes count towards the write quorum",
       edits: [
-        { file: "shared/databases/proxy/routing-table.ts", find: ".filter(({ off }) => !off)", put: "" },
+        {
+          file: "shared/databases/ha/write-quorum.ts",
+          find: "majorityOf(nodes.filter(({ off }) => !off)",
+          put: "majorityOf(nodes",
+        },
       ],
     },
     {

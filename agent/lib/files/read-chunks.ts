@@ -1,0 +1,16 @@
+import { open } from "node:fs/promises";
+
+/** Chunks travel as Base64. Larger ones survive V8's minor collections, and then pile up until a full one. */
+export const CHUNK_BYTES = 256 * 1024;
+
+/** Reads a file through one buffer, so each chunk is valid only until the next. */
+export async function* chunksOf(path: string, signal: AbortSignal): AsyncGenerator<Buffer> {
+  await using file = await open(path);
+  const buffer = Buffer.alloc(CHUNK_BYTES);
+  for (;;) {
+    signal.throwIfAborted();
+    const { bytesRead } = await file.read(buffer);
+    if (bytesRead === 0) return;
+    yield buffer.subarray(0, bytesRead);
+  }
+}
