@@ -1,6 +1,6 @@
 import { open } from "node:fs/promises";
 
-/** Chunks travel as Base64. Larger ones survive V8's minor collections, and then pile up until a full one. */
+/** Chunks travel as Base64. Larger ones raise the agent's peak memory. */
 export const CHUNK_BYTES = 256 * 1024;
 
 /** Reads a file through one buffer, so each chunk is valid only until the next. */

@@ -198,14 +198,17 @@ export class FailoverSimulation implements Disposable {
   #upgradeOnRequest(): void {
     this.world.schedule.after(STATUS_EVERY_MS, () => {
       this.#upgradeOnRequest();
-      for (const [machine, agent] of this.cluster.agents)
-        void agent.statuses().then(([status]) => {
-          if (status?.error?.includes("muster databases upgrade") !== true) return;
-          this.world.record(`the operator upgrades ${machine.name}: ${status.error}`);
-          machine.hasNewerEngine = true;
-          machine.killEngine();
-        });
+      for (const agent of this.cluster.agents.values()) void this.#followAdvice(agent);
     });
+  }
+
+  async #followAdvice(agent: Agent): Promise<void> {
+    const { machine } = agent;
+    const [status] = await agent.statuses();
+    if (status?.error?.includes("muster databases upgrade") !== true) return;
+    this.world.record(`the operator upgrades ${machine.name}: ${status.error}`);
+    machine.hasNewerEngine = true;
+    machine.killEngine();
   }
 
   async #checkRecovery(): Promise<void> {

@@ -55,9 +55,11 @@ test.each([
   [{ sync: receiving(2048), syncRestarts: 2 }, DOWN, "syncing, 2.0 KiB so far, attempt 3"],
   [{ sync: loading(50), isSyncPaused: true }, DOWN, "loading, 25% of 200 B"],
   [{ history: [] }, undefined, "loading"],
-  [{}, { ...UP, lagS: null }, "syncing"],
+  [{}, { ...UP, state: "down", lagS: null }, "syncing"],
   [{ lacksAof: true }, UP, "writing its append-only file"],
   [{ isSyncPaused: true }, DOWN, "sync paused"],
 ])("summarizes the report %j", (fields, link, summary) => {
-  expect(syncStatusOf(reportOf(fields), link, null)?.summary).toBe(summary);
+  expect(syncStatusOf(reportOf({ ...fields, replication: link ? [link] : [] }), link, null)?.summary).toBe(
+    summary,
+  );
 });
