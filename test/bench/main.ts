@@ -36,7 +36,7 @@ import { benchIdleDatabases } from "#test/bench/idle-databases.ts";
 import { benchConfigurationSize } from "#test/bench/configuration-size.ts";
 
 // `npm run bench`: benchmarks bundled agents as processes on loopback against etcd and Serf, without assertions.
-// Regenerates docs/results/bench.md in about 80 minutes. `npm run bench -- --only commit,many` runs only the named
+// Regenerates docs/results/bench.md in about 90 minutes. `npm run bench -- --only commit,many` runs only the named
 // parts, and `--list` lists them. `--against` adds the agents of other commits to `start`, `commit` and `reads`.
 // `--redis-mb` and `--tarantool-mb` size `large-redis` and `large-tarantool`.
 

@@ -10,21 +10,14 @@ import { FailoverSimulation } from "./simulation.ts";
 const TRACE_LINES = 40;
 /** Seeds of rare situations. They hold only as long as the simulation draws the same random numbers. */
 const RARE_SEEDS = [
-  15, // A restarted Tarantool cannot accept writes, and must not be elected.
-  52, // A Redis that has forgotten its position competes with one that has the writes.
-  714, // The checkpoints of a safe Redis are only lower bounds.
-  8332, // A replica with a hung agent gets a new term's writes through the former primary, until an outage.
-  20_042, // An agent restarts after it could not save its new term on a full disk.
-  28_486, // An outage leaves both replicas empty, in the middle of their full syncs.
-  34_601, // A former primary returns briefly and replicates a write after the reports.
-  49_225, // A replica resumes replication after a full disk, between its report and the grant.
-  60_324, // An outage follows a full sync, before the replica has recorded its term.
-  65_737, // A switchover's target dies before its first lease, while the leader has reports from before the switch.
-  67_817, // A lagging replica is promoted while the deposed primary before last still counts as in sync.
-  71_854, // A disk is briefly full while a restored safe Redis writes its first append-only file.
-  77_136, // A status query is lost in a partition, and the lease ends long before the release.
-  82_068, // A restarted Redis primary has a write that its replica lacks.
-  97_756, // A restarted Redis fails its promotion on a full disk, and cannot vouch for its position.
+  6, // A replica must not sync from a newer Redis.
+  16, // A Redis that kept running competes with later writes on another's disk.
+  38, // An agent polls a Redis that is loading its data.
+  40, // A Redis that has forgotten its position competes with one that has the writes.
+  48, // After an outage, a replica has stored more than the former primary.
+  203, // A restarted Tarantool cannot accept writes, and must not be elected.
+  210, // The checkpoints of a safe Redis are only lower bounds.
+  1235, // A lone Tarantool crashes with an unconfirmed write, before its new replicas have any data.
 ];
 
 async function simulate(seed: number) {
