@@ -214,11 +214,14 @@ describe("TLS", () => {
     );
     await expect(primary.ask("PING", USER, intermediateCa().tls)).rejects.toThrow(/certificate/);
     await replica.hosted.restart();
+    // A restarted replica connects only once its agent has configured it.
+    await vi.waitFor(() => configure({ tls }), LONG);
     await expectReplicated("restarted", tls);
 
     await configure({});
     await expectReplicated("after", null);
     await replica.hosted.restart();
+    await vi.waitFor(() => configure({}), LONG);
     await expectReplicated("restarted-after", null);
   });
 
