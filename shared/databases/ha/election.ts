@@ -61,7 +61,7 @@ function electSuccessor(
   // An empty replica is never chosen while another may have data, since replication would wipe that.
   if (mayHaveData.length === 0 && all.length === 0 && primary.former !== null && formerReport !== null)
     return grant(view, primary.former, formerReport.position, "no replica has data");
-  const eligible = eligibleAmong(view, primary, all, unreported.length === 0);
+  const eligible = eligibleAmong(view, primary, all, mayHaveData);
   const [highest] = eligible;
   if (highest === undefined) return null;
   const elect = (one: Candidate, reason: string, target = one) =>
@@ -119,15 +119,16 @@ function candidatesOf(view: SetView, primary: Primary): readonly Candidate[] {
   );
 }
 
-/** A replica that caught up too recently to be recorded as in sync qualifies if it is ahead of all that are. */
+/** A replica that is not recorded as in sync qualifies if it is ahead of all that are, or if they are all empty. */
 function eligibleAmong(
   view: SetView,
   primary: Primary,
   all: readonly Candidate[],
-  isComplete: boolean,
+  mayHaveData: readonly SetMember[],
 ): readonly Candidate[] {
   const recorded = all.filter((one) => isFailoverCandidate(view, primary, one));
-  if (recorded.length === 0 || !isComplete) return recorded;
+  if (view.setMembers.some((one) => lacksReport(view, one))) return recorded;
+  if (recorded.length === 0 && mayHaveData.some((one) => isFailoverCandidate(view, primary, one))) return [];
   const { synced: _, ...unrecorded } = primary;
   const isAhead = (one: Candidate): boolean =>
     recorded.every(

@@ -18,6 +18,7 @@ const RARE_SEEDS = [
   203, // A restarted Tarantool cannot accept writes, and must not be elected.
   210, // The checkpoints of a safe Redis are only lower bounds.
   1235, // A lone Tarantool crashes with an unconfirmed write, before its new replicas have any data.
+  3400, // A primary returns empty, and only a replica that was never recorded as in sync has data.
 ];
 
 async function simulate(seed: number) {

@@ -113,6 +113,15 @@ test("a write quorum does not wait for replicas that have yet to get their data"
   expect(elected({ b: running(5, 10), c: empty }, 2, { synced: [] })).toBeNull();
 });
 
+test("a replica that was not in sync is elected only if all that were have returned empty", () => {
+  const empty = { position: "new:0" };
+  const beside = (reports: Reports) => elected({ c: running(5, 10), ...reports }, null, { synced: ["b"] });
+  expect(beside({ a: empty, b: empty })).toBe("c");
+  expect(beside({ a: empty })).toBeNull();
+  expect(beside({ a: empty, b: { ...empty, history: [] } })).toBeNull();
+  expect(beside({ a: empty, b: { ...running(5, 20), diverged: true } })).toBeNull();
+});
+
 test.each([
   ["is behind", "old:50", false],
   ["is level", "old:100", false],
