@@ -116,7 +116,7 @@ export function databaseCommands(program: Command): void {
       const body = { keep_copy: options.discard !== true };
       await reviewLosses(target, options, { method: "POST", path, body });
       const job = await runJob(target, "POST", path, body);
-      const lines = [`resynced ${name} from its primary`, ...job.log.map((line) => line.text)];
+      const lines = [`resynced ${name}`, ...job.log.map((line) => line.text)];
       print(options, job, () => lines.map(escapeControls).join("\n"));
     });
 

@@ -30,6 +30,7 @@ import {
   topologyBucketLosses,
 } from "#shared/databases/sharding/bucket-losses.ts";
 import { shardingFieldsIn } from "#shared/model/sharding.ts";
+import { isLoading } from "./ha/readiness.ts";
 
 /** The state of the databases before a proposed change. */
 export interface DatabaseFacts {
@@ -125,7 +126,9 @@ function memoryLosses(facts: DatabaseFacts, set: ReplicaSet, nodes: readonly Reg
   });
   if (lowered.length === 0) return [];
   const limit = Math.min(...lowered);
-  const reports = set.nodes.flatMap(({ uuid }) => facts.statusOf(uuid)?.report ?? []).filter(isLoaded);
+  const reports = set.nodes
+    .flatMap(({ uuid }) => facts.statusOf(uuid)?.report ?? [])
+    .filter((one) => !isLoading(one));
   if (reports.length === 0 && isManaged(set))
     return [
       sideEffectLoss(
@@ -156,10 +159,6 @@ function directWriteLosses({ registry }: DatabaseFacts, set: ReplicaSet, change:
   const isClosing = change.direct_writes === false && keepsDirectWrites(registry, set.uuid);
   const text = `Clients and load balancers that bypass the port of database ${nameOf(set)} are disconnected, and can no longer write. This cannot be undone.`;
   return isClosing && (change.promise ?? set.promise) === "safe" ? [requestedLoss("writes", text)] : [];
-}
-
-function isLoaded({ history }: EngineReport): boolean {
-  return history?.length !== 0;
 }
 
 function limitOf(nodes: readonly RegisteredNode[], node: string, engine: EngineKind): number {

@@ -55,6 +55,23 @@ export function isAtOrAfter(position: Position, target: Position): boolean {
   return one.history === other.history && one.offset >= other.offset;
 }
 
+/** What a Redis reports of its replication stream. */
+interface RedisStream {
+  readonly position: Position;
+  readonly forkedAt?: Position | null | undefined;
+  readonly backlogFrom?: number | null | undefined;
+}
+
+/** Whether a Redis has all the writes of a replica at this position. */
+export function continuesFrom({ position, forkedAt }: RedisStream, replica: Position): boolean {
+  return isAtOrAfter(position, replica) || (typeof forkedAt === "string" && isAtOrAfter(forkedAt, replica));
+}
+
+/** Whether a Redis's backlog has everything that a replica at this position lacks. */
+export function allowsPartialSync(stream: RedisStream, replica: Position): boolean {
+  return continuesFrom(stream, replica) && splitPosition(replica).offset >= (stream.backlogFrom ?? Infinity);
+}
+
 export function splitPosition(position: Position): { readonly history: string; readonly offset: number } {
   const at = position.indexOf(":");
   const offset = Number(position.slice(at + 1));

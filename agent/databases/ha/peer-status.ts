@@ -1,17 +1,17 @@
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { firstPrimary, type Candidate } from "#shared/databases/ha/initial-primary.ts";
 import { currentGenerationReport } from "#shared/databases/ha/data-position.ts";
 import { nodeDisplayName } from "#shared/databases/node-display-name.ts";
 import { rank, whyExcluded, whyIneligible } from "#shared/databases/ha/promotion-candidates.ts";
 import { RETRY_MS } from "#shared/databases/ha/timing.ts";
-import { appliedSetMembers, nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { appliedSetMembers } from "#shared/databases/ha/replica-set-members.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EngineRelease, EngineReport, EngineStatus } from "#shared/model/engine-status.ts";
 import { appliedConfiguration, indexOfVersion } from "#shared/registry/queries/database-config.ts";
 import { detectedNode } from "#shared/registry/queries/database-nodes.ts";
 import type { MeshEngineReports } from "#agent/databases/status-rpc.ts";
 import type { SetMember } from "#shared/databases/ha/replica-set-view.ts";
+import { findUnrelatedReplicas } from "./unrelated-replicas.ts";
 
 export const DUPLICATE_UUID_HINT =
   "if the data directory was copied, empty the duplicate and configure a different `uuid` for it";
@@ -34,16 +34,9 @@ export class PeerDatabases {
     const { registry, reports } = this.#deps;
     const applied = appliedConfiguration(registry.state);
     const set = applied === null ? undefined : indexOfVersion(applied).setOfNode.get(uuid);
-    const placements = nodeLocationsOf(registry.state);
-    const candidates = (set?.nodes ?? []).map(async ({ uuid: node, off }): Promise<Candidate> => {
-      const peer = off ? undefined : placements.get(node)?.peer;
-      const engines = peer === undefined ? [] : await reports.of(peer, node).catch(() => []);
-      const history = engines.find((one) => one.uuid === node)?.report?.history ?? [];
-      return { node, history, progress: 0 };
-    });
-    const first = firstPrimary(await Promise.all(candidates), set?.master ?? "");
-    if (first.type !== "rivals") return null;
-    const [one, other] = first.nodes.map((node) => applied && nodeDisplayName(applied, set, node));
+    const nodes = set && (await findUnrelatedReplicas(registry.state, set, reports));
+    if (!nodes) return null;
+    const [one, other] = nodes.map((node) => applied && nodeDisplayName(applied, set, node));
     return `${one} and ${other} have different data; remove one of them from the replica set, or stop it and empty its data directory`;
   }
 

@@ -1,7 +1,7 @@
 import { canRead, releaseName } from "#shared/databases/data-formats.ts";
 import type { SyncPermission } from "#shared/databases/desired-state.ts";
 import { isStreaming, type EngineReport } from "#shared/model/engine-status.ts";
-import { isAtOrAfter, splitPosition } from "#shared/model/replication-positions.ts";
+import { allowsPartialSync } from "#shared/model/replication-positions.ts";
 import { isLoading } from "./readiness.ts";
 import type { Observation, State, Step } from "./step-types.ts";
 import { LAG_MS } from "./timing.ts";
@@ -62,9 +62,6 @@ function isLinked({ replication }: EngineReport, upstream: string): boolean {
   return isStreaming(replication.find(({ uuid }) => uuid === upstream));
 }
 
-/** Whether the primary's backlog has everything that the replica lacks. */
-function canContinue(own: EngineReport, { position, forkedAt, backlogFrom }: EngineReport): boolean {
-  if (own.backlogFrom === undefined || isLoading(own) || backlogFrom === undefined) return false;
-  const isPrefix = isAtOrAfter(position, own.position) || isAtOrAfter(forkedAt ?? "", own.position);
-  return isPrefix && splitPosition(own.position).offset >= backlogFrom;
+function canContinue(own: EngineReport, primary: EngineReport): boolean {
+  return own.backlogFrom !== undefined && !isLoading(own) && allowsPartialSync(primary, own.position);
 }

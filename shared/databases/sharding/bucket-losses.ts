@@ -9,6 +9,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { bucketsHeld, doubledAmong } from "./bucket-placement.ts";
 import { actualPrimaryOf } from "./vshard-config.ts";
 import { SHARDING_ROLES_SINCE } from "#shared/registry/records/sharding.ts";
+import { isLoading } from "#shared/databases/ha/readiness.ts";
 
 // Names the changes that strand buckets, so that no shard has them, or double them, so that two shards do.
 
@@ -85,7 +86,7 @@ function doublingLosses(
   const reports = set.nodes.flatMap((node) => facts.statusOf(node.uuid)?.report ?? []);
   const own = reports.find((report) => bucketsHeld(report) > 0)?.sharding?.buckets;
   if (own === undefined) {
-    const isUnloaded = reports.some(({ history }) => history?.length === 0);
+    const isUnloaded = reports.some(isLoading);
     const text = `The new shard ${name} has data that is not loaded yet. Any buckets in it that other shards hold too are doubled.`;
     return isUnloaded && others.some((one) => one !== undefined) ? [requestedLoss("data", text)] : [];
   }

@@ -1,6 +1,6 @@
 import { backoffMs } from "#shared/lib/backoff.ts";
 import type { EngineRelease, Position } from "#shared/model/engine-status.ts";
-import { isAtOrAfter, splitPosition } from "#shared/model/replication-positions.ts";
+import { allowsPartialSync, continuesFrom } from "#shared/model/replication-positions.ts";
 import { whyNotFollowable, type SourceFacts } from "./source-facts.ts";
 
 /** The wait between full syncs, each of which forks the source and transfers all its data. */
@@ -29,8 +29,7 @@ export function planReconnection(facts: SourceFacts, follower: Follower): Reconn
     whyNotFollowable(facts, { ...follower, name: "this replica" }) ??
     (position === null ? null : whyNotContinued(facts, position));
   if (obstacle !== null) return { obstacle };
-  if (canResume && position !== null && splitPosition(position).offset >= (facts.backlogFrom ?? Infinity))
-    return { sync: "partial" };
+  if (canResume && position !== null && allowsPartialSync(facts, position)) return { sync: "partial" };
   const waitMs = fullSyncs === 0 ? 0 : backoffMs(fullSyncs - 1, RETRY_MS.first, RETRY_MS.max);
   if (idleMs >= waitMs) return { sync: "full" };
   return {
@@ -40,7 +39,7 @@ export function planReconnection(facts: SourceFacts, follower: Follower): Reconn
 
 /** Returns why a source may lack data that a replica at this position has, or null. */
 export function whyNotContinued(facts: SourceFacts, position: Position): string | null {
-  if ([facts.position, facts.forkedAt].some((end) => end !== null && isAtOrAfter(end, position))) return null;
+  if (continuesFrom(facts, position)) return null;
   const keep = "`muster databases cutover NAME --force` continues with the replicas' data";
   return facts.databases === 0
     ? `it has lost all its data, so the replica keeps its own; ${keep}`

@@ -40,7 +40,7 @@ test("databases resync sends the task to the database's host", async () => {
     "The replica's previous data is retained in /srv/x.",
   ]);
   expect(await cli.muster("databases resync db")).toBe(
-    "resynced db from its primary\nThe replica's previous data is retained in /srv/x.",
+    "resynced db\nThe replica's previous data is retained in /srv/x.",
   );
   const params = { node: "db", keeps: true };
   expect(await requestedTask).toMatchObject({ work: "databases.renew", peer: "peer-2", params });

@@ -5,6 +5,7 @@ import {
   highestDatabaseOf,
   isLoading,
   isVersionAtLeast,
+  numberOf,
   parseInfo,
   positionOf,
   primaryOf,
@@ -37,14 +38,13 @@ export async function probeSource(source: Source): Promise<SourceFacts> {
 }
 
 function factsOf(info: Info): SourceFacts {
-  const numberOf = (name: string): number => Number(info.get(name) ?? 0);
   const primary = primaryOf(info);
   return {
     release: { ...releaseOf(info), version: printable(versionOf(info)) },
     position: positionOf(info),
     forkedAt: forkPointOf(info),
     backlogFrom:
-      info.get("repl_backlog_active") === "1" ? numberOf("repl_backlog_first_byte_offset") - 1 : null,
+      info.get("repl_backlog_active") === "1" ? numberOf(info, "repl_backlog_first_byte_offset") - 1 : null,
     upstream:
       primary === null
         ? null
@@ -52,8 +52,8 @@ function factsOf(info: Info): SourceFacts {
     isLoading: isLoading(info),
     // NaN differs from itself, so a server without this counter never passes for unchanged.
     changes: Number(info.get("rdb_changes_since_last_save")),
-    savedAtS: numberOf("rdb_last_save_time"),
-    memoryBytes: numberOf("used_memory") - numberOf("mem_not_counted_for_evict"),
+    savedAtS: numberOf(info, "rdb_last_save_time"),
+    memoryBytes: numberOf(info, "used_memory") - numberOf(info, "mem_not_counted_for_evict"),
     databases: highestDatabaseOf(info) + 1,
   };
 }
