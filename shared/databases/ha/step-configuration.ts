@@ -144,7 +144,7 @@ function nextWork(now: Step, assignment: Assignment, record: Primary | undefined
   const upstream = mayFollow ? primary : former;
   if (upstream === null || (upstream !== local.uuid && !others.includes(upstream))) {
     // The primary is chosen among replicas with data, so they load it to report on it.
-    if (primary === null || (local.applied !== null && record?.node === null))
+    if (primary === null || (record?.node === null && mayHaveSynced(now, assignment, record)))
       return { type: "load", assignment, status: NO_PRIMARY };
     state.config.error = NO_PRIMARY;
     return "wait";
@@ -160,6 +160,12 @@ function nextWork(now: Step, assignment: Assignment, record: Primary | undefined
   // Rejected options must not block a start or a change of primary.
   const fallback = rejected?.version === version && local.applied !== version ? local.applied : null;
   return { type: "configure", assignment, upstream, fallback, sync: syncPermissionOf(now, upstream) };
+}
+
+/** A crash can follow a first sync before it is recorded. Only a node added since the last primary cannot have synced. */
+function mayHaveSynced({ local }: Step, { version }: Assignment, record: Primary): boolean {
+  const { among = [], endedIn = record.version } = record;
+  return local.applied !== null || version <= endedIn || among.includes(local.uuid);
 }
 
 /** Whether following a new primary would silently discard writes that may have been acknowledged. */

@@ -19,6 +19,7 @@ const RARE_SEEDS = [
   210, // The checkpoints of a safe Redis are only lower bounds.
   1235, // A lone Tarantool crashes with an unconfirmed write, before its new replicas have any data.
   3400, // A primary returns empty, and only a replica that was never recorded as in sync has data.
+  8087, // An outage follows the first sync of new Tarantools, before their agents have recorded it.
 ];
 
 async function simulate(seed: number) {

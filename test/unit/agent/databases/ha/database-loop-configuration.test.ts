@@ -127,9 +127,12 @@ test("reports why its replica set cannot start", async () => {
   expect(attempted).toEqual([]);
 });
 
-test("a reinitialized database loads its data once its set has no primary", async () => {
+test.each([
+  ["that was reinitialized", 1],
+  ["whose first sync was not recorded", null],
+])("a database %s loads its data once its set has no primary", async (_what, applied) => {
   await grant("a");
-  await localState.change({ applied: 1 });
+  await localState.change({ applied });
   loaded = 0;
   await clock.advance(2000);
   expect(loaded).toBe(0);
