@@ -33,7 +33,7 @@ async function requireLevel(target: Target, level: number, version: string): Pro
 
 /** Whether an argument names an RDB file. The name of a database or a backup has no slash, but may end in `.rdb`. */
 export function isDumpFile(text: string): boolean {
-  return !text.includes("://") && (text.includes("/") || (/\.(?:rdb|gz)$/i.test(text) && existsSync(text)));
+  return !text.includes("://") && (text.includes("/") || (/\.rdb\b|\.gz$/i.test(text) && existsSync(text)));
 }
 
 /** Uploads an RDB file, and returns its checksum. */
