@@ -144,7 +144,7 @@ function eligibleAmong(
 function mayBeOutdone(
   view: SetView,
   primary: Primary,
-  { node, report }: Candidate,
+  { node, report, isExact, isTermExact }: Candidate,
   unreported: readonly SetMember[],
 ): boolean {
   const { vacantMs, configuredPrimary } = view;
@@ -152,12 +152,14 @@ function mayBeOutdone(
   if (configuredPrimary !== primary.former && isNamedByOperator(view, primary, configuredPrimary))
     return false;
   const isRecent = node === primary.former || report.uptimeS * 1000 < STABLE_MS + vacantMs;
-  if (report.restored !== true && !(report.reloaded === true && isRecent)) return false;
-  return unreported.some(
-    (one) =>
-      isFailoverCandidate(view, primary, one) &&
-      vacantMs < (isUp(view, one) && isLoading(view.reportOf(one.node)) ? LOAD_MS : RETURN_MS),
-  );
+  const hasLostPosition = !isExact && !isTermExact;
+  const isAsLoaded = report.restored === true || hasLostPosition || (report.reloaded === true && isRecent);
+  return unreported.some((one) => {
+    if (!isFailoverCandidate(view, primary, one)) return false;
+    if (!isUp(view, one) || !isLoading(view.reportOf(one.node))) return isAsLoaded && vacantMs < RETURN_MS;
+    // A restarted candidate may have caught up only with a former primary that has lost writes too.
+    return (isAsLoaded || (isRecent && one.node !== primary.former)) && vacantMs < LOAD_MS;
+  });
 }
 
 /** Whether the nodes together hold every acknowledged write, under the current and last primary's membership. */

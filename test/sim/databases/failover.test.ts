@@ -20,6 +20,9 @@ const RARE_SEEDS = [
   1235, // A lone Tarantool crashes with an unconfirmed write, before its new replicas have any data.
   3400, // A primary returns empty, and only a replica that was never recorded as in sync has data.
   8087, // An outage follows the first sync of new Tarantools, before their agents have recorded it.
+  10_088, // A Redis primary has replicated a write that its full disk refused.
+  11_928, // Replicas that have lost their positions must wait for the former primary to load.
+  16_577, // A restarted Tarantool has replicated since, while another with more data is still loading.
 ];
 
 async function simulate(seed: number) {

@@ -124,6 +124,7 @@ export class RedisPersistence {
       `aof_last_bgrewrite_status:${status(this.#hasRewriteFailed)}`,
       `aof_last_write_status:${status(this.unwritten.length > 0)}`,
       `aof_current_size:${this.#file?.bytes ?? 0}`,
+      `aof_buffer_length:${this.unwritten.reduce((sum, { bytes }) => sum + bytes, 0)}`,
       "aof_pending_bio_fsync:0",
       ...(this.data.length === 0 ? [] : [`db0:keys=${this.data.length},expires=0`]),
     ];

@@ -3,6 +3,7 @@ import { expect, test } from "vitest";
 import { hasDiverged } from "#shared/databases/ha/data-position.ts";
 import { electPrimary } from "#shared/databases/ha/election.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
+import { RETURN_MS } from "#shared/databases/ha/timing.ts";
 
 // Redis `a` was the primary of `b` and `c` in term 5.
 
@@ -24,7 +25,7 @@ const SOURCE = restarted(100, { epoch: { term: 5, isExact: true, isSource: true 
 function elected(
   reports: Reports,
   quorum: number | null,
-  { synced = ["b", "c"], obsolete = "" } = {},
+  { synced = ["b", "c"], obsolete = "", vacantMs = 1e9 } = {},
 ): string | null {
   const set = { replicaset: "s", version: 1 };
   const step = electPrimary({
@@ -51,7 +52,7 @@ function elected(
       synced,
       writer: { node: "a", term: 5 },
     },
-    vacantMs: 1e9,
+    vacantMs,
     idleMs: 0,
     recordAgeMs: 0,
     isLeaseExpired: true,
@@ -120,6 +121,18 @@ test("a replica that was not in sync is elected only if all that were have retur
   expect(beside({ a: empty })).toBeNull();
   expect(beside({ a: empty, b: { ...empty, history: [] } })).toBeNull();
   expect(beside({ a: empty, b: { ...running(5, 20), diverged: true } })).toBeNull();
+});
+
+const LOADING = { position: ":0", history: [] };
+const upFor = (uptimeS: number) => ({ ...running(5, 10), uptimeS });
+
+test.each<[string, Reports, string | null]>([
+  ["has kept running", { a: LOADING, b: upFor(600), c: LOADING }, "b"],
+  ["has replicated from the loading primary since its start", { a: LOADING, b: upFor(30) }, "b"],
+  ["has restarted with a replica that is still loading", { b: upFor(30), c: LOADING }, null],
+  ["has lost its position", { a: LOADING, b: { ...running(0, 0, false), uptimeS: 600 } }, null],
+])("an election during a load, with a candidate that %s", (_what, reports, expected) => {
+  expect(elected(reports, null, { vacantMs: RETURN_MS })).toBe(expected);
 });
 
 test.each([
