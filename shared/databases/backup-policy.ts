@@ -12,7 +12,7 @@ const FIRST_BACKUP_MS_MAX = 3 * 3_600_000;
 export interface BackupCandidate {
   readonly node: string;
   readonly isMaster: boolean;
-  /** Whether the node responds and has data. */
+  /** Whether the node responds, has data and is not syncing. */
   readonly isHealthy: boolean;
   /** Whether the node is never promoted automatically, such as a reporting or backup replica. */
   readonly isSpare: boolean;

@@ -36,6 +36,7 @@ import type { ImageFiles } from "#agent/ports/images.ts";
 import { DATABASE_ACCESS_SINCE } from "#shared/registry/records/replica-set.ts";
 import { BACKUPS_FEATURE } from "#shared/model/settings.ts";
 import { listAllBackups, pickBackup } from "./backup-lookup.ts";
+import { isSyncing } from "#shared/databases/ha/readiness.ts";
 
 /** Route config for reads that include live data reported by hosts, which is not in the registry. */
 const READ_LIVE: FastifyContextConfig = {
@@ -182,7 +183,7 @@ async function bestNodeToDump({ registry, engines, membership }: Queries, node: 
     const status = statuses?.get(peer)?.find((one) => one.uuid === uuid);
     if (status === undefined || status.report === null) return 4;
     if (membership.view(peer).report?.settings?.disabled?.includes(BACKUPS_FEATURE) === true) return 2;
-    return status.error === null ? Number(status.report.takesWrites) : 3;
+    return status.error === null && !isSyncing(status.report) ? Number(status.report.takesWrites) : 3;
   };
   const [best] = members.toSorted((a, b) => rankOf(a) - rankOf(b));
   if (best === undefined)

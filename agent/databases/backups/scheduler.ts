@@ -4,7 +4,11 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { Loop } from "#agent/lib/wakeable-loop.ts";
-import type { Engine, EngineDump } from "#agent/databases/engines/engine-interface.ts";
+import {
+  EngineUnreachable,
+  type Engine,
+  type EngineDump,
+} from "#agent/databases/engines/engine-interface.ts";
 import { raceTimeout } from "#agent/lib/timeouts.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -15,7 +19,7 @@ import { nameOf } from "#shared/registry/queries/members.ts";
 import { isOwnBackup, newBackupId } from "#shared/registry/queries/backup-ids.ts";
 import { settingsOf } from "#shared/databases/settings-recorded-in-backups.ts";
 import { backupDelayMs, isBackupLate, type BackupCandidate } from "#shared/databases/backup-policy.ts";
-import { hasCaughtUp } from "#shared/databases/ha/readiness.ts";
+import { hasCaughtUp, isSyncing } from "#shared/databases/ha/readiness.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { encrypt, readKeys } from "#agent/lib/backup-store/encryption.ts";
 import { verifyDump } from "./verify-dump.ts";
@@ -42,6 +46,8 @@ const RETRY_MS = 900_000;
 const PEER_REPORT_TTL_MS = 3_600_000;
 const DUMP_POLL_INTERVAL_MS = 200;
 const DUMP_MS_MAX = 3_600_000;
+/** How long a database may be unresponsive during a dump, which can saturate its disk. */
+const BUSY_MS_MAX = 30_000;
 /** Time allowed for a replica to reach the position its primary had when the backup started. */
 const CATCH_UP_MS_MAX = 60_000;
 /** How long agent shutdown waits for a running backup to abort. */
@@ -211,6 +217,10 @@ export class BackupScheduler implements AsyncDisposable {
       this.#statuses.delete(uuid);
       return false;
     }
+    const ownMs = newestOf(this.#ownBackups(this.#cachedBackups, set.uuid));
+    // After an outage, the first replica to load its data must know of the backups on the other hosts.
+    if (ownMs !== null && !this.#statuses.has(uuid))
+      this.#statuses.set(uuid, { newestMs: ownMs, ownMs, isLate: false, error: null });
     const nodes = set.nodes.filter(({ off }) => !off);
     const candidates = await Promise.all(nodes.map((node) => this.#candidateOf(node.uuid, set.uuid)));
     if (!candidates.some(({ isHealthy }) => isHealthy)) {
@@ -218,7 +228,6 @@ export class BackupScheduler implements AsyncDisposable {
       return false;
     }
     const nowMs = clock.now();
-    const ownMs = newestOf(this.#ownBackups(this.#cachedBackups, set.uuid));
     const elsewhere = nodes.flatMap((node) => {
       const peerReport = this.#peerReports.get(node.uuid);
       return peerReport === undefined || clock.monotonicMs() - peerReport.atMs >= PEER_REPORT_TTL_MS
@@ -252,7 +261,8 @@ export class BackupScheduler implements AsyncDisposable {
       node,
       // Take the primary role from the registry's record, whatever the database's current state.
       isMaster: (primary?.node ?? primary?.former) === node,
-      isHealthy: (report?.history ?? []).length > 0 && status?.error === null,
+      isHealthy:
+        report !== null && (report.history ?? []).length > 0 && status?.error === null && !isSyncing(report),
       isSpare: Number(cfg?.["replica-priority"] ?? 100) === 0,
     };
   }
@@ -308,8 +318,10 @@ export class BackupScheduler implements AsyncDisposable {
     const { dataBytes = 0 } = await engine.report();
     const stage = await chooseStagingDirectory(source, copies * dataBytes);
     await this.#catchUp(source, replicaset, signal);
-    const dump = await this.#dump(engine, signal);
+    // A dump that an earlier run of the agent began lacks the writes since.
+    await engine.releaseDump();
     try {
+      const dump = await this.#dump(engine, signal);
       const at = clock.now();
       const files = dump.files.map((file) => normalize(file));
       const directory = await stageDump(stage, dump, source.locate);
@@ -355,9 +367,17 @@ export class BackupScheduler implements AsyncDisposable {
   async #dump(engine: BackupDatabase["engine"], signal: AbortSignal): Promise<EngineDump> {
     const { clock } = this.#deps;
     const deadlineMs = clock.monotonicMs() + DUMP_MS_MAX;
+    let respondedMs = clock.monotonicMs();
     for (;;) {
-      const dump = await engine.dump();
-      if (dump !== null) return dump;
+      try {
+        const dump = await engine.dump();
+        if (dump !== null) return dump;
+        respondedMs = clock.monotonicMs();
+      } catch (error) {
+        const mayBeBusy =
+          error instanceof EngineUnreachable && clock.monotonicMs() - respondedMs < BUSY_MS_MAX;
+        if (!mayBeBusy) throw error;
+      }
       if (clock.monotonicMs() >= deadlineMs)
         throw new Error("the database did not save its data to disk in time");
       await clock.sleep(DUMP_POLL_INTERVAL_MS, signal);

@@ -78,6 +78,7 @@ export interface Engine extends AsyncDisposable {
   flush(): Promise<boolean>;
   /** Dumps all data to files. Returns null while in progress; call again. Rejects on a disk error. */
   dump(): Promise<EngineDump | null>;
+  /** Releases the last dump, even an unfinished one, so that the next call of `dump` starts a new one. */
   releaseDump(): Promise<void>;
   /** Discards the driver's state about data files that are being removed. The process must be stopped. */
   resetDataState(): Promise<void>;

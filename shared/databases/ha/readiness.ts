@@ -36,6 +36,11 @@ export function whyNotReady(report: EngineReport | null, isCaughtUp = true): Not
   return isCaughtUp ? null : { reason: "has not caught up", state: "lagging" };
 }
 
+/** Whether a replica is still getting its data, which a backup would have to wait for. */
+export function isSyncing(report: EngineReport): boolean {
+  return !report.takesWrites && whyNotReady(report)?.state === "syncing";
+}
+
 /** Whether a database is loading its data. It then serves no client, and its position means nothing. */
 export function isLoading(report: EngineReport | null): boolean {
   return report?.history?.length === 0;

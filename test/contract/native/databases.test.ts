@@ -62,6 +62,30 @@ test("only declared databases can be reinitialized", async () => {
   expect(await cli.muster("databases resync tnt3")).toMatch(/does not exist|not found|there is no/);
 });
 
+test.each([
+  ["a replica", "follow", "other"],
+  ["the primary while the replica syncs", "down", "db"],
+])("databases backup uses %s", async (_what, state, node) => {
+  const engines = [{ uuid: "other", name: "other", engine: "redis" as const }];
+  await cli.api.registry.submit({ type: "member.update", peer: "peer-1", engines }, { by: "agent" });
+  await cli.muster("nodes register other --zone 1 --uri tnt1.public.i:6379");
+  await cli.muster("replicasets create db other");
+  await cli.muster("topology apply");
+  for (const [peer, uuid] of Object.entries({ "peer-2": "db", "peer-1": "other" })) {
+    const report = {
+      version: "7.0.15",
+      position: "",
+      takesWrites: uuid === "db",
+      replication: [{ state, error: null }],
+    };
+    cli.api.databases.set(peer, [{ uuid, applied: 1, error: null, report: report as never }]);
+  }
+  const requestedTask = completeHostTask({ ok: true, result: {} });
+  const { status, json } = await cli.api.call("POST", "/muster/v1/databases/db/backup");
+  expect(status, JSON.stringify(json)).toBe(202);
+  expect(await requestedTask).toMatchObject({ work: "databases.backup", params: { node } });
+});
+
 test("database listings show engine warnings and overdue backups", async () => {
   const report = {
     version: "7.0.15",

@@ -202,7 +202,7 @@ export class OrchestratorFixture {
         paths: absent("inventory"),
       },
       membership: {
-        view: absent("membership"),
+        view: () => ({ report: null }) as never,
         isAlive: (peer) => this.alive.has(peer),
         self: absent("membership"),
         publish: absent("membership"),

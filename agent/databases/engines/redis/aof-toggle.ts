@@ -26,7 +26,7 @@ export class AppendOnlyFile {
   #isDesired: boolean | null = null;
   #retryMs = -Infinity;
   #failures = 0;
-  readonly #dump: DumpState = { started: false };
+  readonly #dump: DumpState = { runId: null };
   /** Why the append-only file is not in the desired state. */
   problem: string | null = null;
 

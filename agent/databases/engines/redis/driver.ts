@@ -154,7 +154,8 @@ export class RedisEngine implements Engine {
   readonly #listedUsers: ListedUsers = new Map();
   #warnings: readonly (string | null)[] = [];
   readonly #files: ConfigFilesState = { isDirty: true };
-  readonly #dump: DumpState = { started: false };
+  readonly #dump: DumpState = { runId: null };
+  readonly #flush: DumpState = { runId: null };
 
   constructor(deps: Deps, options: RedisEngineOptions) {
     this.#clock = deps.clock;
@@ -365,15 +366,17 @@ export class RedisEngine implements Engine {
   }
 
   flush(): Promise<boolean> {
-    return this.#call(({ redis }) => pollFlush(redis, this.#dump));
+    return this.#call(({ redis }) => pollFlush(redis, this.#flush));
   }
 
   dump(): Promise<EngineDump | null> {
     return this.#call(({ redis }) => pollDump(redis, this.#dump, this.#options.locate));
   }
 
-  /** A dump needs no release: Redis writes each one to a new file, which then replaces the previous one. */
-  async releaseDump(): Promise<void> {}
+  /** The file needs no release: Redis writes each dump to a new file, which then replaces the previous one. */
+  async releaseDump(): Promise<void> {
+    this.#dump.runId = null;
+  }
 
   async resetDataState(): Promise<void> {
     this.#positionTracker.reset();

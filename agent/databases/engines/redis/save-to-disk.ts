@@ -7,9 +7,10 @@ import { positionInDump } from "./rdb-header.ts";
 import { memoryWithoutBuffers } from "./sized-defaults.ts";
 import { positionOf, releaseOf, type Info } from "./parse-info.ts";
 
-/** Tracks whether this agent has started a Redis background save. */
+/** Tracks a background save that this agent has started. */
 export interface DumpState {
-  started: boolean;
+  /** The `run_id` of the Redis that is saving. After a restart, the file on disk is an older one. */
+  runId: string | null;
 }
 
 /**
@@ -22,13 +23,13 @@ export async function pollFlush(redis: RedisCommands, state: DumpState): Promise
 
 /** Starts a background save, and returns true from a later call once it has finished. Rejects if it failed. */
 export async function pollBackgroundSave(redis: RedisCommands, state: DumpState): Promise<boolean> {
-  if (!state.started) {
-    state.started = await redis.dump();
+  if (state.runId !== redis.runId) {
+    if (await redis.dump()) state.runId = redis.runId;
     return false;
   }
   const info = await redis.info();
   if (info.get("rdb_bgsave_in_progress") !== "0") return false;
-  state.started = false;
+  state.runId = null;
   if (info.get("rdb_last_bgsave_status") === "ok") return true;
   throw new Error("Redis cannot save its data to disk; see the Redis log");
 }

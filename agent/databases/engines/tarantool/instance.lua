@@ -421,16 +421,21 @@ function calls.dump()
     if not is_loaded() then return UNLOADED end
     if kept.dump == nil then
         kept.dump = {}
-        fiber.create(function(work) work.ok, work.result = pcall(dump) end, kept.dump)
+        fiber.create(function(work)
+            work.ok, work.result = pcall(dump)
+            if work.is_released then pcall(box.backup.stop) end
+        end, kept.dump)
     end
     local work = kept.dump
     if work.ok == nil then return DONE end
     kept.dump = nil
+    if work.is_released then return DONE end
     if not work.ok then return {refused = {reason = reason(work.result)}} end
     return {dump = work.result}
 end
 
 function calls.release_dump()
+    if kept.dump ~= nil then kept.dump.is_released = true end
     pcall(box.backup.stop)
     return DONE
 end

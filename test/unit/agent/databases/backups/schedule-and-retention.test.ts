@@ -14,16 +14,23 @@ import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { permissiveLocator } from "#test/support/database-path-locator.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
+import { EngineUnreachable } from "#agent/databases/engines/engine-interface.ts";
 
 const MINUTE = 60_000;
 const HOUR = 60 * MINUTE;
 const DAY = 24 * HOUR;
 /** The tests give all times relative to this one. */
 const START = Date.UTC(2026, 5, 1);
-const REPORT = { position: '{"1":9}', history: ["x"] } as unknown as EngineReport;
+const REPORT = { position: '{"1":9}', history: ["x"], replication: [] } as unknown as EngineReport;
 
 /** Backs up the primary "a" to a store in memory, with a retention of seven days. */
-async function setUp({ intervalMs = DAY, nodes = ["a"], capacity = Infinity, options = {} } = {}) {
+async function setUp({
+  intervalMs = DAY,
+  nodes = ["a"],
+  capacity = Infinity,
+  options = {},
+  report = REPORT,
+} = {}) {
   const directory = await mkdtemp(join(tmpdir(), "muster-schedule-"));
   onTestFinished(() => rm(directory, { recursive: true }));
   await writeFile(join(directory, "1.snap"), "x");
@@ -62,13 +69,16 @@ async function setUp({ intervalMs = DAY, nodes = ["a"], capacity = Infinity, opt
   } as const;
   /** What the hosts of the other nodes report of their own backups. */
   const remote: { ownMs: number | null } = { ownMs: null };
-  const statusOf = async () => ({ report: REPORT, error: null, backup: remote }) as EngineStatus;
+  const statusOf = async () => ({ report, error: null, backup: remote }) as EngineStatus;
   const deps = { registry, self: "peer-1", clock, log: new RecordingLog(), store, statusOf };
   const scheduler = new BackupScheduler(deps, [source], { intervalMs, keepMs: 7 * DAY, ...options });
   onTestFinished(() => scheduler[Symbol.asyncDispose]());
 
   const storedTimes = () => [...stored.values()].map(({ at }) => at - START);
   return {
+    clock,
+    engine: source.engine,
+    status: () => scheduler.backupStatusOf("a"),
     verify,
     remote,
     storedTimes,
@@ -134,6 +144,17 @@ describe("the schedule", () => {
     expect(storedTimes()).toEqual([-HOUR, 0]);
   });
 
+  test.each([
+    ["loading", { history: [] }],
+    ["syncing", { replication: [{ state: "down", error: null }] }],
+  ])("leaves a replica that is %s alone, but reports its host's backups", async (_, state) => {
+    const report = { ...REPORT, ...state } as EngineReport;
+    const { runAt, storedTimes, addBackup, status } = await setUp({ report });
+    addBackup(-2 * DAY);
+    await runAt(0);
+    expect([storedTimes(), status()?.ownMs]).toEqual([[-2 * DAY], START - 2 * DAY]);
+  });
+
   test("retries a failed backup after 15 minutes", async () => {
     const { runAt, storedTimes, verify } = await setUp();
     verify.mockRejectedValueOnce(new Error("damaged"));
@@ -180,4 +201,21 @@ describe("retention", () => {
     await expect(backUpNow()).rejects.toThrow("free space");
     expect(storedTimes()).toEqual([-30 * DAY]);
   });
+});
+
+test.each([
+  ["outlasts a short stall", 3, "opened"],
+  ["fails if the database stays unresponsive", Infinity, "timed out"],
+])("a dump %s, and is released before and after", async (_, timeouts, expected) => {
+  const { backUpNow, engine, clock } = await setUp();
+  const dump = await engine.dump();
+  const calls: string[] = [];
+  vi.spyOn(engine, "releaseDump").mockImplementation(async () => void calls.push("release"));
+  vi.spyOn(engine, "dump").mockImplementation(async () => {
+    if (calls.push("dump") > timeouts) return dump;
+    setImmediate(() => clock.advanceSync(5000));
+    throw new EngineUnreachable("timed out");
+  });
+  expect(await backUpNow().then(({ checked }) => checked, String)).toContain(expected);
+  expect(calls.join()).toMatch(/^release(,dump)+,release$/);
 });

@@ -64,6 +64,7 @@ test("a backup on a replica waits for the primary's position at request time", a
   const engine = {
     report: async () => at(replicaChanges),
     dump: () => Promise.reject(new Error(`written with ${replicaChanges} changes`)),
+    releaseDump: async () => {},
   } as never;
   const statusOf = async () => ({ report: at(5) }) as EngineStatus;
   const store = { place: "/mnt", list: async () => [] } as unknown as BackupStore<DatabaseBackup>;
