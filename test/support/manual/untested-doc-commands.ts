@@ -34,7 +34,7 @@ export const UNTESTED_COMMANDS: readonly { readonly why: string; readonly comman
       "npm run test:databases -- --seeds 100",
       "npm run test:extended",
       "npm run test:failover",
-      "npm run test:failover -- --to 6000",
+      "npm run test:failover -- --to 20000",
       "npm run test:mutations",
     ],
   },
