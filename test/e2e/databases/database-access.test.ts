@@ -165,6 +165,35 @@ test("a rolling restart applies an option of Redis's start, under writes to the 
   await cli.runJson("databases", "delete", "third", "--force");
 });
 
+test("a manifest creates, changes and prunes further logins, and an export names them without passwords", async () => {
+  const file = join(own.dir, "logins.json");
+  const apply = async (logins?: object, ...flags: string[]) => {
+    const { manifest } = (await own.get("/muster/v1/manifest")).json;
+    await writeFile(
+      file,
+      JSON.stringify({ databases: { ...manifest.databases, crm: { replicas: 2, logins } } }),
+    );
+    await cli.runJson("apply", "-f", file, ...flags);
+    return (await own.get("/muster/v1/manifest?with_origin=true")).json.manifest.databases.crm.logins;
+  };
+  const logins = { billing: "read-only", grafana: "monitoring" };
+  expect(await apply(logins)).toEqual(logins);
+  const password = await passwordOf("crm", "billing");
+  const { port, nodes } = await cli.databases("show", "crm");
+  for (const { address } of nodes)
+    expect(await ask(`redis://billing:${password}@${address}`, "GET", "a")).toBeNull();
+  const { out } = await cli.run("export", "--with-secrets");
+  expect(out).toContain("billing: read-only");
+  expect(out).not.toContain(password);
+
+  expect(await apply({ billing: "read-write" })).toEqual({ ...logins, billing: "read-write" });
+  expect(await ask(urlOf("redis", `billing:${password}`, port), "SET", "a", "1")).toBe("OK");
+  expect(await apply(undefined, "--prune")).toHaveProperty("billing");
+  expect(await apply({ grafana: "monitoring" }, "--prune")).toEqual({ grafana: "monitoring" });
+  expect(await ask(urlOf("redis", `billing:${password}`, port), "PING")).toContain("WRONGPASS");
+});
+
+// This test comes last, because the host that it kills stays down.
 test("a safe database with TLS and further logins survives the loss of its primary's host", async () => {
   const created = await cli.databases(
     "create",
@@ -217,32 +246,4 @@ test("a safe database with TLS and further logins survives the loss of its prima
     LONG,
   );
   expect(await ask(urlOf("rediss", report, port, at), "GET", "a")).toBe("1");
-});
-
-test("a manifest creates, changes and prunes further logins, and an export names them without passwords", async () => {
-  const file = join(own.dir, "logins.json");
-  const apply = async (logins?: object, ...flags: string[]) => {
-    const { manifest } = (await own.get("/muster/v1/manifest")).json;
-    await writeFile(
-      file,
-      JSON.stringify({ databases: { ...manifest.databases, crm: { replicas: 2, logins } } }),
-    );
-    await cli.runJson("apply", "-f", file, ...flags);
-    return (await own.get("/muster/v1/manifest?with_origin=true")).json.manifest.databases.crm.logins;
-  };
-  const logins = { billing: "read-only", grafana: "monitoring" };
-  expect(await apply(logins)).toEqual(logins);
-  const password = await passwordOf("crm", "billing");
-  const { port, nodes } = await cli.databases("show", "crm");
-  for (const { address } of nodes)
-    expect(await ask(`redis://billing:${password}@${address}`, "GET", "a")).toBeNull();
-  const { out } = await cli.run("export", "--with-secrets");
-  expect(out).toContain("billing: read-only");
-  expect(out).not.toContain(password);
-
-  expect(await apply({ billing: "read-write" })).toEqual({ ...logins, billing: "read-write" });
-  expect(await ask(urlOf("redis", `billing:${password}`, port), "SET", "a", "1")).toBe("OK");
-  expect(await apply(undefined, "--prune")).toHaveProperty("billing");
-  expect(await apply({ grafana: "monitoring" }, "--prune")).toEqual({ grafana: "monitoring" });
-  expect(await ask(urlOf("redis", `billing:${password}`, port), "PING")).toContain("WRONGPASS");
 });
