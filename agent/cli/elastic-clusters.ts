@@ -1,7 +1,7 @@
 import type { Command } from "commander";
 
 import type { Policies, PolicyOptions } from "#shared/contract/scaling-group-policies.ts";
-import { ScalingGroupDetail, ScalingGroupJob, ScalingGroupList } from "#shared/contract/workloads.ts";
+import { ScalingGroupDetail, ScalingGroupJob, ScalingGroupList } from "#shared/contract/scaling-groups.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import { isRecord } from "#shared/lib/json.ts";

@@ -33,7 +33,6 @@ export const Size = Type.Union(
 );
 export const Name = Type.String({ minLength: 1, maxLength: 253 });
 const Text = Type.String({ minLength: 1, maxLength: limits.INSTANCE_TEXT_CHARS_MAX });
-const FreeForm = Type.Record(Type.String(), Type.Unknown());
 const ImageReference = about(INSTANCE_FIELDS.system, "the name of an image, or NAME+VERSION");
 
 const FileSource = Type.Union(
@@ -132,32 +131,12 @@ const INSTANCE_SPEC = {
 export const InstanceSpec = fields(INSTANCE_SPEC);
 export type InstanceSpec = Static<typeof InstanceSpec>;
 
-const SenlinSpec = { type: Name, version: Name, properties: FreeForm };
-const GroupSize = Type.Integer({ minimum: 0, maximum: limits.ELASTIC_CLUSTER_NODES_MAX });
-export const ElasticName = Type.String({ pattern: `^.{1,${limits.ELASTIC_NAME_CHARS_MAX}}$` });
-
-export const SCALING_GROUP_SPEC = {
+/** The fields of a scaling group that describe its instances. */
+export const TEMPLATE_SPEC = {
   image: ImageReference,
   memory: Size,
   vcpus: INSTANCE_FIELDS.vcpus,
   disks: Type.Array(Size, { maxItems: limits.INSTANCE_DISKS_MAX }),
   env: Variables,
   params: Type.Record(Type.String(), Type.String()),
-  profile: Type.Object(SenlinSpec, {
-    additionalProperties: false,
-    description: "A Senlin profile, in place of image, memory, vcpus, disks, env and params.",
-  }),
-  size: about(GroupSize, "The number of instances. Default: 1 for a new group, else unchanged."),
-  min: GroupSize,
-  max: about(GroupSize, "Default: no limit."),
-  timeout_s: Type.Integer({ minimum: 0, maximum: limits.ELASTIC_TIMEOUT_S_MAX }),
-  metadata: FreeForm,
-  config: FreeForm,
-  policies: byName(
-    ElasticName,
-    Type.Object({ ...SenlinSpec, enabled: Type.Optional(Type.Boolean()) }, { additionalProperties: false }),
-    "the name of a Senlin policy",
-  ),
 };
-export const ScalingGroupSpec = fields(SCALING_GROUP_SPEC);
-export type ScalingGroupSpec = Static<typeof ScalingGroupSpec>;

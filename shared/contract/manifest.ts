@@ -10,16 +10,8 @@ import { LinkMode } from "#shared/registry/records/network.ts";
 import { Address, Tags } from "#shared/registry/records/shared-field-schemas.ts";
 import { UserRole } from "#shared/registry/records/user.ts";
 import { Losses } from "./dry-run.ts";
-import {
-  about,
-  byName,
-  ElasticName,
-  fields,
-  ImageSpec,
-  InstanceSpec,
-  ScalingGroupSpec,
-  Size,
-} from "./manifest-fields.ts";
+import { about, byName, fields, ImageSpec, InstanceSpec, Size } from "./manifest-fields.ts";
+import { ElasticName, ScalingGroupSpec } from "./scaling-groups.ts";
 import { CLUSTER_SETTINGS } from "./native-api.ts";
 import { ShardingRole, ShardWeight } from "#shared/model/sharding.ts";
 

@@ -2,18 +2,10 @@ import { Type, type Static } from "typebox";
 
 import { Nullable } from "#shared/model/nullable.ts";
 import { INSTANCE_GRACE_S_MAX } from "#shared/registry/limits.ts";
-import {
-  ElasticName,
-  fields,
-  InstanceSpec,
-  Name,
-  SCALING_GROUP_SPEC,
-  ScalingGroupSpec,
-  Size,
-} from "./manifest-fields.ts";
+import { fields, InstanceSpec, Name, Size } from "./manifest-fields.ts";
 import { GuestState } from "#shared/model/instance-backups.ts";
 
-// Instances and scaling groups in the native API (docs/api/native.md).
+// Instances in the native API (docs/api/native.md).
 
 const Text = Type.String();
 const Texts = Type.Record(Type.String(), Text);
@@ -123,55 +115,3 @@ export const ReplicaRequest = optionalBody({
   }),
   to: To,
 });
-
-export const ScalingGroupSummary = Type.Object({
-  id: Text,
-  name: Text,
-  /** `active`, `warning`, `error`, `unknown` without quorum, or what is being done, such as `resizing`. */
-  status: Text,
-  reason: Text,
-  /** The desired number of instances. */
-  size: Type.Integer(),
-  min: Type.Integer(),
-  max: Nullable(Type.Integer()),
-  instance_count: Type.Integer(),
-  /** The instances that are active and that their hosts report as running. */
-  running_count: Type.Integer(),
-});
-export type ScalingGroupSummary = Static<typeof ScalingGroupSummary>;
-export const ScalingGroupList = Type.Object({ elastic_clusters: Type.Array(ScalingGroupSummary) });
-export type ScalingGroupList = Static<typeof ScalingGroupList>;
-
-export const ScalingGroupDetail = Type.Object({
-  ...ScalingGroupSummary.properties,
-  /** The image that new instances get, and the one before the last update. */
-  image: Nullable(Text),
-  previous_image: Nullable(Text),
-  /** `HOST:PORT` of the group's load balancers. */
-  addresses: Type.Array(Text),
-  instances: Type.Array(
-    Type.Object({
-      name: Text,
-      status: Text,
-      reason: Text,
-      /** The UUID of the instance; null if it could not be created. */
-      instance: Nullable(Text),
-      host: Nullable(Text),
-      image: Nullable(Text),
-      /** `HOST:PORT` where the instance accepts connections. */
-      address: Nullable(Text),
-    }),
-  ),
-  policies: Type.Array(Type.Object({ name: Text, type: Text, enabled: Type.Boolean() })),
-  /** The group's `env` and `policies` as in a manifest, with secrets masked. */
-  spec: Type.Record(Type.String(), Type.Unknown()),
-});
-export type ScalingGroupDetail = Static<typeof ScalingGroupDetail>;
-
-export const NewScalingGroup = Type.Object(
-  { name: ElasticName, ...Type.Omit(ScalingGroupSpec, ["policies"]).properties },
-  closed,
-);
-export const ResizeRequest = Type.Object({ size: SCALING_GROUP_SPEC.size }, closed);
-/** `id` is the scaling group's, and `action` names the job in the Senlin API. */
-export const ScalingGroupJob = Type.Object({ job: Type.Integer(), id: Text, action: Text });

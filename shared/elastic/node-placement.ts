@@ -1,17 +1,15 @@
-import {
-  allocate,
-  type AllocationRequest,
-  type PlacementConstraints,
-} from "#shared/instances/host-selection.ts";
+import { allocate, type PlacementConstraints } from "#shared/instances/host-selection.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { canonicalJson } from "#shared/lib/canonical-json.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
-import type { ElasticNode, NodeTemplate } from "#shared/registry/records/elastic-node.ts";
+import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { NodePlacement } from "#shared/registry/reducers/elastic-state-updates.ts";
 import type { EffectivePolicies } from "./effective-policies.ts";
 import { distributeFromPlacements } from "./zone-distribution.ts";
 import { isMemberLocatedIn, zonesIn, type RegionAndZone } from "./regions.ts";
+import type { NodeTemplate } from "#shared/registry/records/instance-template.ts";
+import { allocationRequestOf } from "./template-allocation-request.ts";
 
 /** A group of nodes with the same placement. */
 export interface PlacedNodes extends RegionAndZone {
@@ -139,21 +137,4 @@ function hostsOf({ registry }: ClusterView, nodes: readonly ElasticNode[]): Memb
     const known = registry.instances.get(instance);
     return known === undefined ? [] : (assignedHostOf(known) ?? []);
   });
-}
-
-function allocationRequestOf(
-  { disk_template, disks, params: _params, ...own }: NodeTemplate,
-  i: number,
-): AllocationRequest {
-  const name = `node ${i + 1}`;
-  return {
-    ...own,
-    uuid: name,
-    name,
-    spindles: disks.length,
-    disks: disks.map((size, at) => ({ uuid: `${name} ${at}`, name: null, size })),
-    nics: [],
-    wanted: "up",
-    diskTemplate: disk_template,
-  };
 }

@@ -10,13 +10,13 @@ import {
   INSTANCE_TEXT_CHARS_MAX,
   PROFILE_TEXT_CHARS_MAX,
 } from "#shared/registry/limits.ts";
-import type { NodeTemplate } from "#shared/registry/records/elastic-node.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Profile } from "#shared/registry/records/elastic-profile-and-policy.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { textOf, type Values } from "./spec-property-resolver.ts";
 import { profileType, propertiesOf } from "./profile-policy-validation.ts";
 import type { ProfileType } from "./spec-types/profile-types.ts";
+import type { NodeTemplate } from "#shared/registry/records/instance-template.ts";
 
 /** Nova's default flavors: vCPUs, memory in MiB, disk in GiB. The first five also have the IDs 1 to 5. */
 const FLAVORS: Readonly<Record<string, readonly [vcpus: number, memory: number, disk: number]>> = {

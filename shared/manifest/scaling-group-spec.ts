@@ -1,11 +1,6 @@
 import type { DocumentPath } from "#shared/contract/check-document.ts";
-import type { ScalingGroupSpec } from "#shared/contract/manifest-fields.ts";
-import {
-  stringifyValues,
-  templateOf,
-  validateFlavor,
-  validateProfile,
-} from "#shared/elastic/profile-instance-template.ts";
+import type { ScalingGroupSpec } from "#shared/contract/scaling-groups.ts";
+import { templateOf, validateFlavor, validateProfile } from "#shared/elastic/profile-instance-template.ts";
 import {
   policyType,
   profileType,
@@ -16,37 +11,29 @@ import {
 import { checkSizeLimits } from "#shared/elastic/resize-calculation.ts";
 import { SpecValidationError } from "#shared/elastic/spec-property-resolver.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
-import { pinImage } from "#shared/instances/image-offers.ts";
 import { canonicalJson } from "#shared/lib/canonical-json.ts";
 import { isSecret, withoutSecrets } from "#shared/lib/mask-secrets.ts";
-import { maskedEnvironment, type Environment } from "#shared/model/instance-environment.ts";
+import { type Environment } from "#shared/model/instance-environment.ts";
 import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
 import { deterministicId } from "#shared/registry/queries/elastic-clusters.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { Profile } from "#shared/registry/records/elastic-profile-and-policy.ts";
 import { invalid } from "./draft.ts";
-import { compact, formatSize, mibOf, sortedMap, unmask, type Values } from "./section.ts";
+import { sortedMap, unmask, type Values } from "./section.ts";
+import {
+  describeProfile,
+  maskedTemplate,
+  profileSpecOf,
+  TEMPLATE_FIELDS,
+  type GroupTemplate,
+  type TypedSpec,
+} from "./group-template.ts";
 
 // Converts between an elastic cluster with its profile and policies, and its description as a scaling group.
 
-const INSTANCE_PROFILE = { type: "muster.instance", version: "1.0" };
-const TEMPLATE_FIELDS = ["image", "memory", "vcpus", "disks", "env", "params"] as const;
 export const SCALING_GROUP_DEFAULTS = { vcpus: 1, min: 0, timeout_s: 3600 };
 
-interface TypedSpec {
-  readonly type: string;
-  readonly version: string;
-  readonly properties: Values;
-}
-
-export type ScalingGroup = {
-  readonly image?: string;
-  readonly memory?: string;
-  readonly vcpus?: number;
-  readonly disks?: readonly string[];
-  readonly env?: Environment;
-  readonly params?: Values;
-  readonly profile?: TypedSpec;
+export type ScalingGroup = GroupTemplate & {
   readonly size: number;
   readonly min: number;
   readonly max: number | null;
@@ -62,35 +49,6 @@ function typedSpecOf({ type, spec }: Pick<Profile, "type" | "spec">): TypedSpec 
     type: type.slice(0, at),
     version: type.slice(at + 1),
     properties: (spec["properties"] ?? {}) as Values,
-  };
-}
-
-export function profileSpecOf(group: ScalingGroup | ScalingGroupSpec): TypedSpec {
-  const { image: system, memory, vcpus, disks, env, params } = group;
-  const properties = compact({
-    system,
-    memory: memory && mibOf(memory),
-    vcpus,
-    disks: disks?.map(mibOf),
-    env,
-    params,
-  });
-  return group.profile ?? { ...INSTANCE_PROFILE, properties };
-}
-
-function describeProfile(view: ClusterView, profile: TypedSpec): Partial<ScalingGroup> {
-  const known = profileType(specTypeNameOf({ ...profile }));
-  // Instances have no password, so the Senlin API stores only a mask in its place.
-  const { admin_pass: _ignored, ...properties } = profile.properties;
-  if (known?.name !== INSTANCE_PROFILE.type) return { profile: { ...profile, properties } };
-  const { system, memory, vcpus, disks, env, params } = propertiesOf(known, { ...profile });
-  return {
-    image: pinImage(view, String(system)).system,
-    memory: formatSize(Number(memory)),
-    vcpus: Number(vcpus),
-    disks: ((disks ?? []) as readonly number[]).map(formatSize),
-    env: (env ?? {}) as Environment,
-    params: stringifyValues(params as Values | null),
   };
 }
 
@@ -143,15 +101,11 @@ export function editableMapsOf(
 
 /** A webhook's URL is usually its only credential. */
 export function maskedScalingGroup({
-  env,
   policies,
   ...rest
 }: Partial<ScalingGroup> & Pick<ScalingGroup, "policies">) {
-  const { params, profile } = rest;
   return {
-    ...rest,
-    ...withoutSecrets(compact({ params, profile })),
-    ...(env && { env: maskedEnvironment(env) }),
+    ...maskedTemplate(rest),
     policies: withoutSecrets(
       policies,
       (name) => name === "url" || (isSecret(name) && !Object.hasOwn(policies, name)),

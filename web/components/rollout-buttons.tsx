@@ -1,4 +1,4 @@
-import type { ScalingGroupDetail } from "#shared/contract/workloads.ts";
+import type { ScalingGroupDetail } from "#shared/contract/scaling-groups.ts";
 import { NATIVE, path } from "#web/data/api-client.ts";
 
 import { Action, withLossPreview } from "./action-button.tsx";

@@ -10,7 +10,7 @@ import { Card, DefinitionList, Item, Loaded, Page } from "#web/components/page-l
 import { RolloutButtons } from "#web/components/rollout-buttons.tsx";
 import { Badge, CopyableText, HostLink } from "#web/components/small-display-components.tsx";
 import { imageLabel } from "#web/components/workload-fields.tsx";
-import type { ScalingGroupDetail, ScalingGroupSummary } from "#shared/contract/workloads.ts";
+import type { ScalingGroupDetail, ScalingGroupSummary } from "#shared/contract/scaling-groups.ts";
 
 const TONES: Readonly<Record<string, Tone>> = {
   active: "good",

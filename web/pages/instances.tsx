@@ -1,4 +1,5 @@
-import type { InstanceList, ScalingGroupList } from "#shared/contract/workloads.ts";
+import type { InstanceList } from "#shared/contract/workloads.ts";
+import type { ScalingGroupList } from "#shared/contract/scaling-groups.ts";
 import { NATIVE } from "#web/data/api-client.ts";
 import { linkTo } from "#web/data/hash-route.ts";
 import { useWatched } from "#web/data/query-hooks.ts";

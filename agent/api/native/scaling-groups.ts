@@ -6,15 +6,15 @@ import { writeContext } from "#agent/api/http/caller-context.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { ForceQuery } from "#shared/contract/dry-run.ts";
 import { AppliedManifest } from "#shared/contract/manifest.ts";
-import { ScalingGroupSpec } from "#shared/contract/manifest-fields.ts";
 import {
   NewScalingGroup,
   ResizeRequest,
+  ScalingGroupSpec,
   ScalingGroupDetail,
   ScalingGroupJob,
   ScalingGroupList,
   type ScalingGroupSummary,
-} from "#shared/contract/workloads.ts";
+} from "#shared/contract/scaling-groups.ts";
 import { clusterSubject, orderJobSpec, type ElasticOrder } from "#shared/elastic/action-job-specs.ts";
 import { balancerAddressesOf } from "#shared/elastic/balancer-backends.ts";
 import { profilesColocatedWith } from "#shared/elastic/colocation.ts";

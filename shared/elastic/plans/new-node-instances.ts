@@ -2,7 +2,7 @@ import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
-import type { ElasticNode, NodeTemplate } from "#shared/registry/records/elastic-node.ts";
+import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { Profile } from "#shared/registry/records/elastic-profile-and-policy.ts";
 import type { NodePlacement } from "#shared/registry/reducers/elastic-state-updates.ts";
 import type { EffectivePolicies } from "#shared/elastic/effective-policies.ts";
@@ -11,6 +11,7 @@ import { placeNodes, type PlacedNodes } from "#shared/elastic/node-placement.ts"
 import type { RegionAndZone } from "#shared/elastic/regions.ts";
 import { templateOf, zoneOfProfile } from "#shared/elastic/profile-instance-template.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
+import type { NodeTemplate } from "#shared/registry/records/instance-template.ts";
 
 /** Placeholder instance template for elastic nodes that no host can run. It is never started. */
 const PLACEHOLDER_TEMPLATE: NodeTemplate = {

@@ -1,4 +1,4 @@
-import type { ScalingGroupSpec } from "#shared/contract/manifest-fields.ts";
+import type { ScalingGroupSpec } from "#shared/contract/scaling-groups.ts";
 import { clusterOrderStep, type ElasticOrder } from "#shared/elastic/action-job-specs.ts";
 import { exactSize } from "#shared/elastic/resize-calculation.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
@@ -14,7 +14,6 @@ import {
   ownedId,
   policyCreation,
   profileCreation,
-  profileSpecOf,
   SCALING_GROUP_DEFAULTS,
   type ScalingGroup,
 } from "#shared/manifest/scaling-group-spec.ts";
@@ -23,6 +22,7 @@ import { requireReferences, shortImageName } from "#shared/manifest/workload-ref
 import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { profileSpecOf } from "#shared/manifest/group-template.ts";
 
 const KIND = "scaling group";
 

@@ -13,7 +13,7 @@ import {
   ROLLOUTS_SINCE,
   type ElasticCluster,
 } from "#shared/registry/records/elastic-cluster.ts";
-import { NodeTemplate, type ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import { type ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import { Address, Count, UserName, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { FreeForm } from "#shared/registry/records/elastic-profile-and-policy.ts";
 import {
@@ -22,13 +22,14 @@ import {
   putCluster,
   putNode,
   refreshClusterStatus,
-  createNodeInstance,
   existingNodes,
 } from "./elastic-state-updates.ts";
 import { done, refuse, recordDeleted, type Refused } from "./result-types.ts";
 import { ElasticName, checkFreeFormSize } from "./elastic-profile-and-policy.ts";
 import { newSince, ruleSince } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { NodeTemplate } from "#shared/registry/records/instance-template.ts";
+import { createNodeInstance } from "./elastic-node-instance.ts";
 
 const MaxSize = Type.Integer({ minimum: -1, maximum: ELASTIC_CLUSTER_NODES_MAX });
 const TimeoutS = Type.Integer({ minimum: 0, maximum: ELASTIC_TIMEOUT_S_MAX });

@@ -2,12 +2,7 @@ import { Type } from "typebox";
 
 import { ELASTIC_CLUSTER_NODES_MAX, ELASTIC_NODES_MAX } from "#shared/registry/limits.ts";
 import { deterministicId } from "#shared/registry/queries/elastic-clusters.ts";
-import {
-  ElasticNodeStatus,
-  NodeTemplate,
-  NodeWork,
-  type ElasticNode,
-} from "#shared/registry/records/elastic-node.ts";
+import { ElasticNodeStatus, NodeWork, type ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import { ROLLOUTS_SINCE } from "#shared/registry/records/elastic-cluster.ts";
 import { UserName, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { FreeForm } from "#shared/registry/records/elastic-profile-and-policy.ts";
@@ -18,7 +13,6 @@ import {
   putFailed,
   putNode,
   refreshClusterStatus,
-  createNodeInstance,
   WORK_LABELS,
   existingNodes,
 } from "./elastic-state-updates.ts";
@@ -26,6 +20,8 @@ import { done, refuse, recordDeleted, type Touched } from "./result-types.ts";
 import { ElasticName, checkFreeFormSize } from "./elastic-profile-and-policy.ts";
 import { ruleSince, type EntryContext } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { NodeTemplate } from "#shared/registry/records/instance-template.ts";
+import { createNodeInstance } from "./elastic-node-instance.ts";
 
 const Role = Type.String({ maxLength: 255 });
 const ReasonText = Type.String({ maxLength: 1024 });

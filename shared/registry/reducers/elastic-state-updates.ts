@@ -1,22 +1,14 @@
 import { Type, type Static } from "typebox";
 
-import type { Refusal } from "#shared/errors/kinds.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
-import { deterministicId, idleClusterStatus } from "#shared/registry/queries/elastic-clusters.ts";
-import { instanceNamed } from "#shared/registry/queries/instances.ts";
+import { idleClusterStatus } from "#shared/registry/queries/elastic-clusters.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
-import type {
-  ElasticNode,
-  ElasticNodeStatus,
-  NodeTemplate,
-  NodeWork,
-} from "#shared/registry/records/elastic-node.ts";
+import type { ElasticNode, ElasticNodeStatus, NodeWork } from "#shared/registry/records/elastic-node.ts";
 import { Count, Peer } from "#shared/registry/records/shared-field-schemas.ts";
 import { instanceRules } from "./instance.ts";
 import { recordSet, type Outcome, type Touched } from "./result-types.ts";
 import type { EntryContext } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { SECRETS_SINCE } from "#shared/registry/records/secret.ts";
 
 /** Node status and messages for each kind of work (Senlin clusters API). */
 export const WORK_LABELS: Readonly<
@@ -52,67 +44,6 @@ export function putFailed(state: RegistryState, node: ElasticNode, reason: strin
   const cluster = node.cluster === null ? undefined : state.elasticClusters.get(node.cluster);
   if (cluster?.action !== node.action || cluster.failure !== null) return [touched];
   return [touched, putCluster(state, { ...cluster, failure: failureMessageOf(cluster) })];
-}
-
-/** Creates a node's instance on the chosen host, or records the failure on the node. Returns the changed records. */
-export function createNodeInstance(
-  state: RegistryState,
-  node: ElasticNode,
-  { template, place }: { readonly template: NodeTemplate; readonly place: NodePlacement },
-  entry: EntryContext,
-): readonly Touched[] {
-  if (place.host === null) return putFailed(state, node, place.failure);
-  const { kind, system, memory, vcpus, params, env, disk_template } = template;
-  const outcome = instanceRules["instance.create"].reduce(
-    state,
-    {
-      uuid: node.instance,
-      name: instanceName(state, node),
-      kind,
-      system,
-      memory,
-      vcpus,
-      params,
-      ...(env !== undefined && state.level >= SECRETS_SINCE && { env }),
-      spindles: template.disks.length,
-      disks: template.disks.map((size, i) => ({
-        uuid: deterministicId("disk", node.instance, i),
-        name: null,
-        size,
-      })),
-      nics: [],
-      metadata: { elastic_node: node.id },
-      disk_template,
-      auto_balance: true,
-      tags: [],
-      wanted: "up",
-      ...place,
-    },
-    entry,
-  );
-  return outcome.ok
-    ? [...outcome.touched, putNode(state, node)]
-    : putFailed(state, node, storedReasonOf(outcome.refusal));
-}
-
-/** Describes a refused `instance.create`. The node's record stores the text, so it must be equal in all versions. */
-export function storedReasonOf({ kind, facts }: Refusal): string {
-  if (kind === "bad_request") return `${facts.field}: ${facts.rule}`;
-  if (kind === "instance_exists") return `the instance ${facts.instance} already exists`;
-  if (kind === "limit_reached") return `there may be at most ${facts.limit} ${facts.what}`;
-  if (kind === "member_not_found") return `${facts.peer} is not a member`;
-  if (kind === "no_host_fits")
-    return `no host can take the instance ${facts.instance}: ${facts.reasons.join("; ")}`;
-  return kind;
-}
-
-/** Derives a valid, unique instance name from the node's name. */
-function instanceName(state: RegistryState, { name, instance }: ElasticNode): string {
-  const sanitized = name
-    .replaceAll(/[^\w.-]/g, "-")
-    .replace(/^\./, "-")
-    .slice(0, 200);
-  return instanceNamed(state, sanitized) === undefined ? sanitized : `${sanitized}-${instance.slice(0, 8)}`;
 }
 
 /** Applies an instance command within the current log entry. Errors, such as a missing instance, are ignored. */

@@ -3,7 +3,8 @@ import { createClient } from "redis";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, onTestFinished, test } from "vitest";
 
 import type { Service } from "#shared/contract/services.ts";
-import type { InstanceDetail, ScalingGroupDetail } from "#shared/contract/workloads.ts";
+import type { InstanceDetail } from "#shared/contract/workloads.ts";
+import type { ScalingGroupDetail } from "#shared/contract/scaling-groups.ts";
 import {
   auditPage,
   CHROMIUM,

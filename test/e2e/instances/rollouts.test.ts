@@ -3,7 +3,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 
-import type { ScalingGroupDetail } from "#shared/contract/workloads.ts";
+import type { ScalingGroupDetail } from "#shared/contract/scaling-groups.ts";
 import { MusterCommand } from "#test/support/clients/muster-command.ts";
 import {
   formCluster,

@@ -7,7 +7,7 @@ import { blocksIn, mentioned, printed, readPage } from "#test/support/manual/doc
 import { REDIS_PIDS, SystemdHosts } from "./hosts.ts";
 import { NAMES, untilAlive } from "./wait-for-members.ts";
 import { uncompressedPackage } from "./package-setup.ts";
-import type { ScalingGroupDetail } from "#shared/contract/workloads.ts";
+import type { ScalingGroupDetail } from "#shared/contract/scaling-groups.ts";
 
 // Follows docs/START.md on four hosts: install, up, join and apply, a fourth host, a release, and a host failure.
 

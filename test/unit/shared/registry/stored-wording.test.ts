@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 
 import type { Refusal } from "#shared/errors/kinds.ts";
-import { storedReasonOf } from "#shared/registry/reducers/elastic-state-updates.ts";
+import { storedReasonOf } from "#shared/registry/reducers/elastic-node-instance.ts";
 
 // The expected texts are those of 0.3.0. A different text would change the registry hash in a mixed cluster.
 test.each<[Refusal, string]>([

@@ -1,0 +1,88 @@
+import { Type, type Static } from "typebox";
+
+import { Nullable } from "#shared/model/nullable.ts";
+import * as limits from "#shared/registry/limits.ts";
+import { about, byName, fields, Name, TEMPLATE_SPEC } from "./manifest-fields.ts";
+
+// Scaling groups in a manifest and in the native API (docs/api/native.md).
+
+const Text = Type.String();
+const FreeForm = Type.Record(Type.String(), Type.Unknown());
+const closed = { additionalProperties: false };
+
+const SenlinSpec = { type: Name, version: Name, properties: FreeForm };
+const GroupSize = Type.Integer({ minimum: 0, maximum: limits.ELASTIC_CLUSTER_NODES_MAX });
+export const ElasticName = Type.String({ pattern: `^.{1,${limits.ELASTIC_NAME_CHARS_MAX}}$` });
+
+const SCALING_GROUP_SPEC = {
+  ...TEMPLATE_SPEC,
+  profile: Type.Object(SenlinSpec, {
+    additionalProperties: false,
+    description: "A Senlin profile, in place of image, memory, vcpus, disks, env and params.",
+  }),
+  size: about(GroupSize, "The number of instances. Default: 1 for a new group, else unchanged."),
+  min: GroupSize,
+  max: about(GroupSize, "Default: no limit."),
+  timeout_s: Type.Integer({ minimum: 0, maximum: limits.ELASTIC_TIMEOUT_S_MAX }),
+  metadata: FreeForm,
+  config: FreeForm,
+  policies: byName(
+    ElasticName,
+    Type.Object({ ...SenlinSpec, enabled: Type.Optional(Type.Boolean()) }, { additionalProperties: false }),
+    "the name of a Senlin policy",
+  ),
+};
+export const ScalingGroupSpec = fields(SCALING_GROUP_SPEC);
+export type ScalingGroupSpec = Static<typeof ScalingGroupSpec>;
+
+export const ScalingGroupSummary = Type.Object({
+  id: Text,
+  name: Text,
+  /** `active`, `warning`, `error`, `unknown` without quorum, or what is being done, such as `resizing`. */
+  status: Text,
+  reason: Text,
+  /** The desired number of instances. */
+  size: Type.Integer(),
+  min: Type.Integer(),
+  max: Nullable(Type.Integer()),
+  instance_count: Type.Integer(),
+  /** The instances that are active and that their hosts report as running. */
+  running_count: Type.Integer(),
+});
+export type ScalingGroupSummary = Static<typeof ScalingGroupSummary>;
+export const ScalingGroupList = Type.Object({ elastic_clusters: Type.Array(ScalingGroupSummary) });
+export type ScalingGroupList = Static<typeof ScalingGroupList>;
+
+export const ScalingGroupDetail = Type.Object({
+  ...ScalingGroupSummary.properties,
+  /** The image that new instances get, and the one before the last update. */
+  image: Nullable(Text),
+  previous_image: Nullable(Text),
+  /** `HOST:PORT` of the group's load balancers. */
+  addresses: Type.Array(Text),
+  instances: Type.Array(
+    Type.Object({
+      name: Text,
+      status: Text,
+      reason: Text,
+      /** The UUID of the instance; null if it could not be created. */
+      instance: Nullable(Text),
+      host: Nullable(Text),
+      image: Nullable(Text),
+      /** `HOST:PORT` where the instance accepts connections. */
+      address: Nullable(Text),
+    }),
+  ),
+  policies: Type.Array(Type.Object({ name: Text, type: Text, enabled: Type.Boolean() })),
+  /** The group's `env` and `policies` as in a manifest, with secrets masked. */
+  spec: Type.Record(Type.String(), Type.Unknown()),
+});
+export type ScalingGroupDetail = Static<typeof ScalingGroupDetail>;
+
+export const NewScalingGroup = Type.Object(
+  { name: ElasticName, ...Type.Omit(ScalingGroupSpec, ["policies"]).properties },
+  closed,
+);
+export const ResizeRequest = Type.Object({ size: SCALING_GROUP_SPEC.size }, closed);
+/** `id` is the scaling group's, and `action` names the job in the Senlin API. */
+export const ScalingGroupJob = Type.Object({ job: Type.Integer(), id: Text, action: Text });

@@ -1,0 +1,20 @@
+import { type AllocationRequest } from "#shared/instances/host-selection.ts";
+import type { NodeTemplate } from "#shared/registry/records/instance-template.ts";
+
+/** Describes the `i`th new instance of a template for placement. */
+export function allocationRequestOf(
+  { disk_template, disks, params: _params, ...own }: NodeTemplate,
+  i: number,
+): AllocationRequest {
+  const name = `node ${i + 1}`;
+  return {
+    ...own,
+    uuid: name,
+    name,
+    spindles: disks.length,
+    disks: disks.map((size, at) => ({ uuid: `${name} ${at}`, name: null, size })),
+    nics: [],
+    wanted: "up",
+    diskTemplate: disk_template,
+  };
+}

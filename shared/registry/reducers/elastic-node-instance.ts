@@ -1,0 +1,72 @@
+import type { Refusal } from "#shared/errors/kinds.ts";
+import { deterministicId } from "#shared/registry/queries/elastic-clusters.ts";
+import { instanceNamed } from "#shared/registry/queries/instances.ts";
+import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import { instanceRules } from "./instance.ts";
+import { type Touched } from "./result-types.ts";
+import type { EntryContext } from "./define-command.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { SECRETS_SINCE } from "#shared/registry/records/secret.ts";
+import type { NodeTemplate } from "#shared/registry/records/instance-template.ts";
+import { putFailed, putNode, type NodePlacement } from "./elastic-state-updates.ts";
+
+/** Creates a node's instance on the chosen host, or records the failure on the node. Returns the changed records. */
+export function createNodeInstance(
+  state: RegistryState,
+  node: ElasticNode,
+  { template, place }: { readonly template: NodeTemplate; readonly place: NodePlacement },
+  entry: EntryContext,
+): readonly Touched[] {
+  if (place.host === null) return putFailed(state, node, place.failure);
+  const { kind, system, memory, vcpus, params, env, disk_template } = template;
+  const outcome = instanceRules["instance.create"].reduce(
+    state,
+    {
+      uuid: node.instance,
+      name: instanceName(state, node),
+      kind,
+      system,
+      memory,
+      vcpus,
+      params,
+      ...(env !== undefined && state.level >= SECRETS_SINCE && { env }),
+      spindles: template.disks.length,
+      disks: template.disks.map((size, i) => ({
+        uuid: deterministicId("disk", node.instance, i),
+        name: null,
+        size,
+      })),
+      nics: [],
+      metadata: { elastic_node: node.id },
+      disk_template,
+      auto_balance: true,
+      tags: [],
+      wanted: "up",
+      ...place,
+    },
+    entry,
+  );
+  return outcome.ok
+    ? [...outcome.touched, putNode(state, node)]
+    : putFailed(state, node, storedReasonOf(outcome.refusal));
+}
+
+/** Describes a refused `instance.create`. The node's record stores the text, so it must be equal in all versions. */
+export function storedReasonOf({ kind, facts }: Refusal): string {
+  if (kind === "bad_request") return `${facts.field}: ${facts.rule}`;
+  if (kind === "instance_exists") return `the instance ${facts.instance} already exists`;
+  if (kind === "limit_reached") return `there may be at most ${facts.limit} ${facts.what}`;
+  if (kind === "member_not_found") return `${facts.peer} is not a member`;
+  if (kind === "no_host_fits")
+    return `no host can take the instance ${facts.instance}: ${facts.reasons.join("; ")}`;
+  return kind;
+}
+
+/** Derives a valid, unique instance name from the node's name. */
+function instanceName(state: RegistryState, { name, instance }: ElasticNode): string {
+  const sanitized = name
+    .replaceAll(/[^\w.-]/g, "-")
+    .replace(/^\./, "-")
+    .slice(0, 200);
+  return instanceNamed(state, sanitized) === undefined ? sanitized : `${sanitized}-${instance.slice(0, 8)}`;
+}
