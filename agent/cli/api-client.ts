@@ -3,8 +3,16 @@ import { request as httpsRequest } from "node:https";
 
 import { BootstrapErrorBody } from "#shared/contract/bootstrap.ts";
 import { ACCEPTED_LOSSES_HEADER } from "#shared/contract/dry-run.ts";
-import { validOrNull } from "#shared/contract/schema-validation.ts";
+import { matches, validOrNull } from "#shared/contract/schema-validation.ts";
 import { NativeError } from "#shared/contract/native-api.ts";
+import {
+  nativeRequest,
+  type InputArgs,
+  type Method,
+  type NativeRequest,
+  type ResponseOf,
+} from "#shared/contract/native-request.ts";
+import { NATIVE_ROUTES, type NativeEndpoint, type RouteSchemas } from "#shared/contract/native-routes.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
 import { tryParseJson } from "#shared/lib/json.ts";
 import { HTTP_RESPONSE_BYTES_MAX } from "#shared/lib/limits.ts";
@@ -31,8 +39,6 @@ export interface Credentials {
   readonly username: string;
   readonly password: string;
 }
-
-export type Method = "GET" | "POST" | "PUT" | "PATCH" | "DELETE";
 
 export interface ApiResponse {
   readonly status: number;
@@ -154,6 +160,36 @@ function request(
   });
 }
 
+/** Calls a native route. Rejects with `CliError` unless the response is 2xx and matches the route's schema. */
+export function callApi<E extends NativeEndpoint>(
+  target: Target,
+  endpoint: E,
+  ...input: InputArgs<E>
+): Promise<ResponseOf<E>> {
+  return sendRequest(target, nativeRequest(endpoint, ...input));
+}
+
+/** Like `callApi`, for a request that is built already. */
+export async function sendRequest<E extends NativeEndpoint>(
+  target: Target,
+  sent: NativeRequest<E>,
+  options?: CallOptions,
+): Promise<ResponseOf<E>> {
+  const { endpoint, method, path, body } = sent;
+  const response = await call(target, method, path, body, options);
+  if (!isSuccess(response)) throw responseError(target, method, path, response);
+  const { response: byStatus = {} }: RouteSchemas = NATIVE_ROUTES[endpoint];
+  const [schema] = Object.values(byStatus);
+  if (schema !== undefined && !matches(schema, response.json)) throw unexpectedFormat(target, path);
+  return response.json as ResponseOf<E>;
+}
+
+const isSuccess = ({ status }: ApiResponse): boolean => status >= 200 && status < 300;
+
+function unexpectedFormat({ url }: Target, path: string): CliError {
+  return new CliError(`${url}${path} returned a response in an unexpected format`);
+}
+
 /** Returns a parser that accepts a response body if it matches the schema. */
 export function parserOf<T extends Parameters<typeof validOrNull>[0]>(schema: T) {
   return (body: unknown) => validOrNull(schema, body);
@@ -168,7 +204,7 @@ export async function callAndParse<T>(
   body?: unknown,
 ): Promise<T> {
   const found = read(await callOrThrow(target, method, path, body));
-  if (found === null) throw new CliError(`${target.url}${path} returned a response in an unexpected format`);
+  if (found === null) throw unexpectedFormat(target, path);
   return found;
 }
 
@@ -180,7 +216,7 @@ export async function callOrThrow(
   body?: unknown,
 ): Promise<unknown> {
   const response = await call(target, method, path, body);
-  if (response.status >= 200 && response.status < 300) return response.json;
+  if (isSuccess(response)) return response.json;
   throw responseError(target, method, path, response);
 }
 

@@ -19,7 +19,7 @@ import { errorMessage } from "#shared/lib/error-message.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { call, callAndParse, CliError, parserOf, responseError, type Target } from "./api-client.ts";
-import { clusterHeading, confirm, DryRunExit, forcedIf, mayPrompt } from "./confirm-data-loss.ts";
+import { clusterHeading, confirm, DryRunExit, forcedPathIf, mayPrompt } from "./confirm-data-loss.ts";
 import { clientCommand, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
 import { downloadImageFile, LocalImageFiles } from "./image-files.ts";
 import { waitForJobSuccess } from "./jobs.ts";
@@ -101,7 +101,7 @@ async function apply(options: ApplyOptions): Promise<void> {
     throw new CliError("these changes would lose data; to accept that, repeat with --force");
   await files.upload(target, diff.missing_files);
   const applied = await send(
-    forcedIf(asks || options.force === true, `${PATH}/apply`),
+    forcedPathIf(asks || options.force === true, `${PATH}/apply`),
     parserOf(AppliedManifest),
   );
   if (applied.job !== null) await waitForJobSuccess(target, applied.job);

@@ -3,8 +3,9 @@ import { setTimeout as sleep } from "node:timers/promises";
 import type { Command } from "commander";
 
 import { Authority } from "#shared/contract/certificate-authority.ts";
+import type { Method } from "#shared/contract/native-request.ts";
 
-import { callAndParse, CliError, parserOf, type Method, type Target } from "./api-client.ts";
+import { callAndParse, CliError, parserOf, type Target } from "./api-client.ts";
 import {
   print,
   targetOf,

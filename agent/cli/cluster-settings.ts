@@ -6,10 +6,11 @@ import {
   SettingsOutcome,
   StoredSettings,
 } from "#shared/contract/settings.ts";
+import type { Method } from "#shared/contract/native-request.ts";
 import { closestMatch } from "#shared/lib/closest-match.ts";
 
-import { callAndParse, CliError, parserOf, type Method, type Target } from "./api-client.ts";
-import { forcedIf, reviewLosses } from "./confirm-data-loss.ts";
+import { callAndParse, CliError, parserOf, type Target } from "./api-client.ts";
+import { forcedPathIf, reviewLosses } from "./confirm-data-loss.ts";
 import {
   clientCommand,
   fetchAndPrint,
@@ -129,7 +130,7 @@ async function submit(
   const outcome = await callAndParse(
     target,
     method,
-    forcedIf(isAccepted, path),
+    forcedPathIf(isAccepted, path),
     parserOf(SettingsOutcome),
     body,
   );

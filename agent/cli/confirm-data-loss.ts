@@ -1,8 +1,9 @@
 import { validOrNull } from "#shared/contract/schema-validation.ts";
 import { DRY_RUN_PATH, Losses, needsConfirmation, NO_LOSSES } from "#shared/contract/dry-run.ts";
+import type { ApiRequest } from "#shared/contract/native-request.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { call, CliError, type ApiResponse, type Method, type Target } from "./api-client.ts";
+import { call, CliError, type ApiResponse, type Target } from "./api-client.ts";
 import type { ConnectionOptions } from "./connection-options.ts";
 import { invocation } from "./invocation.ts";
 import { promptYesNo } from "./prompt.ts";
@@ -46,10 +47,7 @@ export const RISKY_COMMANDS: readonly (readonly string[])[] = [
 
 export type ForceOptions = ConnectionOptions & { readonly force?: true };
 
-interface Review {
-  readonly method: Method;
-  readonly path: string;
-  readonly body?: unknown;
+interface Review extends ApiRequest {
   readonly headers?: Readonly<Record<string, string>>;
   /** The command's --force flag, where it means "accept the data loss". */
   readonly force?: true | undefined;
@@ -119,7 +117,7 @@ export function clusterHeading({ cluster }: Losses): string {
   return cluster === undefined ? "" : `This changes the cluster ${escapeControls(cluster)}.\n`;
 }
 
-export function forcedIf(isAccepted: boolean, path: string): string {
+export function forcedPathIf(isAccepted: boolean, path: string): string {
   return isAccepted ? `${path}${path.includes("?") ? "&" : "?"}force=true` : path;
 }
 

@@ -17,8 +17,8 @@ import {
   clientCommand,
 } from "./connection-options.ts";
 import { formatDatabase } from "./format-database.ts";
-import { runJob } from "./jobs.ts";
-import { forcedIf, reviewLosses } from "./confirm-data-loss.ts";
+import { runJobAt } from "./jobs.ts";
+import { forcedPathIf, reviewLosses } from "./confirm-data-loss.ts";
 import {
   DATABASE_HELP,
   DATABASES_PATH,
@@ -108,7 +108,7 @@ export function databaseLifecycleCommands(databases: Command): void {
       const data = isDumpFile(from)
         ? { from_file: await uploadDump(target, from) }
         : { from: options.from, from_password: fromPasswordFile && (await readSecret(fromPasswordFile)) };
-      const { log } = await runJob(target, "POST", DATABASES_PATH, {
+      const { log } = await runJobAt(target, "POST", DATABASES_PATH, {
         ...settings,
         name,
         engine,
@@ -132,7 +132,7 @@ export function databaseLifecycleCommands(databases: Command): void {
       const target = await targetOf(options);
       const path = `${setPathOf(name)}/cutover`;
       await reviewLosses(target, options, { method: "POST", path, body: { force }, promptsInDoubt: true });
-      const { log } = await runJob(target, "POST", path, { force });
+      const { log } = await runJobAt(target, "POST", path, { force });
       const notes = log.map(({ text }) => text);
       const access = await waitUntilSettled(target, name);
       print(options, { ...access, ...(notes.length > 0 && { notes }) }, () => withNotes(notes, access));
@@ -156,7 +156,7 @@ export function databaseLifecycleCommands(databases: Command): void {
         const body = { copies: Number(replicas) };
         const { force } = options;
         const isAccepted = await reviewLosses(target, options, { method: "POST", path, body, force });
-        await runJob(target, "POST", forcedIf(isAccepted, path), body);
+        await runJobAt(target, "POST", forcedPathIf(isAccepted, path), body);
         const access = await waitUntilSettled(target, name);
         print(options, access, () => formatDatabase(access, Date.now()));
       },
@@ -174,7 +174,7 @@ export function databaseLifecycleCommands(databases: Command): void {
       const path = `${setPathOf(name)}/switch`;
       const body = { to, force };
       await reviewLosses(target, options, { method: "POST", path, body });
-      await runJob(target, "POST", path, body);
+      await runJobAt(target, "POST", path, body);
       const access = await waitUntilSettled(target, name);
       print(options, access, () => formatDatabase(access, Date.now()));
     });
@@ -192,7 +192,7 @@ export function databaseLifecycleCommands(databases: Command): void {
         const path = `${setPathOf(name)}/upgrade`;
         const body = { restart };
         await reviewLosses(target, options, { method: "POST", path, body, warns: true });
-        const { log } = await runJob(target, "POST", path, body);
+        const { log } = await runJobAt(target, "POST", path, body);
         const done =
           log.length === 0
             ? ["all replicas already run the latest installed version"]
@@ -245,7 +245,7 @@ export function databaseLifecycleCommands(databases: Command): void {
       const path = setPathOf(replicaset);
       const { force } = options;
       const isAccepted = await reviewLosses(target, options, { method: "PATCH", path, body, force });
-      const { log } = await runJob(target, "PATCH", forcedIf(isAccepted, path), body);
+      const { log } = await runJobAt(target, "PATCH", forcedPathIf(isAccepted, path), body);
       const access = await waitUntilSettled(target, replicaset);
       const notes = log.map(({ text }) => text);
       print(options, access, () => withNotes(notes, access));
@@ -269,7 +269,7 @@ export function databaseLifecycleCommands(databases: Command): void {
         throw new CliError(
           `this would stop ${name} and delete its data on ${hosts}${options.backup ? "; a final backup would be kept" : ""}${copies === null ? "; replicas declared in their hosts' settings would keep running standalone" : ""}; use --force to confirm`,
         );
-      const job = await runJob(target, "DELETE", forcedIf(isAccepted, path));
+      const job = await runJobAt(target, "DELETE", forcedPathIf(isAccepted, path));
       print(options, job, () => escapeControls(`deleted database ${name} on ${hosts}`));
     });
 }

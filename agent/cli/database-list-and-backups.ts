@@ -20,7 +20,7 @@ import { DATABASES_PATH, fetchDatabaseAccess, isDumpFile, uploadDump } from "./d
 import { databaseLoginCommands } from "./database-logins.ts";
 import { downloadImageFile } from "./image-files.ts";
 import { databaseLifecycleCommands } from "./database-lifecycle.ts";
-import { runJob } from "./jobs.ts";
+import { runJobAt } from "./jobs.ts";
 import { reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
 import { bytes, table, formatTime } from "./format-table.ts";
 import { findRegistered, listNodes, NODE_HELP } from "./database-nodes.ts";
@@ -44,7 +44,7 @@ export function databaseCommands(program: Command): void {
       const target = await targetOf(options);
       const { uuid, name } = await resolveDatabaseOrNode(target, text);
       const path = `${DATABASES_PATH}/${encodeURIComponent(uuid)}/backup`;
-      const job = await runJob(target, "POST", path);
+      const job = await runJobAt(target, "POST", path);
       const [{ id: backup = "" } = {}] = (job.operations[0]?.result ?? []) as readonly { id?: string }[];
       print(options, job, () => `backed up ${escapeControls(name)} as ${escapeControls(backup)}`);
     });
@@ -57,7 +57,7 @@ export function databaseCommands(program: Command): void {
       if (!existsSync(dirname(file))) throw new CliError(`the directory ${dirname(file)} does not exist`);
       const target = { ...(await targetOf(options)), waitsForJobs: true };
       const { uuid, name } = await resolveDatabaseOrNode(target, text);
-      const job = await runJob(target, "POST", `${DATABASES_PATH}/${encodeURIComponent(uuid)}/export`);
+      const job = await runJobAt(target, "POST", `${DATABASES_PATH}/${encodeURIComponent(uuid)}/export`);
       const [{ checksum = "" } = {}] = (job.operations[0]?.result ?? []) as readonly { checksum?: string }[];
       await downloadImageFile(target, checksum, file);
       print(options, { file, sha256: checksum }, () => escapeControls(`exported ${name} to ${file}`));
@@ -97,7 +97,7 @@ export function databaseCommands(program: Command): void {
             `this would restore ${isSet ? name : set.map((one) => one.name).join(", ")} from ${from} and roll back all later writes; each replica would retain its previous data on disk; use --force to confirm`,
           ].join("; "),
         );
-      const job = await runJob(target, "POST", path, body);
+      const job = await runJobAt(target, "POST", path, body);
       const lines = [
         `${name} was restored from ${from} and accepts writes`,
         ...warnings,
@@ -115,7 +115,7 @@ export function databaseCommands(program: Command): void {
       const path = `${DATABASES_PATH}/${encodeURIComponent(uuid)}/renew`;
       const body = { keep_copy: options.discard !== true };
       await reviewLosses(target, options, { method: "POST", path, body });
-      const job = await runJob(target, "POST", path, body);
+      const job = await runJobAt(target, "POST", path, body);
       const lines = [`resynced ${name}`, ...job.log.map((line) => line.text)];
       print(options, job, () => lines.map(escapeControls).join("\n"));
     });

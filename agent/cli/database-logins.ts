@@ -17,7 +17,7 @@ import {
 } from "./connection-options.ts";
 import { DATABASE_HELP, fetchDatabaseAccess, setPathOf } from "./database-client.ts";
 import { formatTime, table } from "./format-table.ts";
-import { runJob } from "./jobs.ts";
+import { runJobAt } from "./jobs.ts";
 import { withNewPasswordOption, type NewPassword } from "./read-or-generate-password.ts";
 
 const GRACE_S_DEFAULT = 3600;
@@ -42,7 +42,7 @@ export function databaseLoginCommands(databases: Command): void {
     .action(async (name: string, login: string, options: Options & { readonly role: string }) => {
       const body = { name: login, role: options.role, password: await chosenPassword(options) };
       const target = await targetOf(options);
-      await runJob(target, "POST", `${setPathOf(name)}/logins`, body);
+      await runJobAt(target, "POST", `${setPathOf(name)}/logins`, body);
       await printLogins(target, options, name, login);
     });
 
@@ -70,7 +70,7 @@ export function databaseLoginCommands(databases: Command): void {
           body,
           ...(body.grace_s === 0 ? { promptsInDoubt: true } : { warns: true }),
         });
-        await runJob(target, "POST", path, body);
+        await runJobAt(target, "POST", path, body);
         await printLogins(target, options, name, login);
       },
     );
@@ -84,7 +84,7 @@ export function databaseLoginCommands(databases: Command): void {
       if (!known.some((one) => one.name === login)) throw new CliError(`${name} has no login ${login}`);
       const path = loginPathOf(name, login);
       await reviewLosses(target, options, { method: "DELETE", path, promptsInDoubt: true });
-      print(options, await runJob(target, "DELETE", path), () =>
+      print(options, await runJobAt(target, "DELETE", path), () =>
         escapeControls(`removed the login ${login}`),
       );
     });

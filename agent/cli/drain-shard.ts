@@ -5,10 +5,10 @@ import type { Command } from "commander";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { CliError, type Target } from "./api-client.ts";
-import { forcedIf, reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
+import { forcedPathIf, reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
 import { clientCommand, print, targetOf, wholeNumber } from "./connection-options.ts";
 import { DATABASE_HELP, fetchDatabaseAccess, requireShardingRoles, setPathOf } from "./database-client.ts";
-import { runJob } from "./jobs.ts";
+import { runJobAt } from "./jobs.ts";
 import { fetchShardingStatus, rebalancerObstacles } from "./sharding-status.ts";
 import { printError } from "./terminal-output.ts";
 
@@ -38,7 +38,7 @@ export function drainCommand(sharding: Command): void {
         body,
         force: options.force,
       });
-      if (shard.weight > 0) await runJob(target, "PATCH", forcedIf(isAccepted, path), body);
+      if (shard.weight > 0) await runJobAt(target, "PATCH", forcedPathIf(isAccepted, path), body);
       const drained = await untilDrained(target, replicaset, options.stallTimeout * 1000);
       print(options, drained, () => escapeControls(`shard ${shard.name} is drained, and can be deleted`));
     });

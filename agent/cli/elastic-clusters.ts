@@ -1,12 +1,18 @@
 import type { Command } from "commander";
 
 import type { Policies, PolicyOptions } from "#shared/contract/scaling-group-policies.ts";
-import { ScalingGroupDetail, ScalingGroupJob, ScalingGroupList } from "#shared/contract/scaling-groups.ts";
+import type { ScalingGroupDetail } from "#shared/contract/scaling-groups.ts";
+import {
+  forcedIf,
+  nativeRequest,
+  type EndpointReturning,
+  type NativeRequest,
+} from "#shared/contract/native-request.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import { isRecord } from "#shared/lib/json.ts";
 
-import { call, callAndParse, CliError, parserOf, responseError, type Target } from "./api-client.ts";
+import { call, callApi, CliError, responseError, sendRequest, type Target } from "./api-client.ts";
 import {
   listOption,
   print,
@@ -19,15 +25,16 @@ import {
   defaultCommand,
 } from "./connection-options.ts";
 import { NoWaitExit, waitForJobSuccess } from "./jobs.ts";
-import { forcedIf, reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
+import { reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
 import { patchAsManifest } from "./instance-changes.ts";
 import { policiesFromFlags, withPolicyOptions } from "./scaling-group-policies.ts";
 import { keyValueTable, table } from "./format-table.ts";
 
-const PATH = "/muster/v1/elastic-clusters";
 const GROUP_HELP = "scaling group name or ID";
 const size = wholeNumber(0, 1000);
-const pathOf = (group: string): string => `${PATH}/${encodeURIComponent(group)}`;
+
+/** A request that starts a job on a scaling group. */
+type GroupRequest = NativeRequest<EndpointReturning<{ job: number; id: string; action: string }>>;
 
 interface CreateOptions extends TemplateOptions, PolicyOptions {
   readonly size: number;
@@ -64,7 +71,7 @@ export function elasticCommands(program: Command): void {
   defaultCommand(elastic, "list", "list the scaling groups").action(async (options: ConnectionOptions) => {
     const target = await targetOf(options);
     if (options.json) return print(options, await readSenlin(target, "clusters", "/clusters"), () => "");
-    const { elastic_clusters: groups } = await callAndParse(target, "GET", PATH, parserOf(ScalingGroupList));
+    const { elastic_clusters: groups } = await callApi(target, "GET /elastic-clusters");
     const rows = groups.map((one) => [
       one.name,
       one.status.toUpperCase(),
@@ -98,9 +105,12 @@ export function elasticCommands(program: Command): void {
       const target = await targetOf(options);
       const policies = policiesFromFlags({}, options);
       const hasPolicies = Object.keys(policies).length > 0;
-      const body = { name, image, size: count, memory: memory && requireSize(memory), vcpus, env, min, max };
-      const id = await run(hasPolicies ? { ...target, waitsForJobs: true } : target, "POST", PATH, body);
-      if (hasPolicies) await patchAsManifest(target, { ...options, yes: true }, pathOf(id), { policies });
+      const creation = nativeRequest("POST /elastic-clusters", {
+        body: { name, image, size: count, memory: memory && requireSize(memory), vcpus, env, min, max },
+      });
+      const id = await run(hasPolicies ? { ...target, waitsForJobs: true } : target, creation);
+      const change = nativeRequest("PATCH /elastic-clusters/:id", { id, body: { policies } });
+      if (hasPolicies) await patchAsManifest(target, { ...options, yes: true }, change);
       await show(target, id, options);
     });
 
@@ -116,13 +126,17 @@ export function elasticCommands(program: Command): void {
       const target = await targetOf(options);
       const { id, spec } = await fetchGroup(target, text);
       const kept = Object.entries(spec["env"] ?? {}).filter(([name]) => !unset.includes(name));
-      await patchAsManifest(target, options, pathOf(id), {
-        image,
-        memory: memory && requireSize(memory),
-        vcpus,
-        env: (options.env ?? options.unset) && { ...Object.fromEntries(kept), ...options.env },
-        policies: policiesFromFlags(spec["policies"] as Policies, options),
+      const change = nativeRequest("PATCH /elastic-clusters/:id", {
+        id,
+        body: {
+          image,
+          memory: memory && requireSize(memory),
+          vcpus,
+          env: (options.env ?? options.unset) && { ...Object.fromEntries(kept), ...options.env },
+          policies: policiesFromFlags(spec["policies"] as Policies, options),
+        },
       });
+      await patchAsManifest(target, options, change);
       await show(target, id, options);
     });
 
@@ -130,20 +144,25 @@ export function elasticCommands(program: Command): void {
     .argument("<group>", GROUP_HELP)
     .option("--force", FORCE_HELP)
     .action((group: string, options: ConnectionOptions) =>
-      runAction(`${pathOf(group)}/rollback`, {}, options, { promptsInDoubt: true }),
+      runAction(nativeRequest("POST /elastic-clusters/:id/rollback", { id: group }), options, {
+        promptsInDoubt: true,
+      }),
     );
 
   clientCommand(elastic, "resize", "change the number of instances in a scaling group")
     .argument("<group>", GROUP_HELP)
     .argument("<size>", "desired number of instances", size)
     .action((group: string, count: number, options: ConnectionOptions) =>
-      runAction(`${pathOf(group)}/resize`, { size: count }, options),
+      runAction(
+        nativeRequest("POST /elastic-clusters/:id/resize", { id: group, body: { size: count } }),
+        options,
+      ),
     );
 
   clientCommand(elastic, "recover", "replace failed instances and create missing ones")
     .argument("<group>", GROUP_HELP)
     .action((group: string, options: ConnectionOptions) =>
-      runAction(`${pathOf(group)}/recover`, {}, options),
+      runAction(nativeRequest("POST /elastic-clusters/:id/recover", { id: group }), options),
     );
 
   clientCommand(elastic, "delete", "delete a scaling group with all its instances and their disks")
@@ -152,19 +171,19 @@ export function elasticCommands(program: Command): void {
     .action(async (text: string, options: ForceOptions) => {
       const target = await targetOf(options);
       const { id, name, instance_count: count } = await fetchGroup(target, text);
-      const review = { method: "DELETE", path: pathOf(id), force: options.force ?? options.yes } as const;
-      if (!(await reviewLosses(target, options, review)))
+      const request = nativeRequest("DELETE /elastic-clusters/:id", { id });
+      if (!(await reviewLosses(target, options, { ...request, force: options.force ?? options.yes })))
         throw new CliError(
           `this would delete scaling group ${name} with its ${count} instances and their disks; use --force to confirm`,
         );
-      await run(target, "DELETE", pathOf(id));
+      await run(target, request);
       print(options, { deleted: name }, () => `deleted scaling group ${escapeControls(name)}`);
     });
 }
 
 /** Runs a job on a scaling group, and returns the group's ID. */
-async function run(target: Target, method: "POST" | "DELETE", path: string, body?: object): Promise<string> {
-  const { job, id, action } = await callAndParse(target, method, path, parserOf(ScalingGroupJob), body);
+async function run(target: Target, request: GroupRequest): Promise<string> {
+  const { job, id, action } = await sendRequest(target, request);
   if (target.waitsForJobs === false)
     throw new NoWaitExit(
       { action, job },
@@ -175,20 +194,17 @@ async function run(target: Target, method: "POST" | "DELETE", path: string, body
 }
 
 async function runAction(
-  path: string,
-  body: object,
+  request: GroupRequest,
   options: ForceOptions,
   { promptsInDoubt = false } = {},
 ): Promise<void> {
   const target = await targetOf(options);
   const isAccepted = await reviewLosses(target, options, {
-    method: "POST",
-    path,
-    body,
+    ...request,
     force: options.force,
     promptsInDoubt,
   });
-  await show(target, await run(target, "POST", forcedIf(isAccepted, path), body), options);
+  await show(target, await run(target, forcedIf(isAccepted, request)), options);
 }
 
 async function show(target: Target, text: string, options: ConnectionOptions): Promise<void> {
@@ -221,7 +237,7 @@ async function show(target: Target, text: string, options: ConnectionOptions): P
 }
 
 function fetchGroup(target: Target, text: string): Promise<ScalingGroupDetail> {
-  return callAndParse(target, "GET", pathOf(text), parserOf(ScalingGroupDetail));
+  return callApi(target, "GET /elastic-clusters/:id", { id: text });
 }
 
 /** With `--json`, these commands print the Senlin API's objects, on which users' scripts rely. */

@@ -1,8 +1,9 @@
 import { validOrNull } from "#shared/contract/schema-validation.ts";
+import type { Method } from "#shared/contract/native-request.ts";
 import { GanetiErrorBody } from "#shared/contract/ganeti-responses.ts";
 import type { Job } from "#shared/contract/jobs.ts";
 
-import { call, CliError, responseError, type Method, type Target } from "./api-client.ts";
+import { call, CliError, responseError, type Target } from "./api-client.ts";
 import { waitForJobSuccess } from "./jobs.ts";
 
 // Client for Ganeti's remote API, used by the host, network and tag commands, and for instances in JSON.

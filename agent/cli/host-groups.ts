@@ -15,7 +15,7 @@ import {
   defaultCommand,
 } from "./connection-options.ts";
 import { table } from "./format-table.ts";
-import { DryRunExit, forcedIf, reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
+import { DryRunExit, forcedPathIf, reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
 
 const FORCE_HELP = "accept that the hosts' backups expire sooner, or are no longer encrypted";
 const PATH = "/muster/v1/groups";
@@ -119,7 +119,7 @@ async function assignHosts(
         force: options.force,
         warns: true,
       });
-      requests.push({ target, path: forcedIf(isAccepted, path) });
+      requests.push({ target, path: forcedPathIf(isAccepted, path) });
     } catch (error) {
       if (!(error instanceof DryRunExit)) throw error;
       const { digest: _ofOneHost, ...dryRun } = error.value;

@@ -13,7 +13,7 @@ import { transferLeadership } from "./cluster-admin-client.ts";
 import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 import { runGanetiJob } from "./ganeti-client.ts";
 import { formatClockOffset, issuesText, formatHostState } from "./format-issues.ts";
-import { waitForJobSuccess, runJob } from "./jobs.ts";
+import { waitForJobSuccess, runJobAt } from "./jobs.ts";
 import { reviewLosses } from "./confirm-data-loss.ts";
 import { bytes, keyValueTable } from "./format-table.ts";
 import { requireOverview } from "./status-commands.ts";
@@ -125,7 +125,7 @@ async function drain(target: Target, host: Host, row: HostRow, keepsInstances: b
   for (const { name, replicaset, takes_writes: writes } of row.databases) {
     if (!writes || replicaset === null) continue;
     const path = `/muster/v1/databases/sets/${encodeURIComponent(replicaset)}/switch`;
-    const switched = runJob(target, "POST", path, {});
+    const switched = runJobAt(target, "POST", path, {});
     await attempt(
       `the primary of ${name} was not moved`,
       switched.then(() => `moved the primary of ${name} to another host`),

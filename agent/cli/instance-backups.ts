@@ -9,7 +9,7 @@ import { clientCommand, print, targetOf, wholeNumber, type ConnectionOptions } f
 import { bytes, formatTime, table } from "./format-table.ts";
 import { unreachableHostWarnings } from "./database-list-and-backups.ts";
 import { fetchInstance, INSTANCE_HELP, instancePath } from "./instances-client.ts";
-import { runJob } from "./jobs.ts";
+import { runJobAt } from "./jobs.ts";
 
 const BACKUPS_PATH = "/muster/v1/instance-backups";
 
@@ -24,7 +24,7 @@ export function instanceBackupCommands(instances: Command): void {
     .alias("backup")
     .argument("<instance>", INSTANCE_HELP)
     .action(async (instance: string, options: ConnectionOptions) => {
-      const job = await runJob(await targetOf(options), "POST", `${instancePath(instance)}/snapshot`);
+      const job = await runJobAt(await targetOf(options), "POST", `${instancePath(instance)}/snapshot`);
       const [{ id = "", guest = "" } = {}] = (job.operations[0]?.result ?? []) as readonly Record<
         string,
         string
@@ -80,7 +80,7 @@ export function instanceBackupCommands(instances: Command): void {
             "; ",
           ),
         );
-      const job = await runJob(target, "POST", path, body);
+      const job = await runJobAt(target, "POST", path, body);
       print(options, job, () => [`restored ${name} from ${from}`, ...notes].map(escapeControls).join("\n"));
     });
 
@@ -89,7 +89,7 @@ export function instanceBackupCommands(instances: Command): void {
     .action(async (id: string, options: ConnectionOptions) => {
       const [target, path] = [await targetOf(options), `${BACKUPS_PATH}/${encodeURIComponent(id)}`];
       await reviewLosses(target, options, { method: "DELETE", path, promptsInDoubt: true });
-      print(options, await runJob(target, "DELETE", path), () => escapeControls(`deleted backup ${id}`));
+      print(options, await runJobAt(target, "DELETE", path), () => escapeControls(`deleted backup ${id}`));
     });
 }
 

@@ -1,11 +1,12 @@
 import type { Command } from "commander";
 
-import { AppliedManifest } from "#shared/contract/manifest.ts";
+import type { AppliedManifest } from "#shared/contract/manifest.ts";
+import { forcedIf, nativeRequest, type BodyOf, type NativeRequest } from "#shared/contract/native-request.ts";
 import type { InstanceDetail } from "#shared/contract/workloads.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { callAndParse, CliError, parserOf, type Target } from "./api-client.ts";
-import { forcedIf, reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
+import { CliError, sendRequest, type Target } from "./api-client.ts";
+import { forcedPathIf, reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
 import {
   clientCommand,
   listOption,
@@ -17,7 +18,7 @@ import {
   type ConnectionOptions,
 } from "./connection-options.ts";
 import { runGanetiJob } from "./ganeti-client.ts";
-import { fetchInstance, INSTANCE_HELP, instancePath } from "./instances-client.ts";
+import { fetchInstance, INSTANCE_HELP } from "./instances-client.ts";
 import { waitForJobSuccess } from "./jobs.ts";
 import { backupIntervalOption } from "./instance-backups.ts";
 
@@ -55,8 +56,10 @@ export function instanceChangeCommands(instances: Command): void {
       const applied = await patchAsManifest(
         target,
         options,
-        instancePath(instance.uuid),
-        changesOf(instance, options),
+        nativeRequest("PATCH /instances/:instance", {
+          instance: instance.uuid,
+          body: changesOf(instance, options),
+        }),
       );
       const outcome = applied.job === null ? "nothing to change" : `changed instance ${instance.name}`;
       print(options, applied, () => escapeControls(outcome));
@@ -86,7 +89,7 @@ export function instanceChangeCommands(instances: Command): void {
           throw new CliError(
             `this would erase the first disk and the files of ${name}; use --force to confirm`,
           );
-        const job = await runGanetiJob(target, "POST", forcedIf(true, path), body);
+        const job = await runGanetiJob(target, "POST", forcedPathIf(true, path), body);
         print(options, job, () => `reinstalled instance ${escapeControls(name)}`);
       },
     );
@@ -132,7 +135,7 @@ export function instanceChangeCommands(instances: Command): void {
     );
 }
 
-function changesOf(instance: InstanceDetail, options: ModifyOptions): object {
+function changesOf(instance: InstanceDetail, options: ModifyOptions): BodyOf<"PATCH /instances/:instance"> {
   const { memory, vcpus, unset = [] } = options;
   const maps = [
     ["env", options.env],
@@ -159,23 +162,14 @@ function changesOf(instance: InstanceDetail, options: ModifyOptions): object {
 export async function patchAsManifest(
   target: Target,
   options: ForceOptions,
-  path: string,
-  body: object,
+  request: NativeRequest<"PATCH /instances/:instance" | "PATCH /elastic-clusters/:id">,
 ): Promise<AppliedManifest> {
   const isAccepted = await reviewLosses(target, options, {
-    method: "PATCH",
-    path,
-    body,
+    ...request,
     force: options.force,
     promptsInDoubt: true,
   });
-  const applied = await callAndParse(
-    target,
-    "PATCH",
-    forcedIf(isAccepted, path),
-    parserOf(AppliedManifest),
-    body,
-  );
+  const applied = await sendRequest(target, forcedIf(isAccepted, request));
   if (applied.job !== null) await waitForJobSuccess(target, applied.job);
   return applied;
 }

@@ -12,7 +12,7 @@ import {
   clientCommand,
 } from "./connection-options.ts";
 import { INSTANCE_HELP, instancePath, runRiskyOperation } from "./instances-client.ts";
-import { runJob } from "./jobs.ts";
+import { runJobAt } from "./jobs.ts";
 
 export function instanceMaintenanceCommands(instances: Command): void {
   withConnection(instances.command("restart").alias("reboot").description("restart an instance"))
@@ -30,7 +30,7 @@ export function instanceMaintenanceCommands(instances: Command): void {
     .action(
       async (instance: string, size: string, options: ConnectionOptions & { readonly disk: number }) => {
         const body = { disk: options.disk, size: requireSize(size) };
-        const job = await runJob(await targetOf(options), "POST", `${instancePath(instance)}/grow`, body);
+        const job = await runJobAt(await targetOf(options), "POST", `${instancePath(instance)}/grow`, body);
         print(options, job, () => escapeControls(`resized disk ${options.disk} of ${instance} to ${size}`));
       },
     );

@@ -5,7 +5,7 @@ import { InstanceDetail } from "#shared/contract/workloads.ts";
 import { call, CliError, responseError, type Target } from "./api-client.ts";
 import { reviewLosses } from "./confirm-data-loss.ts";
 import type { ConnectionOptions } from "./connection-options.ts";
-import { runJob } from "./jobs.ts";
+import { runJobAt } from "./jobs.ts";
 
 export const INSTANCES_PATH = "/muster/v1/instances";
 export const INSTANCE_HELP = "instance name, short name or UUID";
@@ -34,5 +34,5 @@ export async function runRiskyOperation(
 ): Promise<Job> {
   const path = `${instancePath(instance)}/${operation}`;
   await reviewLosses(target, options, { method: "POST", path, body });
-  return runJob(target, "POST", path, body);
+  return runJobAt(target, "POST", path, body);
 }

@@ -30,10 +30,10 @@ import {
   INSTANCES_PATH,
   runRiskyOperation,
 } from "./instances-client.ts";
-import { runJob } from "./jobs.ts";
+import { runJobAt } from "./jobs.ts";
 import { requireAllowedTemplate, diskCommands } from "./instance-disks.ts";
 import { USAGE_HEAD, usageCells, fetchAllUsage, fetchInstanceUsage, usageRows } from "./instance-usage.ts";
-import { forcedIf, reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
+import { forcedPathIf, reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
 import { bytes, table, keyValueTable } from "./format-table.ts";
 import { printError } from "./terminal-output.ts";
 import { backupIntervalOption, instanceBackupCommands } from "./instance-backups.ts";
@@ -121,7 +121,7 @@ export function instanceCommands(program: Command): void {
       const target = await targetOf(options);
       if (options.diskTemplate !== undefined) await requireAllowedTemplate(target, options.diskTemplate);
       const body = toBody(name, { ...options, param: await readOsParams(options) });
-      const job = await runJob(target, "POST", INSTANCES_PATH, body);
+      const job = await runJobAt(target, "POST", INSTANCES_PATH, body);
       const exitNote = await earlyExitNote(target, name);
       print(
         options,
@@ -134,7 +134,7 @@ export function instanceCommands(program: Command): void {
     .argument("<instance>", INSTANCE_HELP)
     .action(async (instance: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
-      const job = await runJob(target, "POST", `${instancePath(instance)}/start`);
+      const job = await runJobAt(target, "POST", `${instancePath(instance)}/start`);
       const exitNote = await earlyExitNote(target, instance);
       print(options, job, () => `started instance ${escapeControls(instance)}${exitNote}`);
     });
@@ -157,9 +157,9 @@ export function instanceCommands(program: Command): void {
         throw new CliError(
           `the instance's host ${escapeControls(host ?? "")} is unreachable; use --force to delete the instance anyway`,
         );
-      const path = forcedIf(force, instancePath(instance));
+      const path = forcedPathIf(force, instancePath(instance));
       await reviewLosses(target, options, { method: "DELETE", path });
-      const job = await runJob(target, "DELETE", path);
+      const job = await runJobAt(target, "DELETE", path);
       print(options, job, () => `deleted instance ${escapeControls(instance)}`);
     });
 
@@ -179,9 +179,9 @@ export function instanceCommands(program: Command): void {
         throw new CliError(`instance ${instance} is running, so it has no lost disks to rebuild`);
       await reviewLosses(target, options, { method: "POST", path: `${path}/rebuild`, body: { to } });
       // The stop job fails because of the missing disks, but still stops the instance.
-      if (desired === "up") await runJob(target, "POST", `${path}/stop`).catch(() => undefined);
-      const job = await runJob(target, "POST", `${path}/rebuild`, { to });
-      if (desired === "up") await runJob(target, "POST", `${path}/start`);
+      if (desired === "up") await runJobAt(target, "POST", `${path}/stop`).catch(() => undefined);
+      const job = await runJobAt(target, "POST", `${path}/rebuild`, { to });
+      if (desired === "up") await runJobAt(target, "POST", `${path}/start`);
       const location = await locationText(target, instance);
       print(options, job, () => location);
     });

@@ -89,7 +89,7 @@ export async function waitForJobSuccess(target: Target, id: number): Promise<Job
   );
 }
 
-export async function runJob(
+export async function runJobAt(
   target: Target,
   method: "POST" | "PATCH" | "DELETE",
   path: string,

@@ -1,7 +1,8 @@
 import { validOrNull } from "#shared/contract/schema-validation.ts";
+import type { Method } from "#shared/contract/native-request.ts";
 import { Envelope } from "#shared/contract/tarantool-orchestrator.ts";
 
-import { call, CliError, responseError, type ApiResponse, type Method, type Target } from "./api-client.ts";
+import { call, CliError, responseError, type ApiResponse, type Target } from "./api-client.ts";
 
 /** Suggested next steps, keyed by the error names in docs/api/COMMON.md. Other errors include their own advice. */
 const ERROR_HINTS: Readonly<Record<string, string>> = {

@@ -8,7 +8,7 @@ import {
   targetOf,
   type ConnectionOptions,
 } from "./connection-options.ts";
-import { runJob } from "./jobs.ts";
+import { runJobAt } from "./jobs.ts";
 
 export function restartCommand(program: Command): void {
   const command = clientCommand(program, "restart", "restart agents one at a time; workloads keep running")
@@ -17,7 +17,7 @@ export function restartCommand(program: Command): void {
     .action(async (hosts: readonly string[], options: ConnectionOptions & { readonly rolling?: true }) => {
       if (hosts.length === 0 && !options.rolling)
         throw new CliError("name the hosts, or pass --rolling to restart all agents");
-      const job = await runJob(
+      const job = await runJobAt(
         await targetOf(options),
         "POST",
         "/muster/v1/restart",

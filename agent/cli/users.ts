@@ -20,7 +20,7 @@ import {
 } from "./read-or-generate-password.ts";
 import { table } from "./format-table.ts";
 import { revokeCommand } from "./revoke-user.ts";
-import { forcedIf, reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
+import { forcedPathIf, reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
 
 const FORCE_HELP = "accept that no administrator with a password is left";
 const PATH = "/muster/v1/users";
@@ -83,7 +83,7 @@ export function userCommands(program: Command): void {
         body,
         force: options.force,
       });
-      const changed = await callAndParse(target, "PATCH", forcedIf(isAccepted, path), asUser, body);
+      const changed = await callAndParse(target, "PATCH", forcedPathIf(isAccepted, path), asUser, body);
       print(
         options,
         toRedisEnterpriseUser(changed),
@@ -101,7 +101,7 @@ export function userCommands(program: Command): void {
         path,
         force: options.force,
       });
-      await callOrThrow(target, "DELETE", forcedIf(isAccepted, path));
+      await callOrThrow(target, "DELETE", forcedPathIf(isAccepted, path));
       print(options, { deleted: name }, () => `deleted user ${escapeControls(name)}`);
     });
 

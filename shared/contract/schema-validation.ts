@@ -5,3 +5,7 @@ import { Value } from "typebox/value";
 export function validOrNull<T extends TSchema>(schema: T, value: unknown): Static<T> | null {
   return Value.Check(schema, value) ? value : null;
 }
+
+export function matches(schema: TSchema, value: unknown): boolean {
+  return Value.Check(schema, value);
+}

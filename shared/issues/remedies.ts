@@ -172,11 +172,7 @@ export function recoverNodes(cluster: Named): Remedy {
       done: `${cluster.name} is being recovered`,
       warning: `Failed instances of ${cluster.name} may be replaced by new ones. The data on a replaced instance's disks is lost.`,
     },
-    {
-      method: "POST",
-      path: `${NATIVE}/elastic-clusters/${encodeURIComponent(cluster.uuid)}/recover`,
-      body: {},
-    },
+    { method: "POST", path: `${NATIVE}/elastic-clusters/${encodeURIComponent(cluster.uuid)}/recover` },
   );
 }
 

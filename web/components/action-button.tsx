@@ -1,13 +1,14 @@
 import type { ComponentChildren } from "preact";
 import { useId, useLayoutEffect, useRef, useState } from "preact/hooks";
 
+import type { ApiRequest } from "#shared/contract/native-request.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
 import { capitalize } from "#web/data/formatting.ts";
 import { notifyOutcome, notify } from "#web/data/notifications.ts";
 
 import { readForm, type FormValues } from "./form-fields.tsx";
-import { callAsPreviewed, LossList, useForecast, type ApiRequest } from "./data-loss-preview.tsx";
+import { callAsPreviewed, LossList, useForecast } from "./data-loss-preview.tsx";
 
 type Role = "admin" | "operator" | "viewer";
 

@@ -1,6 +1,6 @@
-import { policiesWith } from "#shared/contract/scaling-group-policies.ts";
+import { policiesWith, type Policies } from "#shared/contract/scaling-group-policies.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
-import { call, NATIVE, path } from "#web/data/api-client.ts";
+import { callApi } from "#web/data/api-client.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
 import { jobSuccess, Ongoing } from "#web/data/notifications.ts";
 
@@ -15,11 +15,13 @@ interface Props {
 export function CreateInstanceButton({ images }: Props) {
   const hosts = useSnapshot().hosts.filter((one) => one.liveness === "alive" && one.out_of_service === null);
   const create = (values: FormValues) =>
-    call("POST", `${NATIVE}/instances`, {
-      name: values("name"),
-      ...workloadOf(values),
-      disks: values("disk") === "" ? undefined : [values("disk")],
-      host: values("host") || undefined,
+    callApi("POST /instances", {
+      body: {
+        name: values("name"),
+        ...workloadOf(values),
+        disks: values("disk") === "" ? undefined : [values("disk")],
+        host: values("host") || undefined,
+      },
     });
   return (
     <Action
@@ -91,12 +93,12 @@ export function CreateScalingGroupButton({ images }: Props) {
 async function createScalingGroup(values: FormValues): Promise<Ongoing> {
   const policies = policiesOf(values);
   const body = { name: values("name"), size: Number(values("size")), ...workloadOf(values) };
-  const started = await call<{ id: string }>("POST", `${NATIVE}/elastic-clusters`, body);
+  const started = await callApi("POST /elastic-clusters", { body });
   const finish = async (): Promise<void> => {
     await jobSuccess(started);
     if (Object.keys(policies).length === 0) return;
     try {
-      await jobSuccess(await call("PATCH", NATIVE + path`/elastic-clusters/${started.id}`, { policies }));
+      await jobSuccess(await callApi("PATCH /elastic-clusters/:id", { id: started.id, body: { policies } }));
     } catch (error) {
       throw new Error(`${body.name} runs, but without its policies: ${errorMessage(error)}`, {
         cause: error,
@@ -107,7 +109,7 @@ async function createScalingGroup(values: FormValues): Promise<Ongoing> {
 }
 
 /** The policies that `muster scaling-groups create` sets for `--port`, `--health-path` and `--heal`. */
-function policiesOf(values: FormValues): object {
+function policiesOf(values: FormValues): Policies {
   const port = numberOrNone(values("port"));
   return policiesWith(
     {},

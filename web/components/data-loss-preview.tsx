@@ -1,6 +1,7 @@
 import { useEffect, useState } from "preact/hooks";
 
 import type { ACCEPTED_LOSSES_HEADER, DRY_RUN_PATH, Losses, NO_LOSSES } from "#shared/contract/dry-run.ts";
+import { forcedIf, type ApiRequest } from "#shared/contract/native-request.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { call } from "#web/data/api-client.ts";
 
@@ -10,12 +11,6 @@ import type { FormValues } from "./form-fields.tsx";
 const DRY_RUN: typeof DRY_RUN_PATH = "/muster/v1/dry-run";
 const ACCEPTED_LOSSES: typeof ACCEPTED_LOSSES_HEADER = "muster-accepted-losses";
 const NONE: typeof NO_LOSSES = "none";
-
-export interface ApiRequest {
-  readonly method: string;
-  readonly path: string;
-  readonly body?: unknown;
-}
 
 /** The dry run of each request, an error message, or null while they are pending. */
 type Forecast = readonly Losses[] | string | null;
@@ -40,13 +35,9 @@ export function useForecast(requests: readonly ApiRequest[] | null, attempt: num
 }
 
 /** Sends the previewed request at `index`. The agent refuses it if it would lose something that the dialog did not list. */
-export function callAsPreviewed(
-  { method, path, body }: ApiRequest,
-  filled: FormValues,
-  index = 0,
-): Promise<unknown> {
-  const url = filled("force") === "" ? path : `${path}${path.includes("?") ? "&" : "?"}force=true`;
-  return call(method, url, body, { [ACCEPTED_LOSSES]: filled(`digest-${index}`) || NONE });
+export function callAsPreviewed(request: ApiRequest, filled: FormValues, index = 0): Promise<unknown> {
+  const { method, path, body } = forcedIf(filled("force") !== "", request);
+  return call(method, path, body, { [ACCEPTED_LOSSES]: filled(`digest-${index}`) || NONE });
 }
 
 /** Lists the losses in a dialog's form. A loss that needs force adds the checkbox `force`, without which the form cannot be sent. */

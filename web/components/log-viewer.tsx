@@ -2,7 +2,7 @@ import { useState } from "preact/hooks";
 
 import type { LogPiece } from "#shared/contract/issues-and-diagnostics.ts";
 import { NATIVE, path } from "#web/data/api-client.ts";
-import { useWatched } from "#web/data/query-hooks.ts";
+import { useWatchedAt } from "#web/data/query-hooks.ts";
 
 import { useHasRole } from "./action-button.tsx";
 import { Card, Loaded } from "./page-layout.tsx";
@@ -20,7 +20,7 @@ export function Log({ of }: { readonly of: readonly Source[] }) {
   const [chosen, choose] = useState("");
   const one = useHasRole("admin") ? (of.find(({ label }) => label === chosen) ?? of[0]) : undefined;
   const url = one && NATIVE + path`/logs/${one.name}?kind=${one.kind}&host=${one.host}&lines=100`;
-  const query = useWatched<LogPiece>(url ?? null);
+  const query = useWatchedAt<LogPiece>(url ?? null);
   if (one === undefined) return null;
   const choice = (
     <select aria-label="Log source" value={one.label} onChange={(event) => choose(event.currentTarget.value)}>

@@ -3,7 +3,7 @@ import { useState } from "preact/hooks";
 import type { LoginTokenList } from "#shared/contract/login-tokens.ts";
 import { call, NATIVE, path, postWithPassword } from "#web/data/api-client.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
-import { useQuery } from "#web/data/query-hooks.ts";
+import { useQueryAt } from "#web/data/query-hooks.ts";
 
 import { Action } from "./action-button.tsx";
 import { Field, type FormValues } from "./form-fields.tsx";
@@ -21,7 +21,7 @@ interface Created {
 /** Every user may create and revoke their own tokens. Only administrators see those of others. */
 export function LoginTokens() {
   const { name } = useSnapshot().user;
-  const tokens = useQuery<LoginTokenList>(TOKENS, ["users", "loginTokens"]).value?.tokens ?? [];
+  const tokens = useQueryAt<LoginTokenList>(TOKENS, ["users", "loginTokens"]).value?.tokens ?? [];
   const [created, setCreated] = useState<Created | null>(null);
   const create = async (values: FormValues): Promise<void> => {
     const body = { note: values("note"), ttl_s: Number(values("days")) * DAY_S };

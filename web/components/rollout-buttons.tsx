@@ -1,5 +1,5 @@
+import { nativeRequest } from "#shared/contract/native-request.ts";
 import type { ScalingGroupDetail } from "#shared/contract/scaling-groups.ts";
-import { NATIVE, path } from "#web/data/api-client.ts";
 
 import { Action, withLossPreview } from "./action-button.tsx";
 import {
@@ -16,7 +16,6 @@ const nameOf = (image: string | null): string | undefined => image?.split("+")[0
 /** Rolls out a new version of a scaling group, or undoes the last rollout. */
 export function RolloutButtons({ group }: { readonly group: ScalingGroupDetail }) {
   const { id, name, image, previous_image: previous, instances, spec } = group;
-  const url = NATIVE + path`/elastic-clusters/${id}`;
   const isOwn = (one: string): number => Number(nameOf(one) === nameOf(image));
   // The newest version of the group's own image comes first, and so is preselected.
   const choices = imageChoicesOf(useImages().value).toSorted((a, b) => isOwn(b.id) - isOwn(a.id));
@@ -29,7 +28,7 @@ export function RolloutButtons({ group }: { readonly group: ScalingGroupDetail }
           label="Roll back"
           needs="admin"
           ask={`Roll back ${name}?`}
-          {...withLossPreview(() => ({ method: "POST", path: `${url}/rollback` }))}
+          {...withLossPreview(() => nativeRequest("POST /elastic-clusters/:id/rollback", { id }))}
           done={`${name} is rolled back`}
         >
           <p>
@@ -44,11 +43,9 @@ export function RolloutButtons({ group }: { readonly group: ScalingGroupDetail }
           kind="primary"
           needs="admin"
           ask={`Roll out a new version of ${name}`}
-          {...withLossPreview((values) => ({
-            method: "PATCH",
-            path: url,
-            body: workloadOf(values, spec["env"] ?? {}),
-          }))}
+          {...withLossPreview((values) =>
+            nativeRequest("PATCH /elastic-clusters/:id", { id, body: workloadOf(values, spec["env"] ?? {}) }),
+          )}
           done={`${name} is rolled out`}
         >
           <p>The instances are replaced in batches. If a new one fails, the rollout is undone.</p>

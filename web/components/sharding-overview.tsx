@@ -2,7 +2,7 @@ import type { ShardingStatus } from "#shared/contract/databases.ts";
 import { capitalize, count, UNKNOWN, type Tone } from "#web/data/formatting.ts";
 import { linkTo } from "#web/data/hash-route.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
-import { useWatched } from "#web/data/query-hooks.ts";
+import { useWatchedAt } from "#web/data/query-hooks.ts";
 
 import { Issues } from "./issue-list.tsx";
 import { Card, Item } from "./page-layout.tsx";
@@ -16,7 +16,7 @@ const ALERTS_SHOWN_MAX = 10;
 
 /** Shows the shards, routers and alerts of a cluster that uses vshard. */
 export function ShardingOverview({ isSharded }: { readonly isSharded: boolean }) {
-  const query = useWatched<{ data: { sharding: ShardingStatus | null } }>(
+  const query = useWatchedAt<{ data: { sharding: ShardingStatus | null } }>(
     isSharded ? "/api/v1/sharding/status" : null,
   );
   const issues = useSnapshot().issues.filter(({ kind }) => kind.startsWith("sharding_"));

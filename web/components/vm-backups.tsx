@@ -1,14 +1,14 @@
 import type { InstanceBackupList } from "#shared/contract/workloads.ts";
 import { call, NATIVE, path } from "#web/data/api-client.ts";
 import { bytes } from "#web/data/formatting.ts";
-import { useQuery, type QueryResult } from "#web/data/query-hooks.ts";
+import { useQueryAt, type QueryResult } from "#web/data/query-hooks.ts";
 
 import { Action, withLossPreview } from "./action-button.tsx";
 import { Card, Item } from "./page-layout.tsx";
 import { RelativeTime } from "./small-display-components.tsx";
 
 export function useVmBackups(isNeeded = true): QueryResult<InstanceBackupList> {
-  return useQuery<InstanceBackupList>(isNeeded ? `${NATIVE}/instance-backups` : null, ["jobs"]);
+  return useQueryAt<InstanceBackupList>(isNeeded ? `${NATIVE}/instance-backups` : null, ["jobs"]);
 }
 
 /** One VM's backups. `uuid` is null if the VM has been deleted. */

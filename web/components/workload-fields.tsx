@@ -1,5 +1,5 @@
 import type { ImageList } from "#shared/contract/images-and-secrets.ts";
-import { NATIVE } from "#web/data/api-client.ts";
+import { nativeRequest } from "#shared/contract/native-request.ts";
 import { useQuery, type QueryResult } from "#web/data/query-hooks.ts";
 
 import {
@@ -26,7 +26,7 @@ export interface ImageChoice {
 }
 
 export function useImages(): QueryResult<ImageList> {
-  return useQuery<ImageList>(`${NATIVE}/images`, ["images", "instances", "members"]);
+  return useQuery(nativeRequest("GET /images"), ["images", "instances", "members"]);
 }
 
 /** Lists the images by name, each with its newest version first. */

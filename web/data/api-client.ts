@@ -1,4 +1,6 @@
 import type { NewSession, Session } from "#shared/contract/dashboard.ts";
+import { nativeRequest, type InputArgs, type ResponseOf } from "#shared/contract/native-request.ts";
+import type { NativeEndpoint } from "#shared/contract/native-routes.ts";
 
 import { Store } from "./observable-store.ts";
 
@@ -97,6 +99,15 @@ export async function call<T = unknown>(
 ): Promise<T> {
   const text = await (await send(method, url, body, undefined, headers)).text();
   return (text === "" ? null : JSON.parse(text)) as T;
+}
+
+/** Calls a native route. The agent that serves the dashboard has the same routes, so the response is not validated. */
+export function callApi<E extends NativeEndpoint>(
+  endpoint: E,
+  ...input: InputArgs<E>
+): Promise<ResponseOf<E>> {
+  const { method, path, body } = nativeRequest(endpoint, ...input);
+  return call(method, path, body);
 }
 
 /** Union of the error body formats of all API dialects. */

@@ -11,7 +11,7 @@ export function setRole(host: string, role: "regular" | "drained"): Promise<unkn
 }
 
 export function moveInstancesRequest(host: string) {
-  return { method: "POST", path: path`/2/nodes/${host}/migrate`, body: {} };
+  return { method: "POST", path: path`/2/nodes/${host}/migrate`, body: {} } as const;
 }
 
 /**

@@ -1,5 +1,7 @@
 import { useEffect, useState } from "preact/hooks";
 
+import type { NativeRequest, ResponseOf } from "#shared/contract/native-request.ts";
+import type { NativeEndpoint } from "#shared/contract/native-routes.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { call, toApiError, ApiError, type ErrorBody } from "./api-client.ts";
 import { changedTopics } from "./live-state.ts";
@@ -11,11 +13,26 @@ export interface QueryResult<T> {
   readonly error: string | null;
 }
 
+type ReadEndpoint = Extract<NativeEndpoint, `GET ${string}`>;
+
+export function useWatched<E extends ReadEndpoint>(
+  request: NativeRequest<E> | null,
+): QueryResult<ResponseOf<E>> {
+  return useWatchedAt(request?.path ?? null);
+}
+
+export function useQuery<E extends ReadEndpoint>(
+  request: NativeRequest<E> | null,
+  topics: readonly string[],
+): QueryResult<ResponseOf<E>> {
+  return useQueryAt(request?.path ?? null, topics);
+}
+
 /**
  * Subscribes, over the event stream, to an API path whose response changes independently of the registry. The agent
  * decides which paths can be watched and when it polls them.
  */
-export function useWatched<T>(url: string | null): QueryResult<T> {
+export function useWatchedAt<T>(url: string | null): QueryResult<T> {
   const [result, update] = useResultOf<T>(url);
   useEffect(() => {
     if (url === null) return undefined;
@@ -36,7 +53,7 @@ export function useWatched<T>(url: string | null): QueryResult<T> {
  * Fetches an API path and refetches it when one of `topics` changes. After a transient failure, retries on the next
  * stream heartbeat or change. At most one request is in flight.
  */
-export function useQuery<T>(url: string | null, topics: readonly string[]): QueryResult<T> {
+export function useQueryAt<T>(url: string | null, topics: readonly string[]): QueryResult<T> {
   const [result, update] = useResultOf<T>(url);
   useEffect(() => {
     if (url === null) return undefined;

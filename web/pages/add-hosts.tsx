@@ -2,7 +2,7 @@ import { useState } from "preact/hooks";
 
 import type { JoinTokenList, NewJoinToken } from "#shared/contract/native-api.ts";
 import { call, NATIVE, path } from "#web/data/api-client.ts";
-import { useQuery } from "#web/data/query-hooks.ts";
+import { useQueryAt } from "#web/data/query-hooks.ts";
 import { capitalize } from "#web/data/formatting.ts";
 import { Action, useHasRole } from "#web/components/action-button.tsx";
 import { Card, Item, Page } from "#web/components/page-layout.tsx";
@@ -13,7 +13,8 @@ const TOKENS = `${NATIVE}/tokens`;
 export function AddHosts() {
   const [created, setCreated] = useState<NewJoinToken | null>(null);
   const isAdmin = useHasRole("admin");
-  const tokens = useQuery<JoinTokenList>(isAdmin ? TOKENS : null, ["tokens", "members"]).value?.tokens ?? [];
+  const tokens =
+    useQueryAt<JoinTokenList>(isAdmin ? TOKENS : null, ["tokens", "members"]).value?.tokens ?? [];
   const joined = tokens.find(({ id }) => id === created?.id)?.used_by?.name;
   const createToken = async () => setCreated(await call<NewJoinToken>("POST", TOKENS, {}));
   const command = `sudo muster join ${created?.token}`;

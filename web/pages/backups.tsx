@@ -2,7 +2,7 @@ import type { BackupList } from "#shared/contract/databases.ts";
 import type { AgentStatus } from "#shared/contract/native-api.ts";
 import type { InstanceList } from "#shared/contract/workloads.ts";
 import { call, NATIVE, path, send } from "#web/data/api-client.ts";
-import { useQuery, useWatched } from "#web/data/query-hooks.ts";
+import { useQueryAt, useWatchedAt } from "#web/data/query-hooks.ts";
 import { bytes, capitalize, count, formatList } from "#web/data/formatting.ts";
 import { Action, withLossPreview } from "#web/components/action-button.tsx";
 import { Field } from "#web/components/form-fields.tsx";
@@ -14,10 +14,10 @@ import { useVmBackups, VmBackups } from "#web/components/vm-backups.tsx";
 const SHOWN_MAX = 10;
 
 export function Backups() {
-  const status = useWatched<AgentStatus>(`${NATIVE}/status`);
-  const query = useQuery<BackupList>(`${NATIVE}/databases/backups`, ["jobs"]);
+  const status = useWatchedAt<AgentStatus>(`${NATIVE}/status`);
+  const query = useQueryAt<BackupList>(`${NATIVE}/databases/backups`, ["jobs"]);
   const ofVms = useVmBackups().value?.backups ?? [];
-  const instances = useWatched<InstanceList>(ofVms.length > 0 ? `${NATIVE}/instances` : null).value
+  const instances = useWatchedAt<InstanceList>(ofVms.length > 0 ? `${NATIVE}/instances` : null).value
     ?.instances;
   return (
     <Page title="Backups" about="Backups of the cluster registry, of databases and of VMs.">

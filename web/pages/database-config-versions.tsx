@@ -1,7 +1,7 @@
 import { useState } from "preact/hooks";
 
 import type { ConfigurationVersion, VersionDiff } from "#shared/contract/tarantool-orchestrator.ts";
-import { useQuery } from "#web/data/query-hooks.ts";
+import { useQueryAt } from "#web/data/query-hooks.ts";
 import { capitalize, count, formatList } from "#web/data/formatting.ts";
 import { Action, withLossPreview } from "#web/components/action-button.tsx";
 import { Card, DefinitionList, Item, Loaded, Page } from "#web/components/page-layout.tsx";
@@ -36,7 +36,7 @@ const VERSIONS_PER_PAGE = 5;
 type Content = Pick<ConfigurationVersion, "zones" | "nodes" | "replicasets">;
 
 function useData<T>(url: string | null, topics: readonly string[]) {
-  const { value, error } = useQuery<{ data: T }>(url && API + url, topics);
+  const { value, error } = useQueryAt<{ data: T }>(url && API + url, topics);
   return { value: value?.data ?? null, error };
 }
 

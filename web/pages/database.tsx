@@ -1,7 +1,7 @@
 import type { BackupList, DatabaseAccess } from "#shared/contract/databases.ts";
 import { call, NATIVE, path } from "#web/data/api-client.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
-import { useQuery, useWatched } from "#web/data/query-hooks.ts";
+import { useQueryAt, useWatchedAt } from "#web/data/query-hooks.ts";
 import { bytes, capitalize, count, duration, UNKNOWN, type Tone } from "#web/data/formatting.ts";
 import { Action, withLossPreview } from "#web/components/action-button.tsx";
 import { Field } from "#web/components/form-fields.tsx";
@@ -37,8 +37,8 @@ const SYNC_PHASES: Readonly<Record<NonNullable<Node["sync"]>["phase"], string>> 
 };
 
 export function Database({ name }: { readonly name: string }) {
-  const query = useWatched<DatabaseAccess>(NATIVE + path`/databases/sets/${name}`);
-  const backups = useQuery<BackupList>(`${NATIVE}/databases/backups`, ["jobs"]);
+  const query = useWatchedAt<DatabaseAccess>(NATIVE + path`/databases/sets/${name}`);
+  const backups = useQueryAt<BackupList>(`${NATIVE}/databases/backups`, ["jobs"]);
   const { issues } = useSnapshot();
   const set = query.value;
   if (set === null) {

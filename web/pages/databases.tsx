@@ -2,7 +2,7 @@ import type { DatabaseList } from "#shared/contract/databases.ts";
 import { call, NATIVE } from "#web/data/api-client.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
 import { linkTo } from "#web/data/hash-route.ts";
-import { useWatched } from "#web/data/query-hooks.ts";
+import { useWatchedAt } from "#web/data/query-hooks.ts";
 import { bytes, capitalize, count } from "#web/data/formatting.ts";
 import { Action } from "#web/components/action-button.tsx";
 import { SelectField, Field, type FormValues } from "#web/components/form-fields.tsx";
@@ -13,7 +13,7 @@ import { Badge } from "#web/components/small-display-components.tsx";
 type DatabaseNode = DatabaseList["databases"][number];
 
 export function Databases() {
-  const query = useWatched<DatabaseList>(`${NATIVE}/databases`);
+  const query = useWatchedAt<DatabaseList>(`${NATIVE}/databases`);
   return (
     <Page
       title="Databases"

@@ -1,5 +1,4 @@
-import type { Sizes } from "#shared/contract/dashboard.ts";
-import { NATIVE, path } from "#web/data/api-client.ts";
+import { nativeRequest } from "#shared/contract/native-request.ts";
 import { linkTo } from "#web/data/hash-route.ts";
 import { useWatched } from "#web/data/query-hooks.ts";
 import { capitalize, count, type Tone } from "#web/data/formatting.ts";
@@ -38,15 +37,11 @@ export function limitsOf({ min, max }: ScalingGroupSummary): string {
 }
 
 export function ElasticCluster({ id }: { readonly id: string }) {
-  const url = NATIVE + path`/elastic-clusters/${id}`;
-  const query = useWatched<ScalingGroupDetail>(url);
+  const query = useWatched(nativeRequest("GET /elastic-clusters/:id", { id }));
   const one = query.value;
-  const sizes = useWatched<Sizes>(one && NATIVE + path`/elastic-clusters/${one.id}/sizes`);
-  const resize = (values: FormValues) => ({
-    method: "POST",
-    path: `${url}/resize`,
-    body: { size: Number(values("size")) },
-  });
+  const sizes = useWatched(one && nativeRequest("GET /elastic-clusters/:id/sizes", { id: one.id }));
+  const resize = (values: FormValues) =>
+    nativeRequest("POST /elastic-clusters/:id/resize", { id, body: { size: Number(values("size")) } });
   return (
     <Page
       title={one?.name ?? "Scaling group"}

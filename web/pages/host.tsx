@@ -3,7 +3,7 @@ import type { Host as HostResponse } from "#shared/contract/native-api.ts";
 import { call, NATIVE, path } from "#web/data/api-client.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
 import { linkTo } from "#web/data/hash-route.ts";
-import { useWatched } from "#web/data/query-hooks.ts";
+import { useWatchedAt } from "#web/data/query-hooks.ts";
 import { bytes, capitalize, count, duration, percent, hostStateOf, UNKNOWN } from "#web/data/formatting.ts";
 import { Action, withLossPreview } from "#web/components/action-button.tsx";
 import { TimeSeriesChart } from "#web/components/time-series-chart.tsx";
@@ -30,11 +30,11 @@ function Member({ host }: { readonly host: LiveHost }) {
   const { name, role, address, zone } = host;
   const url = NATIVE + path`/hosts/${name}`;
   const { issues, host: servingHost } = useSnapshot();
-  const query = useWatched<HostResponse>(url);
+  const query = useWatchedAt<HostResponse>(url);
   const isUp = host.liveness === "alive";
-  const curves = useWatched<Curves>(isUp ? `${url}/curves` : null);
-  const trips = useWatched<RoundTrips>(`${url}/round-trips`);
-  const changes = useWatched<HostChanges>(`${url}/changes`).value?.changes ?? [];
+  const curves = useWatchedAt<Curves>(isUp ? `${url}/curves` : null);
+  const trips = useWatchedAt<RoundTrips>(`${url}/round-trips`);
+  const changes = useWatchedAt<HostChanges>(`${url}/changes`).value?.changes ?? [];
   const { tone, text } = hostStateOf(host);
   const programs = [
     { kind: "agent", name } as const,

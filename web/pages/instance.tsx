@@ -3,7 +3,7 @@ import type { InstanceDetail } from "#shared/contract/workloads.ts";
 import { call, NATIVE, path } from "#web/data/api-client.ts";
 import { linkTo } from "#web/data/hash-route.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
-import { useWatched } from "#web/data/query-hooks.ts";
+import { useWatchedAt } from "#web/data/query-hooks.ts";
 import { bytes, capitalize, count, UNKNOWN, type Tone } from "#web/data/formatting.ts";
 import { Action, withLossPreview } from "#web/components/action-button.tsx";
 import { Console } from "#web/components/instance-console.tsx";
@@ -37,9 +37,9 @@ export function InstanceBadge({ status }: { readonly status: string }) {
 
 export function Instance({ called }: { readonly called: string }) {
   const url = NATIVE + path`/instances/${called}`;
-  const query = useWatched<InstanceDetail>(url);
+  const query = useWatchedAt<InstanceDetail>(url);
   const name = query.value?.name ?? called;
-  const usage = useWatched<UsageOfInstance>(NATIVE + path`/instances/${name}/usage`).value?.usage;
+  const usage = useWatchedAt<UsageOfInstance>(NATIVE + path`/instances/${name}/usage`).value?.usage;
   const issues = useSnapshot().issues.filter(
     ({ kind, subject }) => kind.startsWith("instance_") && subject === name,
   );

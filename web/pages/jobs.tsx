@@ -3,7 +3,7 @@ import type { ComponentChildren } from "preact";
 import type { Job as JobResponse, JobHead } from "#shared/contract/jobs.ts";
 import { call, NATIVE, path } from "#web/data/api-client.ts";
 import { linkTo } from "#web/data/hash-route.ts";
-import { useQuery } from "#web/data/query-hooks.ts";
+import { useQueryAt } from "#web/data/query-hooks.ts";
 import { capitalize, duration, percent, type Tone } from "#web/data/formatting.ts";
 import { hasEnded } from "#web/data/notifications.ts";
 import { Action } from "#web/components/action-button.tsx";
@@ -43,7 +43,7 @@ function isWorthShowing({
 }
 
 export function Jobs() {
-  const query = useQuery<{ jobs: JobHead[] }>(`${NATIVE}/jobs`, ["jobs"]);
+  const query = useQueryAt<{ jobs: JobHead[] }>(`${NATIVE}/jobs`, ["jobs"]);
   return (
     <Page title="Jobs" about="Background operations, newest first.">
       <Loaded read={query}>
@@ -78,7 +78,7 @@ export function Jobs() {
 
 export function Job({ id }: { readonly id: string }) {
   const url = NATIVE + path`/jobs/${id}`;
-  const query = useQuery<JobResponse>(url, ["jobs"]);
+  const query = useQueryAt<JobResponse>(url, ["jobs"]);
   const job = query.value;
   return (
     <Page

@@ -1,6 +1,6 @@
 import type { Service, ServiceCluster } from "#shared/contract/services.ts";
 import { call, NATIVE } from "#web/data/api-client.ts";
-import { useWatched } from "#web/data/query-hooks.ts";
+import { useWatchedAt } from "#web/data/query-hooks.ts";
 import { capitalize } from "#web/data/formatting.ts";
 import { Action } from "#web/components/action-button.tsx";
 import { Field } from "#web/components/form-fields.tsx";
@@ -8,8 +8,8 @@ import { Card, Empty, Item, Loaded, Page } from "#web/components/page-layout.tsx
 import { Badge, HostLink } from "#web/components/small-display-components.tsx";
 
 export function Services() {
-  const query = useWatched<{ services: Service[] }>(`${NATIVE}/services`);
-  const clusters = useWatched<{ clusters: ServiceCluster[] }>(`${NATIVE}/service-clusters`).value?.clusters;
+  const query = useWatchedAt<{ services: Service[] }>(`${NATIVE}/services`);
+  const clusters = useWatchedAt<{ clusters: ServiceCluster[] }>(`${NATIVE}/service-clusters`).value?.clusters;
   return (
     <Page
       title="Services"

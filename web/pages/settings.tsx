@@ -9,7 +9,7 @@ import type {
 import { NATIVE, path } from "#web/data/api-client.ts";
 import { capitalize } from "#web/data/formatting.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
-import { useQuery } from "#web/data/query-hooks.ts";
+import { useQueryAt } from "#web/data/query-hooks.ts";
 import { Action, useHasRole, withLossPreview } from "#web/components/action-button.tsx";
 import {
   assignmentsOf,
@@ -59,7 +59,7 @@ function textOf(value: Setting["value"]): string {
 function changeRequest(scope: string, settings: Readonly<Record<string, string | null>>) {
   const [, kind, name] = /^(group|host) (.*)$/.exec(scope) ?? [];
   const body = { ...(kind !== undefined && { [kind]: name }), settings };
-  return { method: "PATCH", path: SETTINGS, body };
+  return { method: "PATCH" as const, path: SETTINGS, body };
 }
 
 function scopeText(scope: string): string {
@@ -69,7 +69,7 @@ function scopeText(scope: string): string {
 function Stored() {
   return (
     <Card title="Changed settings">
-      <Loaded read={useQuery<StoredSettings>(SETTINGS, TOPICS)}>
+      <Loaded read={useQueryAt<StoredSettings>(SETTINGS, TOPICS)}>
         {({ settings }) => (
           <>
             {settings.length === 0 && (
@@ -102,7 +102,7 @@ function Stored() {
 function History() {
   return (
     <Card title="History">
-      <Loaded read={useQuery<SettingsHistory>(`${SETTINGS}/history`, TOPICS)}>
+      <Loaded read={useQueryAt<SettingsHistory>(`${SETTINGS}/history`, TOPICS)}>
         {({ revisions }) => (
           <>
             {revisions.length === 0 && <p class="muted">No changes yet.</p>}
@@ -180,7 +180,7 @@ function InEffect() {
 }
 
 function SettingsOfHost({ host, search }: { readonly host: string; readonly search: string }) {
-  const query = useQuery<HostSettingsList>(SETTINGS + path`/effective?host=${host}`, TOPICS);
+  const query = useQueryAt<HostSettingsList>(SETTINGS + path`/effective?host=${host}`, TOPICS);
   return (
     <Loaded read={query}>
       {({ hosts: [own] }) =>
@@ -259,7 +259,8 @@ function SettingItem({ setting }: { readonly setting: Setting }) {
 }
 
 function ScopeField() {
-  const groups = useQuery<{ groups: { name: string }[] }>(`${NATIVE}/groups`, ["groups"]).value?.groups ?? [];
+  const groups =
+    useQueryAt<{ groups: { name: string }[] }>(`${NATIVE}/groups`, ["groups"]).value?.groups ?? [];
   const scopes = [
     "cluster",
     ...groups.map(({ name }) => `group ${name}`),

@@ -1,7 +1,7 @@
 import type { User, UserList } from "#shared/contract/users.ts";
 import { call, NATIVE } from "#web/data/api-client.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
-import { useQuery } from "#web/data/query-hooks.ts";
+import { useQueryAt } from "#web/data/query-hooks.ts";
 import { Action } from "#web/components/action-button.tsx";
 import { SelectField, Field, type FormValues } from "#web/components/form-fields.tsx";
 import { LoginTokens } from "#web/components/login-tokens.tsx";
@@ -17,7 +17,7 @@ const ROLES = [
 ] as const;
 
 export function Users() {
-  const query = useQuery<UserList>(USERS, ["users"]);
+  const query = useQueryAt<UserList>(USERS, ["users"]);
   const add = (values: FormValues) =>
     call("POST", USERS, { name: values("name"), password: values("password"), role: values("role") });
   return (
@@ -79,7 +79,11 @@ function RoleChoice({ chosen }: { readonly chosen: string }) {
 function UserItem({ uid, name, role, has_password, password_changed_at_ms }: User) {
   const isSelf = useSnapshot().user.name === name;
   const url = `${USERS}/${uid}`;
-  const roleChange = (values: FormValues) => ({ method: "PATCH", path: url, body: { role: values("role") } });
+  const roleChange = (values: FormValues) => ({
+    method: "PATCH" as const,
+    path: url,
+    body: { role: values("role") },
+  });
   const change = (values: FormValues) => {
     const request = roleChange(values);
     return callAsPreviewed(

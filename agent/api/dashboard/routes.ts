@@ -1,12 +1,10 @@
 import type { FastifyReply, FastifyRequest } from "fastify";
-import { Type } from "typebox";
 
 import { quotaKeyOf } from "#agent/api/auth/caller-network-origin.ts";
 import { EVENT_STREAM_HEADERS } from "#agent/api/native/event-stream.ts";
 import { defineRoutes, OPEN, READ_CLUSTER } from "#agent/api/native/route-access.ts";
 import { returnsText } from "#agent/api/openapi/operation.ts";
 import type { Principal } from "#agent/api/ports.ts";
-import { PolledSnapshot, Watching, WatchRequest } from "#shared/contract/dashboard.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { EVENT_STREAMS_MAX } from "#shared/lib/limits.ts";
 import { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
@@ -81,7 +79,7 @@ A patch has one of three forms. \`{is}\` replaces the value. \`{at}\` patches an
       streams.add(request, out);
     });
 
-  route("GET /live-snapshot", { ...READ_CLUSTER, routine: "probe" }, { response: { 200: PolledSnapshot } })
+  route("GET /live-snapshot", { ...READ_CLUSTER, routine: "probe" })
     .describe("getLiveSnapshot", "Get the state of hosts, quorum and issues once")
     .about("The dashboard polls this if a proxy holds back the events of `GET live`.")
     .handle(async ({ principal }) => {
@@ -90,9 +88,7 @@ A patch has one of three forms. \`{is}\` replaces the value. \`{at}\` patches an
       return { picture, index: deps.queries.status().applied };
     });
 
-  const params = Type.Object({ id: Type.String({ maxLength: 64 }) });
-  const schema = { params, body: WatchRequest, response: { 200: Watching } };
-  route("PUT /live/:id", { ...READ_CLUSTER, routine: "probe" }, schema)
+  route("PUT /live/:id", { ...READ_CLUSTER, routine: "probe" })
     .describe("watchPaths", "Set the paths that one of your event streams watches")
     .with({ pathParams: { id: "Stream ID, from the `stream` event." } })
     .about(

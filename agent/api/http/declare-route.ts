@@ -2,6 +2,7 @@ import type { TypeBoxTypeProvider } from "@fastify/type-provider-typebox";
 import type * as Fastify from "fastify";
 
 import type { Operation, OperationDetails } from "#agent/api/openapi/operation.ts";
+import type { ParamNames } from "#shared/contract/native-request.ts";
 
 declare module "fastify" {
   interface FastifyContextConfig {
@@ -27,14 +28,8 @@ interface DescribedRoute<Handler, Details> {
   handle(handler: Handler): void;
 }
 
-type ParamNames<Path> = Path extends `${infer Head}/${infer Tail}`
-  ? ParamNames<Head> | ParamNames<Tail>
-  : Path extends `:${infer Name}`
-    ? Name
-    : Extract<Path, "*">;
-
 /** A handler typed by its route's schema. Without a `params` schema, the path's parameters are strings. */
-type RouteHandler<Path, Schema extends Fastify.FastifySchema> = Fastify.RouteHandlerMethod<
+export type RouteHandler<Path, Schema extends Fastify.FastifySchema> = Fastify.RouteHandlerMethod<
   Fastify.RawServerDefault,
   Fastify.RawRequestDefaultExpression,
   Fastify.RawReplyDefaultExpression,

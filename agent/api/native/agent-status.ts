@@ -1,5 +1,5 @@
 import type { Queries } from "#agent/api/ports.ts";
-import { AgentStatus } from "#shared/contract/native-api.ts";
+import type { AgentStatus } from "#shared/contract/native-api.ts";
 import type { BootstrapFailure, BootstrapState } from "#shared/cluster/bootstrap/state-machine.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { clocksOff } from "#shared/issues/hosts.ts";
@@ -18,7 +18,7 @@ type Roles = ReturnType<typeof currentMemberRoles>;
 
 /** Reports this agent's bootstrap, cluster and registry status. */
 export const statusRoutes = defineRoutes("Agent", (route, { queries, clock }) => {
-  route("GET /status", READ_STATUS, { response: { 200: AgentStatus } })
+  route("GET /status", READ_STATUS)
     .describe("getStatus", "Get the status of this agent and its cluster")
     .about(
       "`registry.quorum` shows whether writes can succeed. `registry.missing` lists the voters that are not responding.",

@@ -1,7 +1,7 @@
 import type { FastifyContextConfig } from "fastify";
 
 import { READS_REGISTRY } from "#agent/api/http/access-control.ts";
-import { AuditList, AuditQuery, type AuditEntry } from "#shared/contract/audit.ts";
+import type { AuditEntry } from "#shared/contract/audit.ts";
 import { AUDIT_ENTRIES_MAX } from "#shared/registry/limits.ts";
 import type { AuditEntry as AuditRecord } from "#shared/registry/records/audit.ts";
 
@@ -14,7 +14,7 @@ const READ_AUDIT: FastifyContextConfig = { dialect: "native", gate: { ...READS_R
 
 /** Audit log route: who changed what, through which agent and API. */
 export const auditRoutes = defineRoutes("Access", (route, { queries }) => {
-  route("GET /audit", READ_AUDIT, { querystring: AuditQuery, response: { 200: AuditList } })
+  route("GET /audit", READ_AUDIT)
     .describe("listAudit", "List audit log entries, oldest first")
     .about(`The cluster keeps the newest ${AUDIT_ENTRIES_MAX} changes.`)
     .handle(async ({ query }) => {

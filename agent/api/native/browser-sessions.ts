@@ -1,8 +1,6 @@
 import type { FastifyContextConfig } from "fastify";
-import { Type } from "typebox";
 
 import type { RouteConfig } from "#agent/api/http/declare-route.ts";
-import { NewSession, Session, SessionRequest } from "#shared/contract/dashboard.ts";
 import { LOGIN_BODY_BYTES_MAX } from "#shared/lib/limits.ts";
 
 import { READ_CLUSTER, defineRoutes } from "./route-access.ts";
@@ -20,7 +18,7 @@ const CURRENT_USER: FastifyContextConfig = {
 
 /** Browser session routes. They work without quorum. */
 export const sessionRoutes = defineRoutes("Dashboard", (route, _deps, app) => {
-  route("POST /session", LOG_IN, { body: SessionRequest, response: { 201: NewSession } })
+  route("POST /session", LOG_IN)
     .describe("logIn", "Start a browser session on this agent")
     .about(
       "Sets a session cookie and returns a `token`. Send both to any API of this agent instead of the password. The session expires after 12 hours, when the password changes, or when the agent stops.",
@@ -33,13 +31,13 @@ export const sessionRoutes = defineRoutes("Dashboard", (route, _deps, app) => {
       return { user: { name: user.name, role: user.role }, token, expires_at_ms: expiresAt };
     });
 
-  route("GET /session", CURRENT_USER, { response: { 200: Session } })
+  route("GET /session", CURRENT_USER)
     .describe("getSession", "Get the logged-in user; null if the host is not in a cluster yet")
     .handle(async ({ principal }) => ({
       user: principal === null ? null : { name: principal.name, role: principal.role },
     }));
 
-  route("DELETE /session", READ_CLUSTER, { response: { 204: Type.Null() } })
+  route("DELETE /session", READ_CLUSTER)
     .describe("logOut", "End the session")
     .handle(async ({ principal }, reply) => {
       if (principal !== null) reply.header("set-cookie", app.accessControl.sessions.end(principal));

@@ -1,40 +1,24 @@
 import type { FastifyRequest } from "fastify";
-import { Type } from "typebox";
 
 import { quotaKeyOf } from "#agent/api/auth/caller-network-origin.ts";
-import { routesIn } from "#agent/api/http/declare-route.ts";
 import type { IndexStamps } from "#agent/api/qualified-log-indexes.ts";
 import { described, returnsText, Text } from "#agent/api/openapi/operation.ts";
-import { RecentEvents } from "#shared/contract/issues-and-diagnostics.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
-import { EVENT_QUEUE_MAX, EVENT_STREAMS_MAX } from "#shared/lib/limits.ts";
+import { EVENT_STREAMS_MAX } from "#shared/lib/limits.ts";
 import { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
 
 import { EVENT_STREAM_HEADERS, EventStream } from "./event-stream.ts";
 import { ChangeFeed } from "./change-feed.ts";
-import { READ_CLUSTER, defineRoutes } from "./route-access.ts";
+import { READ_CLUSTER, defineRoutes, nativeRoutesIn } from "./route-access.ts";
 import { recordName } from "./name-lookup.ts";
 
 const KEEP_ALIVE_MS = 15_000;
 
-/** A log index, or an event id: an index prefixed with the cluster id and incarnation. */
-const PositionText = Type.String({
-  minLength: 1,
-  maxLength: 128,
-  pattern: String.raw`^([\x21-\x7e]+-)?\d{1,15}$`,
-});
-const Query = Type.Object({ from: Type.Optional(PositionText) });
 const RECENT = 50;
-const Recent = Type.Object({
-  after: Type.Optional(Type.Integer({ minimum: 0 })),
-  limit: Type.Optional(Type.Integer({ minimum: 1, maximum: EVENT_QUEUE_MAX })),
-});
-/** The Last-Event-ID header, sent by a reconnecting EventSource. */
-const Headers = Type.Object({ "last-event-id": Type.Optional(PositionText) });
 
 /** GET events: every change of the registry after an index (`from`, or Last-Event-ID), as it is applied here. */
 export const eventRoutes = defineRoutes("Diagnostics", (route, { registry, clock }, app) => {
-  const agentRoute = routesIn(app, "Agent");
+  const agentRoute = nativeRoutesIn(app, "Agent");
   const streams = app.routeState(() => new Map<EventStream, FastifyRequest>());
   const slots = app.routeState(() => new FairShareLimiter(EVENT_STREAMS_MAX));
   const feed = app.routeState(startFeed);
@@ -71,8 +55,7 @@ export const eventRoutes = defineRoutes("Diagnostics", (route, { registry, clock
     }
   }
 
-  const recent = { querystring: Recent, response: { 200: RecentEvents } };
-  route("GET /events/recent", { ...READ_CLUSTER, routine: "probe" }, recent)
+  route("GET /events/recent", { ...READ_CLUSTER, routine: "probe" })
     .describe(
       "listRecentEvents",
       "List the latest registry changes; `after` sets the log index to start after",
@@ -88,7 +71,7 @@ export const eventRoutes = defineRoutes("Diagnostics", (route, { registry, clock
       return { index: feed.position, events };
     });
 
-  agentRoute("GET /events", { ...READ_CLUSTER, routine: "stream" }, { querystring: Query, headers: Headers })
+  agentRoute("GET /events", { ...READ_CLUSTER, routine: "stream" })
     .describe("streamEvents", "Stream registry changes", {
       query: { from: described(Text, "A log index or event ID to start after. Default: now.") },
       ...returnsText("text/event-stream"),

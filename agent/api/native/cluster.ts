@@ -2,7 +2,7 @@ import { enforceReview, reviewOf } from "#agent/api/http/dry-run.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
 import { yieldLosses } from "#shared/cluster/bootstrap/split-brain-losses.ts";
-import { Cluster, ClusterPatch, YieldedCluster } from "#shared/contract/native-api.ts";
+import type { Cluster } from "#shared/contract/native-api.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { COPY_AFTER_MS_DEFAULT } from "#shared/registry/records/cluster.ts";
 
@@ -12,11 +12,11 @@ import { policyOf } from "#shared/registry/queries/instance-policy.ts";
 
 /** Routes for the cluster's identity and settings. */
 export const clusterRoutes = defineRoutes("Cluster", (route, { commands, queries }) => {
-  route("GET /cluster", READ_SETTINGS, { response: { 200: Cluster } })
+  route("GET /cluster", READ_SETTINGS)
     .describe("getCluster", "Get the cluster's name, ID and settings")
     .handle(async () => toCluster(queries));
 
-  route("PATCH /cluster", WRITE, { body: ClusterPatch, response: { 200: Cluster } })
+  route("PATCH /cluster", WRITE)
     .describe("changeCluster", "Change the specified cluster settings")
     .handle(async (request) => {
       const { disk_templates: templates, ...settings } = request.body.settings ?? {};
@@ -33,7 +33,7 @@ export const clusterRoutes = defineRoutes("Cluster", (route, { commands, queries
       return toCluster(queries);
     });
 
-  route("POST /cluster/yield", ADMIN_RECOVERY, { response: { 200: YieldedCluster } })
+  route("POST /cluster/yield", ADMIN_RECOVERY)
     .describe("yieldCluster", "Resolve a split brain by discarding the changes on this host's side")
     .about(
       "If the cluster has split into two independent clusters, the hosts on this host's side back up their copy of the registry and leave. They can then join the other side.",

@@ -1,20 +1,12 @@
 import type { FastifyContextConfig } from "fastify";
-import { Type } from "typebox";
 
 import { NO_CONTENT } from "#agent/api/openapi/operation.ts";
-import {
-  ConsoleInput,
-  ConsolePiece,
-  ConsoleRequest,
-  ExecRequest,
-  CONSOLE_INPUT_BYTES_MAX,
-  OpenedConsole,
-} from "#shared/contract/instances.ts";
+import { CONSOLE_INPUT_BYTES_MAX } from "#shared/contract/instances.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { startFrame } from "#shared/contract/exec-frames.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 
-import { InstanceParams, requireInstance } from "./instances.ts";
+import { requireInstance } from "./instances.ts";
 import { defineRoutes } from "./route-access.ts";
 
 /** Administrators only, since a console gives full control of the VM. Works without quorum, for emergencies. */
@@ -25,17 +17,12 @@ const CONSOLE_ACCESS: FastifyContextConfig = {
 /** Console input and output are logged as routine traffic, because every keystroke is a request. */
 const IN_SESSION: FastifyContextConfig = { ...CONSOLE_ACCESS, routine: "probe" };
 
-/** A console session id: the host's peer id, a dot, and the host-local id. */
-const Session = Type.Object({ session: Type.String({ pattern: "^[\\w-]{1,128}\\.[\\w-]{1,64}$" }) });
-const From = Type.Object({ from: Type.Optional(Type.Integer({ minimum: 0 })) });
-
 /** Proxies VM serial and VNC consoles, and other instances' output, through any agent. */
 export const consoleRoutes = defineRoutes("Instances", (route, { queries, consoles }, app) => {
   if (consoles === undefined) return;
   const splitSessionId = (session: string) => session.split(".") as [host: string, session: string];
 
-  const open = { params: InstanceParams, body: ConsoleRequest, response: { 201: OpenedConsole } };
-  route("POST /instances/:instance/console", CONSOLE_ACCESS, open)
+  route("POST /instances/:instance/console", CONSOLE_ACCESS)
     .describe("openConsole", "Open a console")
     .about(
       "Connects to the serial port or screen of a virtual machine. For other instances, the console shows their output.",
@@ -56,8 +43,7 @@ export const consoleRoutes = defineRoutes("Instances", (route, { queries, consol
       return { session: `${host}.${session}`, read_only: !isVm };
     });
 
-  const exec = { params: InstanceParams, body: ExecRequest, response: { 201: OpenedConsole } };
-  route("POST /instances/:instance/exec", CONSOLE_ACCESS, exec)
+  route("POST /instances/:instance/exec", CONSOLE_ACCESS)
     .describe("execInContainer", "Run a command in a container")
     .about(
       "Opens a console session that carries frames: a type byte, the data's length in four bytes, and the data. The client sends 0 (input; empty at its end) and 4 (rows and columns, two bytes each). It receives 1 (output), 2 (error output) and 3 (the exit code, one byte), and then closes the session.",
@@ -78,22 +64,21 @@ export const consoleRoutes = defineRoutes("Instances", (route, { queries, consol
       return { session: `${host}.${session}` };
     });
 
-  const read = { params: Session, querystring: From, response: { 200: ConsolePiece } };
-  route("GET /consoles/:session", IN_SESSION, read)
+  route("GET /consoles/:session", IN_SESSION)
     .describe("readConsole", "Read console output")
     .about(
       "Waits up to 15 s for data after the byte offset `from`. To continue, pass the response's `next` as `from`. A session that is not read closes within a minute.",
     )
     .handle(({ params, query }) => consoles.read(...splitSessionId(params.session), query.from ?? 0));
 
-  route("POST /consoles/:session", IN_SESSION, { params: Session, body: ConsoleInput })
+  route("POST /consoles/:session", IN_SESSION)
     .describe("writeConsole", "Send input to a console", NO_CONTENT)
     .handle(async ({ params, body }, reply) => {
       await consoles.write(...splitSessionId(params.session), body.data);
       return reply.code(204).send();
     });
 
-  route("DELETE /consoles/:session", CONSOLE_ACCESS, { params: Session })
+  route("DELETE /consoles/:session", CONSOLE_ACCESS)
     .describe("closeConsole", "Close a console", NO_CONTENT)
     .handle(async ({ params }, reply) => {
       await consoles.close(...splitSessionId(params.session));

@@ -3,7 +3,7 @@ import type { Static } from "typebox";
 import { writeContext } from "#agent/api/http/caller-context.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import type { FoundBackup } from "#agent/ports/database-backups.ts";
-import { NewDatabase, StartedJob } from "#shared/contract/databases.ts";
+import type { NewDatabase } from "#shared/contract/databases.ts";
 import { parseSourceUrl } from "#shared/databases/connection-url.ts";
 import { createFromBackup } from "#shared/databases/plans/create-from-backup.ts";
 import { databaseJobSpec } from "#shared/databases/plans/plan-dispatch.ts";
@@ -31,7 +31,7 @@ export const databaseCreationRoutes = defineRoutes("Databases", (route, deps) =>
   const { queries, imageFiles } = deps;
   const startJob = jobStarter(deps);
 
-  route("POST /databases", WRITE, { body: NewDatabase, response: { 202: StartedJob } })
+  route("POST /databases", WRITE)
     .describe("createDatabase", "Create a database on hosts that the cluster chooses")
     .about(`To start with existing data, set \`from\` or \`from_file\`. ${JOB_NOTE}`)
     .handle(async (request, reply) => {

@@ -1,5 +1,4 @@
 import type { FastifyContextConfig } from "fastify";
-import { Type } from "typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
 import type { FoundBackup } from "#agent/ports/database-backups.ts";
@@ -7,13 +6,7 @@ import type { JobSpec } from "#shared/jobs/job-spec.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EngineStatus } from "#shared/model/engine-status.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
-import {
-  BackupList,
-  DatabaseList,
-  ReinitializeRequest,
-  RestoreRequest,
-  StartedJob,
-} from "#shared/contract/databases.ts";
+import type { BackupList, DatabaseList } from "#shared/contract/databases.ts";
 import { isSharded } from "#shared/databases/sharding/status-view.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
@@ -49,12 +42,9 @@ const READ_DATABASES: FastifyContextConfig = {
   shows: { topics: ["members", "configVersions"], hasLiveData: true },
 };
 
-const Params = Type.Object({ node: Type.String({ minLength: 1, maxLength: 128 }) });
-
 /** Routes that list, reinitialize, back up and restore databases. */
 export const databaseRoutes = defineRoutes("Databases", (route, { jobs, queries, imageFiles }) => {
-  const reinitialize = { params: Params, body: ReinitializeRequest, response: { 202: StartedJob } };
-  route("POST /databases/:node/renew", OPERATE, reinitialize)
+  route("POST /databases/:node/renew", OPERATE)
     .describe("renewDatabaseCopy", "Resync one replica from its primary")
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
@@ -67,7 +57,7 @@ export const databaseRoutes = defineRoutes("Databases", (route, { jobs, queries,
       return { job };
     });
 
-  route("POST /databases/:node/backup", OPERATE, { params: Params, response: { 202: StartedJob } })
+  route("POST /databases/:node/backup", OPERATE)
     .describe("backUpDatabase", "Back up a database now")
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
@@ -77,7 +67,7 @@ export const databaseRoutes = defineRoutes("Databases", (route, { jobs, queries,
       return { job };
     });
 
-  route("POST /databases/:node/export", WRITE, { params: Params, response: { 202: StartedJob } })
+  route("POST /databases/:node/export", WRITE)
     .describe("exportDatabase", "Export a Redis database as an RDB file")
     .about(
       `The job's result has the \`checksum\` for \`GET /image-files/{checksum}\`, which serves the file for an hour. ${JOB_NOTE}`,
@@ -90,8 +80,7 @@ export const databaseRoutes = defineRoutes("Databases", (route, { jobs, queries,
       return { job };
     });
 
-  const restore = { params: Params, body: RestoreRequest, response: { 202: StartedJob } };
-  route("POST /databases/:node/restore", WRITE, restore)
+  route("POST /databases/:node/restore", WRITE)
     .describe("restoreDatabase", "Restore a database from a backup or an RDB file")
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
@@ -117,7 +106,7 @@ export const databaseRoutes = defineRoutes("Databases", (route, { jobs, queries,
       return { job };
     });
 
-  route("GET /databases", READ_DATABASES, { response: { 200: DatabaseList } })
+  route("GET /databases", READ_DATABASES)
     .describe("listDatabases", "List the replicas of all databases")
     .handle(async () => {
       const { registry, engines } = queries;
@@ -129,7 +118,7 @@ export const databaseRoutes = defineRoutes("Databases", (route, { jobs, queries,
       };
     });
 
-  route("GET /databases/backups", READ_LIVE, { response: { 200: BackupList } })
+  route("GET /databases/backups", READ_LIVE)
     .describe("listDatabaseBackups", "List backups, newest first")
     .handle(async () => {
       const { registry, engines } = queries;

@@ -1,9 +1,7 @@
 import type { FastifyReply, FastifyRequest } from "fastify";
-import { Type } from "typebox";
 
 import { writeContext } from "#agent/api/http/caller-context.ts";
 import { randomPassword } from "#agent/lib/random-password.ts";
-import { NewLogin, RotationRequest, StartedJob } from "#shared/contract/databases.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import { extraLoginsAfter, loginOf, type LoginChange } from "#shared/databases/logins.ts";
 import { databaseJobSpec } from "#shared/databases/plans/plan-dispatch.ts";
@@ -11,15 +9,11 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { DATABASE_ACCESS_SINCE } from "#shared/registry/records/replica-set.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
-import { jobStarter, requireSet, SetParams } from "./database-lookup.ts";
+import { jobStarter, requireSet } from "./database-lookup.ts";
 import { JOB_NOTE } from "./jobs.ts";
 import { defineRoutes, WRITE } from "./route-access.ts";
 import { isUriSafe, URI_LOGIN_RULE } from "#shared/databases/sharding/vshard-login.ts";
 
-const LoginParams = Type.Object({
-  ...SetParams.properties,
-  login: Type.String({ minLength: 1, maxLength: 256 }),
-});
 const LOGIN_PATH = { pathParams: { login: "The login's user name." } };
 const NOTE = `\`GET /databases/sets/{set}\` returns the logins. ${JOB_NOTE}`;
 
@@ -60,8 +54,7 @@ export const databaseLoginRoutes = defineRoutes("Databases", (route, deps) => {
     return startJob(request, reply, databaseJobSpec(order, name));
   };
 
-  const response = { 202: StartedJob };
-  route("POST /databases/sets/:set/logins", WRITE, { params: SetParams, body: NewLogin, response })
+  route("POST /databases/sets/:set/logins", WRITE)
     .describe("addDatabaseLogin", "Add a login to a Redis database")
     .about(NOTE)
     .handle(async (request, reply) => {
@@ -69,8 +62,7 @@ export const databaseLoginRoutes = defineRoutes("Databases", (route, deps) => {
       return submit(request, reply, { action: "add", name, role }, password);
     });
 
-  const rotation = { params: LoginParams, body: RotationRequest, response };
-  route("POST /databases/sets/:set/logins/:login/rotate", WRITE, rotation)
+  route("POST /databases/sets/:set/logins/:login/rotate", WRITE)
     .describe("rotateDatabasePassword", "Replace the password of a database's login", LOGIN_PATH)
     .about(NOTE)
     .handle(async (request, reply) => {
@@ -79,7 +71,7 @@ export const databaseLoginRoutes = defineRoutes("Databases", (route, deps) => {
       return submit(request, reply, change, password);
     });
 
-  route("DELETE /databases/sets/:set/logins/:login", WRITE, { params: LoginParams, response })
+  route("DELETE /databases/sets/:set/logins/:login", WRITE)
     .describe("removeDatabaseLogin", "Remove a login and close its connections", LOGIN_PATH)
     .about(JOB_NOTE)
     .handle(async (request, reply) =>

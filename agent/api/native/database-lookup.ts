@@ -1,5 +1,4 @@
 import type { FastifyReply, FastifyRequest } from "fastify";
-import { Type } from "typebox";
 
 import { writeContext } from "#agent/api/http/caller-context.ts";
 import type { Jobs, Queries } from "#agent/api/ports.ts";
@@ -9,8 +8,6 @@ import { findNodeByName } from "#shared/registry/queries/database-nodes.ts";
 import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { requireRulesLevelFor } from "#shared/registry/rules-level-requirements.ts";
-
-export const SetParams = Type.Object({ set: Type.String({ minLength: 1, maxLength: 128 }) });
 
 export function findSet({ registry }: Queries, text: string): ReplicaSet | undefined {
   const sets = [...registry.replicaSets.values()];

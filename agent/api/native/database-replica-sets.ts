@@ -1,17 +1,8 @@
 import type { FastifyContextConfig } from "fastify";
-import { Type } from "typebox";
+import type { Type } from "typebox";
 
 import { described, Flag } from "#agent/api/openapi/operation.ts";
-import {
-  CutoverRequest,
-  DatabaseAccess,
-  DatabaseChange,
-  ScaleRequest,
-  StartedJob,
-  SwitchoverRequest,
-  UpgradeRequest,
-} from "#shared/contract/databases.ts";
-import { ForceQuery } from "#shared/contract/dry-run.ts";
+import type { DatabaseChange } from "#shared/contract/databases.ts";
 import { databaseJobSpec, orderStep } from "#shared/databases/plans/plan-dispatch.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { restoreMaskedSecrets } from "#shared/lib/mask-secrets.ts";
@@ -23,12 +14,11 @@ import { READ_CLUSTER, WRITE, defineRoutes, OPERATE } from "./route-access.ts";
 import { JOB_NOTE } from "./jobs.ts";
 import { DATABASE_ACCESS_SINCE } from "#shared/registry/records/replica-set.ts";
 import { DIRECT_WRITES_SINCE } from "#shared/registry/queries/direct-writes.ts";
-import { jobStarter, requireSet, SetParams } from "./database-lookup.ts";
+import { jobStarter, requireSet } from "./database-lookup.ts";
 import { SHARDING_ROLES_SINCE } from "#shared/registry/records/sharding.ts";
 import type { Queries } from "#agent/api/ports.ts";
 
 const MIB = 2 ** 20;
-const DropQuery = Type.Object({ ...ForceQuery.properties, backup: Type.Optional(Type.Boolean()) });
 
 /** A replica set's response has live data: host liveness is not in the registry. */
 const READ_SET: FastifyContextConfig = {
@@ -41,8 +31,7 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
   const { queries, clock } = deps;
   const startJob = jobStarter(deps);
 
-  const onSet = { params: SetParams, response: { 202: StartedJob } };
-  route("POST /databases/sets/:set/scale", OPERATE, { ...onSet, querystring: ForceQuery, body: ScaleRequest })
+  route("POST /databases/sets/:set/scale", OPERATE)
     .describe("scaleDatabase", "Change the number of replicas")
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
@@ -54,7 +43,7 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
       return startJob(request, reply, databaseJobSpec(order, name));
     });
 
-  route("POST /databases/sets/:set/switch", OPERATE, { ...onSet, body: SwitchoverRequest })
+  route("POST /databases/sets/:set/switch", OPERATE)
     .describe("switchDatabase", "Switch the primary over to another replica")
     .about(
       `Promotes the replica on the host \`to\`, or by default the best candidate. With \`force\`, the replica is promoted even if it is behind, and the writes it has not received are lost. ${JOB_NOTE}`,
@@ -65,7 +54,7 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
       return startJob(request, reply, databaseJobSpec(order, name));
     });
 
-  route("POST /databases/sets/:set/upgrade", OPERATE, { ...onSet, body: UpgradeRequest })
+  route("POST /databases/sets/:set/upgrade", OPERATE)
     .describe("upgradeDatabase", "Restart the replicas one at a time with the installed engine binary")
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
@@ -74,7 +63,7 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
       return startJob(request, reply, databaseJobSpec(order, name));
     });
 
-  route("PATCH /databases/sets/:set", WRITE, { ...onSet, querystring: ForceQuery, body: DatabaseChange })
+  route("PATCH /databases/sets/:set", WRITE)
     .describe("changeDatabase", "Reconfigure a running database")
     .about(`Set an option to null to restore its default. ${JOB_NOTE}`)
     .handle(async (request, reply) => {
@@ -104,7 +93,7 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
       return startJob(request, reply, spec);
     });
 
-  route("POST /databases/sets/:set/cutover", WRITE, { ...onSet, body: CutoverRequest })
+  route("POST /databases/sets/:set/cutover", WRITE)
     .describe("cutOverDatabase", "Stop following another Redis, and accept writes")
     .about(`Fails while that Redis gets writes, unless \`force\` is set. It is never changed. ${JOB_NOTE}`)
     .handle(async (request, reply) => {
@@ -118,8 +107,7 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
       );
     });
 
-  const drop = { ...onSet, querystring: DropQuery };
-  route("DELETE /databases/sets/:set", WRITE, drop)
+  route("DELETE /databases/sets/:set", WRITE)
     .describe("deleteDatabase", "Delete a database")
     .with({ query: { backup: described(Flag, "Whether to back up the database first. Default: true.") } })
     .about(JOB_NOTE)
@@ -133,7 +121,7 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
       return startJob(request, reply, spec);
     });
 
-  route("GET /databases/sets/:set", READ_SET, { params: SetParams, response: { 200: DatabaseAccess } })
+  route("GET /databases/sets/:set", READ_SET)
     .describe("getDatabase", "Get the status and connection details of a database")
     .handle(async (request) => {
       const set = requireSet(queries, request.params.set);

@@ -1,13 +1,12 @@
 import { randomUUID } from "node:crypto";
 
 import type { FastifyContextConfig } from "fastify";
-import { Type } from "typebox";
 
 import type { IndexStamps } from "#agent/api/qualified-log-indexes.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { entityTag } from "#agent/api/http/conditional-requests.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
-import { Group, GroupList, GroupPatch, NewGroup } from "#shared/contract/native-api.ts";
+import type { Group } from "#shared/contract/native-api.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import { groupOf } from "#shared/registry/queries/host-groups.ts";
@@ -22,7 +21,6 @@ const READ_GROUPS: FastifyContextConfig = {
   ...READ_CLUSTER,
   shows: { topics: ["groups", "members"], target: () => GROUPS },
 };
-const Params = Type.Object({ name: Type.String({ minLength: 1, maxLength: 128 }) });
 
 const GROUP_PATH = { pathParams: { name: "Name or UUID of a host group." } };
 
@@ -30,14 +28,14 @@ const GROUP_PATH = { pathParams: { name: "Name or UUID of a host group." } };
 export const groupRoutes = defineRoutes("Hosts", (route, { commands, queries }, app) => {
   const show = (uuid: string): Group => toGroup(queries, app.history, requireGroup(queries, uuid));
 
-  route("GET /groups", READ_GROUPS, { response: { 200: GroupList } })
+  route("GET /groups", READ_GROUPS)
     .describe("listGroups", "List host groups")
     .handle(async () => {
       const groups = [...queries.registry.groups.values()].toSorted((a, b) => byText(a.name, b.name));
       return { groups: groups.map((group) => toGroup(queries, app.history, group)) };
     });
 
-  route("POST /groups", WRITE, { body: NewGroup, response: { 201: Group } })
+  route("POST /groups", WRITE)
     .describe("createGroup", "Create a host group")
     .handle(async (request, reply) => {
       const uuid = randomUUID();
@@ -46,7 +44,7 @@ export const groupRoutes = defineRoutes("Hosts", (route, { commands, queries }, 
       return show(uuid);
     });
 
-  route("PATCH /groups/:name", WRITE, { params: Params, body: GroupPatch, response: { 200: Group } })
+  route("PATCH /groups/:name", WRITE)
     .describe("changeGroup", "Change a host group; `tags` is replaced as a whole", GROUP_PATH)
     .handle(async (request) => {
       const { uuid } = requireGroup(queries, request.params.name);
@@ -55,7 +53,7 @@ export const groupRoutes = defineRoutes("Hosts", (route, { commands, queries }, 
       return show(uuid);
     });
 
-  route("DELETE /groups/:name", WRITE, { params: Params, response: { 204: Type.Null() } })
+  route("DELETE /groups/:name", WRITE)
     .describe("deleteGroup", "Delete an empty host group", GROUP_PATH)
     .handle(async (request, reply) => {
       const { uuid } = requireGroup(queries, request.params.name);

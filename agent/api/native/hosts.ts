@@ -1,8 +1,6 @@
-import { Type } from "typebox";
-
 import type { IndexStamps } from "#agent/api/qualified-log-indexes.ts";
 import type { Queries } from "#agent/api/ports.ts";
-import { Host, HostList, type HostSummary } from "#shared/contract/native-api.ts";
+import type { Host, HostSummary } from "#shared/contract/native-api.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { Member as MemberRecord } from "#shared/registry/records/member.ts";
@@ -13,15 +11,13 @@ import { findMember } from "./name-lookup.ts";
 import { currentMemberRoles } from "./member-roles.ts";
 import { hostViewOf } from "./host-and-cluster-views.ts";
 
-const Params = Type.Object({ name: Type.String({ minLength: 1, maxLength: 253 }) });
-
 /** Host inventory routes. Before a cluster exists they list only this host. */
 export const hostRoutes = defineRoutes("Hosts", (route, { queries }, app) => {
-  route("GET /hosts", READ_HOSTS, { response: { 200: HostList } })
+  route("GET /hosts", READ_HOSTS)
     .describe("listHosts", "List hosts with a hardware summary")
     .handle(async () => ({ hosts: knownHosts(queries).map((host) => toSummary(queries, host)) }));
 
-  route("GET /hosts/:name", READ_HOSTS, { params: Params, response: { 200: Host } })
+  route("GET /hosts/:name", READ_HOSTS)
     .describe("getHost", "Get the full inventory of a host")
     .handle(async ({ params }) => toHost(queries, app.history, findHost(queries, params.name)));
 });

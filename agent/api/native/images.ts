@@ -1,21 +1,14 @@
 import type { FastifyContextConfig } from "fastify";
-import { Type } from "typebox";
 
 import { canSeeSecrets, writeContext } from "#agent/api/http/caller-context.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import type { ImageFiles } from "#agent/ports/images.ts";
-import {
-  Image,
-  ImageList,
-  NewImage,
-  RemovedImages,
-  StoredChunk,
-} from "#shared/contract/images-and-secrets.ts";
+import type { Image, ImageList } from "#shared/contract/images-and-secrets.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { liveReportOf } from "#shared/instances/cluster-view.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import { imageAddition, maskedDefinition } from "#shared/manifest/sections/images.ts";
-import { filesOf, ImageChunk, imageId, Sha256, type ImageDefinition } from "#shared/model/images.ts";
+import { filesOf, imageId, type ImageDefinition } from "#shared/model/images.ts";
 import { allImageVersions } from "#shared/registry/queries/images.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import { usersOfImages } from "#shared/registry/queries/workload-references.ts";
@@ -28,28 +21,21 @@ const READ_IMAGES: FastifyContextConfig = {
   ...READ_CLUSTER,
   shows: { topics: ["images", "instances", "elasticClusters"], hasLiveData: true },
 };
-const FileParams = Type.Object({ checksum: Sha256 });
 const FILE_PATH = { pathParams: { checksum: "The file's SHA-256, in hex." } };
-const Offset = Type.Object({
-  offset: Type.Optional(Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER })),
-});
-const Unused = Type.Object({
-  unused: Type.Optional(Type.Boolean({ description: "Keep the newest version and those in use." })),
-});
 
 /** Routes for the images in the registry, and for their files. */
 export const imageRoutes = defineRoutes("Images and secrets", (route, { commands, queries, imageFiles }) => {
   const requireSupport = (): void =>
     requireRulesLevel(queries.registry, IMAGES_SINCE, "images in the registry");
 
-  route("GET /images", READ_IMAGES, { response: { 200: ImageList } })
+  route("GET /images", READ_IMAGES)
     .describe("listImages", "List the images in the registry and in the hosts' settings")
     .handle(async (request) => {
       requireSupport();
       return { images: listImages(queries, canSeeSecrets(request)), ...describeHosts(queries) };
     });
 
-  route("POST /images", WRITE, { body: NewImage, response: { 200: Image } })
+  route("POST /images", WRITE)
     .describe("addImage", "Add a version of an image, unless the newest is the same")
     .about("Upload each file first, and name it by its `checksum`; or give its `url` and `checksum`.")
     .handle(async (request) => {
@@ -64,7 +50,7 @@ export const imageRoutes = defineRoutes("Images and secrets", (route, { commands
       return added;
     });
 
-  route("DELETE /images/:image", WRITE, { querystring: Unused, response: { 200: RemovedImages } })
+  route("DELETE /images/:image", WRITE)
     .describe("removeImage", "Remove all versions of an image, or one")
     .with({ pathParams: { image: "`NAME` or `NAME+VERSION`." } })
     .handle(async (request) => {
@@ -83,11 +69,7 @@ export const imageRoutes = defineRoutes("Images and secrets", (route, { commands
       return { removed: ids };
     });
 
-  route("PUT /image-files/:checksum", WRITE, {
-    params: FileParams,
-    body: ImageChunk,
-    response: { 200: StoredChunk },
-  })
+  route("PUT /image-files/:checksum", WRITE)
     .describe("uploadImageFile", "Upload the next chunk of a file", FILE_PATH)
     .about(
       "Send the chunks in order, through any agent. A file that no image names is deleted after an hour.",
@@ -97,11 +79,7 @@ export const imageRoutes = defineRoutes("Images and secrets", (route, { commands
       return { complete: await imageFiles.write(params.checksum, body) };
     });
 
-  route("GET /image-files/:checksum", ADMIN_READ, {
-    params: FileParams,
-    querystring: Offset,
-    response: { 200: ImageChunk },
-  })
+  route("GET /image-files/:checksum", ADMIN_READ)
     .describe("downloadImageFile", "Download a chunk of a file", FILE_PATH)
     .handle(async ({ params, query }) => imageFiles.read(params.checksum, query.offset ?? 0));
 });

@@ -9,6 +9,7 @@ import type { Consoles, Usages } from "#agent/ports/instances.ts";
 import type { AgentLogs, Diagnostics, Issues, RecentHistory } from "#agent/ports/issues-and-diagnostics.ts";
 import type { Metrics } from "#agent/ports/metrics.ts";
 import type { LocalServices } from "#agent/ports/services.ts";
+import { NATIVE_PREFIX } from "#shared/contract/native-request.ts";
 import type { BackupHeader } from "#shared/contract/registry-backup-format.ts";
 import type { ClusterSettings } from "#agent/ports/settings.ts";
 
@@ -57,8 +58,6 @@ import { instanceBackupRoutes } from "./instance-backups.ts";
 import type { BackupListing } from "#agent/ports/backup-store.ts";
 import type { InstanceBackup } from "#shared/model/instance-backups.ts";
 
-const PREFIX = "/muster/v1";
-
 export interface NativeDeps extends ApiDeps {
   /** The cluster's incarnation as this agent has it on disk; null before it is in a cluster. */
   readonly incarnation: () => number | null;
@@ -88,8 +87,8 @@ export interface NativeDeps extends ApiDeps {
 /** muster's own API, for the CLI, probes and other agents: docs/api/native.md. */
 export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }> = async (app, deps) => {
   trimBodies(app, { fields: ["group", "name", "to"], whole: ["manifest", "env", "params"] });
-  registerErrorFormat(app, toNativeError, { paths: [PREFIX] });
-  const options = { ...deps, prefix: PREFIX };
+  registerErrorFormat(app, toNativeError, { paths: [NATIVE_PREFIX] });
+  const options = { ...deps, prefix: NATIVE_PREFIX };
   await app.register(healthRoutes, options);
   await app.register(meshRoutes, options);
   await app.register(memberRoutes, options);

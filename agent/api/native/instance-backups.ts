@@ -1,18 +1,15 @@
 import type { FastifyReply, FastifyRequest } from "fastify";
-import { Type } from "typebox";
 
 import { writeContext } from "#agent/api/http/caller-context.ts";
-import { StartedJob } from "#shared/contract/databases.ts";
-import { InstanceBackupList, InstanceRestoreRequest } from "#shared/contract/workloads.ts";
 import { deleteBackupStep, restoreInstance, snapshotInstance } from "#shared/instances/backup-plans.ts";
 import type { InstancePlan } from "#shared/instances/job-steps.ts";
-import { INSTANCE_BACKUPS_SINCE, InstanceBackup } from "#shared/model/instance-backups.ts";
+import { INSTANCE_BACKUPS_SINCE } from "#shared/model/instance-backups.ts";
 import { ENCRYPTED_VERSION } from "#shared/model/stored-backups.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
 import { listAllBackups, pickBackup } from "./backup-lookup.ts";
-import { InstanceParams, requireInstance, requireInstanceBackup } from "./instances.ts";
+import { requireInstance, requireInstanceBackup } from "./instances.ts";
 import { JOB_NOTE } from "./jobs.ts";
 import { defineRoutes, OPERATE, READ_CLUSTER, WRITE } from "./route-access.ts";
 
@@ -30,9 +27,8 @@ export const instanceBackupRoutes = defineRoutes("Instances", (route, deps) => {
     reply.code(202);
     return { job };
   };
-  const started = { params: InstanceParams, response: { 202: StartedJob } };
 
-  route("GET /instance-backups", READ_CLUSTER, { response: { 200: InstanceBackupList } })
+  route("GET /instance-backups", READ_CLUSTER)
     .describe("listInstanceBackups", "List the snapshots and scheduled backups of VMs, newest first")
     .handle(async () => {
       const { registry } = queries;
@@ -53,7 +49,7 @@ export const instanceBackupRoutes = defineRoutes("Instances", (route, deps) => {
       };
     });
 
-  route("POST /instances/:instance/snapshot", OPERATE, started)
+  route("POST /instances/:instance/snapshot", OPERATE)
     .describe("snapshotInstance", "Save a VM's disks to the backup store, without stopping it")
     .about(JOB_NOTE)
     .handle((request, reply) => {
@@ -62,7 +58,7 @@ export const instanceBackupRoutes = defineRoutes("Instances", (route, deps) => {
       return submit(request, reply, op, snapshotInstance(queries, instance));
     });
 
-  route("POST /instances/:instance/restore", WRITE, { ...started, body: InstanceRestoreRequest })
+  route("POST /instances/:instance/restore", WRITE)
     .describe("restoreInstance", "Replace a VM's disks with those of a backup")
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
@@ -72,8 +68,7 @@ export const instanceBackupRoutes = defineRoutes("Instances", (route, deps) => {
       return submit(request, reply, op, restoreInstance(queries, instance, backup));
     });
 
-  const params = Type.Object({ backup: InstanceBackup.properties.id });
-  route("DELETE /instance-backups/:backup", WRITE, { ...started, params })
+  route("DELETE /instance-backups/:backup", WRITE)
     .describe("deleteInstanceBackup", "Delete a VM's backup")
     .about(JOB_NOTE)
     .handle(async (request, reply) => {

@@ -1,16 +1,6 @@
 import type { FastifyReply, FastifyRequest } from "fastify";
-import { Type } from "typebox";
 
 import { writeContext } from "#agent/api/http/caller-context.ts";
-import { StartedJob } from "#shared/contract/databases.ts";
-import {
-  DestinationRequest,
-  ExportRequest,
-  GrowRequest,
-  MoveRequest,
-  ReplicaRequest,
-  StopRequest,
-} from "#shared/contract/workloads.ts";
 import { refusedPlan, type InstancePlan } from "#shared/instances/job-steps.ts";
 import { planOnLeader, type PlacementRequest } from "#shared/instances/leader-placement-steps.ts";
 import { canMigrate } from "#shared/instances/move-plans.ts";
@@ -28,15 +18,10 @@ import { DISK_TEMPLATES, INSTANCE_KINDS } from "#shared/model/instance-reports.t
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
-import { InstanceParams, requireInstance } from "./instances.ts";
+import { requireInstance } from "./instances.ts";
 import { requireInstanceHost } from "./name-lookup.ts";
 import { defineRoutes, OPERATE, WRITE } from "./route-access.ts";
 
-const DeleteQuery = Type.Object({
-  force: Type.Optional(
-    Type.Boolean({ description: "Delete it even if its host is down. Its files then stay there." }),
-  ),
-});
 const REPLICA_MODES = { catch_up: "auto", resync: "on_secondary", move: "new_secondary" } as const;
 
 type Plan = Omit<InstancePlan, "host"> & { readonly result?: unknown };
@@ -72,9 +57,8 @@ export const instanceOperationRoutes = defineRoutes("Instances", (route, { queri
           where,
           ...(migration && { migration }),
         });
-  const started = { params: InstanceParams, response: { 202: StartedJob } };
 
-  route("DELETE /instances/:instance", WRITE, { ...started, querystring: DeleteQuery })
+  route("DELETE /instances/:instance", WRITE)
     .describe("deleteInstance", "Delete an instance and its disks")
     .handle((request, reply) =>
       submit(request, reply, "OP_INSTANCE_REMOVE", (one) =>
@@ -82,13 +66,13 @@ export const instanceOperationRoutes = defineRoutes("Instances", (route, { queri
       ),
     );
 
-  route("POST /instances/:instance/start", OPERATE, started)
+  route("POST /instances/:instance/start", OPERATE)
     .describe("startInstance", "Start an instance")
     .handle((request, reply) =>
       submit(request, reply, "OP_INSTANCE_STARTUP", (one) => startInstance(queries, one)),
     );
 
-  route("POST /instances/:instance/stop", OPERATE, { ...started, body: StopRequest })
+  route("POST /instances/:instance/stop", OPERATE)
     .describe("stopInstance", "Stop an instance until it is started again")
     .handle((request, reply) =>
       submit(request, reply, "OP_INSTANCE_SHUTDOWN", (one) => {
@@ -100,7 +84,7 @@ export const instanceOperationRoutes = defineRoutes("Instances", (route, { queri
       }),
     );
 
-  route("POST /instances/:instance/restart", OPERATE, { ...started, body: StopRequest })
+  route("POST /instances/:instance/restart", OPERATE)
     .describe("restartInstance", "Restart an instance, or start a stopped one")
     .handle((request, reply) =>
       submit(request, reply, "OP_INSTANCE_REBOOT", (one) =>
@@ -110,7 +94,7 @@ export const instanceOperationRoutes = defineRoutes("Instances", (route, { queri
       ),
     );
 
-  route("POST /instances/:instance/move", OPERATE, { ...started, body: MoveRequest })
+  route("POST /instances/:instance/move", OPERATE)
     .describe("moveInstance", "Stop an instance and start it on another host")
     .handle((request, reply) => {
       const { to, even_if_behind: evenIfBehind } = request.body ?? {};
@@ -119,7 +103,7 @@ export const instanceOperationRoutes = defineRoutes("Instances", (route, { queri
       );
     });
 
-  route("POST /instances/:instance/migrate", OPERATE, { ...started, body: DestinationRequest })
+  route("POST /instances/:instance/migrate", OPERATE)
     .describe(
       "migrateInstance",
       "Live-migrate a running VM; any other running instance restarts on the new host",
@@ -133,7 +117,7 @@ export const instanceOperationRoutes = defineRoutes("Instances", (route, { queri
       }),
     );
 
-  route("POST /instances/:instance/grow", WRITE, { ...started, body: GrowRequest })
+  route("POST /instances/:instance/grow", WRITE)
     .describe("growDisk", "Enlarge a disk, by default the first, to `size`")
     .handle((request, reply) =>
       submit(request, reply, "OP_INSTANCE_GROW_DISK", (one) =>
@@ -141,7 +125,7 @@ export const instanceOperationRoutes = defineRoutes("Instances", (route, { queri
       ),
     );
 
-  route("POST /instances/:instance/export", WRITE, { ...started, body: ExportRequest })
+  route("POST /instances/:instance/export", WRITE)
     .describe("exportInstance", "Export an instance to a host; it is stopped meanwhile")
     .handle((request, reply) =>
       submit(request, reply, "OP_BACKUP_EXPORT", (one) => ({
@@ -150,7 +134,7 @@ export const instanceOperationRoutes = defineRoutes("Instances", (route, { queri
       })),
     );
 
-  route("POST /instances/:instance/rebuild", OPERATE, { ...started, body: DestinationRequest })
+  route("POST /instances/:instance/rebuild", OPERATE)
     .describe("rebuildInstance", "Replace a stopped instance's lost disks with empty ones")
     .about("If its host is down, the instance moves to another.")
     .handle((request, reply) =>
@@ -164,7 +148,7 @@ export const instanceOperationRoutes = defineRoutes("Instances", (route, { queri
       }),
     );
 
-  route("POST /instances/:instance/replica", OPERATE, { ...started, body: ReplicaRequest })
+  route("POST /instances/:instance/replica", OPERATE)
     .describe("replaceDiskReplica", "Wait for the disk replica to catch up, resync it, or move it")
     .handle((request, reply) =>
       submit(request, reply, "OP_INSTANCE_REPLACE_DISKS", (one) => {

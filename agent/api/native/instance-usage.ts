@@ -1,9 +1,9 @@
 import type { HostUsage } from "#agent/ports/instances.ts";
-import { UsageList, UsageOfInstance } from "#shared/contract/instances.ts";
+import type { UsageOfInstance } from "#shared/contract/instances.ts";
 import { instanceView, instanceViews, isRunning, type InstanceView } from "#shared/instances/status-views.ts";
 
 import { READ_CLUSTER, defineRoutes } from "./route-access.ts";
-import { InstanceParams, requireInstance } from "./instances.ts";
+import { requireInstance } from "./instances.ts";
 
 const UNRESPONSIVE = "the instance's host is not responding";
 const REASONS = {
@@ -15,7 +15,7 @@ const REASONS = {
 export const usageRoutes = defineRoutes("Instances", (route, { queries, usages }) => {
   if (usages === undefined) return;
 
-  route("GET /instances/usage", READ_CLUSTER, { response: { 200: UsageList } })
+  route("GET /instances/usage", READ_CLUSTER)
     .describe("listUsage", "List the resource usage of all instances")
     .handle(async () => {
       const views = instanceViews(queries);
@@ -26,10 +26,7 @@ export const usageRoutes = defineRoutes("Instances", (route, { queries, usages }
       return { instances: views.map((view) => toUsage(view, reported.get(hostToQuery(view) ?? ""))) };
     });
 
-  route("GET /instances/:instance/usage", READ_CLUSTER, {
-    params: InstanceParams,
-    response: { 200: UsageOfInstance },
-  })
+  route("GET /instances/:instance/usage", READ_CLUSTER)
     .describe("getUsage", "Get the resource usage of an instance; if `usage` is null, `reason` explains why")
     .handle(async ({ params }) => {
       const instance = requireInstance(queries, params.instance);

@@ -1,21 +1,13 @@
 import { randomUUID } from "node:crypto";
 
 import type { FastifyContextConfig } from "fastify";
-import { Type } from "typebox";
 import { Value } from "typebox/value";
 
 import { canSeeSecrets, writeContext } from "#agent/api/http/caller-context.ts";
 import type { Queries } from "#agent/api/ports.ts";
-import { StartedJob } from "#shared/contract/databases.ts";
-import { ForceQuery } from "#shared/contract/dry-run.ts";
-import { AppliedManifest, INSTANCE_NAME_RULE, InstanceName } from "#shared/contract/manifest.ts";
+import { INSTANCE_NAME_RULE, InstanceName } from "#shared/contract/manifest.ts";
 import { InstanceSpec } from "#shared/contract/manifest-fields.ts";
-import {
-  InstanceDetail,
-  InstanceList,
-  NewInstance,
-  type InstanceSummary,
-} from "#shared/contract/workloads.ts";
+import type { InstanceDetail, InstanceSummary } from "#shared/contract/workloads.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { problemOf } from "#shared/instances/failover.ts";
 import { planOnLeader } from "#shared/instances/leader-placement-steps.ts";
@@ -50,29 +42,25 @@ const READ_INSTANCES: FastifyContextConfig = {
   ...READ_CLUSTER,
   shows: { topics: ["instances", "members"], hasLiveData: true },
 };
-export const InstanceParams = Type.Object({ instance: Type.String({ minLength: 1, maxLength: 256 }) });
 
 /** Routes that list, create and redefine instances. Other operations are in instance-operations.ts. */
 export const instanceRoutes = defineRoutes("Instances", (route, deps) => {
   const { queries, jobs } = deps;
 
-  route("GET /instances", READ_INSTANCES, { response: { 200: InstanceList } })
+  route("GET /instances", READ_INSTANCES)
     .describe("listInstances", "List instances")
     .handle(async () => {
       const groups = scalingGroupNames(queries);
       return { instances: instanceViews(queries).map((view) => toSummary(view, groups)) };
     });
 
-  route("GET /instances/:instance", READ_INSTANCES, {
-    params: InstanceParams,
-    response: { 200: InstanceDetail },
-  })
+  route("GET /instances/:instance", READ_INSTANCES)
     .describe("getInstance", "Get an instance")
     .handle(async (request) =>
       toDetail(queries, requireInstance(queries, request.params.instance), canSeeSecrets(request)),
     );
 
-  route("POST /instances", WRITE, { body: NewInstance, response: { 202: StartedJob } })
+  route("POST /instances", WRITE)
     .describe("createInstance", "Create an instance, with the fields of a manifest")
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
@@ -111,13 +99,7 @@ export const instanceRoutes = defineRoutes("Instances", (route, deps) => {
       return { job };
     });
 
-  const change = {
-    params: InstanceParams,
-    querystring: ForceQuery,
-    body: InstanceSpec,
-    response: { 200: AppliedManifest },
-  };
-  route("PATCH /instances/:instance", WRITE, change)
+  route("PATCH /instances/:instance", WRITE)
     .describe("changeInstance", "Replace the given fields of an instance, as a manifest would")
     .about(`The instance restarts if it would not see the change otherwise. ${JOB_NOTE}`)
     .handle((request) => {

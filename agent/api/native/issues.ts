@@ -1,5 +1,5 @@
 import type { Queries } from "#agent/api/ports.ts";
-import { Findings, IssueList, Overview, type HostRow } from "#shared/contract/issues-and-diagnostics.ts";
+import type { IssueList, HostRow } from "#shared/contract/issues-and-diagnostics.ts";
 import { isSharded } from "#shared/databases/sharding/status-view.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { ISSUES_PER_RESPONSE_MAX } from "#shared/lib/limits.ts";
@@ -20,14 +20,14 @@ export const issueRoutes = defineRoutes("Diagnostics", (route, { queries, clock,
   };
   const config = { ...READ, routine: "probe" } as const;
 
-  route("GET /issues", config, { response: { 200: IssueList } })
+  route("GET /issues", config)
     .describe("listIssues", "List current issues, root causes first")
     .about(
       "`kind` and `subject` together identify an issue. To fix the issue, run `command` on the host `run_on`, or on any host if `run_on` is not set. `action`, if present, lists the equivalent API calls.",
     )
     .handle(async () => listed());
 
-  route("GET /overview", config, { response: { 200: Overview } })
+  route("GET /overview", config)
     .describe("getOverview", "Get current issues and the status of each host")
     .handle(async () => {
       const lags = await diagnostics.lags();
@@ -38,7 +38,7 @@ export const issueRoutes = defineRoutes("Diagnostics", (route, { queries, clock,
       };
     });
 
-  route("GET /doctor", DIAGNOSTICS, { response: { 200: Findings } })
+  route("GET /doctor", DIAGNOSTICS)
     .describe(
       "examineHost",
       "Check this host and its connections to other hosts; `remedy` is null for checks that pass",

@@ -1,9 +1,8 @@
 import type { FastifyContextConfig } from "fastify";
-import { Type } from "typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
-import { Job, type JobHead, JobList } from "#shared/contract/jobs.ts";
+import type { Job, JobHead } from "#shared/contract/jobs.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { classOf } from "#shared/errors/error-categories.ts";
 import type { Refusal } from "#shared/errors/kinds.ts";
@@ -18,7 +17,6 @@ import { READ_CLUSTER, defineRoutes, OPERATE } from "./route-access.ts";
 const READ_JOBS: FastifyContextConfig = { ...READ_CLUSTER, shows: { topics: ["jobs"] } };
 const READ_JOB: FastifyContextConfig = { ...READ_CLUSTER, shows: { record: { topic: "jobs", param: "id" } } };
 const CATCH_UP_MS_MAX = 10_000;
-const Params = Type.Object({ id: Type.String({ pattern: "^[1-9][0-9]{0,15}$" }) });
 
 export const JOB_NOTE =
   "The response contains a job ID. Poll `GET /muster/v1/jobs/{id}` until the job has finished.";
@@ -31,11 +29,11 @@ export const jobRoutes = defineRoutes("Jobs", (route, { jobs, queries, registry 
     return job;
   };
 
-  route("GET /jobs", READ_JOBS, { response: { 200: JobList } })
+  route("GET /jobs", READ_JOBS)
     .describe("listJobs", "List active and recently finished jobs")
     .handle(async () => ({ jobs: listedJobs(queries.registry).map((job) => toSummary(queries, job)) }));
 
-  route("GET /jobs/:id", READ_JOB, { params: Params, response: { 200: Job } })
+  route("GET /jobs/:id", READ_JOB)
     .describe("getJob", "Get a job with its operations, log and timings")
     .about(
       "A job has finished when `status` is `success`, `error` or `canceled`. To wait for the next change, pass the job's `index` as the query parameter `index`.",
@@ -47,7 +45,7 @@ export const jobRoutes = defineRoutes("Jobs", (route, { jobs, queries, registry 
       return toJob(queries, requireJob(params.id));
     });
 
-  route("DELETE /jobs/:id", OPERATE, { params: Params, response: { 200: Job } })
+  route("DELETE /jobs/:id", OPERATE)
     .describe("cancelJob", "Cancel a job")
     .handle(async (request) => {
       const { id } = request.params;

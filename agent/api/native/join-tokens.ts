@@ -1,9 +1,8 @@
 import type { FastifyContextConfig } from "fastify";
-import { Type } from "typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
-import { JoinTokenList, NewJoinToken, TokenRequest, type JoinToken } from "#shared/contract/native-api.ts";
+import type { JoinToken } from "#shared/contract/native-api.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { TOKEN_TTL_MS_DEFAULT } from "#shared/lib/limits.ts";
 import { epochMs, type EpochMs } from "#shared/lib/time.ts";
@@ -21,7 +20,7 @@ const READ_TOKENS: FastifyContextConfig = {
 
 /** Routes that create, list and revoke join tokens. A token's secret is returned only once. */
 export const tokenRoutes = defineRoutes("Access", (route, { commands, queries, clock }) => {
-  route("POST /tokens", WRITE, { body: TokenRequest, response: { 201: NewJoinToken } })
+  route("POST /tokens", WRITE)
     .describe("createJoinToken", "Create a join token for one host")
     .about("The token is shown only in this response. It expires after `ttl_s` seconds (default: one day).")
     .handle(async (request, reply) => {
@@ -37,7 +36,7 @@ export const tokenRoutes = defineRoutes("Access", (route, { commands, queries, c
       return { id: created.id, token: created.token, expires_at_ms: created.expiresAt };
     });
 
-  route("GET /tokens", READ_TOKENS, { response: { 200: JoinTokenList } })
+  route("GET /tokens", READ_TOKENS)
     .describe("listJoinTokens", "List join tokens and their status")
     .handle(async () => {
       const { registry } = queries;
@@ -45,10 +44,7 @@ export const tokenRoutes = defineRoutes("Access", (route, { commands, queries, c
       return { tokens: tokensById(registry).map((token) => toWire(token, queries, at)) };
     });
 
-  route("DELETE /tokens/:id", WRITE, {
-    params: Type.Object({ id: Type.String({ maxLength: 64 }) }),
-    response: { 204: Type.Null() },
-  })
+  route("DELETE /tokens/:id", WRITE)
     .describe("revokeJoinToken", "Revoke a join token")
     .handle(async (request, reply) => {
       const { id } = request.params;

@@ -1,5 +1,4 @@
 import { expectationOf } from "#agent/api/http/conditional-requests.ts";
-import { Leader, LeaderRequest } from "#shared/contract/native-api.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 
@@ -8,7 +7,7 @@ import { findMember } from "./name-lookup.ts";
 
 /** `POST leader` transfers leadership to the named voter, or the best one. Any agent accepts the request. */
 export const leaderRoutes = defineRoutes("Cluster", (route, { commands, queries }, app) => {
-  route("POST /leader", OPERATE_CLUSTER, { body: LeaderRequest, response: { 200: Leader } })
+  route("POST /leader", OPERATE_CLUSTER)
     .describe("transferLeadership", "Transfer leadership to another voter")
     .about(
       "Transfers leadership to the host `to`, or by default to the best candidate. Responds once that host is the leader.",

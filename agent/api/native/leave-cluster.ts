@@ -1,19 +1,11 @@
-import { Type } from "typebox";
-
 import { described, Flag } from "#agent/api/openapi/operation.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
-import { Left } from "#shared/contract/native-api.ts";
 
 import { WRITE_CLUSTER, defineRoutes } from "./route-access.ts";
 
-const schema = {
-  querystring: Type.Object({ force: Type.Optional(Type.Boolean()) }),
-  response: { 200: Left },
-};
-
 /** `POST leave` removes this host from its cluster, responds once `idle`, then restarts with a new key. */
 export const leaveRoutes = defineRoutes("Cluster", (route, { commands, queries }) => {
-  route("POST /leave", WRITE_CLUSTER, schema)
+  route("POST /leave", WRITE_CLUSTER)
     .describe("leaveCluster", "Remove this host from its cluster")
     .with({
       query: {

@@ -1,28 +1,21 @@
-import { Type, type Static } from "typebox";
+import type { Static } from "typebox";
 
 import { described, Flag, Text } from "#agent/api/openapi/operation.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { durationMs } from "#shared/lib/duration.ts";
 import { Health } from "#shared/contract/native-api.ts";
+import type { NativeRoutes } from "#shared/contract/native-routes.ts";
 
 import { PROBE, defineRoutes } from "./route-access.ts";
 
-const live = { response: { 200: Health } };
-/** Extra readiness conditions. `writes`: writes can succeed. `max_age`: maximum staleness, such as `10s`. */
-const ReadinessQuery = Type.Object({
-  writes: Type.Optional(Type.Boolean()),
-  max_age: Type.Optional(Type.String({ maxLength: 16 })),
-});
-const ready = { querystring: ReadinessQuery, response: { 200: Health, 503: Health } };
-
 /** Liveness and readiness probes. */
 export const healthRoutes = defineRoutes("Agent", (route, { queries }) => {
-  route("GET /health/live", PROBE, live)
+  route("GET /health/live", PROBE)
     .describe("checkLive", "Check that the agent process is alive")
     .handle(async () => ({ status: "live" as const, reason: null }));
 
-  route("GET /health/ready", PROBE, ready)
+  route("GET /health/ready", PROBE)
     .describe("checkReady", "Check that this agent is ready for requests", {
       query: {
         writes: described(Flag, "Report ready only if the cluster can accept writes through this agent."),
@@ -42,7 +35,7 @@ export const healthRoutes = defineRoutes("Agent", (route, { queries }) => {
 
 function unmetRequirement(
   queries: Queries,
-  { writes = false, max_age }: Static<typeof ReadinessQuery>,
+  { writes = false, max_age }: Static<NativeRoutes["GET /health/ready"]["querystring"]>,
 ): string | null {
   const maxMs = max_age === undefined ? Infinity : durationMs(max_age);
   if (maxMs === null) {

@@ -1,11 +1,9 @@
 import type { FastifyContextConfig, FastifyRequest } from "fastify";
-import { Type } from "typebox";
 
 import { callerOf } from "#agent/api/auth/caller-network-origin.ts";
 import { CHANGES_CLUSTER, CHANGES_REGISTRY } from "#agent/api/http/access-control.ts";
 import type { Principal, Queries } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
-import { LoginTokenList, LoginTokenRequest, NewLoginToken } from "#shared/contract/login-tokens.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import type { LoginToken } from "#shared/registry/records/login-token.ts";
@@ -19,11 +17,10 @@ const TTL_S_DEFAULT = 90 * 86_400;
 const CHANGE_OWN: FastifyContextConfig = { dialect: "native", gate: { ...CHANGES_REGISTRY, auth: "read" } };
 /** Syncs with a quorum first: the token may just have been created through another agent. */
 const REVOKE: FastifyContextConfig = { dialect: "native", gate: { ...CHANGES_CLUSTER, auth: "read" } };
-const Params = Type.Object({ id: Type.String({ maxLength: 64 }) });
 
 /** Routes for the tokens that scripts use to log in as a user. */
 export const loginTokenRoutes = defineRoutes("Access", (route, { commands, queries, clock }) => {
-  route("POST /login-tokens", CHANGE_OWN, { body: LoginTokenRequest, response: { 201: NewLoginToken } })
+  route("POST /login-tokens", CHANGE_OWN)
     .describe("createLoginToken", "Create a login token that lets a script authenticate as you")
     .about(
       "Authenticate this request with your password, not another token. The token has your role and becomes invalid when your password changes.",
@@ -42,7 +39,7 @@ export const loginTokenRoutes = defineRoutes("Access", (route, { commands, queri
       return { id: issued.id, token: issued.token, user, expires_at_ms: issued.expiresAt };
     });
 
-  route("GET /login-tokens", READ_CLUSTER, { response: { 200: LoginTokenList } })
+  route("GET /login-tokens", READ_CLUSTER)
     .describe("listLoginTokens", "List your valid login tokens; administrators see those of all users")
     .handle(async ({ principal }) => {
       const { loginTokens, users, at } = queries.registry;
@@ -66,7 +63,7 @@ export const loginTokenRoutes = defineRoutes("Access", (route, { commands, queri
       };
     });
 
-  route("DELETE /login-tokens/:id", REVOKE, { params: Params, response: { 204: Type.Null() } })
+  route("DELETE /login-tokens/:id", REVOKE)
     .describe("revokeLoginToken", "Revoke a login token")
     .handle(async (request, reply) => {
       const { id } = request.params;

@@ -1,8 +1,8 @@
-import { Type, type Static } from "typebox";
+import type { Static } from "typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
 import type { WorkloadLogQuery } from "#agent/ports/issues-and-diagnostics.ts";
-import { LogPiece, LogQuery } from "#shared/contract/issues-and-diagnostics.ts";
+import type { LogQuery } from "#shared/contract/issues-and-diagnostics.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { resolveInstance, assignedHostOf } from "#shared/registry/queries/instances.ts";
@@ -13,7 +13,6 @@ import { defineRoutes, READ_LOGS } from "./route-access.ts";
 import { findMember } from "./name-lookup.ts";
 
 const LINES_DEFAULT = 50;
-const Params = Type.Object({ name: Type.String({ minLength: 1, maxLength: 256 }) });
 
 type LogSource = {
   readonly kind: WorkloadLogQuery["kind"] | "agent";
@@ -23,7 +22,7 @@ type LogSource = {
 
 /** Serves database, instance and agent logs through any agent. Administrators only: logs may hold secrets. */
 export const logRoutes = defineRoutes("Diagnostics", (route, { queries, diagnostics, agentLogs }) => {
-  route("GET /logs/:name", READ_LOGS, { params: Params, querystring: LogQuery, response: { 200: LogPiece } })
+  route("GET /logs/:name", READ_LOGS)
     .describe("readLog", "Get the log of a database, an instance or an agent")
     .with({ pathParams: { name: "Name or UUID of a database, an instance or a host." } })
     .about(

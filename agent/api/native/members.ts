@@ -1,11 +1,9 @@
-import { Type } from "typebox";
-
 import type { IndexStamps } from "#agent/api/qualified-log-indexes.ts";
 import { described, Flag, NO_CONTENT } from "#agent/api/openapi/operation.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { entityTag } from "#agent/api/http/conditional-requests.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
-import { Member, MemberList, MemberPatch } from "#shared/contract/native-api.ts";
+import type { Member } from "#shared/contract/native-api.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { MemberRole } from "#shared/cluster/voters/roles.ts";
 import { groupOf } from "#shared/registry/queries/host-groups.ts";
@@ -17,15 +15,9 @@ import { requireGroup } from "./host-groups.ts";
 import { requireMember } from "./name-lookup.ts";
 import { currentMemberRoles } from "./member-roles.ts";
 import { hostViewOf } from "./host-and-cluster-views.ts";
-import { ForceQuery } from "#shared/contract/dry-run.ts";
-
-const Params = Type.Object({ name: Type.String({ minLength: 1, maxLength: 253 }) });
-
-/** `force` allows removing a member that is still alive. */
-const Removal = Type.Object({ force: Type.Optional(Type.Boolean()) });
 
 export const memberRoutes = defineRoutes("Hosts", (route, { commands, queries }, app) => {
-  route("GET /members", READ_MEMBERS, { response: { 200: MemberList } })
+  route("GET /members", READ_MEMBERS)
     .describe("listMembers", "List members with role and liveness")
     .handle(async () => {
       const roles = currentMemberRoles(queries);
@@ -34,12 +26,7 @@ export const memberRoutes = defineRoutes("Hosts", (route, { commands, queries },
     });
 
   /** `:name` is a member's name, peer id, UUID or uid. */
-  route("PATCH /members/:name", WRITE, {
-    params: Params,
-    querystring: ForceQuery,
-    body: MemberPatch,
-    response: { 200: Member },
-  })
+  route("PATCH /members/:name", WRITE)
     .describe("changeMember", "Assign a host to a host group; null removes it from its group")
     .handle(async (request) => {
       const { peer } = requireMember(queries, request.params.name);
@@ -51,7 +38,7 @@ export const memberRoutes = defineRoutes("Hosts", (route, { commands, queries },
     });
 
   /** Removes a host permanently; its identity can never rejoin. Accepts a name, peer id, UUID or uid. */
-  route("DELETE /members/:name", WRITE_CLUSTER, { params: Params, querystring: Removal })
+  route("DELETE /members/:name", WRITE_CLUSTER)
     .describe("removeMember", "Remove a host permanently", {
       ...NO_CONTENT,
       query: {

@@ -1,11 +1,10 @@
-import { MeshContact } from "#shared/contract/native-api.ts";
 import { MESH_PROTOCOL_VERSION } from "#shared/lib/version-constants.ts";
 
 import { OPEN, defineRoutes } from "./route-access.ts";
 
 /** Returns this agent's mesh identity. Public, since a joining host has only an API address and no login yet. */
 export const meshRoutes = defineRoutes("Agent", (route, { queries, incarnation }) => {
-  route("GET /mesh", OPEN, { response: { 200: MeshContact } })
+  route("GET /mesh", OPEN)
     .describe("getMeshContact", "Get this agent's identity and addresses on the mesh")
     .handle(async () => {
       // An agent that is still joining already has the cluster id, but cannot admit other hosts.

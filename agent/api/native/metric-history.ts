@@ -1,14 +1,9 @@
-import { Type } from "typebox";
-
-import { Curves, HostChanges, RoundTrips, Sizes } from "#shared/contract/dashboard.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
 import { READ_CLUSTER, defineRoutes } from "./route-access.ts";
 import { findMember } from "./name-lookup.ts";
 
-const Name = Type.String({ minLength: 1, maxLength: 253 });
-const params = Type.Object({ name: Name });
 const config = { ...READ_CLUSTER, routine: "probe" } as const;
 
 /** Serves the agents' in-memory metric history through any agent. */
@@ -20,26 +15,25 @@ export const metricHistoryRoutes = defineRoutes("Dashboard", (route, { queries, 
     return member.peer;
   };
 
-  route("GET /hosts/:name/curves", config, { params, response: { 200: Curves } })
+  route("GET /hosts/:name/curves", config)
     .describe(
       "getCurves",
       "Get a host's load, memory and disk usage per minute, for the last day or since its agent started",
     )
     .handle((request) => metricHistory.curves(peerOf(request.params.name)));
 
-  route("GET /hosts/:name/changes", config, { params, response: { 200: HostChanges } })
+  route("GET /hosts/:name/changes", config)
     .describe("listHostChanges", "List the changes to a host that this agent has observed")
     .handle(async (request) => metricHistory.changes(peerOf(request.params.name)));
 
-  route("GET /hosts/:name/round-trips", config, { params, response: { 200: RoundTrips } })
+  route("GET /hosts/:name/round-trips", config)
     .describe(
       "getRoundTrips",
       "Get round-trip times between a host and some of its peers; `rtt_ms[a][b]` is from `hosts[a]` to `hosts[b]`",
     )
     .handle((request) => metricHistory.roundTrips(peerOf(request.params.name)));
 
-  const sizes = { params: Type.Object({ id: Name }), response: { 200: Sizes } };
-  route("GET /elastic-clusters/:id/sizes", config, sizes)
+  route("GET /elastic-clusters/:id/sizes", config)
     .describe("listSizes", "Get the size history of a scaling group for the last day")
     .handle(async ({ params: { id } }) => {
       if (queries.registry.elasticClusters.has(id)) return metricHistory.sizes(id);

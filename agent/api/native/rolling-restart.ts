@@ -1,7 +1,5 @@
 import { writeContext } from "#agent/api/http/caller-context.ts";
 import { isDown, requireSettingsSupport } from "#agent/api/settings-changes.ts";
-import { StartedJob } from "#shared/contract/databases.ts";
-import { RollingRestart } from "#shared/contract/settings.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { rollingRestartJob } from "#shared/jobs/rolling-restart.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
@@ -11,7 +9,7 @@ import { requireMember } from "./name-lookup.ts";
 import { defineRoutes, WRITE } from "./route-access.ts";
 
 export const restartRoutes = defineRoutes("Settings", (route, { queries, jobs }) => {
-  route("POST /restart", WRITE, { body: RollingRestart, response: { 202: StartedJob } })
+  route("POST /restart", WRITE)
     .describe("restartAgents", "Restart agents one at a time, to apply the settings that need it")
     .about(JOB_NOTE)
     .handle(async (request, reply) => {

@@ -1,12 +1,37 @@
-import type { FastifyContextConfig } from "fastify";
+import type { FastifyContextConfig, FastifyInstance } from "fastify";
 
 import { CHANGES_CLUSTER, CHANGES_REGISTRY, READS_REGISTRY } from "#agent/api/http/access-control.ts";
-import { routePlugin } from "#agent/api/http/declare-route.ts";
+import {
+  routesIn,
+  type RouteBuilder,
+  type RouteConfig,
+  type RouteHandler,
+} from "#agent/api/http/declare-route.ts";
 import type { Jobs } from "#agent/api/ports.ts";
+import { NATIVE_ROUTES, type NativeEndpoint, type NativeRoutes } from "#shared/contract/native-routes.ts";
 
 import type { NativeDeps } from "./index.ts";
 
-export const defineRoutes = routePlugin<NativeDeps & { readonly jobs: Jobs }>;
+type RouteDeps = NativeDeps & { readonly jobs: Jobs };
+
+/** Begins the declaration of a route of `NATIVE_ROUTES`, which has its schemas. `config` has the access rule. */
+type DeclareNativeRoute = <E extends NativeEndpoint>(
+  endpoint: E,
+  config: RouteConfig,
+) => RouteBuilder<RouteHandler<E, NativeRoutes[E]>>;
+
+export function nativeRoutesIn(app: FastifyInstance, chapter: string): DeclareNativeRoute {
+  const route = routesIn(app, chapter);
+  return (endpoint, config) => route(endpoint, config, NATIVE_ROUTES[endpoint]);
+}
+
+/** Creates a plugin whose routes belong to one chapter of the OpenAPI document. */
+export function defineRoutes(
+  chapter: string,
+  declare: (route: DeclareNativeRoute, deps: RouteDeps, app: FastifyInstance) => void,
+) {
+  return async (app: FastifyInstance, deps: RouteDeps) => declare(nativeRoutesIn(app, chapter), deps, app);
+}
 
 /** Access rule for routes that are always public: health probes and joining hosts have no credentials. */
 export const OPEN: FastifyContextConfig = {

@@ -4,17 +4,7 @@ import type { FastifyContextConfig, FastifyReply, FastifyRequest } from "fastify
 
 import { writeContext } from "#agent/api/http/caller-context.ts";
 import type { Queries } from "#agent/api/ports.ts";
-import { ForceQuery } from "#shared/contract/dry-run.ts";
-import { AppliedManifest } from "#shared/contract/manifest.ts";
-import {
-  NewScalingGroup,
-  ResizeRequest,
-  ScalingGroupSpec,
-  ScalingGroupDetail,
-  ScalingGroupJob,
-  ScalingGroupList,
-  type ScalingGroupSummary,
-} from "#shared/contract/scaling-groups.ts";
+import type { ScalingGroupDetail, ScalingGroupSummary } from "#shared/contract/scaling-groups.ts";
 import { clusterSubject, orderJobSpec, type ElasticOrder } from "#shared/elastic/action-job-specs.ts";
 import { balancerAddressesOf } from "#shared/elastic/balancer-backends.ts";
 import { profilesColocatedWith } from "#shared/elastic/colocation.ts";
@@ -72,9 +62,8 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
     reply.code(202);
     return { job, id: group.id, action };
   };
-  const started = { response: { 202: ScalingGroupJob } };
 
-  route("GET /elastic-clusters", READ_GROUPS, { response: { 200: ScalingGroupList } })
+  route("GET /elastic-clusters", READ_GROUPS)
     .describe("listScalingGroups", "List scaling groups")
     .handle(async () => {
       const { elasticClusters, elasticNodes } = queries.registry;
@@ -86,11 +75,11 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
       };
     });
 
-  route("GET /elastic-clusters/:id", READ_GROUPS, { response: { 200: ScalingGroupDetail } })
+  route("GET /elastic-clusters/:id", READ_GROUPS)
     .describe("getScalingGroup", "Get a scaling group with its instances", GROUP_PATH)
     .handle(async ({ params }) => toDetail(queries, requireGroup(queries, params.id)));
 
-  route("POST /elastic-clusters", WRITE, { ...started, body: NewScalingGroup })
+  route("POST /elastic-clusters", WRITE)
     .describe("createScalingGroup", "Create a scaling group, with the fields of a manifest")
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
@@ -106,11 +95,7 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
       return submit(request, reply, { id, name, timeoutS: group.timeout_s }, { what: "fill" }, creation);
     });
 
-  route("PATCH /elastic-clusters/:id", WRITE, {
-    querystring: ForceQuery,
-    body: ScalingGroupSpec,
-    response: { 200: AppliedManifest },
-  })
+  route("PATCH /elastic-clusters/:id", WRITE)
     .describe(
       "changeScalingGroup",
       "Replace the given fields of a scaling group, as a manifest would",
@@ -125,7 +110,7 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
       });
     });
 
-  route("POST /elastic-clusters/:id/rollback", WRITE, { ...started, querystring: ForceQuery })
+  route("POST /elastic-clusters/:id/rollback", WRITE)
     .describe("rollBackScalingGroup", "Undo the last update, or an unfinished one", GROUP_PATH)
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
@@ -155,7 +140,7 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
       );
     });
 
-  route("POST /elastic-clusters/:id/resize", OPERATE, { ...started, body: ResizeRequest })
+  route("POST /elastic-clusters/:id/resize", OPERATE)
     .describe("resizeScalingGroup", "Change the number of instances", GROUP_PATH)
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
@@ -166,7 +151,7 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
       return submit(request, reply, group, { what: "resize", wish: resize });
     });
 
-  route("POST /elastic-clusters/:id/recover", OPERATE, started)
+  route("POST /elastic-clusters/:id/recover", OPERATE)
     .describe("recoverScalingGroup", "Replace failed instances and create missing ones", GROUP_PATH)
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
@@ -174,7 +159,7 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
       return submit(request, reply, requireGroup(queries, request.params.id), order);
     });
 
-  route("DELETE /elastic-clusters/:id", WRITE, started)
+  route("DELETE /elastic-clusters/:id", WRITE)
     .describe("deleteScalingGroup", "Delete a scaling group with its instances and their disks", GROUP_PATH)
     .about(`Its other jobs are canceled. ${JOB_NOTE}`)
     .handle(async (request, reply) => {

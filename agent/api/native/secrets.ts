@@ -1,11 +1,10 @@
 import type { FastifyContextConfig } from "fastify";
-import { Type } from "typebox";
 
 import { writeContext } from "#agent/api/http/caller-context.ts";
-import { Secret, SecretList, SecretValue } from "#shared/contract/images-and-secrets.ts";
+import type { Secret } from "#shared/contract/images-and-secrets.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
-import { SECRET_BYTES_MAX, SecretName } from "#shared/model/instance-environment.ts";
+import { SECRET_BYTES_MAX } from "#shared/model/instance-environment.ts";
 import { usersOfSecrets } from "#shared/registry/queries/workload-references.ts";
 import { secretContext, SECRETS_SINCE } from "#shared/registry/records/secret.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
@@ -17,7 +16,6 @@ const READ_SECRETS: FastifyContextConfig = {
   ...READ_CLUSTER,
   shows: { topics: ["secrets", "instances", "elasticClusters"], target: () => SECRETS },
 };
-const Params = Type.Object({ name: SecretName });
 const SECRET_PATH = { pathParams: { name: "Name of a secret." } };
 
 /** Routes for secrets. No route returns a value: only an instance gets one. */
@@ -35,14 +33,14 @@ export const secretRoutes = defineRoutes("Images and secrets", (route, { command
       }));
   };
 
-  route("GET /secrets", READ_SECRETS, { response: { 200: SecretList } })
+  route("GET /secrets", READ_SECRETS)
     .describe("listSecrets", "List secrets, without their values")
     .handle(async () => {
       requireSupport();
       return { secrets: list() };
     });
 
-  route("PUT /secrets/:name", WRITE, { params: Params, body: SecretValue, response: { 200: Secret } })
+  route("PUT /secrets/:name", WRITE)
     .describe("setSecret", "Create or replace a secret", SECRET_PATH)
     .about("A running instance keeps the former value until it restarts.")
     .handle(async (request) => {
@@ -61,7 +59,7 @@ export const secretRoutes = defineRoutes("Images and secrets", (route, { command
       return stored;
     });
 
-  route("DELETE /secrets/:name", WRITE, { params: Params, response: { 204: Type.Null() } })
+  route("DELETE /secrets/:name", WRITE)
     .describe("removeSecret", "Remove a secret that nothing uses", SECRET_PATH)
     .handle(async (request, reply) => {
       requireSupport();

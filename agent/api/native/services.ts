@@ -7,15 +7,11 @@ import { entityTag } from "#agent/api/http/conditional-requests.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { LocalServices } from "#agent/ports/services.ts";
-import {
+import type {
   LocalService,
-  LocalServiceList,
   ServiceCluster,
-  ServiceClusterList,
   ServiceClusterPatch,
-  ServiceHeartbeat,
-  ServiceList,
-  type Service,
+  Service,
 } from "#shared/contract/services.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { ServiceReport } from "#shared/model/service-reports.ts";
@@ -38,21 +34,17 @@ interface Deps {
   readonly clock: Clock;
 }
 
-const ClusterParams = Type.Object({ id: Type.Integer({ minimum: 0 }) });
-const LocalParams = Type.Object({ name: Type.String({ minLength: 1, maxLength: 63 }) });
-const ServiceDefinition = Type.Record(Type.String(), Type.Unknown());
-
 const SERVICE_PATH = { pathParams: { name: "Name of a service on this host." } };
 
 /** Routes for all hosts' services, service clusters, and the services that this host monitors. */
 export const serviceRoutes = defineRoutes("Services", (route, deps, app) => {
   const { commands, queries, services, clock } = deps;
 
-  route("GET /services", READ_SERVICES, { response: { 200: ServiceList } })
+  route("GET /services", READ_SERVICES)
     .describe("listServices", "List the services of all hosts")
     .handle(async () => ({ services: allServices(deps) }));
 
-  route("GET /service-clusters", READ_SERVICES, { response: { 200: ServiceClusterList } })
+  route("GET /service-clusters", READ_SERVICES)
     .describe("listServiceClusters", "List service groups")
     .handle(async () => ({
       clusters: serviceClusters(queries.registry, queries.membership, clock.now()).map((cluster) =>
@@ -60,8 +52,7 @@ export const serviceRoutes = defineRoutes("Services", (route, deps, app) => {
       ),
     }));
 
-  const change = { params: ClusterParams, body: ServiceClusterPatch, response: { 200: ServiceCluster } };
-  route("PATCH /service-clusters/:id", OPERATE, change)
+  route("PATCH /service-clusters/:id", OPERATE)
     .describe("changeServiceCluster", "Disable or enable a service group")
     .handle(async (request) => {
       const { id } = request.params;
@@ -74,12 +65,11 @@ export const serviceRoutes = defineRoutes("Services", (route, deps, app) => {
       return toCluster(queries, app.history, changed);
     });
 
-  route("GET /local/services", ON_SOCKET, { response: { 200: LocalServiceList } })
+  route("GET /local/services", ON_SOCKET)
     .describe("listLocalServices", "List the services that this host monitors")
     .handle(async () => ({ services: services.reports().map(toLocal) }));
 
-  const register = { params: LocalParams, body: ServiceDefinition, response: { 200: LocalService } };
-  route("PUT /local/services/:name", ON_SOCKET, register)
+  route("PUT /local/services/:name", ON_SOCKET)
     .describe("registerService", "Register a service for this host to monitor", {
       ...SERVICE_PATH,
       body: partial({
@@ -93,14 +83,13 @@ export const serviceRoutes = defineRoutes("Services", (route, deps, app) => {
     .about("The body has the same format as an entry of the `services` setting.")
     .handle(async ({ params, body }) => toLocal(await services.register(params.name, body)));
 
-  const beat = { params: LocalParams, body: ServiceHeartbeat, response: { 200: LocalService } };
-  route("PUT /local/services/:name/heartbeat", ON_SOCKET, beat)
+  route("PUT /local/services/:name/heartbeat", ON_SOCKET)
     .describe("sendHeartbeat", "Report the health of a service; an empty body means healthy", SERVICE_PATH)
     .handle(async ({ params, body }) =>
       toLocal(services.heartbeat(params.name, { state: body?.state ?? "pass", output: body?.output ?? "" })),
     );
 
-  route("DELETE /local/services/:name", ON_SOCKET, { params: LocalParams, response: { 204: Type.Null() } })
+  route("DELETE /local/services/:name", ON_SOCKET)
     .describe("unregisterService", "Stop monitoring a registered service", SERVICE_PATH)
     .handle(async ({ params }, reply) => {
       await services.deregister(params.name);

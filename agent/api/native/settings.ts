@@ -1,17 +1,8 @@
 import type { FastifyContextConfig } from "fastify";
-import { Type } from "typebox";
 
 import { writeContext } from "#agent/api/http/caller-context.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { changeSettings, describeHosts, requireSettingsSupport } from "#agent/api/settings-changes.ts";
-import {
-  HostSettingsList,
-  SettingsChange,
-  SettingsHistory,
-  SettingsOutcome,
-  SettingsRollback,
-  StoredSettings,
-} from "#shared/contract/settings.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import { allGroups } from "#shared/registry/queries/host-groups.ts";
@@ -24,7 +15,6 @@ import {
   rollbackChanges,
   settingsHistory,
 } from "#shared/registry/queries/settings.ts";
-import { ForceQuery } from "#shared/contract/dry-run.ts";
 
 import { requireGroup } from "./host-groups.ts";
 import { requireMember } from "./name-lookup.ts";
@@ -35,18 +25,12 @@ const READ_STORED: FastifyContextConfig = {
   ...READ_CLUSTER,
   shows: { topics: ["settings", "groups", "members"], target: () => STORED },
 };
-const HostsQuery = Type.Object({
-  host: Type.Optional(
-    Type.String({ maxLength: 253, description: "The host to show. Default: this agent's." }),
-  ),
-  all: Type.Optional(Type.Boolean({ description: "Show all hosts." })),
-});
 
 /** Routes for the agent settings in the registry, and for the values that result on each host. */
 export const settingsRoutes = defineRoutes("Settings", (route, deps) => {
   const { queries } = deps;
 
-  route("GET /settings", READ_STORED, { response: { 200: StoredSettings } })
+  route("GET /settings", READ_STORED)
     .describe("listSettings", "List the agent settings in the registry")
     .handle(async () => {
       const { registry } = queries;
@@ -59,11 +43,7 @@ export const settingsRoutes = defineRoutes("Settings", (route, deps) => {
       return { revision: settingsHistory(registry)[0]?.revision ?? 0, settings };
     });
 
-  route("PATCH /settings", WRITE, {
-    querystring: ForceQuery,
-    body: SettingsChange,
-    response: { 200: SettingsOutcome },
-  })
+  route("PATCH /settings", WRITE)
     .describe("changeSettings", "Set or unset agent settings for the cluster, a host group or a host")
     .about(
       "Every host in the scope validates the change before it is committed. The response follows once they have applied it.",
@@ -75,10 +55,7 @@ export const settingsRoutes = defineRoutes("Settings", (route, deps) => {
       return changeSettings(deps, changes, { ...writeContext(request, STORED), skipsUnreachable });
     });
 
-  route("GET /settings/effective", DIAGNOSTICS, {
-    querystring: HostsQuery,
-    response: { 200: HostSettingsList },
-  })
+  route("GET /settings/effective", DIAGNOSTICS)
     .describe("getEffectiveSettings", "Get the value and origin of every setting on a host")
     .handle(async ({ query: { host, all = false } }) => {
       if (queries.registry.cluster === null || (host === undefined && !all))
@@ -90,7 +67,7 @@ export const settingsRoutes = defineRoutes("Settings", (route, deps) => {
       );
     });
 
-  route("GET /settings/history", READ_STORED, { response: { 200: SettingsHistory } })
+  route("GET /settings/history", READ_STORED)
     .describe("listSettingsRevisions", "List the latest changes of settings, newest first")
     .handle(async () => ({
       revisions: settingsHistory(queries.registry).map(({ revision, at, by, changes }) => ({
@@ -104,11 +81,7 @@ export const settingsRoutes = defineRoutes("Settings", (route, deps) => {
       })),
     }));
 
-  route("POST /settings/rollback", WRITE, {
-    querystring: ForceQuery,
-    body: SettingsRollback,
-    response: { 200: SettingsOutcome },
-  })
+  route("POST /settings/rollback", WRITE)
     .describe("rollBackSettings", "Restore the settings of an earlier revision, as a new revision")
     .about("Revision 0 has no settings. The change is validated like any other.")
     .handle(async (request) => {

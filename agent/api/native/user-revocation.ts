@@ -1,16 +1,9 @@
 import type { FastifyContextConfig } from "fastify";
-import { Type } from "typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
 import { passwordRule } from "#shared/cluster/bootstrap/validate-credential-format.ts";
-import {
-  Deeds,
-  UserArtifactsQuery,
-  Revocation,
-  Revoked,
-  type UserArtifact,
-} from "#shared/contract/user-revocation.ts";
+import type { UserArtifact } from "#shared/contract/user-revocation.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { epochMs, type EpochMs } from "#shared/lib/time.ts";
 import { objectsCreatedBy } from "#shared/registry/queries/objects-created-by-user.ts";
@@ -24,7 +17,6 @@ const ADMIN_READ: FastifyContextConfig = {
   dialect: "native",
   gate: { before: "member", auth: "write", needs: "nothing" },
 };
-const Params = Type.Object({ name: Type.String({ minLength: 1, maxLength: 256 }) });
 
 const USER_PATH = { pathParams: { name: "Name of a user." } };
 
@@ -40,8 +32,7 @@ export const revocationRoutes = defineRoutes("Access", (route, { commands, queri
     return { user, name, activity };
   };
 
-  const listRoute = { params: Params, querystring: UserArtifactsQuery, response: { 200: Deeds } };
-  route("GET /users/:name/made", ADMIN_READ, listRoute)
+  route("GET /users/:name/made", ADMIN_READ)
     .describe(
       "listMadeByUser",
       "List what was created since a given time by a user or by anyone that user granted access",
@@ -52,7 +43,7 @@ export const revocationRoutes = defineRoutes("Access", (route, { commands, queri
       return { user: name, role: user?.role ?? null, made: activity };
     });
 
-  route("POST /users/:name/revoke", WRITE, { params: Params, body: Revocation, response: { 200: Revoked } })
+  route("POST /users/:name/revoke", WRITE)
     .describe(
       "revokeUser",
       "Revoke what was created with a stolen password, and set a new password",

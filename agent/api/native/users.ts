@@ -1,9 +1,6 @@
 import type { FastifyContextConfig } from "fastify";
-import { Type } from "typebox";
 
 import { changeUser, createUser, deleteUser, requireUser, toUserView } from "#agent/api/http/user-changes.ts";
-import { ForceQuery } from "#shared/contract/dry-run.ts";
-import { NewUser, User, UserChange, UserList } from "#shared/contract/users.ts";
 import { usersByUid } from "#shared/registry/queries/users.ts";
 
 import { defineRoutes, READ_CLUSTER, WRITE } from "./route-access.ts";
@@ -14,11 +11,11 @@ const USER_PATH = { pathParams: { name: "Name or uid of a user." } };
 export const userRoutes = defineRoutes("Access", (route, deps) => {
   const { queries } = deps;
 
-  route("GET /users", READ_USERS, { response: { 200: UserList } })
+  route("GET /users", READ_USERS)
     .describe("listUsers", "List users")
     .handle(async () => ({ users: usersByUid(queries.registry).map(toUserView) }));
 
-  route("POST /users", WRITE, { body: NewUser, response: { 201: User } })
+  route("POST /users", WRITE)
     .describe("createUser", "Create a user, by default a viewer")
     .handle(async (request, reply) => {
       const created = await createUser(deps, request, { ...request.body, nameField: "name" });
@@ -26,13 +23,13 @@ export const userRoutes = defineRoutes("Access", (route, deps) => {
       return toUserView(created);
     });
 
-  route("PATCH /users/:name", WRITE, { querystring: ForceQuery, body: UserChange, response: { 200: User } })
+  route("PATCH /users/:name", WRITE)
     .describe("changeUser", "Change a user's role or password", USER_PATH)
     .handle(async (request) =>
       toUserView(await changeUser(deps, request, requireUser(queries, request.params.name), request.body)),
     );
 
-  route("DELETE /users/:name", WRITE, { querystring: ForceQuery, response: { 204: Type.Null() } })
+  route("DELETE /users/:name", WRITE)
     .describe("deleteUser", "Delete a user", USER_PATH)
     .handle(async (request, reply) => {
       await deleteUser(deps, request, requireUser(queries, request.params.name));

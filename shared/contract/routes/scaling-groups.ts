@@ -1,0 +1,28 @@
+import { ForceQuery } from "#shared/contract/dry-run.ts";
+import { AppliedManifest } from "#shared/contract/manifest.ts";
+import {
+  NewScalingGroup,
+  ResizeRequest,
+  ScalingGroupDetail,
+  ScalingGroupJob,
+  ScalingGroupList,
+  ScalingGroupSpec,
+} from "#shared/contract/scaling-groups.ts";
+
+const started = { response: { 202: ScalingGroupJob } };
+
+/** The native routes for scaling groups. */
+export const SCALING_GROUP_ROUTES = {
+  "GET /elastic-clusters": { response: { 200: ScalingGroupList } },
+  "GET /elastic-clusters/:id": { response: { 200: ScalingGroupDetail } },
+  "POST /elastic-clusters": { ...started, body: NewScalingGroup },
+  "PATCH /elastic-clusters/:id": {
+    querystring: ForceQuery,
+    body: ScalingGroupSpec,
+    response: { 200: AppliedManifest },
+  },
+  "POST /elastic-clusters/:id/rollback": { ...started, querystring: ForceQuery },
+  "POST /elastic-clusters/:id/resize": { ...started, body: ResizeRequest },
+  "POST /elastic-clusters/:id/recover": started,
+  "DELETE /elastic-clusters/:id": started,
+};
