@@ -1,16 +1,14 @@
-import { callAndParse, parserOf, type Target } from "./api-client.ts";
+import { callApi, type Target } from "./api-client.ts";
 import { keyValueTable } from "./format-table.ts";
 import type { OverdueBackupSet } from "#shared/contract/databases.ts";
 import type { HostRow } from "#shared/contract/issues-and-diagnostics.ts";
-import { AgentStatus } from "#shared/contract/native-api.ts";
+import type { AgentStatus } from "#shared/contract/native-api.ts";
 import { formatDuration } from "#shared/lib/human-readable-format.ts";
 
 import { formatOverdueBackup, listDatabases } from "./database-list-and-backups.ts";
 
-const PATH = "/muster/v1/status";
-
 export function readStatus(target: Target): Promise<AgentStatus> {
-  return callAndParse(target, "GET", PATH, parserOf(AgentStatus));
+  return callApi(target, "GET /status");
 }
 
 export async function readStatusWithOverdueBackups(

@@ -57,6 +57,19 @@ export class CliError extends Error {
 /** The command's `--timeout` has expired. */
 export class CommandTimeoutError extends CliError {}
 
+/** The agent responded, but with an error or in an unexpected format. */
+export class ResponseError extends CliError {
+  readonly status: number;
+  /** The error in the native API's format, or null if the body is anything else. */
+  readonly refusal: NativeError["error"] | null;
+
+  constructor(message: string, { status, json }: ApiResponse) {
+    super(message);
+    this.status = status;
+    this.refusal = validOrNull(NativeError, json)?.error ?? null;
+  }
+}
+
 interface CallOptions {
   readonly timeoutMs?: number;
   readonly ifMatch?: string;
@@ -177,17 +190,12 @@ export async function sendRequest<E extends NativeEndpoint>(
 ): Promise<ResponseOf<E>> {
   const { endpoint, method, path, body } = sent;
   const response = await call(target, method, path, body, options);
-  if (!isSuccess(response)) throw responseError(target, method, path, response);
+  if (response.status < 200 || response.status >= 300) throw responseError(target, method, path, response);
   const { response: byStatus = {} }: RouteSchemas = NATIVE_ROUTES[endpoint];
   const [schema] = Object.values(byStatus);
-  if (schema !== undefined && !matches(schema, response.json)) throw unexpectedFormat(target, path);
+  if (schema !== undefined && !matches(schema, response.json))
+    throw new ResponseError(`${target.url}${path} returned a response in an unexpected format`, response);
   return response.json as ResponseOf<E>;
-}
-
-const isSuccess = ({ status }: ApiResponse): boolean => status >= 200 && status < 300;
-
-function unexpectedFormat({ url }: Target, path: string): CliError {
-  return new CliError(`${url}${path} returned a response in an unexpected format`);
 }
 
 /** Returns a parser that accepts a response body if it matches the schema. */
@@ -195,53 +203,32 @@ export function parserOf<T extends Parameters<typeof validOrNull>[0]>(schema: T)
   return (body: unknown) => validOrNull(schema, body);
 }
 
-/** Calls the API. Rejects with `CliError` unless the response is 2xx and `read` accepts its body. */
-export async function callAndParse<T>(
-  target: Target,
-  method: Method,
-  path: string,
-  read: (body: unknown) => T | null,
-  body?: unknown,
-): Promise<T> {
-  const found = read(await callOrThrow(target, method, path, body));
-  if (found === null) throw unexpectedFormat(target, path);
-  return found;
-}
-
-/** Returns the body of a 2xx response (null if empty), or rejects with the agent's message as a `CliError`. */
-export async function callOrThrow(
-  target: Target,
-  method: Method,
-  path: string,
-  body?: unknown,
-): Promise<unknown> {
-  const response = await call(target, method, path, body);
-  if (isSuccess(response)) return response.json;
-  throw responseError(target, method, path, response);
-}
-
 export function responseError(
+  target: Target,
+  method: Method,
+  path: string,
+  response: ApiResponse,
+): ResponseError {
+  return new ResponseError(explainResponse(target, method, path, response), response);
+}
+
+function explainResponse(
   { url, credentials }: Target,
   method: Method,
   path: string,
   { status, json, text }: ApiResponse,
-): CliError {
-  if (status === 401) {
-    return new CliError(
-      credentials === null
-        ? `${url} requires credentials; specify --user and --password-file`
-        : `${url} does not accept these credentials`,
-    );
-  }
+): string {
+  if (status === 401)
+    return credentials === null
+      ? `${url} requires credentials; specify --user and --password-file`
+      : `${url} does not accept these credentials`;
   const message =
     validOrNull(NativeError, json)?.error.message ?? validOrNull(BootstrapErrorBody, json)?.description;
   if (status === 404 && message === `${path.split("?", 1)[0]} does not exist`)
-    return new CliError(`${message}; the agent at ${url} may be too old for this command`);
+    return `${message}; the agent at ${url} may be too old for this command`;
   // The CLI sends the older field names, which all agent versions know, but the user typed the current ones.
   const renamed = message?.replace(/^copies: /, "replicas: ").replace(/^promise: /, "durability: ");
-  return new CliError(
-    renamed ?? `${url} returned HTTP ${status} for ${method} ${path}: ${text.slice(0, 500)}`,
-  );
+  return renamed ?? `${url} returned HTTP ${status} for ${method} ${path}: ${text.slice(0, 500)}`;
 }
 
 function isWebAddress(url: string): boolean {

@@ -6,27 +6,20 @@ import type { Command } from "commander";
 import { parsePath } from "#shared/contract/check-document.ts";
 import { needsConfirmation } from "#shared/contract/dry-run.ts";
 import { IMAGE_FILE_FIELDS } from "#shared/contract/images-and-secrets.ts";
-import {
-  AppliedManifest,
-  ExportedManifest,
-  ManifestDiff,
-  type Manifest,
-  type ManifestChange,
-} from "#shared/contract/manifest.ts";
-import { NativeError } from "#shared/contract/native-api.ts";
-import { validOrNull } from "#shared/contract/schema-validation.ts";
+import type { ManifestDiff, Manifest, ManifestChange } from "#shared/contract/manifest.ts";
+import { forcedIf, nativeRequest, type NativeRequest } from "#shared/contract/native-request.ts";
+import type { NativeEndpoint } from "#shared/contract/native-routes.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { call, callAndParse, CliError, parserOf, responseError, type Target } from "./api-client.ts";
-import { clusterHeading, confirm, DryRunExit, forcedPathIf, mayPrompt } from "./confirm-data-loss.ts";
+import { callApi, CliError, ResponseError, sendRequest, type Target } from "./api-client.ts";
+import { clusterHeading, confirm, DryRunExit, mayPrompt } from "./confirm-data-loss.ts";
 import { clientCommand, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
 import { downloadImageFile, LocalImageFiles } from "./image-files.ts";
 import { waitForJobSuccess } from "./jobs.ts";
 import type { MergedManifest } from "./manifest-merge.ts";
 import { printError, printLine } from "./terminal-output.ts";
 
-const PATH = "/muster/v1/manifest";
 /** Planning thousands of objects yields to the agent's other work. */
 const PLAN_TIMEOUT_MS = 300_000;
 const VALUE_CHARS_MAX = 100;
@@ -73,17 +66,14 @@ async function apply(options: ApplyOptions): Promise<void> {
     skip_unreachable: options.skipUnreachable,
   };
   const target = await targetOf(options);
-  const send = async <T>(path: string, parse: (json: unknown) => T | null): Promise<T> => {
-    const response = await call(target, "POST", path, body, { timeoutMs: PLAN_TIMEOUT_MS });
-    const parsed = response.status === 200 ? parse(response.json) : null;
-    if (parsed !== null) return parsed;
-    const { field, rule } = validOrNull(NativeError, response.json)?.error.facts ?? {};
-    if (typeof field !== "string" || typeof rule !== "string")
-      throw responseError(target, "POST", path, response);
-    throw new CliError(source.locate({ path: parsePath(field), rule }));
-  };
+  const send = <E extends NativeEndpoint>(request: NativeRequest<E>) =>
+    sendRequest(target, request, { timeoutMs: PLAN_TIMEOUT_MS }).catch((error: unknown) => {
+      const { field, rule } = (error instanceof ResponseError && error.refusal?.facts) || {};
+      if (typeof field !== "string" || typeof rule !== "string") throw error;
+      throw new CliError(source.locate({ path: parsePath(field), rule }));
+    });
 
-  const diff = await send(`${PATH}/diff`, parserOf(ManifestDiff));
+  const diff = await send(nativeRequest("POST /manifest/diff", { body }));
   const isPreview = options.dryRun === true && diff.changes.length > 0;
   // The message of a dry run lists the losses itself.
   const text = formatDiff(isPreview ? { ...diff, losses: [] } : diff);
@@ -101,8 +91,7 @@ async function apply(options: ApplyOptions): Promise<void> {
     throw new CliError("these changes would lose data; to accept that, repeat with --force");
   await files.upload(target, diff.missing_files);
   const applied = await send(
-    forcedPathIf(asks || options.force === true, `${PATH}/apply`),
-    parserOf(AppliedManifest),
+    forcedIf(asks || options.force === true, nativeRequest("POST /manifest/apply", { body })),
   );
   if (applied.job !== null) await waitForJobSuccess(target, applied.job);
   const { length } = applied.changes;
@@ -144,8 +133,9 @@ function formatChange({ action, kind, name, fields }: ManifestChange): readonly 
 
 async function exportCluster(options: ExportOptions): Promise<void> {
   const target = await targetOf(options);
-  const path = `${PATH}?with_origin=true${options.withSecrets ? "&with_secrets=true" : ""}`;
-  const { manifest, notes } = await callAndParse(target, "GET", path, parserOf(ExportedManifest));
+  const { manifest, notes } = await callApi(target, "GET /manifest", {
+    query: { with_origin: true, with_secrets: options.withSecrets },
+  });
   const stored = Object.values((manifest as Manifest).images ?? {})
     .flatMap((image) => IMAGE_FILE_FIELDS.map((field) => image[field]))
     .flatMap((file) => (typeof file === "object" && file.url === undefined ? [file] : []));

@@ -1,8 +1,8 @@
 import { InvalidArgumentError, type Command } from "commander";
 
-import { AuditList, type AuditEntry } from "#shared/contract/audit.ts";
+import type { AuditEntry } from "#shared/contract/audit.ts";
 
-import { callAndParse, parserOf } from "./api-client.ts";
+import { callApi } from "./api-client.ts";
 import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 import { table, formatTime } from "./format-table.ts";
 import { parsePastTime } from "./revoke-user.ts";
@@ -24,12 +24,9 @@ export function auditCommand(program: Command): void {
     )
     .option("--limit <count>", "number of most recent entries to show (default: 100)", parseCount)
     .action(async (about: string | undefined, options: Options) => {
-      const filters = { about, user: options.by, since_ms: options.since, limit: options.limit };
-      const params = Object.entries(filters).flatMap(([key, value]): [string, string][] =>
-        value === undefined ? [] : [[key, String(value)]],
-      );
-      const path = `/muster/v1/audit?${new URLSearchParams(params).toString()}`;
-      const { entries } = await callAndParse(await targetOf(options), "GET", path, parserOf(AuditList));
+      const { entries } = await callApi(await targetOf(options), "GET /audit", {
+        query: { about, user: options.by, since_ms: options.since, limit: options.limit },
+      });
       print(options, entries, () => auditTable(entries));
     });
 }

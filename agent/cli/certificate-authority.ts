@@ -2,10 +2,9 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import type { Command } from "commander";
 
-import { Authority } from "#shared/contract/certificate-authority.ts";
-import type { Method } from "#shared/contract/native-request.ts";
+import { nativeRequest, type NativeRequest } from "#shared/contract/native-request.ts";
 
-import { callAndParse, CliError, parserOf, type Target } from "./api-client.ts";
+import { callApi, CliError, sendRequest, type Target } from "./api-client.ts";
 import {
   print,
   targetOf,
@@ -28,11 +27,9 @@ export function authorityCommands(program: Command): void {
     .description("manage the CA that issues the agents' TLS certificates");
   const change = async (
     options: ConnectionOptions,
-    method: Method,
-    body: object,
+    request: NativeRequest<"PUT /authority" | "PATCH /authority">,
     message: string,
-  ): Promise<void> =>
-    print(options, await requestAuthority(await targetOf(options), method, body), () => message);
+  ): Promise<void> => print(options, await sendRequest(await targetOf(options), request), () => message);
 
   defaultCommand(authority, "show", "print the CA certificate for clients to trust").action(
     async (options: ConnectionOptions) => {
@@ -45,7 +42,9 @@ export function authorityCommands(program: Command): void {
     authority,
     "renew",
     "replace the CA with a newly generated one, which clients must then trust",
-  ).action((options: ConnectionOptions) => change(options, "PUT", {}, REPLACED_MESSAGE));
+  ).action((options: ConnectionOptions) =>
+    change(options, nativeRequest("PUT /authority", { body: {} }), REPLACED_MESSAGE),
+  );
 
   clientCommand(authority, "set", "replace the CA with your own")
     .argument("<certificate>", "PEM file with the CA certificate and its chain")
@@ -53,7 +52,11 @@ export function authorityCommands(program: Command): void {
     .action(async (certificateFile: string, keyFile: string, options: ConnectionOptions) => {
       const certificate = await readText(certificateFile, FILE_BYTES_MAX);
       const key = await readText(keyFile, FILE_BYTES_MAX);
-      await change(options, "PUT", { certificate, key }, REPLACED_MESSAGE);
+      await change(
+        options,
+        nativeRequest("PUT /authority", { body: { certificate, key } }),
+        REPLACED_MESSAGE,
+      );
     });
 
   clientCommand(
@@ -63,8 +66,7 @@ export function authorityCommands(program: Command): void {
   ).action((options: ConnectionOptions) =>
     change(
       options,
-      "PATCH",
-      { for_all: true },
+      nativeRequest("PATCH /authority", { body: { for_all: true } }),
       "the CA now issues certificates to all hosts, except those where you installed your own",
     ),
   );
@@ -73,7 +75,7 @@ export function authorityCommands(program: Command): void {
 async function waitForAuthority(target: Target) {
   const deadlineMs = performance.now() + CA_WAIT_MS_MAX;
   for (;;) {
-    const found = await requestAuthority(target, "GET");
+    const found = await callApi(target, "GET /authority");
     if (found.certificate !== null) return found;
     if (performance.now() > deadlineMs)
       throw new CliError(
@@ -81,8 +83,4 @@ async function waitForAuthority(target: Target) {
       );
     await sleep(POLL_INTERVAL_MS);
   }
-}
-
-function requestAuthority(target: Target, method: Method, body?: object) {
-  return callAndParse(target, method, "/muster/v1/authority", parserOf(Authority), body);
 }

@@ -1,31 +1,22 @@
-import { callAndParse, parserOf, type Target } from "./api-client.ts";
+import { callApi, type Target } from "./api-client.ts";
 import { table, formatTime, keyValueTable } from "./format-table.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
-import { Cluster, Leader, Left, YieldedCluster, type ClusterPatch } from "#shared/contract/native-api.ts";
+import type { Cluster, Leader, YieldedCluster, ClusterPatch } from "#shared/contract/native-api.ts";
 
 export function readCluster(target: Target): Promise<Cluster> {
-  return callAndParse(target, "GET", "/muster/v1/cluster", parserOf(Cluster));
+  return callApi(target, "GET /cluster");
 }
 
 export function changeCluster(
   target: Target,
   settings: NonNullable<ClusterPatch["settings"]>,
 ): Promise<Cluster> {
-  return callAndParse(target, "PATCH", "/muster/v1/cluster", parserOf(Cluster), { settings });
+  return callApi(target, "PATCH /cluster", { body: { settings } });
 }
 
 /** Transfers leadership to the named host, or else to the best voter, and returns the new leader. */
 export function transferLeadership(target: Target, to: string | undefined): Promise<Leader> {
-  return callAndParse(target, "POST", "/muster/v1/leader", parserOf(Leader), { to });
-}
-
-export function leaveCluster(target: Target, force: boolean): Promise<Left> {
-  return callAndParse(target, "POST", `/muster/v1/leave${force ? "?force=true" : ""}`, parserOf(Left));
-}
-
-/** Resolves a split cluster: all hosts of the target agent's incarnation abandon it for the other one. */
-export function yieldCluster(target: Target): Promise<YieldedCluster> {
-  return callAndParse(target, "POST", "/muster/v1/cluster/yield", parserOf(YieldedCluster));
+  return callApi(target, "POST /leader", { body: { to } });
 }
 
 export function yieldResultTable({ cluster, incarnation, hosts, not_reached }: YieldedCluster): string {

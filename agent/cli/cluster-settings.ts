@@ -1,16 +1,11 @@
 import { Option, type Command } from "commander";
 
-import {
-  HostSettingsList,
-  SettingsHistory,
-  SettingsOutcome,
-  StoredSettings,
-} from "#shared/contract/settings.ts";
-import type { Method } from "#shared/contract/native-request.ts";
+import { forcedIf, nativeRequest, type NativeRequest } from "#shared/contract/native-request.ts";
+import type { SettingsHistory } from "#shared/contract/settings.ts";
 import { closestMatch } from "#shared/lib/closest-match.ts";
 
-import { callAndParse, CliError, parserOf, type Target } from "./api-client.ts";
-import { forcedPathIf, reviewLosses } from "./confirm-data-loss.ts";
+import { callApi, CliError, sendRequest, type Target } from "./api-client.ts";
+import { reviewLosses } from "./confirm-data-loss.ts";
 import {
   clientCommand,
   fetchAndPrint,
@@ -28,8 +23,6 @@ import {
   formatStored,
 } from "./format-settings.ts";
 import { lastValues } from "./repeated-values.ts";
-
-const PATH = "/muster/v1/settings";
 
 interface Options extends ConnectionOptions {
   readonly group?: string;
@@ -61,12 +54,13 @@ export function settingsCommands(config: Command): void {
     .action(get);
 
   clientCommand(config, "list", "list the settings that are stored for the cluster, groups and hosts").action(
-    fetchAndPrint((target) => callAndParse(target, "GET", PATH, parserOf(StoredSettings)), formatStored),
+    fetchAndPrint((target) => callApi(target, "GET /settings"), formatStored),
   );
 
   clientCommand(config, "diff", "show the settings in which hosts differ").action(
     fetchAndPrint(
-      async (target) => differencesOf(await readEffective(target, "?all=true")),
+      async (target) =>
+        differencesOf(await callApi(target, "GET /settings/effective", { query: { all: true } })),
       formatDifferences,
     ),
   );
@@ -84,7 +78,8 @@ export function settingsCommands(config: Command): void {
     .action(async (given: number | undefined, options: Options) => {
       const target = await targetOf(options);
       const revision = given ?? (await readHistory(target)).revisions[1]?.revision ?? 0;
-      await submit(target, { method: "POST", path: `${PATH}/rollback`, fields: { revision } }, options);
+      const body = { revision, skip_unreachable: options.skipUnreachable };
+      await submit(target, nativeRequest("POST /settings/rollback", { body }), options);
     });
 }
 
@@ -110,36 +105,25 @@ async function change(
   entries: readonly (readonly [string, string | null])[],
   options: Options,
 ): Promise<void> {
-  const fields = { settings: lastValues(entries), group: options.group, host: options.host };
-  await submit(await targetOf(options), { method: "PATCH", path: PATH, fields }, options);
+  const { group, host, skipUnreachable } = options;
+  const body = { settings: lastValues(entries), group, host, skip_unreachable: skipUnreachable };
+  await submit(await targetOf(options), nativeRequest("PATCH /settings", { body }), options);
 }
 
 async function submit(
   target: Target,
-  { method, path, fields }: { readonly method: Method; readonly path: string; readonly fields: object },
+  request: NativeRequest<"PATCH /settings" | "POST /settings/rollback">,
   options: Options,
 ): Promise<void> {
-  const body = { ...fields, skip_unreachable: options.skipUnreachable };
-  const isAccepted = await reviewLosses(target, options, {
-    method,
-    path,
-    body,
-    force: options.force,
-    warns: true,
-  });
-  const outcome = await callAndParse(
-    target,
-    method,
-    forcedPathIf(isAccepted, path),
-    parserOf(SettingsOutcome),
-    body,
-  );
+  const isAccepted = await reviewLosses(target, options, { ...request, force: options.force, warns: true });
+  const outcome = await sendRequest(target, forcedIf(isAccepted, request));
   print(options, outcome, () => formatOutcome(outcome));
 }
 
 async function get(names: readonly string[], options: Options): Promise<void> {
-  const query = options.host === undefined ? "" : `?host=${encodeURIComponent(options.host)}`;
-  const { hosts, unreachable } = await readEffective(await targetOf(options), query);
+  const { hosts, unreachable } = await callApi(await targetOf(options), "GET /settings/effective", {
+    query: { host: options.host },
+  });
   const [host] = hosts;
   if (host === undefined) throw new CliError(`${unreachable.join()} does not respond`);
   const selected = names.flatMap((name) => {
@@ -155,10 +139,6 @@ async function get(names: readonly string[], options: Options): Promise<void> {
   print(options, shown, () => formatEffective(shown));
 }
 
-function readEffective(target: Target, query: string): Promise<HostSettingsList> {
-  return callAndParse(target, "GET", `${PATH}/effective${query}`, parserOf(HostSettingsList));
-}
-
 function readHistory(target: Target): Promise<SettingsHistory> {
-  return callAndParse(target, "GET", `${PATH}/history`, parserOf(SettingsHistory));
+  return callApi(target, "GET /settings/history");
 }

@@ -117,10 +117,6 @@ export function clusterHeading({ cluster }: Losses): string {
   return cluster === undefined ? "" : `This changes the cluster ${escapeControls(cluster)}.\n`;
 }
 
-export function forcedPathIf(isAccepted: boolean, path: string): string {
-  return isAccepted ? `${path}${path.includes("?") ? "&" : "?"}force=true` : path;
-}
-
 function linesOf({ losses }: Losses): string {
   return losses.map(({ text }) => escapeControls(text)).join("\n");
 }

@@ -1,19 +1,18 @@
 import { existsSync } from "node:fs";
 
-import { DATABASE_ACCESS_SINCE, DatabaseAccess, SHARDING_ROLES_SINCE } from "#shared/contract/databases.ts";
-import { AgentStatus } from "#shared/contract/native-api.ts";
+import {
+  DATABASE_ACCESS_SINCE,
+  SHARDING_ROLES_SINCE,
+  type DatabaseAccess,
+} from "#shared/contract/databases.ts";
 
-import { callAndParse, CliError, parserOf, type Target } from "./api-client.ts";
+import { callApi, CliError, type Target } from "./api-client.ts";
 import { LocalImageFiles } from "./image-files.ts";
 
-export const DATABASES_PATH = "/muster/v1/databases";
 export const DATABASE_HELP = "database name or replica set UUID";
 
-export const setPathOf = (database: string): string =>
-  `${DATABASES_PATH}/sets/${encodeURIComponent(database)}`;
-
 export function fetchDatabaseAccess(target: Target, name: string): Promise<DatabaseAccess> {
-  return callAndParse(target, "GET", setPathOf(name), parserOf(DatabaseAccess));
+  return callApi(target, "GET /databases/sets/:set", { set: name });
 }
 
 /** An older agent would silently ignore the request fields that it does not know, such as the one for TLS. */
@@ -26,7 +25,7 @@ export function requireShardingRoles(target: Target): Promise<void> {
 }
 
 async function requireLevel(target: Target, level: number, version: string): Promise<void> {
-  const { cluster } = await callAndParse(target, "GET", "/muster/v1/status", parserOf(AgentStatus));
+  const { cluster } = await callApi(target, "GET /status");
   if (cluster !== null && (cluster.level ?? 1) < level)
     throw new CliError(`these options need muster ${version} or later on all hosts`);
 }

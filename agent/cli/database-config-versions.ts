@@ -1,5 +1,6 @@
 import type { Command, Option } from "commander";
 
+import { forcedIf } from "#shared/contract/native-request.ts";
 import {
   ConfigurationVersion,
   RollbackResponse,
@@ -21,7 +22,7 @@ import {
 } from "./connection-options.ts";
 import { listNodes } from "./database-nodes.ts";
 import { configVersionTable } from "./format-config-version.ts";
-import { forcedPathIf, reviewLosses } from "./confirm-data-loss.ts";
+import { reviewLosses } from "./confirm-data-loss.ts";
 import { callOrchestrator, APPLY_HINT } from "./orchestrator-client.ts";
 import { table } from "./format-table.ts";
 import { listZones } from "./zones.ts";
@@ -147,7 +148,7 @@ async function post(
 ): Promise<VersionNumber & UnchangedDatabases> {
   const { force } = options;
   const isAccepted = await reviewLosses(target, options, { method: "POST", path: `/api/v1/${path}`, force });
-  return callOrchestrator(target, "POST", forcedPathIf(isAccepted, path), parserOf(RollbackResponse));
+  return callOrchestrator(target, "POST", forcedIf(isAccepted, { path }).path, parserOf(RollbackResponse));
 }
 
 /** Returns the display names of configuration records, keyed by collection and id. */

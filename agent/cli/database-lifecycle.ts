@@ -3,6 +3,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Option, type Command } from "commander";
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
+import { forcedIf, nativeRequest } from "#shared/contract/native-request.ts";
 import { parseSizeMib } from "#shared/lib/parse-size.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
@@ -17,19 +18,17 @@ import {
   clientCommand,
 } from "./connection-options.ts";
 import { formatDatabase } from "./format-database.ts";
-import { runJobAt } from "./jobs.ts";
-import { forcedPathIf, reviewLosses } from "./confirm-data-loss.ts";
+import { reviewLosses } from "./confirm-data-loss.ts";
 import {
   DATABASE_HELP,
-  DATABASES_PATH,
   fetchDatabaseAccess,
   isDumpFile,
   requireCurrentCluster,
   requireShardingRoles,
-  setPathOf,
   uploadDump,
 } from "./database-client.ts";
 import { chosenPassword } from "./database-logins.ts";
+import { runJob } from "./jobs.ts";
 import { withNewPasswordOption, type NewPassword } from "./read-or-generate-password.ts";
 import { lastValues } from "./repeated-values.ts";
 
@@ -108,13 +107,16 @@ export function databaseLifecycleCommands(databases: Command): void {
       const data = isDumpFile(from)
         ? { from_file: await uploadDump(target, from) }
         : { from: options.from, from_password: fromPasswordFile && (await readSecret(fromPasswordFile)) };
-      const { log } = await runJobAt(target, "POST", DATABASES_PATH, {
-        ...settings,
-        name,
-        engine,
-        password,
-        ...data,
+      const creation = nativeRequest("POST /databases", {
+        body: {
+          ...settings,
+          name,
+          engine,
+          password,
+          ...data,
+        },
       });
+      const { log } = await runJob(target, creation);
       const generated = password === undefined ? ["The database has a new password."] : [];
       const notes = from === "" ? [] : [...log.map(({ text }) => text), ...generated];
       const access = await waitUntilSettled(target, name);
@@ -130,9 +132,9 @@ export function databaseLifecycleCommands(databases: Command): void {
     .option("--force", "do not wait for that Redis's last writes, which are then lost")
     .action(async (name: string, { force, ...options }: ConnectionOptions & Pick<ChangeOptions, "force">) => {
       const target = await targetOf(options);
-      const path = `${setPathOf(name)}/cutover`;
-      await reviewLosses(target, options, { method: "POST", path, body: { force }, promptsInDoubt: true });
-      const { log } = await runJobAt(target, "POST", path, { force });
+      const request = nativeRequest("POST /databases/sets/:set/cutover", { set: name, body: { force } });
+      await reviewLosses(target, options, { ...request, promptsInDoubt: true });
+      const { log } = await runJob(target, request);
       const notes = log.map(({ text }) => text);
       const access = await waitUntilSettled(target, name);
       print(options, { ...access, ...(notes.length > 0 && { notes }) }, () => withNotes(notes, access));
@@ -152,11 +154,12 @@ export function databaseLifecycleCommands(databases: Command): void {
     .action(
       async (name: string, replicas: string, options: ConnectionOptions & Pick<ChangeOptions, "force">) => {
         const target = await targetOf(options);
-        const path = `${setPathOf(name)}/scale`;
-        const body = { copies: Number(replicas) };
-        const { force } = options;
-        const isAccepted = await reviewLosses(target, options, { method: "POST", path, body, force });
-        await runJobAt(target, "POST", forcedPathIf(isAccepted, path), body);
+        const request = nativeRequest("POST /databases/sets/:set/scale", {
+          set: name,
+          body: { copies: Number(replicas) },
+        });
+        const isAccepted = await reviewLosses(target, options, { ...request, force: options.force });
+        await runJob(target, forcedIf(isAccepted, request));
         const access = await waitUntilSettled(target, name);
         print(options, access, () => formatDatabase(access, Date.now()));
       },
@@ -171,10 +174,9 @@ export function databaseLifecycleCommands(databases: Command): void {
     )
     .action(async (name: string, { to, force, ...options }: ConnectionOptions & SwitchoverOptions) => {
       const target = await targetOf(options);
-      const path = `${setPathOf(name)}/switch`;
-      const body = { to, force };
-      await reviewLosses(target, options, { method: "POST", path, body });
-      await runJobAt(target, "POST", path, body);
+      const request = nativeRequest("POST /databases/sets/:set/switch", { set: name, body: { to, force } });
+      await reviewLosses(target, options, request);
+      await runJob(target, request);
       const access = await waitUntilSettled(target, name);
       print(options, access, () => formatDatabase(access, Date.now()));
     });
@@ -189,10 +191,9 @@ export function databaseLifecycleCommands(databases: Command): void {
     .action(
       async (name: string, { restart, ...options }: ConnectionOptions & { readonly restart?: true }) => {
         const target = await targetOf(options);
-        const path = `${setPathOf(name)}/upgrade`;
-        const body = { restart };
-        await reviewLosses(target, options, { method: "POST", path, body, warns: true });
-        const { log } = await runJobAt(target, "POST", path, body);
+        const request = nativeRequest("POST /databases/sets/:set/upgrade", { set: name, body: { restart } });
+        await reviewLosses(target, options, { ...request, warns: true });
+        const { log } = await runJob(target, request);
         const done =
           log.length === 0
             ? ["all replicas already run the latest installed version"]
@@ -242,10 +243,9 @@ export function databaseLifecycleCommands(databases: Command): void {
       // An older agent would ignore the field.
       if (options.refuseDirectWrites === true && keeps_direct_writes === undefined)
         throw new CliError("--refuse-direct-writes needs muster 0.5 or later on all hosts");
-      const path = setPathOf(replicaset);
-      const { force } = options;
-      const isAccepted = await reviewLosses(target, options, { method: "PATCH", path, body, force });
-      const { log } = await runJobAt(target, "PATCH", forcedPathIf(isAccepted, path), body);
+      const request = nativeRequest("PATCH /databases/sets/:set", { set: replicaset, body });
+      const isAccepted = await reviewLosses(target, options, { ...request, force: options.force });
+      const { log } = await runJob(target, forcedIf(isAccepted, request));
       const access = await waitUntilSettled(target, replicaset);
       const notes = log.map(({ text }) => text);
       print(options, access, () => withNotes(notes, access));
@@ -259,17 +259,19 @@ export function databaseLifecycleCommands(databases: Command): void {
       const target = await targetOf(options);
       const { nodes, replicaset, copies } = await fetchDatabaseAccess(target, name);
       const hosts = nodes.map(({ host }) => host).join(", ");
-      const path = `${setPathOf(replicaset)}?backup=${options.backup}`;
+      const request = nativeRequest("DELETE /databases/sets/:set", {
+        set: replicaset,
+        query: { backup: options.backup },
+      });
       const isAccepted = await reviewLosses(target, options, {
-        method: "DELETE",
-        path,
+        ...request,
         force: options.force,
       });
       if (!isAccepted && options.yes !== true)
         throw new CliError(
           `this would stop ${name} and delete its data on ${hosts}${options.backup ? "; a final backup would be kept" : ""}${copies === null ? "; replicas declared in their hosts' settings would keep running standalone" : ""}; use --force to confirm`,
         );
-      const job = await runJobAt(target, "DELETE", forcedPathIf(isAccepted, path));
+      const job = await runJob(target, forcedIf(isAccepted, request));
       print(options, job, () => escapeControls(`deleted database ${name} on ${hosts}`));
     });
 }

@@ -3,11 +3,12 @@ import { dirname } from "node:path";
 
 import type { Command } from "commander";
 
-import { BackupList, DatabaseList, type OverdueBackupSet } from "#shared/contract/databases.ts";
+import type { BackupList, DatabaseList, OverdueBackupSet } from "#shared/contract/databases.ts";
+import { nativeRequest } from "#shared/contract/native-request.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 
-import { callAndParse, CliError, parserOf, type Target } from "./api-client.ts";
+import { callApi, CliError, type Target } from "./api-client.ts";
 import {
   print,
   targetOf,
@@ -16,14 +17,14 @@ import {
   clientCommand,
   defaultCommand,
 } from "./connection-options.ts";
-import { DATABASES_PATH, fetchDatabaseAccess, isDumpFile, uploadDump } from "./database-client.ts";
+import { fetchDatabaseAccess, isDumpFile, uploadDump } from "./database-client.ts";
 import { databaseLoginCommands } from "./database-logins.ts";
 import { downloadImageFile } from "./image-files.ts";
 import { databaseLifecycleCommands } from "./database-lifecycle.ts";
-import { runJobAt } from "./jobs.ts";
 import { reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
 import { bytes, table, formatTime } from "./format-table.ts";
 import { findRegistered, listNodes, NODE_HELP } from "./database-nodes.ts";
+import { runJob } from "./jobs.ts";
 
 const DATABASE_OR_NODE_HELP = `database name, or one replica (${NODE_HELP})`;
 
@@ -43,8 +44,7 @@ export function databaseCommands(program: Command): void {
     .action(async (text: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
       const { uuid, name } = await resolveDatabaseOrNode(target, text);
-      const path = `${DATABASES_PATH}/${encodeURIComponent(uuid)}/backup`;
-      const job = await runJobAt(target, "POST", path);
+      const job = await runJob(target, nativeRequest("POST /databases/:node/backup", { node: uuid }));
       const [{ id: backup = "" } = {}] = (job.operations[0]?.result ?? []) as readonly { id?: string }[];
       print(options, job, () => `backed up ${escapeControls(name)} as ${escapeControls(backup)}`);
     });
@@ -57,7 +57,7 @@ export function databaseCommands(program: Command): void {
       if (!existsSync(dirname(file))) throw new CliError(`the directory ${dirname(file)} does not exist`);
       const target = { ...(await targetOf(options)), waitsForJobs: true };
       const { uuid, name } = await resolveDatabaseOrNode(target, text);
-      const job = await runJobAt(target, "POST", `${DATABASES_PATH}/${encodeURIComponent(uuid)}/export`);
+      const job = await runJob(target, nativeRequest("POST /databases/:node/export", { node: uuid }));
       const [{ checksum = "" } = {}] = (job.operations[0]?.result ?? []) as readonly { checksum?: string }[];
       await downloadImageFile(target, checksum, file);
       print(options, { file, sha256: checksum }, () => escapeControls(`exported ${name} to ${file}`));
@@ -88,16 +88,16 @@ export function databaseCommands(program: Command): void {
         );
       const set = known.filter((one) => one.replicaset === database.replicaset);
       const { body, from, warnings } = await dataToRestore(target, id, database);
-      const path = `${DATABASES_PATH}/${encodeURIComponent(uuid)}/restore`;
+      const request = nativeRequest("POST /databases/:node/restore", { node: uuid, body });
       const force = options.force ?? options.yes;
-      if (!(await reviewLosses(target, options, { method: "POST", path, body, force, notes: warnings })))
+      if (!(await reviewLosses(target, options, { ...request, force, notes: warnings })))
         throw new CliError(
           [
             ...warnings,
             `this would restore ${isSet ? name : set.map((one) => one.name).join(", ")} from ${from} and roll back all later writes; each replica would retain its previous data on disk; use --force to confirm`,
           ].join("; "),
         );
-      const job = await runJobAt(target, "POST", path, body);
+      const job = await runJob(target, request);
       const lines = [
         `${name} was restored from ${from} and accepts writes`,
         ...warnings,
@@ -112,10 +112,10 @@ export function databaseCommands(program: Command): void {
     .action(async (text: string, options: ConnectionOptions & { readonly discard?: true }) => {
       const target = await targetOf(options);
       const { uuid, name } = await findReplica(target, text);
-      const path = `${DATABASES_PATH}/${encodeURIComponent(uuid)}/renew`;
       const body = { keep_copy: options.discard !== true };
-      await reviewLosses(target, options, { method: "POST", path, body });
-      const job = await runJobAt(target, "POST", path, body);
+      const request = nativeRequest("POST /databases/:node/renew", { node: uuid, body });
+      await reviewLosses(target, options, request);
+      const job = await runJob(target, request);
       const lines = [`resynced ${name}`, ...job.log.map((line) => line.text)];
       print(options, job, () => lines.map(escapeControls).join("\n"));
     });
@@ -154,11 +154,11 @@ async function findReplica(
 }
 
 export function listDatabases(target: Target): Promise<DatabaseList> {
-  return callAndParse(target, "GET", DATABASES_PATH, parserOf(DatabaseList));
+  return callApi(target, "GET /databases");
 }
 
 function listBackups(target: Target): Promise<BackupList> {
-  return callAndParse(target, "GET", `${DATABASES_PATH}/backups`, parserOf(BackupList));
+  return callApi(target, "GET /databases/backups");
 }
 
 export function formatOverdueBackup(set: OverdueBackupSet): string {

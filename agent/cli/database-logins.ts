@@ -1,6 +1,7 @@
 import { InvalidArgumentError, Option, type Command } from "commander";
 
 import { DatabasePassword, LoginRole, type DatabaseAccess } from "#shared/contract/databases.ts";
+import { nativeRequest, type BodyOf } from "#shared/contract/native-request.ts";
 import { validOrNull } from "#shared/contract/schema-validation.ts";
 import { durationMs } from "#shared/lib/duration.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
@@ -15,9 +16,9 @@ import {
   targetOf,
   type ConnectionOptions,
 } from "./connection-options.ts";
-import { DATABASE_HELP, fetchDatabaseAccess, setPathOf } from "./database-client.ts";
+import { DATABASE_HELP, fetchDatabaseAccess } from "./database-client.ts";
 import { formatTime, table } from "./format-table.ts";
-import { runJobAt } from "./jobs.ts";
+import { runJob } from "./jobs.ts";
 import { withNewPasswordOption, type NewPassword } from "./read-or-generate-password.ts";
 
 const GRACE_S_DEFAULT = 3600;
@@ -39,12 +40,18 @@ export function databaseLoginCommands(databases: Command): void {
     .addOption(
       new Option("--role <role>", "what the login may do").choices(LoginRole.enum).makeOptionMandatory(),
     )
-    .action(async (name: string, login: string, options: Options & { readonly role: string }) => {
-      const body = { name: login, role: options.role, password: await chosenPassword(options) };
-      const target = await targetOf(options);
-      await runJobAt(target, "POST", `${setPathOf(name)}/logins`, body);
-      await printLogins(target, options, name, login);
-    });
+    .action(
+      async (
+        name: string,
+        login: string,
+        options: Options & { readonly role: BodyOf<"POST /databases/sets/:set/logins">["role"] },
+      ) => {
+        const body = { name: login, role: options.role, password: await chosenPassword(options) };
+        const target = await targetOf(options);
+        await runJob(target, nativeRequest("POST /databases/sets/:set/logins", { set: name, body }));
+        await printLogins(target, options, name, login);
+      },
+    );
 
   withNewPasswordOption(
     clientCommand(logins, "rotate", "replace a password, and accept the former one for a time"),
@@ -62,15 +69,17 @@ export function databaseLoginCommands(databases: Command): void {
         const target = await targetOf(options);
         const { user, engine } = await fetchDatabaseAccess(target, name);
         const login = given ?? user ?? name;
-        const path = `${loginPathOf(name, login)}/rotate`;
         const body = { password, grace_s: options.grace ?? (engine === "redis" ? GRACE_S_DEFAULT : 0) };
-        await reviewLosses(target, options, {
-          method: "POST",
-          path,
+        const request = nativeRequest("POST /databases/sets/:set/logins/:login/rotate", {
+          set: name,
+          login,
           body,
+        });
+        await reviewLosses(target, options, {
+          ...request,
           ...(body.grace_s === 0 ? { promptsInDoubt: true } : { warns: true }),
         });
-        await runJobAt(target, "POST", path, body);
+        await runJob(target, request);
         await printLogins(target, options, name, login);
       },
     );
@@ -82,11 +91,9 @@ export function databaseLoginCommands(databases: Command): void {
       const target = await targetOf(options);
       const { logins: known = [] } = await fetchDatabaseAccess(target, name);
       if (!known.some((one) => one.name === login)) throw new CliError(`${name} has no login ${login}`);
-      const path = loginPathOf(name, login);
-      await reviewLosses(target, options, { method: "DELETE", path, promptsInDoubt: true });
-      print(options, await runJobAt(target, "DELETE", path), () =>
-        escapeControls(`removed the login ${login}`),
-      );
+      const request = nativeRequest("DELETE /databases/sets/:set/logins/:login", { set: name, login });
+      await reviewLosses(target, options, { ...request, promptsInDoubt: true });
+      print(options, await runJob(target, request), () => escapeControls(`removed the login ${login}`));
     });
 }
 
@@ -95,10 +102,6 @@ export async function chosenPassword({ newPasswordFile }: NewPassword): Promise<
   const password = await readSecret(newPasswordFile);
   if (validOrNull(DatabasePassword, password) !== null) return password;
   throw new CliError(`${newPasswordFile} must hold one line of at most 128 printable ASCII characters`);
-}
-
-function loginPathOf(name: string, login: string): string {
-  return `${setPathOf(name)}/logins/${encodeURIComponent(login)}`;
 }
 
 async function printLogins(

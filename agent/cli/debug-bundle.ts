@@ -4,6 +4,7 @@ import { promisify } from "node:util";
 
 import type { Command } from "commander";
 
+import { nativeRequest } from "#shared/contract/native-request.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
 import { HTTP_RESPONSE_BYTES_MAX } from "#shared/lib/limits.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
@@ -29,7 +30,7 @@ const ENDPOINTS = [
   "services",
   "jobs",
   "metrics",
-];
+] as const;
 /**
  * Settings that may contain operator-written commands, headers and URLs. The debug bundle keeps only the names of their
  * entries.
@@ -88,8 +89,9 @@ export function debugCommands(program: Command): void {
     });
 }
 
-async function fetchEndpoint(target: Target, name: string): Promise<unknown> {
-  const path = `/muster/v1/${name}`;
+/** The response is not validated: a bundle should show whatever the agent returns. */
+async function fetchEndpoint(target: Target, name: (typeof ENDPOINTS)[number]): Promise<unknown> {
+  const { path } = nativeRequest(`GET /${name}`);
   const response = await call(target, "GET", path);
   if (response.status !== 200) throw responseError(target, "GET", path, response);
   return response.json ?? response.text.split("\n");

@@ -1,9 +1,9 @@
 import type { Command } from "commander";
 
-import { Findings, type Finding } from "#shared/contract/issues-and-diagnostics.ts";
+import type { Finding } from "#shared/contract/issues-and-diagnostics.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { callAndParse, CliError, CommandTimeoutError, parserOf, type Target } from "./api-client.ts";
+import { callApi, CliError, CommandTimeoutError, type Target } from "./api-client.ts";
 import { checkSettings } from "./agent-settings-check.ts";
 import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 import { EXIT } from "./exit-codes.ts";
@@ -33,7 +33,7 @@ export function doctorCommand(program: Command): void {
  */
 async function agentFindings(target: Target, isLocal: boolean): Promise<readonly Finding[]> {
   try {
-    const { host, findings } = await callAndParse(target, "GET", "/muster/v1/doctor", parserOf(Findings));
+    const { host, findings } = await callApi(target, "GET /doctor");
     return [{ check: "agent", text: `the agent on ${host} is responding`, remedy: null }, ...findings];
   } catch (error) {
     if (!isLocal || !(error instanceof CliError) || error instanceof CommandTimeoutError) throw error;

@@ -2,13 +2,14 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import type { Command } from "commander";
 
+import { forcedIf, nativeRequest } from "#shared/contract/native-request.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { CliError, type Target } from "./api-client.ts";
-import { forcedPathIf, reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
+import { reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
 import { clientCommand, print, targetOf, wholeNumber } from "./connection-options.ts";
-import { DATABASE_HELP, fetchDatabaseAccess, requireShardingRoles, setPathOf } from "./database-client.ts";
-import { runJobAt } from "./jobs.ts";
+import { DATABASE_HELP, fetchDatabaseAccess, requireShardingRoles } from "./database-client.ts";
+import { runJob } from "./jobs.ts";
 import { fetchShardingStatus, rebalancerObstacles } from "./sharding-status.ts";
 import { printError } from "./terminal-output.ts";
 
@@ -31,14 +32,9 @@ export function drainCommand(sharding: Command): void {
       await requireShardingRoles(target);
       const { replicaset } = await fetchDatabaseAccess(target, name);
       const { shard } = await observe(target, replicaset);
-      const [path, body] = [setPathOf(replicaset), { weight: 0 }];
-      const isAccepted = await reviewLosses(target, options, {
-        method: "PATCH",
-        path,
-        body,
-        force: options.force,
-      });
-      if (shard.weight > 0) await runJobAt(target, "PATCH", forcedPathIf(isAccepted, path), body);
+      const request = nativeRequest("PATCH /databases/sets/:set", { set: replicaset, body: { weight: 0 } });
+      const isAccepted = await reviewLosses(target, options, { ...request, force: options.force });
+      if (shard.weight > 0) await runJob(target, forcedIf(isAccepted, request));
       const drained = await untilDrained(target, replicaset, options.stallTimeout * 1000);
       print(options, drained, () => escapeControls(`shard ${shard.name} is drained, and can be deleted`));
     });

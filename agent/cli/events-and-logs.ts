@@ -3,11 +3,11 @@ import { stripVTControlCharacters } from "node:util";
 
 import { Option, type Command } from "commander";
 
-import { LogPiece, RecentEvents } from "#shared/contract/issues-and-diagnostics.ts";
+import type { RecentEvents } from "#shared/contract/issues-and-diagnostics.ts";
 import { EVENT_QUEUE_MAX, LOG_LINES_MAX } from "#shared/lib/limits.ts";
 import { escapeControls, escapeControlsInLines } from "#shared/lib/escape-control-chars.ts";
 
-import { callAndParse, CliError, parserOf, type Target } from "./api-client.ts";
+import { callApi, CliError, type Target } from "./api-client.ts";
 import { withConnection, targetOf, wholeNumber, type ConnectionOptions } from "./connection-options.ts";
 import { printError, printLine } from "./terminal-output.ts";
 import { formatTime } from "./format-table.ts";
@@ -36,12 +36,11 @@ export function eventAndLogCommands(program: Command): void {
     program.command("events").description("list recent changes in the cluster"),
     EVENT_QUEUE_MAX,
   ).action(async (options: FollowOptions) => {
-    let query = `limit=${options.lines}`;
+    let query: { limit: number; after?: number } = { limit: options.lines };
     let last = "";
     await repeat(options, async (target) => {
-      const path = `/muster/v1/events/recent?${query}`;
-      const { index, events } = await callAndParse(target, "GET", path, parserOf(RecentEvents));
-      query = `limit=${EVENT_QUEUE_MAX}&after=${index}`;
+      const { index, events } = await callApi(target, "GET /events/recent", { query });
+      query = { limit: EVENT_QUEUE_MAX, after: index };
       for (const event of events) {
         const line = options.json === true ? JSON.stringify(event) : eventText(event);
         if (line !== last) printLine(line);
@@ -73,8 +72,7 @@ export function eventAndLogCommands(program: Command): void {
           ...(kind && { kind }),
         });
         await repeat(options, async (target) => {
-          const path = `/muster/v1/logs/${encodeURIComponent(name)}?${query.toString()}`;
-          const chunk = await callAndParse(target, "GET", path, parserOf(LogPiece));
+          const chunk = await callApi(target, "GET /logs/:name", { name, query: Object.fromEntries(query) });
           const isFirst = !query.has("cursor");
           query.set("cursor", chunk.cursor);
           query.set("kind", chunk.kind);

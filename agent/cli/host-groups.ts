@@ -1,10 +1,11 @@
 import { type Command, Option } from "commander";
 
-import { Group, GroupList } from "#shared/contract/native-api.ts";
+import type { Group } from "#shared/contract/native-api.ts";
 import type { Losses } from "#shared/contract/dry-run.ts";
+import { forcedIf, nativeRequest, type NativeRequest } from "#shared/contract/native-request.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { callAndParse, callOrThrow, parserOf, type Target } from "./api-client.ts";
+import { callApi, sendRequest, type Target } from "./api-client.ts";
 import {
   withConnection,
   listOption,
@@ -15,11 +16,9 @@ import {
   defaultCommand,
 } from "./connection-options.ts";
 import { table } from "./format-table.ts";
-import { DryRunExit, forcedPathIf, reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
+import { DryRunExit, reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
 
 const FORCE_HELP = "accept that the hosts' backups expire sooner, or are no longer encrypted";
-const PATH = "/muster/v1/groups";
-const asGroup = parserOf(Group);
 
 interface GroupOptions {
   readonly tag?: readonly string[];
@@ -30,7 +29,7 @@ export function groupCommands(program: Command): void {
   const groups = program.command("groups").description("manage host groups");
 
   defaultCommand(groups, "list", "list the host groups").action(async (options: ConnectionOptions) => {
-    const { groups: found } = await callAndParse(await targetOf(options), "GET", PATH, parserOf(GroupList));
+    const { groups: found } = await callApi(await targetOf(options), "GET /groups");
     print(options, found, () => groupsTable(found));
   });
 
@@ -38,7 +37,7 @@ export function groupCommands(program: Command): void {
     .argument("<name>")
     .action(async (name: string, options: ConnectionOptions & GroupOptions) => {
       const body = { name, ...detailsOf(options) };
-      const created = await callAndParse(await targetOf(options), "POST", PATH, asGroup, body);
+      const created = await callApi(await targetOf(options), "POST /groups", { body });
       print(options, created, () => `created host group ${escapeControls(created.name)}`);
     });
 
@@ -47,14 +46,14 @@ export function groupCommands(program: Command): void {
     .option("--name <name>", "new name of the host group")
     .action(async (group: string, options: ConnectionOptions & GroupOptions & { readonly name?: string }) => {
       const body = { name: options.name, ...detailsOf(options) };
-      const changed = await callAndParse(await targetOf(options), "PATCH", pathOf(group), asGroup, body);
+      const changed = await callApi(await targetOf(options), "PATCH /groups/:name", { name: group, body });
       print(options, changed, () => `updated host group ${escapeControls(changed.name)}`);
     });
 
   clientCommand(groups, "delete", "delete an empty host group")
     .argument("<group>", "host group name or UUID")
     .action(async (group: string, options: ConnectionOptions) => {
-      await callOrThrow(await targetOf(options), "DELETE", pathOf(group));
+      await callApi(await targetOf(options), "DELETE /groups/:name", { name: group });
       print(options, { deleted: group }, () => `deleted host group ${escapeControls(group)}`);
     });
 
@@ -106,20 +105,19 @@ async function assignHosts(
   hosts: readonly string[],
   group: string | null,
 ): Promise<void> {
-  const [connection, body] = [await targetOf(options), { group }];
-  const requests: { target: Target; path: string }[] = [];
+  const connection = await targetOf(options);
+  const reviewed: { target: Target; request: NativeRequest<"PATCH /members/:name"> }[] = [];
   const dryRuns: Losses[] = [];
   for (const host of hosts) {
-    const [target, path] = [{ ...connection }, `/muster/v1/members/${encodeURIComponent(host)}`];
+    const target = { ...connection };
+    const request = nativeRequest("PATCH /members/:name", { name: host, body: { group } });
     try {
       const isAccepted = await reviewLosses(target, options, {
-        method: "PATCH",
-        path,
-        body,
+        ...request,
         force: options.force,
         warns: true,
       });
-      requests.push({ target, path: forcedPathIf(isAccepted, path) });
+      reviewed.push({ target, request: forcedIf(isAccepted, request) });
     } catch (error) {
       if (!(error instanceof DryRunExit)) throw error;
       const { digest: _ofOneHost, ...dryRun } = error.value;
@@ -128,7 +126,7 @@ async function assignHosts(
   }
   if (options.dryRun)
     throw new DryRunExit({ ...dryRuns[0], losses: dryRuns.flatMap(({ losses }) => losses) });
-  for (const { target, path } of requests) await callOrThrow(target, "PATCH", path, body);
+  for (const { target, request } of reviewed) await sendRequest(target, request);
 }
 
 function groupsTable(groups: readonly Group[]): string {
@@ -142,8 +140,4 @@ function groupsTable(groups: readonly Group[]): string {
       alloc_policy,
     ]),
   );
-}
-
-function pathOf(group: string): string {
-  return `${PATH}/${encodeURIComponent(group)}`;
 }

@@ -4,16 +4,17 @@ import { validOrNull } from "#shared/contract/schema-validation.ts";
 import { markDrained } from "#shared/contract/drain-role.ts";
 import { MovedInstances } from "#shared/contract/ganeti-responses.ts";
 import type { HostRow, Overview } from "#shared/contract/issues-and-diagnostics.ts";
-import { Host } from "#shared/contract/native-api.ts";
+import type { Host } from "#shared/contract/native-api.ts";
+import { nativeRequest } from "#shared/contract/native-request.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { formatDuration, formatNameList, cliNameOrId } from "#shared/lib/human-readable-format.ts";
 
-import { callAndParse, CliError, CommandTimeoutError, parserOf, type Target } from "./api-client.ts";
+import { callApi, CliError, CommandTimeoutError, type Target } from "./api-client.ts";
 import { transferLeadership } from "./cluster-admin-client.ts";
 import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 import { runGanetiJob } from "./ganeti-client.ts";
 import { formatClockOffset, issuesText, formatHostState } from "./format-issues.ts";
-import { waitForJobSuccess, runJobAt } from "./jobs.ts";
+import { runJob, waitForJobSuccess } from "./jobs.ts";
 import { reviewLosses } from "./confirm-data-loss.ts";
 import { bytes, keyValueTable } from "./format-table.ts";
 import { requireOverview } from "./status-commands.ts";
@@ -85,7 +86,7 @@ export function hostCommands(program: Command): void {
 }
 
 function readHost(target: Target, text: string): Promise<Host> {
-  return callAndParse(target, "GET", `/muster/v1/hosts/${encodeURIComponent(text)}`, parserOf(Host));
+  return callApi(target, "GET /hosts/:name", { name: text });
 }
 
 async function inspectHost(
@@ -124,8 +125,10 @@ async function drain(target: Target, host: Host, row: HostRow, keepsInstances: b
   });
   for (const { name, replicaset, takes_writes: writes } of row.databases) {
     if (!writes || replicaset === null) continue;
-    const path = `/muster/v1/databases/sets/${encodeURIComponent(replicaset)}/switch`;
-    const switched = runJobAt(target, "POST", path, {});
+    const switched = runJob(
+      target,
+      nativeRequest("POST /databases/sets/:set/switch", { set: replicaset, body: {} }),
+    );
     await attempt(
       `the primary of ${name} was not moved`,
       switched.then(() => `moved the primary of ${name} to another host`),

@@ -3,21 +3,15 @@ import { createReadStream } from "node:fs";
 import { mkdtemp, open, rename, rm, stat } from "node:fs/promises";
 import { basename, join, resolve } from "node:path";
 
-import {
-  IMAGE_CHUNK_BYTES,
-  IMAGE_FILE_FIELDS,
-  ImageChunk,
-  StoredChunk,
-} from "#shared/contract/images-and-secrets.ts";
+import { IMAGE_CHUNK_BYTES, IMAGE_FILE_FIELDS } from "#shared/contract/images-and-secrets.ts";
 import type { FileSource, ImageSpec } from "#shared/contract/manifest-fields.ts";
-import { validOrNull } from "#shared/contract/schema-validation.ts";
+import { nativeRequest } from "#shared/contract/native-request.ts";
 
-import { call, callAndParse, CliError, parserOf, responseError, type Target } from "./api-client.ts";
+import { callApi, CliError, sendRequest, type Target } from "./api-client.ts";
 import { withProgress } from "./progress-line.ts";
 import { pinImage, pullImage, referenceOf } from "./pull-image.ts";
 import { unreadable } from "./read-text-file.ts";
 
-const PATH = "/muster/v1/image-files";
 /** The hosts sync a whole file after its last chunk. */
 const CHUNK_TIMEOUT_MS = 150_000;
 
@@ -113,16 +107,14 @@ async function upload(
   report: (status: string) => void,
 ): Promise<void> {
   const { size } = await stat(path);
-  const url = `${PATH}/${checksum}`;
   let offset = 0;
   for await (const bytes of createReadStream(path, {
     highWaterMark: IMAGE_CHUNK_BYTES,
   }) as AsyncIterable<Buffer>) {
     report(`uploading ${basename(path)}: ${Math.floor((100 * offset) / size)} %`);
-    const chunk = { size, offset, data: bytes.toString("base64") };
-    const response = await call(target, "PUT", url, chunk, { timeoutMs: CHUNK_TIMEOUT_MS });
-    const stored = response.status === 200 ? validOrNull(StoredChunk, response.json) : null;
-    if (stored === null) throw responseError(target, "PUT", url, response);
+    const body = { size, offset, data: bytes.toString("base64") };
+    const request = nativeRequest("PUT /image-files/:checksum", { checksum, body });
+    const stored = await sendRequest(target, request, { timeoutMs: CHUNK_TIMEOUT_MS });
     if (stored.complete) return;
     offset += bytes.length;
   }
@@ -133,12 +125,7 @@ export async function downloadImageFile(target: Target, checksum: string, path: 
   const hash = createHash("sha256");
   await using file = await open(`${path}.partial`, "w", 0o600);
   for (let offset = 0; ;) {
-    const { data } = await callAndParse(
-      target,
-      "GET",
-      `${PATH}/${checksum}?offset=${offset}`,
-      parserOf(ImageChunk),
-    );
+    const { data } = await callApi(target, "GET /image-files/:checksum", { checksum, query: { offset } });
     const bytes = Buffer.from(data, "base64");
     if (bytes.length === 0) break;
     await file.writeFile(bytes);

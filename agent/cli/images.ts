@@ -1,17 +1,13 @@
 import { Option, type Command } from "commander";
 
-import {
-  Image,
-  type IMAGE_FILE_FIELDS,
-  ImageList,
-  RemovedImages,
-} from "#shared/contract/images-and-secrets.ts";
+import type { ImageList, IMAGE_FILE_FIELDS } from "#shared/contract/images-and-secrets.ts";
 import { ImageSpec, type FileSource } from "#shared/contract/manifest-fields.ts";
+import { nativeRequest } from "#shared/contract/native-request.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 
 import { ALLOW_IMAGES_HINT } from "./allow-images.ts";
-import { callAndParse, parserOf } from "./api-client.ts";
+import { callApi, sendRequest } from "./api-client.ts";
 import {
   clientCommand,
   defaultCommand,
@@ -23,8 +19,6 @@ import { formatTime, table } from "./format-table.ts";
 import { LocalImageFiles } from "./image-files.ts";
 import { reviewLosses } from "./confirm-data-loss.ts";
 
-const PATH = "/muster/v1/images";
-
 interface AddOptions extends ConnectionOptions, Partial<Record<(typeof IMAGE_FILE_FIELDS)[number], string>> {
   readonly kind?: ImageSpec["kind"];
   readonly checksum?: string;
@@ -35,7 +29,7 @@ export function imageCommands(program: Command): void {
   const images = program.command("images").description("manage the programs and systems that instances run");
 
   defaultCommand(images, "list", "list the images").action(async (options: ConnectionOptions) => {
-    const found = await callAndParse(await targetOf(options), "GET", PATH, parserOf(ImageList));
+    const found = await callApi(await targetOf(options), "GET /images");
     print(options, found, () => imagesTable(found));
   });
 
@@ -67,7 +61,7 @@ export function imageCommands(program: Command): void {
       const target = await targetOf(options);
       await files.upload(target, files.checksums);
       const body = { name, ...image, ...(command.length > 0 && { command }), kernel_args: kernelArgs };
-      const added = await callAndParse(target, "POST", PATH, parserOf(Image), body);
+      const added = await callApi(target, "POST /images", { body });
       print(options, added, () => `image ${escapeControls(name)} is at version ${added.version}`);
     });
 
@@ -75,10 +69,10 @@ export function imageCommands(program: Command): void {
     .argument("<image>", "NAME for all versions, or NAME+VERSION")
     .option("--unused", "remove only the older versions that nothing runs")
     .action(async (image: string, options: ConnectionOptions & { readonly unused?: true }) => {
-      const path = `${PATH}/${encodeURIComponent(image)}${options.unused ? "?unused=true" : ""}`;
+      const request = nativeRequest("DELETE /images/:image", { image, query: { unused: options.unused } });
       const target = await targetOf(options);
-      await reviewLosses(target, options, { method: "DELETE", path });
-      const result = await callAndParse(target, "DELETE", path, parserOf(RemovedImages));
+      await reviewLosses(target, options, request);
+      const result = await sendRequest(target, request);
       print(options, result, () => `removed ${escapeControls(result.removed.join(", ")) || "nothing"}`);
     });
 }

@@ -1,17 +1,16 @@
 import { Option, type Command } from "commander";
 
-import { InstanceBackupList } from "#shared/contract/workloads.ts";
+import { nativeRequest } from "#shared/contract/native-request.ts";
+import type { InstanceBackupList } from "#shared/contract/workloads.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { callAndParse, CliError, parserOf, type Target } from "./api-client.ts";
+import { callApi, CliError, type Target } from "./api-client.ts";
 import { reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
 import { clientCommand, print, targetOf, wholeNumber, type ConnectionOptions } from "./connection-options.ts";
 import { bytes, formatTime, table } from "./format-table.ts";
 import { unreachableHostWarnings } from "./database-list-and-backups.ts";
-import { fetchInstance, INSTANCE_HELP, instancePath } from "./instances-client.ts";
-import { runJobAt } from "./jobs.ts";
-
-const BACKUPS_PATH = "/muster/v1/instance-backups";
+import { fetchInstance, INSTANCE_HELP } from "./instances-client.ts";
+import { runJob } from "./jobs.ts";
 
 export function backupIntervalOption(): Option {
   return new Option("--backup-every <hours>", "hours between a VM's scheduled backups; 0 for none").argParser(
@@ -24,7 +23,10 @@ export function instanceBackupCommands(instances: Command): void {
     .alias("backup")
     .argument("<instance>", INSTANCE_HELP)
     .action(async (instance: string, options: ConnectionOptions) => {
-      const job = await runJobAt(await targetOf(options), "POST", `${instancePath(instance)}/snapshot`);
+      const job = await runJob(
+        await targetOf(options),
+        nativeRequest("POST /instances/:instance/snapshot", { instance }),
+      );
       const [{ id = "", guest = "" } = {}] = (job.operations[0]?.result ?? []) as readonly Record<
         string,
         string
@@ -63,38 +65,33 @@ export function instanceBackupCommands(instances: Command): void {
           [id === undefined ? `${name} has no backup` : `backup ${id} was not found`, ...notes].join("; "),
         );
       const from = `backup ${backup.id} (taken ${formatTime(backup.at_ms)})`;
-      const [path, body] = [`${instancePath(uuid)}/restore`, { backup: backup.id }];
+      const request = nativeRequest("POST /instances/:instance/restore", {
+        instance: uuid,
+        body: { backup: backup.id },
+      });
       const force = options.force ?? options.yes;
-      if (
-        !(await reviewLosses(target, options, {
-          method: "POST",
-          path,
-          body,
-          force,
-          notes,
-          promptsInDoubt: true,
-        }))
-      )
+      if (!(await reviewLosses(target, options, { ...request, force, notes, promptsInDoubt: true })))
         throw new CliError(
           [...notes, `this would replace the disks of ${name} with ${from}; use --force to confirm`].join(
             "; ",
           ),
         );
-      const job = await runJobAt(target, "POST", path, body);
+      const job = await runJob(target, request);
       print(options, job, () => [`restored ${name} from ${from}`, ...notes].map(escapeControls).join("\n"));
     });
 
   clientCommand(instances, "delete-backup", "delete a VM's snapshot or scheduled backup")
     .argument("<backup>", "backup ID from `muster instances backups`")
     .action(async (id: string, options: ConnectionOptions) => {
-      const [target, path] = [await targetOf(options), `${BACKUPS_PATH}/${encodeURIComponent(id)}`];
-      await reviewLosses(target, options, { method: "DELETE", path, promptsInDoubt: true });
-      print(options, await runJobAt(target, "DELETE", path), () => escapeControls(`deleted backup ${id}`));
+      const target = await targetOf(options);
+      const request = nativeRequest("DELETE /instance-backups/:backup", { backup: id });
+      await reviewLosses(target, options, { ...request, promptsInDoubt: true });
+      print(options, await runJob(target, request), () => escapeControls(`deleted backup ${id}`));
     });
 }
 
 function listBackups(target: Target): Promise<InstanceBackupList> {
-  return callAndParse(target, "GET", BACKUPS_PATH, parserOf(InstanceBackupList));
+  return callApi(target, "GET /instance-backups");
 }
 
 function backupsTable(listed: InstanceBackupList): string {

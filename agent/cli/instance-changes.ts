@@ -6,7 +6,7 @@ import type { InstanceDetail } from "#shared/contract/workloads.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { CliError, sendRequest, type Target } from "./api-client.ts";
-import { forcedPathIf, reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
+import { reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
 import {
   clientCommand,
   listOption,
@@ -89,7 +89,7 @@ export function instanceChangeCommands(instances: Command): void {
           throw new CliError(
             `this would erase the first disk and the files of ${name}; use --force to confirm`,
           );
-        const job = await runGanetiJob(target, "POST", forcedPathIf(true, path), body);
+        const job = await runGanetiJob(target, "POST", forcedIf(true, { path }).path, body);
         print(options, job, () => `reinstalled instance ${escapeControls(name)}`);
       },
     );

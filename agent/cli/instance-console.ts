@@ -4,10 +4,10 @@ import { PassThrough, type Readable, type Writable } from "node:stream";
 
 import type { Command } from "commander";
 
-import { CONSOLE_INPUT_BYTES_MAX, ConsolePiece, OpenedConsole } from "#shared/contract/instances.ts";
+import { CONSOLE_INPUT_BYTES_MAX } from "#shared/contract/instances.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { callAndParse, CliError, callOrThrow, parserOf, type Target } from "./api-client.ts";
+import { callApi, CliError, type Target } from "./api-client.ts";
 import { targetOf, wholeNumber, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 import { printError } from "./terminal-output.ts";
 
@@ -36,17 +36,17 @@ export function consoleCommand(instances: Command): void {
 
 /** Attaches to an instance's serial console. Guest output reaches the terminal unfiltered, as with ssh. */
 async function attachSerial(target: Target, instance: string): Promise<void> {
-  const { path, isReadOnly } = await open(target, instance, "serial");
+  const { session, read_only: isReadOnly } = await open(target, instance, "serial");
   const { stdin, stdout } = process;
   if (isReadOnly) {
     printError(`showing the output of ${instance} (read-only); press Ctrl-C to exit`);
-    await relay(target, path, { input: new PassThrough(), output: stdout, escapeByte: null });
+    await relay(target, session, { input: new PassThrough(), output: stdout, escapeByte: null });
     return;
   }
   printError(`connected to the console of ${instance}; press Enter for a prompt, or Ctrl-] to exit`);
   if (stdin.isTTY) stdin.setRawMode(true);
   try {
-    await relay(target, path, { input: stdin, output: stdout, escapeByte: ESCAPE_BYTE });
+    await relay(target, session, { input: stdin, output: stdout, escapeByte: ESCAPE_BYTE });
   } finally {
     if (stdin.isTTY) stdin.setRawMode(false);
     stdin.destroy();
@@ -60,7 +60,8 @@ async function attachSerial(target: Target, instance: string): Promise<void> {
  */
 async function proxyVnc(target: Target, instance: string, port: number): Promise<void> {
   // Open and close a session first, to fail before the user starts a VNC viewer.
-  await callOrThrow(target, "DELETE", (await open(target, instance, "vnc")).path);
+  const { session: probe } = await open(target, instance, "vnc");
+  await callApi(target, "DELETE /consoles/:session", { session: probe });
   const server = createServer({ pauseOnConnect: true }).listen(port, "127.0.0.1");
   await once(server, "listening").catch(() => {
     throw new CliError(`cannot listen on port ${port}; use --vnc 0 to pick a free port`);
@@ -72,20 +73,16 @@ async function proxyVnc(target: Target, instance: string, port: number): Promise
   server.close();
   viewer.on("error", () => viewer.destroy());
   try {
-    const { path } = await open(target, instance, "vnc");
-    await relay(target, path, { input: viewer, output: viewer, escapeByte: null });
+    const { session } = await open(target, instance, "vnc");
+    await relay(target, session, { input: viewer, output: viewer, escapeByte: null });
   } finally {
     viewer.destroy();
   }
 }
 
-async function open(target: Target, instance: string, kind: "serial" | "vnc") {
-  const path = `/muster/v1/instances/${encodeURIComponent(instance)}/console`;
-  const opened = await callAndParse(target, "POST", path, parserOf(OpenedConsole), { kind });
-  return { path: sessionPath(opened.session), isReadOnly: opened.read_only === true };
+function open(target: Target, instance: string, kind: "serial" | "vnc") {
+  return callApi(target, "POST /instances/:instance/console", { instance, body: { kind } });
 }
-
-export const sessionPath = (session: string): string => `/muster/v1/consoles/${session}`;
 
 interface RelayStreams {
   readonly input: Readable;
@@ -97,7 +94,7 @@ interface RelayStreams {
 /** Relays console I/O until the input ends. Rejects with `CliError` if the console closes first. */
 export async function relay(
   target: Target,
-  path: string,
+  session: string,
   { input, output, escapeByte }: RelayStreams,
 ): Promise<void> {
   let hasLeft = false;
@@ -106,18 +103,21 @@ export async function relay(
       const end = escapeByte === null ? -1 : chunk.indexOf(escapeByte);
       const typed = end === -1 ? chunk : chunk.subarray(0, end);
       for (let at = 0; at < typed.length; at += CONSOLE_INPUT_BYTES_MAX)
-        await callOrThrow(target, "POST", path, {
-          data: typed.toString("base64", at, at + CONSOLE_INPUT_BYTES_MAX),
+        await callApi(target, "POST /consoles/:session", {
+          session,
+          body: { data: typed.toString("base64", at, at + CONSOLE_INPUT_BYTES_MAX) },
         });
       if (end !== -1) break;
     }
     hasLeft = true;
-    await callOrThrow(target, "DELETE", path);
+    await callApi(target, "DELETE /consoles/:session", { session });
   };
   const forwardOutput = async (): Promise<void> => {
     for (let from = 0; ;) {
-      const url = `${path}?from=${from}`;
-      const { data, next, ended } = await callAndParse(target, "GET", url, parserOf(ConsolePiece));
+      const { data, next, ended } = await callApi(target, "GET /consoles/:session", {
+        session,
+        query: { from },
+      });
       if (hasLeft) return;
       if (ended !== null) throw new CliError(`the console is closed: ${escapeControls(ended)}`);
       await new Promise((resolve) => output.write(Buffer.from(data, "base64"), resolve));

@@ -9,6 +9,7 @@ import { changeCluster, readCluster } from "./cluster-admin-client.ts";
 import { runGanetiJob } from "./ganeti-client.ts";
 import { fetchInstance, INSTANCE_HELP, runRiskyOperation } from "./instances-client.ts";
 import type { ClusterPatch } from "#shared/contract/native-api.ts";
+import { nativeRequest } from "#shared/contract/native-request.ts";
 
 type DiskTemplates = NonNullable<NonNullable<ClusterPatch["settings"]>["disk_templates"]>;
 
@@ -54,7 +55,11 @@ export function diskCommands(instances: Command): void {
     .action(async (instance: string, options: ConnectionOptions & ReplaceOptions) => {
       const target = await targetOf(options);
       const mode = options.resync ? "resync" : options.elsewhere ? "move" : undefined;
-      const job = await runRiskyOperation(target, options, instance, "replica", { mode, to: options.to });
+      const request = nativeRequest("POST /instances/:instance/replica", {
+        instance,
+        body: { mode, to: options.to },
+      });
+      const job = await runRiskyOperation(target, options, request);
       const { replica } = await fetchInstance(target, instance);
       print(
         options,

@@ -4,13 +4,12 @@ import { callbackify } from "node:util";
 
 import type { Command } from "commander";
 
-import { OpenedConsole } from "#shared/contract/instances.ts";
 import { decodeFrames, encodeFrame, encodeSize, FRAME } from "#shared/contract/exec-frames.ts";
 
-import { callAndParse, parserOf, type Target } from "./api-client.ts";
+import { callApi, type Target } from "./api-client.ts";
 import { clientCommand, targetOf, type ConnectionOptions } from "./connection-options.ts";
-import { relay, sessionPath } from "./instance-console.ts";
-import { INSTANCE_HELP, instancePath } from "./instances-client.ts";
+import { relay } from "./instance-console.ts";
+import { INSTANCE_HELP } from "./instances-client.ts";
 
 export function execCommand(instances: Command): void {
   clientCommand(instances, "exec", "run a command in a container, and exit with its exit code")
@@ -27,8 +26,7 @@ async function exec(target: Target, instance: string, command: readonly string[]
   const isTerminal = stdin.isTTY && stdout.isTTY;
   const size = () => ({ rows: stdout.rows || 24, columns: stdout.columns || 80 });
   const body = { command, ...(isTerminal && { terminal: size() }) };
-  const path = `${instancePath(instance)}/exec`;
-  const { session } = await callAndParse(target, "POST", path, parserOf(OpenedConsole), body);
+  const { session } = await callApi(target, "POST /instances/:instance/exec", { instance, body });
 
   const input = new Transform({
     transform: (data: Buffer, _, done) => done(null, encodeFrame({ type: FRAME.stdin, data })),
@@ -47,7 +45,7 @@ async function exec(target: Target, instance: string, command: readonly string[]
   process.once("SIGINT", () => leave(130));
   if (isTerminal) stdin.setRawMode(true);
   try {
-    await relay(target, sessionPath(session), { input, output: demultiplexer(leave), escapeByte: null });
+    await relay(target, session, { input, output: demultiplexer(leave), escapeByte: null });
   } finally {
     stdin.destroy();
   }

@@ -1,5 +1,6 @@
 import type { Command } from "commander";
 
+import { nativeRequest } from "#shared/contract/native-request.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import {
@@ -11,14 +12,15 @@ import {
   type ConnectionOptions,
   clientCommand,
 } from "./connection-options.ts";
-import { INSTANCE_HELP, instancePath, runRiskyOperation } from "./instances-client.ts";
-import { runJobAt } from "./jobs.ts";
+import { INSTANCE_HELP, runRiskyOperation } from "./instances-client.ts";
+import { runJob } from "./jobs.ts";
 
 export function instanceMaintenanceCommands(instances: Command): void {
   withConnection(instances.command("restart").alias("reboot").description("restart an instance"))
     .argument("<instance>", INSTANCE_HELP)
     .action(async (instance: string, options: ConnectionOptions) => {
-      const job = await runRiskyOperation(await targetOf(options), options, instance, "restart");
+      const request = nativeRequest("POST /instances/:instance/restart", { instance, body: {} });
+      const job = await runRiskyOperation(await targetOf(options), options, request);
       const lines = [`restarted instance ${instance}`, ...job.log.map(({ text }) => text)];
       print(options, job, () => lines.map(escapeControls).join("\n"));
     });
@@ -30,7 +32,10 @@ export function instanceMaintenanceCommands(instances: Command): void {
     .action(
       async (instance: string, size: string, options: ConnectionOptions & { readonly disk: number }) => {
         const body = { disk: options.disk, size: requireSize(size) };
-        const job = await runJobAt(await targetOf(options), "POST", `${instancePath(instance)}/grow`, body);
+        const job = await runJob(
+          await targetOf(options),
+          nativeRequest("POST /instances/:instance/grow", { instance, body }),
+        );
         print(options, job, () => escapeControls(`resized disk ${options.disk} of ${instance} to ${size}`));
       },
     );
@@ -43,9 +48,11 @@ export function instanceMaintenanceCommands(instances: Command): void {
     .argument("<instance>", INSTANCE_HELP)
     .requiredOption("--to <host>", "host that stores the export in its `exports_path`")
     .action(async (instance: string, options: ConnectionOptions & { readonly to: string }) => {
-      const job = await runRiskyOperation(await targetOf(options), options, instance, "export", {
-        to: options.to,
+      const request = nativeRequest("POST /instances/:instance/export", {
+        instance,
+        body: { to: options.to },
       });
+      const job = await runRiskyOperation(await targetOf(options), options, request);
       print(options, job, () => escapeControls(`exported ${instance} to ${options.to}`));
     });
 }

@@ -1,22 +1,23 @@
-import { validOrNull } from "#shared/contract/schema-validation.ts";
-import { UsageList, UsageOfInstance, type Usage } from "#shared/contract/instances.ts";
+import type { UsageOfInstance, Usage } from "#shared/contract/instances.ts";
 
-import { call, type Target } from "./api-client.ts";
+import { callApi, ResponseError, type Target } from "./api-client.ts";
 import { bytes } from "./format-table.ts";
 
 // Resource usage for `muster instances`. Older agents lack these endpoints; instances are then shown without usage.
 
-const PATH = "/muster/v1/instances";
-
 /** Returns the resource usage of all instances, keyed by uuid. */
 export async function fetchAllUsage(target: Target): Promise<ReadonlyMap<string, Usage | null>> {
-  const { instances = [] } = validOrNull(UsageList, (await call(target, "GET", `${PATH}/usage`)).json) ?? {};
+  const { instances = [] } = (await callApi(target, "GET /instances/usage").catch(unavailable)) ?? {};
   return new Map(instances.map(({ uuid, usage }) => [uuid, usage]));
 }
 
-export async function fetchInstanceUsage(target: Target, uuid: string): Promise<UsageOfInstance | null> {
-  const { json } = await call(target, "GET", `${PATH}/${encodeURIComponent(uuid)}/usage`);
-  return validOrNull(UsageOfInstance, json);
+export function fetchInstanceUsage(target: Target, instance: string): Promise<UsageOfInstance | null> {
+  return callApi(target, "GET /instances/:instance/usage", { instance }).catch(unavailable);
+}
+
+function unavailable(error: unknown): null {
+  if (error instanceof ResponseError) return null;
+  throw error;
 }
 
 export const USAGE_HEAD = ["USED", "CPU"] as const;

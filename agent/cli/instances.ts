@@ -2,11 +2,12 @@ import { type Command, Option } from "commander";
 
 import { GanetiInstances } from "#shared/contract/ganeti-responses.ts";
 import { DISK_TEMPLATE_NAMES, type Usage, type UsageOfInstance } from "#shared/contract/instances.ts";
-import { InstanceList, type InstanceDetail, type InstanceSummary } from "#shared/contract/workloads.ts";
+import type { InstanceDetail, InstanceSummary } from "#shared/contract/workloads.ts";
 import type { Job } from "#shared/contract/jobs.ts";
+import { nativeRequest, type BodyOf } from "#shared/contract/native-request.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { callAndParse, CliError, parserOf, type Target } from "./api-client.ts";
+import { callApi, CliError, parserOf, type Target } from "./api-client.ts";
 import {
   listOption,
   print,
@@ -23,22 +24,18 @@ import { instanceChangeCommands } from "./instance-changes.ts";
 import { execCommand } from "./instance-exec.ts";
 import { readPublicKeys, readUserData } from "./cloud-init-files.ts";
 import { callGaneti } from "./ganeti-client.ts";
-import {
-  fetchInstance,
-  INSTANCE_HELP,
-  instancePath,
-  INSTANCES_PATH,
-  runRiskyOperation,
-} from "./instances-client.ts";
-import { runJobAt } from "./jobs.ts";
+import { fetchInstance, INSTANCE_HELP, runRiskyOperation } from "./instances-client.ts";
 import { requireAllowedTemplate, diskCommands } from "./instance-disks.ts";
 import { USAGE_HEAD, usageCells, fetchAllUsage, fetchInstanceUsage, usageRows } from "./instance-usage.ts";
-import { forcedPathIf, reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
+import { reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
 import { bytes, table, keyValueTable } from "./format-table.ts";
 import { printError } from "./terminal-output.ts";
 import { backupIntervalOption, instanceBackupCommands } from "./instance-backups.ts";
+import { runJob } from "./jobs.ts";
 
 const MIB = 1024 * 1024;
+
+type NewInstance = BodyOf<"POST /instances">;
 
 interface CreateOptions {
   readonly image?: string;
@@ -47,8 +44,8 @@ interface CreateOptions {
   readonly memory?: string;
   readonly vcpus?: number;
   readonly disk?: readonly string[];
-  readonly diskTemplate?: string;
-  readonly diskFormat?: string;
+  readonly diskTemplate?: NewInstance["disk_template"];
+  readonly diskFormat?: NewInstance["disk_format"];
   readonly on?: string;
   readonly replicaOn?: string;
   readonly network?: string;
@@ -76,7 +73,7 @@ export function instanceCommands(program: Command): void {
       const found = all.map((one) => ({ ...one, usage: used.get(one.uuid) ?? null }));
       return print(options, found, () => "");
     }
-    const found = await callAndParse(target, "GET", INSTANCES_PATH, parserOf(InstanceList));
+    const found = await callApi(target, "GET /instances");
     print(options, found, () => instancesTable(found.instances, used));
   });
 
@@ -121,7 +118,7 @@ export function instanceCommands(program: Command): void {
       const target = await targetOf(options);
       if (options.diskTemplate !== undefined) await requireAllowedTemplate(target, options.diskTemplate);
       const body = toBody(name, { ...options, param: await readOsParams(options) });
-      const job = await runJobAt(target, "POST", INSTANCES_PATH, body);
+      const job = await runJob(target, nativeRequest("POST /instances", { body }));
       const exitNote = await earlyExitNote(target, name);
       print(
         options,
@@ -134,7 +131,7 @@ export function instanceCommands(program: Command): void {
     .argument("<instance>", INSTANCE_HELP)
     .action(async (instance: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
-      const job = await runJobAt(target, "POST", `${instancePath(instance)}/start`);
+      const job = await runJob(target, nativeRequest("POST /instances/:instance/start", { instance }));
       const exitNote = await earlyExitNote(target, instance);
       print(options, job, () => `started instance ${escapeControls(instance)}${exitNote}`);
     });
@@ -142,7 +139,8 @@ export function instanceCommands(program: Command): void {
   clientCommand(instances, "stop", "stop an instance until you start it again")
     .argument("<instance>", INSTANCE_HELP)
     .action(async (instance: string, options: ConnectionOptions) => {
-      const job = await runRiskyOperation(await targetOf(options), options, instance, "stop");
+      const request = nativeRequest("POST /instances/:instance/stop", { instance });
+      const job = await runRiskyOperation(await targetOf(options), options, request);
       print(options, job, () => `stopped instance ${escapeControls(instance)}`);
     });
 
@@ -150,16 +148,15 @@ export function instanceCommands(program: Command): void {
     .argument("<instance>", INSTANCE_HELP)
     .option("--force", "delete the instance even if its host is unreachable; its data stays on that host")
     .action(async (instance: string, options: ForceOptions) => {
-      const { force = false } = options;
+      const { force } = options;
       const target = await targetOf(options);
       const { host, status } = await fetchInstance(target, instance);
       if (isHostDown(status) && !force)
         throw new CliError(
           `the instance's host ${escapeControls(host ?? "")} is unreachable; use --force to delete the instance anyway`,
         );
-      const path = forcedPathIf(force, instancePath(instance));
-      await reviewLosses(target, options, { method: "DELETE", path });
-      const job = await runJobAt(target, "DELETE", path);
+      const request = nativeRequest("DELETE /instances/:instance", { instance, query: { force } });
+      const job = await runRiskyOperation(target, options, request);
       print(options, job, () => `deleted instance ${escapeControls(instance)}`);
     });
 
@@ -173,15 +170,19 @@ export function instanceCommands(program: Command): void {
     .action(async (instance: string, options: ConnectionOptions & { readonly to?: string }) => {
       const { to } = options;
       const target = await targetOf(options);
-      const path = instancePath(instance);
+      const request = nativeRequest("POST /instances/:instance/rebuild", { instance, body: { to } });
       const { status, state: desired } = await fetchInstance(target, instance);
       if (status === "running")
         throw new CliError(`instance ${instance} is running, so it has no lost disks to rebuild`);
-      await reviewLosses(target, options, { method: "POST", path: `${path}/rebuild`, body: { to } });
+      await reviewLosses(target, options, request);
       // The stop job fails because of the missing disks, but still stops the instance.
-      if (desired === "up") await runJobAt(target, "POST", `${path}/stop`).catch(() => undefined);
-      const job = await runJobAt(target, "POST", `${path}/rebuild`, { to });
-      if (desired === "up") await runJobAt(target, "POST", `${path}/start`);
+      if (desired === "up")
+        await runJob(target, nativeRequest("POST /instances/:instance/stop", { instance })).catch(
+          () => undefined,
+        );
+      const job = await runJob(target, request);
+      if (desired === "up")
+        await runJob(target, nativeRequest("POST /instances/:instance/start", { instance }));
       const location = await locationText(target, instance);
       print(options, job, () => location);
     });
@@ -193,10 +194,12 @@ export function instanceCommands(program: Command): void {
       .action(async (instance: string, options: ConnectionOptions & MoveOptions) => {
         const { to, evenIfBehind } = options;
         const target = await targetOf(options);
-        const job = await runRiskyOperation(target, options, instance, name, {
-          to,
-          even_if_behind: evenIfBehind,
-        });
+        const body = { to, even_if_behind: evenIfBehind };
+        const job = await runRiskyOperation(
+          target,
+          options,
+          nativeRequest(`POST /instances/:instance/${name}`, { instance, body }),
+        );
         const location = await locationText(target, instance);
         print(options, job, () => location);
       });
@@ -233,7 +236,7 @@ async function readOsParams({ param, sshKey, userData }: CreateOptions): Promise
   };
 }
 
-function toBody(name: string, details: CreateOptions): object {
+function toBody(name: string, details: CreateOptions): NewInstance {
   const { image, memory, vcpus, disk, network, bridge, param, stopped } = details;
   return {
     name,

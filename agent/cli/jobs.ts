@@ -1,11 +1,11 @@
 import type { Command } from "commander";
 
-import { StartedJob } from "#shared/contract/databases.ts";
-import { Job, JobList, type JobHead } from "#shared/contract/jobs.ts";
+import type { Job, JobHead } from "#shared/contract/jobs.ts";
+import type { EndpointReturning, NativeRequest } from "#shared/contract/native-request.ts";
 import { formatSeconds } from "#shared/lib/duration.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { callAndParse, CliError, parserOf, type Target } from "./api-client.ts";
+import { callApi, CliError, sendRequest, type Target } from "./api-client.ts";
 import {
   print,
   targetOf,
@@ -27,7 +27,6 @@ Columns of the step table:
           (now), the hosts that have not responded yet
 For a scaling group, each step lists up to eight failed or slow instances.`;
 
-const PATH = "/muster/v1/jobs";
 /** Long-poll duration for job updates. Must be shorter than the request timeout. */
 const LONG_POLL_WAIT = "20s";
 const ID_HELP = "job ID, as shown by `muster jobs`";
@@ -49,7 +48,7 @@ export function jobCommands(program: Command): void {
 
   defaultCommand(jobs, "list", "list active and recently finished jobs").action(
     async (options: ConnectionOptions) => {
-      const found = (await callAndParse(await targetOf(options), "GET", PATH, parserOf(JobList))).jobs;
+      const found = (await callApi(await targetOf(options), "GET /jobs")).jobs;
       print(options, found, () => jobsTable(found));
     },
   );
@@ -58,7 +57,7 @@ export function jobCommands(program: Command): void {
     .addHelpText("after", STEPS_HELP)
     .argument("<id>", ID_HELP, jobId)
     .action(async (id: number, options: ConnectionOptions) => {
-      const job = await readJob(await targetOf(options), id);
+      const job = await callApi(await targetOf(options), "GET /jobs/:id", { id });
       print(options, job, () => jobTable(job));
     });
 
@@ -73,7 +72,7 @@ export function jobCommands(program: Command): void {
   clientCommand(jobs, "cancel", "cancel a job and stop its running tasks")
     .argument("<id>", ID_HELP, jobId)
     .action(async (id: number, options: ConnectionOptions) => {
-      const job = await callAndParse(await targetOf(options), "DELETE", `${PATH}/${id}`, parserOf(Job));
+      const job = await callApi(await targetOf(options), "DELETE /jobs/:id", { id });
       print(options, job, () => `job ${id}: ${job.status}`);
     });
 }
@@ -89,22 +88,23 @@ export async function waitForJobSuccess(target: Target, id: number): Promise<Job
   );
 }
 
-export async function runJobAt(
-  target: Target,
-  method: "POST" | "PATCH" | "DELETE",
-  path: string,
-  body?: object,
-): Promise<Job> {
-  const { job: id } = await callAndParse(target, method, path, parserOf(StartedJob), body);
+/** A request that starts a job. */
+export type JobRequest = NativeRequest<EndpointReturning<{ job: number }>>;
+
+export async function runJob(target: Target, request: JobRequest): Promise<Job> {
+  const { job: id } = await sendRequest(target, request);
   return waitForJobSuccess(target, id);
 }
 
 function waitForJobEnd(target: Target, id: number): Promise<Job> {
   return withProgress(async (report) => {
-    let job = await readJob(target, id);
+    let job = await callApi(target, "GET /jobs/:id", { id });
     while (job.ended_at_ms === null) {
       report(progressOf(job));
-      job = await readJob(target, id, `?index=${job.index}&wait=${LONG_POLL_WAIT}`);
+      job = await callApi(target, "GET /jobs/:id", {
+        id,
+        query: { index: job.index ?? 0, wait: LONG_POLL_WAIT },
+      });
     }
     return job;
   });
@@ -121,10 +121,6 @@ export function progressOf({
   const logged = log.findLast(({ at_ms }) => at_ms > (step?.began_at_ms ?? 0));
   const host = step?.host ?? null;
   return `job ${id}: ${logged?.text ?? step?.text ?? status}${host === null ? "" : ` (${host})`}`;
-}
-
-function readJob(target: Target, id: number, query = ""): Promise<Job> {
-  return callAndParse(target, "GET", `${PATH}/${id}${query}`, parserOf(Job));
 }
 
 function jobsTable(jobs: readonly JobHead[]): string {

@@ -1,6 +1,6 @@
 import { InvalidArgumentError, type Command } from "commander";
 
-import { callAndParse, callOrThrow, parserOf, type Target } from "./api-client.ts";
+import { callApi, type Target } from "./api-client.ts";
 import {
   print,
   targetOf,
@@ -9,10 +9,8 @@ import {
   clientCommand,
 } from "./connection-options.ts";
 import { table, formatTime } from "./format-table.ts";
-import { JoinTokenList, NewJoinToken, TOKEN_TTL_S_MAX, type JoinToken } from "#shared/contract/native-api.ts";
+import { TOKEN_TTL_S_MAX, type JoinToken, type NewJoinToken } from "#shared/contract/native-api.ts";
 import { durationMs } from "#shared/lib/duration.ts";
-
-const PATH = "/muster/v1/tokens";
 
 export function tokenCommands(program: Command): void {
   const token = program.command("token").description("create, list and revoke join tokens");
@@ -37,7 +35,7 @@ export function tokenCommands(program: Command): void {
   clientCommand(token, "revoke", "revoke a join token, so that no host can join with it")
     .argument("<id>", "token ID, as shown in the token list")
     .action(async (id: string, options: ConnectionOptions) => {
-      await callOrThrow(await targetOf(options), "DELETE", `${PATH}/${encodeURIComponent(id)}`);
+      await callApi(await targetOf(options), "DELETE /tokens/:id", { id });
       print(options, { revoked: id }, () => `revoked token ${id}`);
     });
 }
@@ -47,11 +45,11 @@ export function createToken(
   target: Target,
   { ttl, note }: { readonly ttl?: number; readonly note?: string },
 ): Promise<NewJoinToken> {
-  return callAndParse(target, "POST", PATH, parserOf(NewJoinToken), { ttl_s: ttl, note });
+  return callApi(target, "POST /tokens", { body: { ttl_s: ttl, note } });
 }
 
 async function listTokens(target: Target): Promise<readonly JoinToken[]> {
-  return (await callAndParse(target, "GET", PATH, parserOf(JoinTokenList))).tokens;
+  return (await callApi(target, "GET /tokens")).tokens;
 }
 
 function tokensTable(tokens: readonly JoinToken[]): string {

@@ -1,9 +1,9 @@
 import { InvalidArgumentError, type Command } from "commander";
 
-import { LOGIN_TOKEN_TTL_S_MAX, LoginTokenList, NewLoginToken } from "#shared/contract/login-tokens.ts";
+import { LOGIN_TOKEN_TTL_S_MAX, type LoginTokenList } from "#shared/contract/login-tokens.ts";
 import { durationMs } from "#shared/lib/duration.ts";
 
-import { callAndParse, callOrThrow, parserOf } from "./api-client.ts";
+import { callApi } from "./api-client.ts";
 import {
   print,
   targetOf,
@@ -13,13 +13,11 @@ import {
 } from "./connection-options.ts";
 import { table, formatTime } from "./format-table.ts";
 
-const PATH = "/muster/v1/login-tokens";
-
 export function loginTokenCommands(users: Command): void {
   const tokens = users.command("tokens").description("create, list and revoke login tokens for scripts");
 
   defaultCommand(tokens, "list", "list valid login tokens").action(async (options: ConnectionOptions) => {
-    const found = await callAndParse(await targetOf(options), "GET", PATH, parserOf(LoginTokenList));
+    const found = await callApi(await targetOf(options), "GET /login-tokens");
     print(options, found.tokens, () => tokensTable(found));
   });
 
@@ -34,7 +32,7 @@ export function loginTokenCommands(users: Command): void {
       async (user: string, options: ConnectionOptions & { readonly note: string; readonly ttl?: number }) => {
         const request = { user, note: options.note, ttl_s: options.ttl };
         const target = await targetOf(options);
-        const created = await callAndParse(target, "POST", PATH, parserOf(NewLoginToken), request);
+        const created = await callApi(target, "POST /login-tokens", { body: request });
         // Print only the token, so that the output can be redirected to a file.
         print(options, created, () => created.token);
       },
@@ -43,7 +41,7 @@ export function loginTokenCommands(users: Command): void {
   clientCommand(tokens, "revoke", "revoke a login token immediately")
     .argument("<id>", "token ID, as shown in the token list")
     .action(async (id: string, options: ConnectionOptions) => {
-      await callOrThrow(await targetOf(options), "DELETE", `${PATH}/${encodeURIComponent(id)}`);
+      await callApi(await targetOf(options), "DELETE /login-tokens/:id", { id });
       print(options, { revoked: id }, () => `revoked token ${id}`);
     });
 }

@@ -1,16 +1,9 @@
-import { callAndParse, callOrThrow, parserOf, type Target } from "./api-client.ts";
+import { callApi, type Target } from "./api-client.ts";
 import { bytes, table } from "./format-table.ts";
-import { MemberList, type Member } from "#shared/contract/native-api.ts";
-
-const PATH = "/muster/v1/members";
+import type { Member } from "#shared/contract/native-api.ts";
 
 export async function listMembers(target: Target): Promise<readonly Member[]> {
-  return (await callAndParse(target, "GET", PATH, parserOf(MemberList))).members;
-}
-
-/** Removes a member permanently. Removing a live member requires `force`. */
-export async function removeMember(target: Target, name: string, force: boolean): Promise<void> {
-  await callOrThrow(target, "DELETE", `${PATH}/${encodeURIComponent(name)}${force ? "?force=true" : ""}`);
+  return (await callApi(target, "GET /members")).members;
 }
 
 export function membersTable(members: readonly Member[]): string {

@@ -3,9 +3,8 @@ import { open, readFile, rm, type FileHandle } from "node:fs/promises";
 
 import { codeOf, sha256 } from "./registry-backup-checksum.ts";
 import { download, CliError, responseError, type Target } from "./api-client.ts";
+import { nativeRequest } from "#shared/contract/native-request.ts";
 import { BACKUP_BYTES_MAX, openBackup, type BackupHeader } from "#shared/contract/registry-backup-format.ts";
-
-const PATH = "/muster/v1/backup";
 
 /**
  * Saves the target agent's copy of the registry to a new owner-only file, then reads it back to verify it. With
@@ -17,7 +16,9 @@ export async function saveBackup(
   path: string,
   { newest }: { readonly newest: boolean },
 ): Promise<BackupHeader> {
-  const from = `${PATH}${newest ? "?consistency=linearizable" : ""}`;
+  const { path: from } = nativeRequest("GET /backup", {
+    query: { consistency: newest ? "linearizable" : undefined },
+  });
   const file = await create(path);
   let isComplete = false;
   try {
@@ -38,7 +39,7 @@ export async function saveBackup(
       if (headers["repr-digest"] !== digest)
         throw new CliError("the downloaded backup does not match the agent's checksum; try again");
     });
-    if (response.status !== 200) throw responseError(target, "GET", PATH, response);
+    if (response.status !== 200) throw responseError(target, "GET", from, response);
     const { head, problem } = openBackup(await readFile(path), sha256);
     if (head === null || problem !== null) throw new CliError(`the downloaded backup ${problem}`);
     isComplete = true;

@@ -1,10 +1,10 @@
 import { InvalidArgumentError, type Command } from "commander";
 
-import { Deeds, Revoked, type UserArtifact } from "#shared/contract/user-revocation.ts";
+import type { Deeds, UserArtifact } from "#shared/contract/user-revocation.ts";
 import { durationMs } from "#shared/lib/duration.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { callAndParse, parserOf } from "./api-client.ts";
+import { callApi } from "./api-client.ts";
 import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 import {
   readOrGeneratePassword,
@@ -38,9 +38,10 @@ export function revokeCommand(users: Command): void {
     .action(
       async (name: string, options: ConnectionOptions & NewPassword & { since: number; yes?: true }) => {
         const target = await targetOf(options);
-        const path = `/muster/v1/users/${encodeURIComponent(name)}`;
-        const url = `${path}/made?since_ms=${options.since}`;
-        const found = await callAndParse(target, "GET", url, parserOf(Deeds));
+        const found = await callApi(target, "GET /users/:name/made", {
+          name,
+          query: { since_ms: options.since },
+        });
         if (options.yes !== true) {
           print(options, found, () => previewText(found));
           return;
@@ -48,7 +49,7 @@ export function revokeCommand(users: Command): void {
         const { password, shown: generated } =
           found.role === null ? { shown: {} } : await readOrGeneratePassword(options);
         const body = { since_ms: options.since, password };
-        const done = await callAndParse(target, "POST", `${path}/revoke`, parserOf(Revoked), body);
+        const done = await callApi(target, "POST /users/:name/revoke", { name, body });
         print(options, { ...done, ...generated }, () =>
           [
             done.taken_back.length === 0

@@ -1,5 +1,7 @@
 import type { Command } from "commander";
 
+import { nativeRequest } from "#shared/contract/native-request.ts";
+
 import { CliError } from "./api-client.ts";
 import {
   addWaitFlags,
@@ -8,7 +10,7 @@ import {
   targetOf,
   type ConnectionOptions,
 } from "./connection-options.ts";
-import { runJobAt } from "./jobs.ts";
+import { runJob } from "./jobs.ts";
 
 export function restartCommand(program: Command): void {
   const command = clientCommand(program, "restart", "restart agents one at a time; workloads keep running")
@@ -17,11 +19,9 @@ export function restartCommand(program: Command): void {
     .action(async (hosts: readonly string[], options: ConnectionOptions & { readonly rolling?: true }) => {
       if (hosts.length === 0 && !options.rolling)
         throw new CliError("name the hosts, or pass --rolling to restart all agents");
-      const job = await runJobAt(
+      const job = await runJob(
         await targetOf(options),
-        "POST",
-        "/muster/v1/restart",
-        hosts.length === 0 ? {} : { hosts },
+        nativeRequest("POST /restart", { body: hosts.length === 0 ? {} : { hosts } }),
       );
       print(options, job, () => "restarted the agents");
     });

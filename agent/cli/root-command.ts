@@ -1,5 +1,6 @@
 import { Command, Option } from "commander";
 
+import { nativeRequest } from "#shared/contract/native-request.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 
 import { auditCommand } from "./audit.ts";
@@ -10,15 +11,14 @@ import {
   changeCluster,
   clusterTable,
   transferLeadership,
-  leaveCluster,
   readCluster,
-  yieldCluster,
   yieldResultTable,
 } from "./cluster-admin-client.ts";
 import { completionCommand } from "./shell-completion.ts";
 import { settingsCommands } from "./cluster-settings.ts";
 import { restartCommand } from "./rolling-restart.ts";
 import { settingsCheckCommand } from "./agent-settings-check.ts";
+import { callApi } from "./api-client.ts";
 import { versionCommands } from "./database-config-versions.ts";
 import {
   allowLeadingConnectionFlags,
@@ -45,7 +45,7 @@ import { instanceCommands } from "./instances.ts";
 import { jobCommands } from "./jobs.ts";
 import { groupCommands } from "./host-groups.ts";
 import { reviewLosses, RISKY_COMMANDS, type ForceOptions } from "./confirm-data-loss.ts";
-import { listMembers, membersTable, removeMember } from "./members-client.ts";
+import { listMembers, membersTable } from "./members-client.ts";
 import { networkCommands } from "./networks.ts";
 import { nodeCommands } from "./database-nodes.ts";
 import { replicaSetCommands } from "./replica-sets.ts";
@@ -120,11 +120,8 @@ export function musterCommand(): Command {
     .option("--force", "remove the host even if it is alive or holds the only copy of an instance's disks")
     .action(async (host: string, options: ForceOptions) => {
       const target = await targetOf(options);
-      await reviewLosses(target, options, {
-        method: "DELETE",
-        path: `/muster/v1/members/${encodeURIComponent(host)}`,
-      });
-      await removeMember(target, host, options.force === true);
+      await reviewLosses(target, options, nativeRequest("DELETE /members/:name", { name: host }));
+      await callApi(target, "DELETE /members/:name", { name: host, query: { force: options.force } });
       print(options, { removed: host }, () => `removed ${host} from the cluster`);
     });
 
@@ -135,8 +132,8 @@ export function musterCommand(): Command {
     )
     .action(async (options: ForceOptions) => {
       const target = await targetOf(options);
-      await reviewLosses(target, options, { method: "POST", path: "/muster/v1/leave" });
-      const left = await leaveCluster(target, options.force === true);
+      await reviewLosses(target, options, nativeRequest("POST /leave"));
+      const left = await callApi(target, "POST /leave", { query: { force: options.force } });
       print(options, left, () => `this host has left ${left.cluster}`);
     });
 
@@ -199,8 +196,8 @@ export function musterCommand(): Command {
     "resolve a split brain: the hosts on this side back up their registry and leave; rejoin each with `muster join`",
   ).action(async (options: ConnectionOptions) => {
     const target = await targetOf(options);
-    await reviewLosses(target, options, { method: "POST", path: "/muster/v1/cluster/yield" });
-    const yielded = await yieldCluster(target);
+    await reviewLosses(target, options, nativeRequest("POST /cluster/yield"));
+    const yielded = await callApi(target, "POST /cluster/yield");
     print(options, yielded, () => yieldResultTable(yielded));
   });
 

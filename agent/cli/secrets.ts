@@ -1,10 +1,11 @@
 import type { Command } from "commander";
 
-import { Secret, SECRET_BYTES_MAX, SecretList } from "#shared/contract/images-and-secrets.ts";
+import { SECRET_BYTES_MAX } from "#shared/contract/images-and-secrets.ts";
+import { nativeRequest } from "#shared/contract/native-request.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 
-import { callAndParse, callOrThrow, CliError, parserOf } from "./api-client.ts";
+import { callApi, CliError, sendRequest } from "./api-client.ts";
 import {
   clientCommand,
   defaultCommand,
@@ -18,9 +19,6 @@ import { readBytes, readText } from "./read-text-file.ts";
 import { printError } from "./terminal-output.ts";
 import { reviewLosses } from "./confirm-data-loss.ts";
 
-const PATH = "/muster/v1/secrets";
-const pathOf = (name: string): string => `${PATH}/${encodeURIComponent(name)}`;
-
 interface SetOptions extends ConnectionOptions {
   readonly file?: string;
   readonly binary?: true;
@@ -31,7 +29,7 @@ export function secretCommands(program: Command): void {
 
   defaultCommand(secrets, "list", "list the secrets, without their values").action(
     async (options: ConnectionOptions) => {
-      const found = await callAndParse(await targetOf(options), "GET", PATH, parserOf(SecretList));
+      const found = await callApi(await targetOf(options), "GET /secrets");
       const rows = found.secrets.map((one) => [
         one.name,
         formatTime(one.changed_at_ms),
@@ -54,8 +52,8 @@ export function secretCommands(program: Command): void {
     .action(async (name: string, options: SetOptions) => {
       const value = await readValue(name, options);
       if (value.length === 0) throw new CliError("the value is empty");
-      const body = { secret: value.toString("base64"), encoding: "base64" };
-      const stored = await callAndParse(await targetOf(options), "PUT", pathOf(name), parserOf(Secret), body);
+      const body = { secret: value.toString("base64"), encoding: "base64" } as const;
+      const stored = await callApi(await targetOf(options), "PUT /secrets/:name", { name, body });
       const note =
         stored.used_by.length === 0
           ? ""
@@ -66,9 +64,9 @@ export function secretCommands(program: Command): void {
   clientCommand(secrets, "remove", "remove a secret that nothing uses")
     .argument("<name>")
     .action(async (name: string, options: ConnectionOptions) => {
-      const [target, path] = [await targetOf(options), pathOf(name)];
-      await reviewLosses(target, options, { method: "DELETE", path });
-      await callOrThrow(target, "DELETE", path);
+      const [target, request] = [await targetOf(options), nativeRequest("DELETE /secrets/:name", { name })];
+      await reviewLosses(target, options, request);
+      await sendRequest(target, request);
       print(options, { removed: name }, () => `removed secret ${escapeControls(name)}`);
     });
 }

@@ -1,9 +1,10 @@
 import type { Command } from "commander";
 
-import { ServiceCluster, ServiceClusterList, ServiceList, type Service } from "#shared/contract/services.ts";
+import type { BodyOf } from "#shared/contract/native-request.ts";
+import type { ServiceCluster, Service } from "#shared/contract/services.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { callAndParse, CliError, parserOf, type Target } from "./api-client.ts";
+import { callApi, CliError, type Target } from "./api-client.ts";
 import {
   print,
   targetOf,
@@ -13,8 +14,6 @@ import {
   defaultCommand,
 } from "./connection-options.ts";
 import { table, formatTime } from "./format-table.ts";
-
-const CLUSTERS = "/muster/v1/service-clusters";
 
 interface ClusterSelector extends ConnectionOptions {
   readonly binary?: string;
@@ -49,10 +48,14 @@ function addClusterCommand(services: Command, name: string, about: string): Comm
     .option("--binary <binary>", "select the group by its binary name, if several groups have the same name");
 }
 
-async function changeCluster(name: string, options: ClusterSelector, body: object): Promise<void> {
+async function changeCluster(
+  name: string,
+  options: ClusterSelector,
+  body: BodyOf<"PATCH /service-clusters/:id">,
+): Promise<void> {
   const target = await targetOf(options);
   const { id } = await findCluster(target, name, options.binary);
-  const changed = await callAndParse(target, "PATCH", `${CLUSTERS}/${id}`, parserOf(ServiceCluster), body);
+  const changed = await callApi(target, "PATCH /service-clusters/:id", { id, body });
   const state = changed.disabled ? "disabled" : "enabled";
   print(
     options,
@@ -82,11 +85,11 @@ async function findCluster(target: Target, name: string, binary?: string): Promi
 }
 
 async function listServices(target: Target): Promise<readonly Service[]> {
-  return (await callAndParse(target, "GET", "/muster/v1/services", parserOf(ServiceList))).services;
+  return (await callApi(target, "GET /services")).services;
 }
 
 async function listClusters(target: Target): Promise<readonly ServiceCluster[]> {
-  return (await callAndParse(target, "GET", CLUSTERS, parserOf(ServiceClusterList))).clusters;
+  return (await callApi(target, "GET /service-clusters")).clusters;
 }
 
 function servicesTable(services: readonly Service[]): string {

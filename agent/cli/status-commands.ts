@@ -2,12 +2,11 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import type { Command } from "commander";
 
-import { validOrNull } from "#shared/contract/schema-validation.ts";
-import { Overview } from "#shared/contract/issues-and-diagnostics.ts";
+import type { Overview } from "#shared/contract/issues-and-diagnostics.ts";
 import type { AgentStatus } from "#shared/contract/native-api.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { call, CliError, responseError, type Target } from "./api-client.ts";
+import { callApi, CliError, ResponseError, type Target } from "./api-client.ts";
 import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 import { EXIT } from "./exit-codes.ts";
 import { bucketsText, hostsText, issuesText, formatHostState } from "./format-issues.ts";
@@ -17,7 +16,6 @@ import { printLine } from "./terminal-output.ts";
 import { formatTime } from "./format-table.ts";
 import type { ShardingStatus } from "#shared/contract/databases.ts";
 
-const PATH = "/muster/v1/overview";
 const WATCH_INTERVAL_MS = 2000;
 const CLEAR = "\u001b[H\u001b[2J";
 
@@ -49,12 +47,11 @@ export function statusCommands(program: Command): void {
 }
 
 /** Returns the cluster overview, or null if the agent is too old to provide one. */
-async function readOverview(target: Target): Promise<Overview | null> {
-  const response = await call(target, "GET", PATH);
-  if (response.status === 404) return null;
-  const overview = response.status === 200 ? validOrNull(Overview, response.json) : null;
-  if (overview === null) throw responseError(target, "GET", PATH, response);
-  return overview;
+function readOverview(target: Target): Promise<Overview | null> {
+  return callApi(target, "GET /overview").catch((error: unknown) => {
+    if (error instanceof ResponseError && error.status === 404) return null;
+    throw error;
+  });
 }
 
 /** Returns null unless the cluster uses vshard. A failure must not hide the rest of the status. */

@@ -1,9 +1,10 @@
 import { Option, type Command } from "commander";
 
-import { toRedisEnterpriseUser, User, UserList } from "#shared/contract/users.ts";
+import { forcedIf, nativeRequest } from "#shared/contract/native-request.ts";
+import { toRedisEnterpriseUser, type User } from "#shared/contract/users.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { callAndParse, callOrThrow, parserOf } from "./api-client.ts";
+import { callApi, sendRequest } from "./api-client.ts";
 import {
   print,
   targetOf,
@@ -20,18 +21,16 @@ import {
 } from "./read-or-generate-password.ts";
 import { table } from "./format-table.ts";
 import { revokeCommand } from "./revoke-user.ts";
-import { forcedPathIf, reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
+import { reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
 
 const FORCE_HELP = "accept that no administrator with a password is left";
-const PATH = "/muster/v1/users";
-const asUser = parserOf(User);
 const ROLES = ["admin", "operator", "viewer"] as const;
 
 export function userCommands(program: Command): void {
   const users = program.command("users").description("manage users, their roles and login tokens");
 
   defaultCommand(users, "list", "list the users").action(async (options: ConnectionOptions) => {
-    const { users: found } = await callAndParse(await targetOf(options), "GET", PATH, parserOf(UserList));
+    const { users: found } = await callApi(await targetOf(options), "GET /users");
     print(options, found.map(toRedisEnterpriseUser), () => usersTable(found));
   });
 
@@ -45,24 +44,27 @@ export function userCommands(program: Command): void {
         .choices(ROLES)
         .default("viewer"),
     )
-    .action(async (name: string, options: ConnectionOptions & NewPassword & { readonly role: string }) => {
-      const { password, shown } = await readOrGeneratePassword(options);
-      const body = { name, password, role: options.role };
-      const created = await callAndParse(await targetOf(options), "POST", PATH, asUser, body);
-      print(
-        options,
-        { ...toRedisEnterpriseUser(created), ...shown },
-        () =>
-          `created user ${escapeControls(created.name)}${shown.password === undefined ? "" : " with password"}${generatedPasswordNote(shown)}`,
-      );
-    });
+    .action(
+      async (name: string, options: ConnectionOptions & NewPassword & { readonly role: User["role"] }) => {
+        const { password, shown } = await readOrGeneratePassword(options);
+        const body = { name, password, role: options.role };
+        const created = await callApi(await targetOf(options), "POST /users", { body });
+        print(
+          options,
+          { ...toRedisEnterpriseUser(created), ...shown },
+          () =>
+            `created user ${escapeControls(created.name)}${shown.password === undefined ? "" : " with password"}${generatedPasswordNote(shown)}`,
+        );
+      },
+    );
 
   withNewPasswordOption(clientCommand(users, "password", "change a user's password"))
     .argument("<name>")
     .action(async (name: string, options: ConnectionOptions & NewPassword) => {
       const { password, shown } = await readOrGeneratePassword(options);
-      const changed = await callAndParse(await targetOf(options), "PATCH", pathOf(name), asUser, {
-        password,
+      const changed = await callApi(await targetOf(options), "PATCH /users/:name", {
+        name,
+        body: { password },
       });
       print(
         options,
@@ -75,15 +77,11 @@ export function userCommands(program: Command): void {
     .argument("<name>")
     .argument("<role>", ROLES.join(", "))
     .option("--force", FORCE_HELP)
-    .action(async (name: string, role: string, options: ForceOptions) => {
-      const [target, path, body] = [await targetOf(options), pathOf(name), { role }];
-      const isAccepted = await reviewLosses(target, options, {
-        method: "PATCH",
-        path,
-        body,
-        force: options.force,
-      });
-      const changed = await callAndParse(target, "PATCH", forcedPathIf(isAccepted, path), asUser, body);
+    .action(async (name: string, role: User["role"], options: ForceOptions) => {
+      const target = await targetOf(options);
+      const request = nativeRequest("PATCH /users/:name", { name, body: { role } });
+      const isAccepted = await reviewLosses(target, options, { ...request, force: options.force });
+      const changed = await sendRequest(target, forcedIf(isAccepted, request));
       print(
         options,
         toRedisEnterpriseUser(changed),
@@ -95,13 +93,9 @@ export function userCommands(program: Command): void {
     .argument("<name>")
     .option("--force", FORCE_HELP)
     .action(async (name: string, options: ForceOptions) => {
-      const [target, path] = [await targetOf(options), pathOf(name)];
-      const isAccepted = await reviewLosses(target, options, {
-        method: "DELETE",
-        path,
-        force: options.force,
-      });
-      await callOrThrow(target, "DELETE", forcedPathIf(isAccepted, path));
+      const [target, request] = [await targetOf(options), nativeRequest("DELETE /users/:name", { name })];
+      const isAccepted = await reviewLosses(target, options, { ...request, force: options.force });
+      await sendRequest(target, forcedIf(isAccepted, request));
       print(options, { deleted: name }, () => `deleted user ${escapeControls(name)}`);
     });
 
@@ -118,8 +112,4 @@ function usersTable(users: readonly User[]): string {
       user.has_password ? toRedisEnterpriseUser(user).password_issue_date : "no password",
     ]),
   );
-}
-
-function pathOf(name: string): string {
-  return `${PATH}/${encodeURIComponent(name)}`;
 }

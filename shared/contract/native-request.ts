@@ -38,15 +38,16 @@ type PartOf<E extends NativeEndpoint, Part extends string, Otherwise> =
 
 export type BodyOf<E extends NativeEndpoint> = PartOf<E, "body", undefined>;
 
-/** The parameters of a blocking read, which the server takes from the query before the route validates it. */
-interface BlockingQuery {
+/** Options of reads, which the server takes from the query before the route validates it. */
+interface ReadQuery {
+  readonly consistency?: "linearizable" | undefined;
   readonly index?: number;
   readonly wait?: string;
 }
 
 /** The path's parameters by name, `query` and `body`. */
 type Input<E extends NativeEndpoint> = Readonly<Record<ParamNames<E>, string | number>> & {
-  readonly query?: PartOf<E, "querystring", E extends `GET ${string}` ? BlockingQuery : never>;
+  readonly query?: PartOf<E, "querystring", E extends `GET ${string}` ? ReadQuery : never>;
 } & (Extract<BodyOf<E>, null | undefined> extends never
     ? { readonly body: BodyOf<E> }
     : { readonly body?: BodyOf<E> });
@@ -87,7 +88,7 @@ export function nativeRequest<E extends NativeEndpoint>(
 }
 
 /** Adds `force=true` to a request if the user has accepted what it loses. */
-export function forcedIf<R extends ApiRequest>(isAccepted: boolean, request: R): R {
+export function forcedIf<R extends Pick<ApiRequest, "path">>(isAccepted: boolean, request: R): R {
   const { path } = request;
   return isAccepted ? { ...request, path: `${path}${path.includes("?") ? "&" : "?"}force=true` } : request;
 }

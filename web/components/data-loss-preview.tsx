@@ -21,8 +21,8 @@ export function useForecast(requests: readonly ApiRequest[] | null, attempt: num
   const [known, setKnown] = useState<{ readonly key: string; readonly forecast: Forecast } | null>(null);
   useEffect(() => {
     let isCurrent = true;
-    const pending = (JSON.parse(key) as [typeof requests])[0]?.map(({ method, path, body }) =>
-      call<Losses>(method, DRY_RUN + path, body),
+    const pending = (JSON.parse(key) as [typeof requests])[0]?.map((request) =>
+      call<Losses>({ ...request, path: DRY_RUN + request.path }),
     );
     if (pending !== undefined)
       void Promise.all(pending)
@@ -36,8 +36,8 @@ export function useForecast(requests: readonly ApiRequest[] | null, attempt: num
 
 /** Sends the previewed request at `index`. The agent refuses it if it would lose something that the dialog did not list. */
 export function callAsPreviewed(request: ApiRequest, filled: FormValues, index = 0): Promise<unknown> {
-  const { method, path, body } = forcedIf(filled("force") !== "", request);
-  return call(method, path, body, { [ACCEPTED_LOSSES]: filled(`digest-${index}`) || NONE });
+  const headers = { [ACCEPTED_LOSSES]: filled(`digest-${index}`) || NONE };
+  return call(forcedIf(filled("force") !== "", request), { headers });
 }
 
 /** Lists the losses in a dialog's form. A loss that needs force adds the checkbox `force`, without which the form cannot be sent. */

@@ -1,5 +1,6 @@
 import type { ImageList } from "#shared/contract/images-and-secrets.ts";
-import { call, NATIVE } from "#web/data/api-client.ts";
+import type { BodyOf } from "#shared/contract/native-request.ts";
+import { callApi } from "#web/data/api-client.ts";
 import { capitalize, formatList } from "#web/data/formatting.ts";
 
 import { Action } from "./action-button.tsx";
@@ -63,12 +64,16 @@ function KindBadge({ kind }: { readonly kind: string }) {
 function AddImageButton() {
   const add = (values: FormValues) => {
     const command = linesOf(values("command"));
-    return call("POST", `${NATIVE}/images`, {
-      name: values("name"),
-      kind: values("kind"),
-      command: command.length === 0 ? undefined : command,
-      file:
-        values("url") === "" ? undefined : { url: values("url"), checksum: values("checksum") || undefined },
+    return callApi("POST /images", {
+      body: {
+        name: values("name"),
+        kind: values("kind") as BodyOf<"POST /images">["kind"],
+        command: command.length === 0 ? undefined : command,
+        file:
+          values("url") === ""
+            ? undefined
+            : { url: values("url"), checksum: values("checksum") || undefined },
+      },
     });
   };
   return (

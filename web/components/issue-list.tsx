@@ -1,11 +1,11 @@
 import { useId, useState } from "preact/hooks";
 
 import type { Issue } from "#shared/contract/issues-and-diagnostics.ts";
-import { call, NATIVE, path } from "#web/data/api-client.ts";
+import { call, callApi } from "#web/data/api-client.ts";
 import { linkTo, currentRoute } from "#web/data/hash-route.ts";
 import { useStore } from "#web/data/observable-store.ts";
 import { count } from "#web/data/formatting.ts";
-import { waitForJob, failureOf } from "#web/data/notifications.ts";
+import { jobOf, waitForJob, failureOf } from "#web/data/notifications.ts";
 
 import { Action } from "./action-button.tsx";
 import { callAsPreviewed } from "./data-loss-preview.tsx";
@@ -127,17 +127,17 @@ async function runRemedy(
 ): Promise<unknown> {
   let response: unknown;
   for (const [at, request] of calls.entries()) {
-    response = await (warning === null
-      ? call(request.method, request.path, request.body)
-      : callAsPreviewed(request, filled, at));
+    response = await (warning === null ? call(request) : callAsPreviewed(request, filled, at));
     if (at === calls.length - 1) break;
-    const job = await waitForJob((response as { job: number }).job);
-    if (job.status !== "success" && request.may_fail !== true) throw new Error(failureOf(job));
+    const id = jobOf(response);
+    const job = id === null ? null : await waitForJob(id);
+    if (job !== null && job.status !== "success" && request.may_fail !== true)
+      throw new Error(failureOf(job));
   }
   return response;
 }
 
 export function BackUpButton({ name, target = name }: { readonly name: string; readonly target?: string }) {
-  const backUp = () => call("POST", NATIVE + path`/databases/${target}/backup`);
+  const backUp = () => callApi("POST /databases/:node/backup", { node: target });
   return <Action label="Back up now" needs="operator" run={backUp} done={`${name} is backed up`} />;
 }

@@ -1,8 +1,7 @@
 import { useState } from "preact/hooks";
 
-import type { LogPiece } from "#shared/contract/issues-and-diagnostics.ts";
-import { NATIVE, path } from "#web/data/api-client.ts";
-import { useWatchedAt } from "#web/data/query-hooks.ts";
+import { nativeRequest } from "#shared/contract/native-request.ts";
+import { useWatched } from "#web/data/query-hooks.ts";
 
 import { useHasRole } from "./action-button.tsx";
 import { Card, Loaded } from "./page-layout.tsx";
@@ -19,8 +18,14 @@ interface Source {
 export function Log({ of }: { readonly of: readonly Source[] }) {
   const [chosen, choose] = useState("");
   const one = useHasRole("admin") ? (of.find(({ label }) => label === chosen) ?? of[0]) : undefined;
-  const url = one && NATIVE + path`/logs/${one.name}?kind=${one.kind}&host=${one.host}&lines=100`;
-  const query = useWatchedAt<LogPiece>(url ?? null);
+  // The agent recognizes a watchable URL by the order of its query parameters.
+  const request =
+    one &&
+    nativeRequest("GET /logs/:name", {
+      name: one.name,
+      query: { kind: one.kind, host: one.host, lines: 100 },
+    });
+  const query = useWatched(request ?? null);
   if (one === undefined) return null;
   const choice = (
     <select aria-label="Log source" value={one.label} onChange={(event) => choose(event.currentTarget.value)}>

@@ -1,34 +1,30 @@
 import { useState } from "preact/hooks";
 
-import type { LoginTokenList } from "#shared/contract/login-tokens.ts";
-import { call, NATIVE, path, postWithPassword } from "#web/data/api-client.ts";
+import { nativeRequest, type ResponseOf } from "#shared/contract/native-request.ts";
+import { callApi, sendWithPassword } from "#web/data/api-client.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
-import { useQueryAt } from "#web/data/query-hooks.ts";
+import { useQuery } from "#web/data/query-hooks.ts";
 
 import { Action } from "./action-button.tsx";
 import { Field, type FormValues } from "./form-fields.tsx";
 import { Card, Item } from "./page-layout.tsx";
 import { CopyableText, RelativeTime } from "./small-display-components.tsx";
 
-const TOKENS = `${NATIVE}/login-tokens`;
 const DAY_S = 86_400;
-
-interface Created {
-  readonly id: string;
-  readonly token: string;
-}
 
 /** Every user may create and revoke their own tokens. Only administrators see those of others. */
 export function LoginTokens() {
   const { name } = useSnapshot().user;
-  const tokens = useQueryAt<LoginTokenList>(TOKENS, ["users", "loginTokens"]).value?.tokens ?? [];
-  const [created, setCreated] = useState<Created | null>(null);
+  const tokens = useQuery(nativeRequest("GET /login-tokens"), ["users", "loginTokens"]).value?.tokens ?? [];
+  const [created, setCreated] = useState<ResponseOf<"POST /login-tokens"> | null>(null);
   const create = async (values: FormValues): Promise<void> => {
     const body = { note: values("note"), ttl_s: Number(values("days")) * DAY_S };
-    setCreated(await postWithPassword<Created>(TOKENS, body, name, values("password")));
+    setCreated(
+      await sendWithPassword(nativeRequest("POST /login-tokens", { body }), name, values("password")),
+    );
   };
   const revoke = async (id: string): Promise<void> => {
-    await call("DELETE", TOKENS + path`/${id}`);
+    await callApi("DELETE /login-tokens/:id", { id });
     if (id === created?.id) setCreated(null);
   };
   return (

@@ -1,14 +1,15 @@
+import { nativeRequest } from "#shared/contract/native-request.ts";
 import type { InstanceBackupList } from "#shared/contract/workloads.ts";
-import { call, NATIVE, path } from "#web/data/api-client.ts";
+import { callApi } from "#web/data/api-client.ts";
 import { bytes } from "#web/data/formatting.ts";
-import { useQueryAt, type QueryResult } from "#web/data/query-hooks.ts";
+import { useQuery, type QueryResult } from "#web/data/query-hooks.ts";
 
 import { Action, withLossPreview } from "./action-button.tsx";
 import { Card, Item } from "./page-layout.tsx";
 import { RelativeTime } from "./small-display-components.tsx";
 
 export function useVmBackups(isNeeded = true): QueryResult<InstanceBackupList> {
-  return useQueryAt<InstanceBackupList>(isNeeded ? `${NATIVE}/instance-backups` : null, ["jobs"]);
+  return useQuery(isNeeded ? nativeRequest("GET /instance-backups") : null, ["jobs"]);
 }
 
 /** One VM's backups. `uuid` is null if the VM has been deleted. */
@@ -19,18 +20,17 @@ export function VmBackups(props: {
   readonly backups: InstanceBackupList["backups"];
 }) {
   const { title, name, uuid, backups } = props;
-  const url = uuid && NATIVE + path`/instances/${uuid}`;
   return (
     <Card
       title={title}
       aside={
-        url === null ? (
+        uuid === null ? (
           "Deleted"
         ) : (
           <Action
             label="Back up now"
             needs="operator"
-            run={() => call("POST", `${url}/snapshot`)}
+            run={() => callApi("POST /instances/:instance/snapshot", { instance: uuid })}
             done={`${name} is backed up`}
           />
         )
@@ -45,12 +45,12 @@ export function VmBackups(props: {
             about={`${new Date(at_ms).toLocaleString()} · ${kind === "scheduled" ? "scheduled" : "kept until deleted"}`}
           >
             <span class="muted">{bytes(size)}</span>
-            {url === null ? (
+            {uuid === null ? (
               <Action
                 label="Restore"
                 needs="admin"
                 ask={`Create ${name} again from this backup?`}
-                run={() => call("POST", `${NATIVE}/instances`, { name, from: id })}
+                run={() => callApi("POST /instances", { body: { name, from: id } })}
                 done={`${name} is restored`}
               />
             ) : (
@@ -59,7 +59,12 @@ export function VmBackups(props: {
                 kind="danger"
                 needs="admin"
                 ask={`Restore ${name}?`}
-                {...withLossPreview(() => ({ method: "POST", path: `${url}/restore`, body: { backup: id } }))}
+                {...withLossPreview(() =>
+                  nativeRequest("POST /instances/:instance/restore", {
+                    instance: uuid,
+                    body: { backup: id },
+                  }),
+                )}
                 done={`${name} is restored`}
               >
                 <p>The VM's disks return to their state of {new Date(at_ms).toLocaleString()}.</p>

@@ -1,13 +1,18 @@
-import type { NewSession, Session } from "#shared/contract/dashboard.ts";
-import { nativeRequest, type InputArgs, type ResponseOf } from "#shared/contract/native-request.ts";
+import {
+  NATIVE_PREFIX,
+  nativeRequest,
+  type ApiRequest,
+  type InputArgs,
+  type NativeRequest,
+  type ResponseOf,
+} from "#shared/contract/native-request.ts";
 import type { NativeEndpoint } from "#shared/contract/native-routes.ts";
 
 import { Store } from "./observable-store.ts";
 
-export const NATIVE = "/muster/v1";
 const SCRIPT_PATH = new URL(import.meta.url).pathname;
 /** The path under which a proxy serves the agent, such as `/muster`. Usually empty. */
-const BASE = SCRIPT_PATH.slice(0, SCRIPT_PATH.lastIndexOf(`${NATIVE}/dashboard/`));
+const BASE = SCRIPT_PATH.slice(0, SCRIPT_PATH.lastIndexOf(`${NATIVE_PREFIX}/dashboard/`));
 /** One origin may serve several agents under different paths. */
 const TOKEN_STORAGE_KEY = `muster.session${BASE}`;
 /** Request timeout. Exceeds every long poll that the dashboard makes. */
@@ -29,42 +34,36 @@ export class ApiError extends Error {
   }
 }
 
-/** Template tag that builds a URL path, percent-encoding the interpolated values. */
-export function path(fixed: TemplateStringsArray, ...segments: readonly (string | number)[]): string {
-  return String.raw({ raw: fixed }, ...segments.map(encodeURIComponent));
-}
-
 type Headers = Readonly<Record<string, string>>;
 
-export async function send(
-  method: string,
-  url: string,
-  body?: unknown,
-  signal?: AbortSignal,
-  more: Headers = {},
-) {
+interface CallOptions {
+  readonly signal?: AbortSignal;
+  readonly headers?: Headers;
+}
+
+/** Sends a request with the session, and returns the response unread. Rejects with `ApiError` unless it is 2xx. */
+export async function send({ method, path, body }: ApiRequest, { signal, headers: more }: CallOptions = {}) {
   const headers = { ...more, "x-muster-session": localStorage.getItem(TOKEN_STORAGE_KEY) ?? "none" };
-  return request(url, { method, headers, ...(signal && { signal }) }, body).catch((error: unknown) => {
+  return request(path, { method, headers, ...(signal && { signal }) }, body).catch((error: unknown) => {
     if (error instanceof ApiError && error.status === 401 && appStage.value === "inside")
       appStage.set("login");
     throw error;
   });
 }
 
-/** Posts with the user's password instead of the session, for a route that does not accept a session. */
-export async function postWithPassword<T>(
-  url: string,
-  body: unknown,
+/** Sends a request with the user's password instead of the session, for a route that does not accept a session. */
+export async function sendWithPassword<E extends NativeEndpoint>(
+  { method, path, body }: NativeRequest<E>,
   user: string,
   password: string,
-): Promise<T> {
+): Promise<ResponseOf<E>> {
   const login = btoa(String.fromCharCode(...new TextEncoder().encode(`${user}:${password}`)));
   // With `omit`, the browser neither opens its own login dialog nor remembers the password.
-  const init = { method: "POST", headers: { authorization: `Basic ${login}` }, credentials: "omit" } as const;
-  const response = await request(url, init, body).catch((error: unknown) => {
+  const init = { method, headers: { authorization: `Basic ${login}` }, credentials: "omit" } as const;
+  const response = await request(path, init, body).catch((error: unknown) => {
     throw error instanceof ApiError && error.status === 401 ? new ApiError(401, "incorrect password") : error;
   });
-  return (await response.json()) as T;
+  return (await response.json()) as ResponseOf<E>;
 }
 
 async function request(
@@ -91,13 +90,9 @@ async function request(
   throw toApiError(response.status, (await response.json().catch(() => ({}))) as ErrorBody);
 }
 
-export async function call<T = unknown>(
-  method: string,
-  url: string,
-  body?: unknown,
-  headers?: Headers,
-): Promise<T> {
-  const text = await (await send(method, url, body, undefined, headers)).text();
+/** Calls any API. Use `callApi` or `sendRequest` for a native route. */
+export async function call<T = unknown>(sent: ApiRequest, options?: CallOptions): Promise<T> {
+  const text = await (await send(sent, options)).text();
   return (text === "" ? null : JSON.parse(text)) as T;
 }
 
@@ -106,8 +101,15 @@ export function callApi<E extends NativeEndpoint>(
   endpoint: E,
   ...input: InputArgs<E>
 ): Promise<ResponseOf<E>> {
-  const { method, path, body } = nativeRequest(endpoint, ...input);
-  return call(method, path, body);
+  return call(nativeRequest(endpoint, ...input));
+}
+
+/** Like `callApi`, for a request that is built already. */
+export function sendRequest<E extends NativeEndpoint>(
+  sent: NativeRequest<E>,
+  options?: CallOptions,
+): Promise<ResponseOf<E>> {
+  return call(sent, options);
 }
 
 /** Union of the error body formats of all API dialects. */
@@ -129,7 +131,7 @@ export function toApiError(
 
 export async function detectAppStage(): Promise<void> {
   try {
-    const { user } = await call<Session>("GET", `${NATIVE}/session`);
+    const { user } = await callApi("GET /session");
     appStage.set(user === null ? "first-run" : "inside");
   } catch (error) {
     appStage.set(error instanceof ApiError && error.status === 401 ? "login" : "unreachable");
@@ -137,14 +139,14 @@ export async function detectAppStage(): Promise<void> {
 }
 
 export async function logIn(username: string, password: string): Promise<void> {
-  const { token } = await call<NewSession>("POST", `${NATIVE}/session`, { username, password });
+  const { token } = await callApi("POST /session", { body: { username, password } });
   localStorage.setItem(TOKEN_STORAGE_KEY, token);
   appStage.set("inside");
 }
 
 /** Logs out. Discarding the token makes the session unusable even if the logout request fails. */
 export async function logOut(): Promise<void> {
-  const ending = call("DELETE", `${NATIVE}/session`).catch(() => null);
+  const ending = callApi("DELETE /session").catch(() => null);
   localStorage.removeItem(TOKEN_STORAGE_KEY);
   await ending;
   appStage.set("login");

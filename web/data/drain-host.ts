@@ -1,17 +1,20 @@
 import type { LiveHost } from "#shared/contract/dashboard.ts";
 import { markDrained } from "#shared/contract/drain-role.ts";
-import type { AgentStatus } from "#shared/contract/native-api.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 
-import { call, NATIVE, path } from "./api-client.ts";
+import { call, callApi } from "./api-client.ts";
 import { jobSuccess } from "./notifications.ts";
 
 export function setRole(host: string, role: "regular" | "drained"): Promise<unknown> {
-  return call("PUT", path`/2/nodes/${host}/role?auto-promote=1`, role);
+  return call({
+    method: "PUT",
+    path: `/2/nodes/${encodeURIComponent(host)}/role?auto-promote=1`,
+    body: role,
+  });
 }
 
 export function moveInstancesRequest(host: string) {
-  return { method: "POST", path: path`/2/nodes/${host}/migrate`, body: {} } as const;
+  return { method: "POST", path: `/2/nodes/${encodeURIComponent(host)}/migrate`, body: {} } as const;
 }
 
 /**
@@ -23,18 +26,17 @@ export async function drainHost(host: LiveHost, keepsInstances: boolean): Promis
   const attempt = (what: string, response: Promise<unknown>) =>
     response.then(jobSuccess).catch((error: unknown) => void left.push(`${what}: ${errorMessage(error)}`));
   await markDrained({
-    isLeader: async () => (await call<AgentStatus>("GET", `${NATIVE}/status`)).registry.leader === host.name,
-    transferLeadership: () => call("POST", `${NATIVE}/leader`, {}),
+    isLeader: async () => (await callApi("GET /status")).registry.leader === host.name,
+    transferLeadership: () => callApi("POST /leader", { body: {} }),
     setDrainedRole: async () => host.out_of_service ?? jobSuccess(await setRole(host.name, "drained")),
   });
   for (const { name, replicaset, takes_writes: isPrimary } of host.databases) {
     if (!isPrimary || replicaset === null) continue;
-    const switched = call("POST", NATIVE + path`/databases/sets/${replicaset}/switch`, {});
+    const switched = callApi("POST /databases/sets/:set/switch", { set: replicaset, body: {} });
     await attempt(`the primary of ${name} was not moved`, switched);
   }
   if (!keepsInstances && host.instances.length > 0) {
-    const { method, path: url, body } = moveInstancesRequest(host.name);
-    const job = await attempt("the instances were not moved", call(method, url, body));
+    const job = await attempt("the instances were not moved", call(moveInstancesRequest(host.name)));
     const { jobs = [] } = (job?.operations[0]?.result ?? {}) as {
       jobs?: [isSubmitted: boolean, id: number][];
     };

@@ -1,7 +1,8 @@
-import type { LiveSnapshot, WatchedResponse, Watching } from "#shared/contract/dashboard.ts";
+import type { LiveSnapshot, WatchedResponse } from "#shared/contract/dashboard.ts";
 import { patched, type Patch } from "#shared/contract/json-diff.ts";
+import { nativeRequest } from "#shared/contract/native-request.ts";
 
-import { call, detectAppStage, NATIVE, path, ApiError, send } from "./api-client.ts";
+import { ApiError, callApi, detectAppStage, send } from "./api-client.ts";
 import { pollAgent } from "./polling.ts";
 import { watchedPaths, onBroadcast, broadcast } from "./tab-coordination.ts";
 
@@ -56,7 +57,7 @@ class StreamConnection {
       }, ms);
     let timer = watch(FIRST_SNAPSHOT_MS_MAX);
     try {
-      const { body } = await send("GET", `${NATIVE}/live`, undefined, this.#signal);
+      const { body } = await send(nativeRequest("GET /live"), { signal: this.#signal });
       const reader = body?.pipeThrough(new TextDecoderStream()).getReader();
       onOpen();
       broadcast({ type: "news", topics: ["all"] });
@@ -120,7 +121,7 @@ class StreamConnection {
     const watch = await watchedPaths();
     if (this.#id === null || this.#signal.aborted || JSON.stringify(watch) === this.#watched) return;
     this.#watched = JSON.stringify(watch);
-    const { refused } = await call<Watching>("PUT", NATIVE + path`/live/${this.#id}`, { watch });
+    const { refused } = await callApi("PUT /live/:id", { id: this.#id, body: { watch } });
     this.#refused = refused.map(({ url, message }) => ({ url, status: 400, body: { message } }));
     for (const response of this.#refused) broadcast({ type: "answer", response });
   }

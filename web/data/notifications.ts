@@ -1,7 +1,7 @@
 import type { Job } from "#shared/contract/jobs.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 
-import { call, NATIVE, path, appStage } from "./api-client.ts";
+import { appStage, callApi } from "./api-client.ts";
 import { changedTopics } from "./live-state.ts";
 import { Store } from "./observable-store.ts";
 
@@ -66,7 +66,7 @@ export async function jobSuccess(response: unknown): Promise<Job | null> {
 }
 
 /** Ganeti's API returns a job's id as a bare number. */
-function jobOf(response: unknown): number | null {
+export function jobOf(response: unknown): number | null {
   const id = response instanceof Object && "job" in response ? response.job : response;
   return typeof id === "number" ? id : null;
 }
@@ -89,7 +89,7 @@ export async function waitForJob(id: number): Promise<Job> {
       if (changedTopics.value.includes("jobs") || changedTopics.value.includes("all")) next.resolve();
     });
     try {
-      const job = await call<Job>("GET", NATIVE + path`/jobs/${id}`);
+      const job = await callApi("GET /jobs/:id", { id });
       if (hasEnded(job)) return job;
       await next.promise;
     } finally {

@@ -1,7 +1,8 @@
-import type { PolledSnapshot, WatchedResponse } from "#shared/contract/dashboard.ts";
+import type { WatchedResponse } from "#shared/contract/dashboard.ts";
+import { nativeRequest } from "#shared/contract/native-request.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 
-import { ApiError, NATIVE, send } from "./api-client.ts";
+import { ApiError, call, sendRequest } from "./api-client.ts";
 import { broadcast, onBroadcast, watchedPaths } from "./tab-coordination.ts";
 
 const POLL_INTERVAL_MS = 2000;
@@ -29,8 +30,7 @@ export async function pollAgent(signal: AbortSignal, onData: () => void): Promis
     let lastIndex: number | null = null;
     for (let polls = 0; polls < POLLS_MAX && !signal.aborted; polls += 1) {
       const deadline = AbortSignal.any([signal, AbortSignal.timeout(SNAPSHOT_MS_MAX)]);
-      const response = await send("GET", `${NATIVE}/live-snapshot`, undefined, deadline);
-      const { picture, index } = (await response.json()) as PolledSnapshot;
+      const { picture, index } = await sendRequest(nativeRequest("GET /live-snapshot"), { signal: deadline });
       onData();
       broadcast({ type: "picture", picture });
       broadcast({ type: "news", topics: index === lastIndex ? [] : ["all"] });
@@ -45,7 +45,7 @@ export async function pollAgent(signal: AbortSignal, onData: () => void): Promis
 
 async function fetchWatched(url: string): Promise<WatchedResponse> {
   try {
-    return { url, status: 200, body: await (await send("GET", url)).json() };
+    return { url, status: 200, body: await call({ method: "GET", path: url }) };
   } catch (error) {
     return {
       url,

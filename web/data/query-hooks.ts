@@ -65,7 +65,7 @@ export function useQueryAt<T>(url: string | null, topics: readonly string[]): Qu
       while (state.isStale && !state.isOver) {
         state.isStale = false;
         state.hasFailed = false;
-        const next = await call<T>("GET", url).then(
+        const next = await call<T>({ method: "GET", path: url }).then(
           (value) => ({ value, error: null }),
           (error: unknown) => {
             state.hasFailed = error instanceof ApiError && (error.status === 0 || error.status >= 500);

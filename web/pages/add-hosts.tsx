@@ -1,22 +1,21 @@
 import { useState } from "preact/hooks";
 
-import type { JoinTokenList, NewJoinToken } from "#shared/contract/native-api.ts";
-import { call, NATIVE, path } from "#web/data/api-client.ts";
-import { useQueryAt } from "#web/data/query-hooks.ts";
+import type { NewJoinToken } from "#shared/contract/native-api.ts";
+import { nativeRequest } from "#shared/contract/native-request.ts";
+import { useQuery } from "#web/data/query-hooks.ts";
 import { capitalize } from "#web/data/formatting.ts";
 import { Action, useHasRole } from "#web/components/action-button.tsx";
 import { Card, Item, Page } from "#web/components/page-layout.tsx";
 import { Badge, CopyableText, HostLink, RelativeTime } from "#web/components/small-display-components.tsx";
-
-const TOKENS = `${NATIVE}/tokens`;
+import { callApi } from "#web/data/api-client.ts";
 
 export function AddHosts() {
   const [created, setCreated] = useState<NewJoinToken | null>(null);
   const isAdmin = useHasRole("admin");
   const tokens =
-    useQueryAt<JoinTokenList>(isAdmin ? TOKENS : null, ["tokens", "members"]).value?.tokens ?? [];
+    useQuery(isAdmin ? nativeRequest("GET /tokens") : null, ["tokens", "members"]).value?.tokens ?? [];
   const joined = tokens.find(({ id }) => id === created?.id)?.used_by?.name;
-  const createToken = async () => setCreated(await call<NewJoinToken>("POST", TOKENS, {}));
+  const createToken = async () => setCreated(await callApi("POST /tokens", { body: {} }));
   const command = `sudo muster join ${created?.token}`;
   return (
     <Page
@@ -84,7 +83,7 @@ export function AddHosts() {
                     <Action
                       label="Revoke"
                       needs="admin"
-                      run={() => call("DELETE", TOKENS + path`/${id}`)}
+                      run={() => callApi("DELETE /tokens/:id", { id })}
                       done="The join command is revoked"
                     />
                   )}

@@ -2,9 +2,9 @@ import { useState } from "preact/hooks";
 
 import type { AuditEntry } from "#shared/contract/audit.ts";
 import type { JobHead } from "#shared/contract/jobs.ts";
-import { NATIVE, path } from "#web/data/api-client.ts";
+import { nativeRequest } from "#shared/contract/native-request.ts";
 import { linkTo } from "#web/data/hash-route.ts";
-import { useQueryAt } from "#web/data/query-hooks.ts";
+import { useQuery } from "#web/data/query-hooks.ts";
 import { operationTitle } from "#web/data/operation-titles.ts";
 import { useHasRole } from "#web/components/action-button.tsx";
 import { Card, Empty, Item, Loaded, Page } from "#web/components/page-layout.tsx";
@@ -14,9 +14,9 @@ const SHOWN_MAX = 200;
 export function Audit() {
   const [about, setAbout] = useState("");
   const canRead = useHasRole("operator");
-  const url = NATIVE + path`/audit?limit=${SHOWN_MAX}` + (about === "" ? "" : path`&about=${about}`);
-  const query = useQueryAt<{ entries: AuditEntry[] }>(canRead ? url : null, ["audit"]);
-  const jobs = useQueryAt<{ jobs: JobHead[] }>(canRead ? `${NATIVE}/jobs` : null, ["jobs"]).value?.jobs ?? [];
+  const request = nativeRequest("GET /audit", { query: { limit: SHOWN_MAX, about: about || undefined } });
+  const query = useQuery(canRead ? request : null, ["audit"]);
+  const jobs = useQuery(canRead ? nativeRequest("GET /jobs") : null, ["jobs"]).value?.jobs ?? [];
   const dayOf = ({ at_ms }: AuditEntry) => new Date(at_ms).toLocaleDateString([], { dateStyle: "full" });
   return (
     <Page

@@ -1,8 +1,7 @@
 import type { BackupList } from "#shared/contract/databases.ts";
-import type { AgentStatus } from "#shared/contract/native-api.ts";
-import type { InstanceList } from "#shared/contract/workloads.ts";
-import { call, NATIVE, path, send } from "#web/data/api-client.ts";
-import { useQueryAt, useWatchedAt } from "#web/data/query-hooks.ts";
+import { nativeRequest } from "#shared/contract/native-request.ts";
+import { callApi, send } from "#web/data/api-client.ts";
+import { useQuery, useWatched } from "#web/data/query-hooks.ts";
 import { bytes, capitalize, count, formatList } from "#web/data/formatting.ts";
 import { Action, withLossPreview } from "#web/components/action-button.tsx";
 import { Field } from "#web/components/form-fields.tsx";
@@ -14,11 +13,10 @@ import { useVmBackups, VmBackups } from "#web/components/vm-backups.tsx";
 const SHOWN_MAX = 10;
 
 export function Backups() {
-  const status = useWatchedAt<AgentStatus>(`${NATIVE}/status`);
-  const query = useQueryAt<BackupList>(`${NATIVE}/databases/backups`, ["jobs"]);
+  const status = useWatched(nativeRequest("GET /status"));
+  const query = useQuery(nativeRequest("GET /databases/backups"), ["jobs"]);
   const ofVms = useVmBackups().value?.backups ?? [];
-  const instances = useWatchedAt<InstanceList>(ofVms.length > 0 ? `${NATIVE}/instances` : null).value
-    ?.instances;
+  const instances = useWatched(ofVms.length > 0 ? nativeRequest("GET /instances") : null).value?.instances;
   return (
     <Page title="Backups" about="Backups of the cluster registry, of databases and of VMs.">
       <Card
@@ -128,7 +126,7 @@ export function BackupItems({ backups }: Pick<BackupList, "backups">) {
               label="Restore"
               needs="admin"
               ask="Create a database from this backup"
-              run={(values) => call("POST", `${NATIVE}/databases`, { name: values("name"), from: id })}
+              run={(values) => callApi("POST /databases", { body: { name: values("name"), from: id } })}
               done="The database is restored"
             >
               <Field label="Name" name="name" defaultValue={node} />
@@ -139,11 +137,9 @@ export function BackupItems({ backups }: Pick<BackupList, "backups">) {
               kind="danger"
               needs="admin"
               ask={`Restore ${called}?`}
-              {...withLossPreview(() => ({
-                method: "POST",
-                path: NATIVE + path`/databases/${replicaset}/restore`,
-                body: { backup: id },
-              }))}
+              {...withLossPreview(() =>
+                nativeRequest("POST /databases/:node/restore", { node: replicaset, body: { backup: id } }),
+              )}
               done={`${called} is restored`}
             >
               <p>All replicas return to the data of {new Date(at_ms).toLocaleString()}.</p>
@@ -157,7 +153,7 @@ export function BackupItems({ backups }: Pick<BackupList, "backups">) {
 
 /** Downloads the registry backup with `fetch`, because a plain link would not send the session token. */
 async function download(): Promise<void> {
-  const response = await send("GET", `${NATIVE}/backup`);
+  const response = await send(nativeRequest("GET /backup"));
   const link = document.createElement("a");
   link.download =
     /filename="(.+?)"/.exec(response.headers.get("content-disposition") ?? "")?.[1] ?? "registry.backup";

@@ -1,7 +1,7 @@
-import type { BackupList, DatabaseAccess } from "#shared/contract/databases.ts";
-import { call, NATIVE, path } from "#web/data/api-client.ts";
+import type { DatabaseAccess } from "#shared/contract/databases.ts";
+import { nativeRequest } from "#shared/contract/native-request.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
-import { useQueryAt, useWatchedAt } from "#web/data/query-hooks.ts";
+import { useQuery, useWatched } from "#web/data/query-hooks.ts";
 import { bytes, capitalize, count, duration, UNKNOWN, type Tone } from "#web/data/formatting.ts";
 import { Action, withLossPreview } from "#web/components/action-button.tsx";
 import { Field } from "#web/components/form-fields.tsx";
@@ -15,6 +15,7 @@ import {
   Stat,
   RelativeTime,
 } from "#web/components/small-display-components.tsx";
+import { callApi } from "#web/data/api-client.ts";
 
 import { BackupItems, UnreachableHostsNote } from "./backups.tsx";
 
@@ -37,8 +38,8 @@ const SYNC_PHASES: Readonly<Record<NonNullable<Node["sync"]>["phase"], string>> 
 };
 
 export function Database({ name }: { readonly name: string }) {
-  const query = useWatchedAt<DatabaseAccess>(NATIVE + path`/databases/sets/${name}`);
-  const backups = useQueryAt<BackupList>(`${NATIVE}/databases/backups`, ["jobs"]);
+  const query = useWatched(nativeRequest("GET /databases/sets/:set", { set: name }));
+  const backups = useQuery(nativeRequest("GET /databases/backups"), ["jobs"]);
   const { issues } = useSnapshot();
   const set = query.value;
   if (set === null) {
@@ -136,18 +137,18 @@ function amount(n: number | null, unit: DatabaseAccess["unit"], none: string): s
 }
 
 function Actions({ name, replicaset, nodes, copies }: DatabaseAccess) {
-  const url = NATIVE + path`/databases/sets/${replicaset}/scale`;
   return (
     <>
       <Action
         label="Scale"
         needs="operator"
         ask={`Change the number of replicas of ${name}`}
-        {...withLossPreview((values) => ({
-          method: "POST",
-          path: url,
-          body: { copies: Number(values("copies")) },
-        }))}
+        {...withLossPreview((values) =>
+          nativeRequest("POST /databases/sets/:set/scale", {
+            set: replicaset,
+            body: { copies: Number(values("copies")) },
+          }),
+        )}
         done={`${name} is scaled`}
       >
         <Field
@@ -166,7 +167,6 @@ function Actions({ name, replicaset, nodes, copies }: DatabaseAccess) {
 function Replica({ set, node }: { readonly set: DatabaseAccess; readonly node: Node }) {
   const { host, address, state, lag, sync, error, warning } = node;
   const [tone, text] = stateOf(node);
-  const url = NATIVE + path`/databases/sets/${set.replicaset}/switch`;
   return (
     <div class={`tile ${tone}`} role="group" aria-label={`Replica on ${host}`}>
       <div class="row">
@@ -188,7 +188,9 @@ function Replica({ set, node }: { readonly set: DatabaseAccess; readonly node: N
             label="Make primary"
             needs="operator"
             ask={`Switch the primary of ${set.name} to ${host}?`}
-            run={() => call("POST", url, { to: host })}
+            run={() =>
+              callApi("POST /databases/sets/:set/switch", { set: set.replicaset, body: { to: host } })
+            }
             done={`The primary of ${set.name} is now on ${host}`}
           >
             <p>Writes pause until this replica has caught up. Applications reconnect to the same address.</p>

@@ -1,19 +1,20 @@
 import type { DatabaseList } from "#shared/contract/databases.ts";
-import { call, NATIVE } from "#web/data/api-client.ts";
+import { nativeRequest, type BodyOf } from "#shared/contract/native-request.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
 import { linkTo } from "#web/data/hash-route.ts";
-import { useWatchedAt } from "#web/data/query-hooks.ts";
+import { useWatched } from "#web/data/query-hooks.ts";
 import { bytes, capitalize, count } from "#web/data/formatting.ts";
 import { Action } from "#web/components/action-button.tsx";
 import { SelectField, Field, type FormValues } from "#web/components/form-fields.tsx";
 import { Empty, Loaded, Page } from "#web/components/page-layout.tsx";
 import { ShardingOverview } from "#web/components/sharding-overview.tsx";
 import { Badge } from "#web/components/small-display-components.tsx";
+import { callApi } from "#web/data/api-client.ts";
 
 type DatabaseNode = DatabaseList["databases"][number];
 
 export function Databases() {
-  const query = useWatchedAt<DatabaseList>(`${NATIVE}/databases`);
+  const query = useWatched(nativeRequest("GET /databases"));
   return (
     <Page
       title="Databases"
@@ -84,11 +85,13 @@ function Tile({ id, copies }: { readonly id: string; readonly copies: readonly D
 function Create() {
   const { hosts } = useSnapshot();
   const create = (values: FormValues) =>
-    call("POST", `${NATIVE}/databases`, {
-      name: values("name"),
-      engine: values("engine"),
-      copies: Number(values("copies")),
-      promise: values("promise"),
+    callApi("POST /databases", {
+      body: {
+        name: values("name"),
+        engine: values("engine"),
+        copies: Number(values("copies")),
+        promise: values("promise") as BodyOf<"POST /databases">["promise"],
+      },
     });
   return (
     <Action

@@ -53,9 +53,11 @@ export function FirstRun() {
   const [refusal, setRefusal] = useState<string | null>(null);
   useEffect(() => {
     // Validate an empty request to find out whether this browser is allowed to bootstrap the host.
-    call("POST", `${BOOTSTRAP}/validate/create_cluster`, {}).catch((error: unknown) => {
-      if (error instanceof ApiError && error.status === 403) setRefusal(error.message);
-    });
+    call({ method: "POST", path: `${BOOTSTRAP}/validate/create_cluster`, body: {} }).catch(
+      (error: unknown) => {
+        if (error instanceof ApiError && error.status === 403) setRefusal(error.message);
+      },
+    );
   }, []);
   return (
     <PreLoginLayout title="Welcome to muster" about={`${location.hostname} is not in a cluster yet.`}>
@@ -100,10 +102,11 @@ function BootstrapForm({ way }: { readonly way: BootstrapAction }) {
     setValidation({ is: "checking" });
     const validate = async (): Promise<void> => {
       const url = `${BOOTSTRAP}/validate/${way}`;
-      const found = await call<RecoveryOutline | null>("POST", url, bodyOf(way, values)).then(
-        (plan): Validation => ({ is: "good", plan }),
-        failedValidation,
-      );
+      const found = await call<RecoveryOutline | null>({
+        method: "POST",
+        path: url,
+        body: bodyOf(way, values),
+      }).then((plan): Validation => ({ is: "good", plan }), failedValidation);
       // Do not show an error for a field that is still empty.
       const isEarly = found.is === "bad" && fieldIn(form, found.field)?.value === "";
       if (timer.current === own) setValidation(isEarly ? { is: "open" } : found);
@@ -116,7 +119,7 @@ function BootstrapForm({ way }: { readonly way: BootstrapAction }) {
     cancelValidation();
     setSteps([]);
     try {
-      await call("POST", `${BOOTSTRAP}/${way}`, bodyOf(way, values));
+      await call({ method: "POST", path: `${BOOTSTRAP}/${way}`, body: bodyOf(way, values) });
       await waitUntilMember(setSteps);
       await (way === "create_cluster"
         ? logIn(values(USER), values(PASSWORD)).catch(detectAppStage)
@@ -232,12 +235,14 @@ function bodyOf(action: BootstrapAction, values: FormValues): object {
 
 async function waitUntilMember(onSteps: (steps: readonly BootstrapStep[]) => void): Promise<void> {
   for (let query = ""; ;) {
-    const response = await call<BootstrapResponse>("GET", BOOTSTRAP + query).catch((error: unknown) => {
-      // A 401 or no response means that the bootstrap succeeded: a member requires authentication, and may have a new
-      // certificate that the browser does not trust.
-      if (error instanceof ApiError && (error.status === 401 || error.status === 0)) return null;
-      throw error;
-    });
+    const response = await call<BootstrapResponse>({ method: "GET", path: BOOTSTRAP + query }).catch(
+      (error: unknown) => {
+        // A 401 or no response means that the bootstrap succeeded: a member requires authentication, and may have a new
+        // certificate that the browser does not trust.
+        if (error instanceof ApiError && (error.status === 401 || error.status === 0)) return null;
+        throw error;
+      },
+    );
     if (response === null) return;
     const { state, steps = [], error_details, error_code, reason } = response.bootstrap_status;
     if (state === "completed") return;

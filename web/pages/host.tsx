@@ -1,9 +1,10 @@
 import type { Curves, HostChanges, LiveHost, RoundTrips } from "#shared/contract/dashboard.ts";
 import type { Host as HostResponse } from "#shared/contract/native-api.ts";
-import { call, NATIVE, path } from "#web/data/api-client.ts";
+import { nativeRequest } from "#shared/contract/native-request.ts";
+import { callApi } from "#web/data/api-client.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
 import { linkTo } from "#web/data/hash-route.ts";
-import { useWatchedAt } from "#web/data/query-hooks.ts";
+import { useWatched } from "#web/data/query-hooks.ts";
 import { bytes, capitalize, count, duration, percent, hostStateOf, UNKNOWN } from "#web/data/formatting.ts";
 import { Action, withLossPreview } from "#web/components/action-button.tsx";
 import { TimeSeriesChart } from "#web/components/time-series-chart.tsx";
@@ -28,13 +29,12 @@ export function Host({ name }: { readonly name: string }) {
 
 function Member({ host }: { readonly host: LiveHost }) {
   const { name, role, address, zone } = host;
-  const url = NATIVE + path`/hosts/${name}`;
   const { issues, host: servingHost } = useSnapshot();
-  const query = useWatchedAt<HostResponse>(url);
+  const query = useWatched(nativeRequest("GET /hosts/:name", { name }));
   const isUp = host.liveness === "alive";
-  const curves = useWatchedAt<Curves>(isUp ? `${url}/curves` : null);
-  const trips = useWatchedAt<RoundTrips>(`${url}/round-trips`);
-  const changes = useWatchedAt<HostChanges>(`${url}/changes`).value?.changes ?? [];
+  const curves = useWatched(isUp ? nativeRequest("GET /hosts/:name/curves", { name }) : null);
+  const trips = useWatched(nativeRequest("GET /hosts/:name/round-trips", { name }));
+  const changes = useWatched(nativeRequest("GET /hosts/:name/changes", { name })).value?.changes ?? [];
   const { tone, text } = hostStateOf(host);
   const programs = [
     { kind: "agent", name } as const,
@@ -114,7 +114,7 @@ function Actions(host: LiveHost) {
         kind="danger"
         needs="admin"
         ask={`Permanently remove ${name}?`}
-        {...withLossPreview(() => ({ method: "DELETE", path: NATIVE + path`/members/${name}` }))}
+        {...withLossPreview(() => nativeRequest("DELETE /members/:name", { name }))}
         done={`${name} is removed`}
       >
         <p>Remove a host only if it will never return. Removal cannot be undone.</p>
@@ -127,7 +127,7 @@ function Actions(host: LiveHost) {
         <Action
           label="Make leader"
           needs="operator"
-          run={() => call("POST", `${NATIVE}/leader`, { to: name })}
+          run={() => callApi("POST /leader", { body: { to: name } })}
           done={`${name} is now the leader`}
         />
       )}

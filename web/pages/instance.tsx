@@ -1,9 +1,7 @@
-import type { UsageOfInstance } from "#shared/contract/instances.ts";
-import type { InstanceDetail } from "#shared/contract/workloads.ts";
-import { call, NATIVE, path } from "#web/data/api-client.ts";
+import { nativeRequest } from "#shared/contract/native-request.ts";
 import { linkTo } from "#web/data/hash-route.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
-import { useWatchedAt } from "#web/data/query-hooks.ts";
+import { useWatched } from "#web/data/query-hooks.ts";
 import { bytes, capitalize, count, UNKNOWN, type Tone } from "#web/data/formatting.ts";
 import { Action, withLossPreview } from "#web/components/action-button.tsx";
 import { Console } from "#web/components/instance-console.tsx";
@@ -12,6 +10,7 @@ import { Issues } from "#web/components/issue-list.tsx";
 import { Badge, HostLink, Stat, RelativeTime } from "#web/components/small-display-components.tsx";
 import { useVmBackups, VmBackups } from "#web/components/vm-backups.tsx";
 import { imageLabel, KIND_NAMES } from "#web/components/workload-fields.tsx";
+import { callApi } from "#web/data/api-client.ts";
 
 import { UnreachableHostsNote } from "./backups.tsx";
 
@@ -36,10 +35,9 @@ export function InstanceBadge({ status }: { readonly status: string }) {
 }
 
 export function Instance({ called }: { readonly called: string }) {
-  const url = NATIVE + path`/instances/${called}`;
-  const query = useWatchedAt<InstanceDetail>(url);
+  const query = useWatched(nativeRequest("GET /instances/:instance", { instance: called }));
   const name = query.value?.name ?? called;
-  const usage = useWatchedAt<UsageOfInstance>(NATIVE + path`/instances/${name}/usage`).value?.usage;
+  const usage = useWatched(nativeRequest("GET /instances/:instance/usage", { instance: name })).value?.usage;
   const issues = useSnapshot().issues.filter(
     ({ kind, subject }) => kind.startsWith("instance_") && subject === name,
   );
@@ -52,7 +50,7 @@ export function Instance({ called }: { readonly called: string }) {
           label="Restart"
           needs="operator"
           ask={`Restart ${name}?`}
-          {...withLossPreview(() => ({ method: "POST", path: `${url}/restart` }))}
+          {...withLossPreview(() => nativeRequest("POST /instances/:instance/restart", { instance: called }))}
           done={`${name} is restarted`}
         />
         <Action
@@ -60,7 +58,7 @@ export function Instance({ called }: { readonly called: string }) {
           kind="danger"
           needs="operator"
           ask={`Stop ${name}?`}
-          {...withLossPreview(() => ({ method: "POST", path: `${url}/stop` }))}
+          {...withLossPreview(() => nativeRequest("POST /instances/:instance/stop", { instance: called }))}
           done={`${name} is stopped`}
         />
       </>
@@ -69,7 +67,7 @@ export function Instance({ called }: { readonly called: string }) {
         label="Start"
         kind="primary"
         needs="operator"
-        run={() => call("POST", `${url}/start`)}
+        run={() => callApi("POST /instances/:instance/start", { instance: called })}
         done={`${name} is started`}
       />
     );

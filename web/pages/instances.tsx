@@ -1,8 +1,6 @@
-import type { InstanceList } from "#shared/contract/workloads.ts";
-import type { ScalingGroupList } from "#shared/contract/scaling-groups.ts";
-import { NATIVE } from "#web/data/api-client.ts";
+import { nativeRequest } from "#shared/contract/native-request.ts";
 import { linkTo } from "#web/data/hash-route.ts";
-import { useWatchedAt } from "#web/data/query-hooks.ts";
+import { useWatched } from "#web/data/query-hooks.ts";
 import { bytes, count } from "#web/data/formatting.ts";
 import { CreateInstanceButton, CreateScalingGroupButton } from "#web/components/create-workload-buttons.tsx";
 import { Images } from "#web/components/image-list.tsx";
@@ -14,8 +12,8 @@ import { ElasticBadge, limitsOf } from "./elastic-cluster.tsx";
 import { InstanceBadge } from "./instance.tsx";
 
 export function Instances() {
-  const query = useWatchedAt<InstanceList>(`${NATIVE}/instances`);
-  const clusters = useWatchedAt<ScalingGroupList>(`${NATIVE}/elastic-clusters`).value?.elastic_clusters ?? [];
+  const query = useWatched(nativeRequest("GET /instances"));
+  const clusters = useWatched(nativeRequest("GET /elastic-clusters")).value?.elastic_clusters ?? [];
   const images = useImages().value;
   const choices = imageChoicesOf(images);
   return (

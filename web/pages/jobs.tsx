@@ -1,14 +1,15 @@
 import type { ComponentChildren } from "preact";
 
 import type { Job as JobResponse, JobHead } from "#shared/contract/jobs.ts";
-import { call, NATIVE, path } from "#web/data/api-client.ts";
+import { nativeRequest } from "#shared/contract/native-request.ts";
 import { linkTo } from "#web/data/hash-route.ts";
-import { useQueryAt } from "#web/data/query-hooks.ts";
+import { useQuery } from "#web/data/query-hooks.ts";
 import { capitalize, duration, percent, type Tone } from "#web/data/formatting.ts";
 import { hasEnded } from "#web/data/notifications.ts";
 import { Action } from "#web/components/action-button.tsx";
 import { Card, Empty, Loaded, Page } from "#web/components/page-layout.tsx";
 import { Badge, Output, RelativeTime } from "#web/components/small-display-components.tsx";
+import { callApi } from "#web/data/api-client.ts";
 
 const SHOWN_MAX = 50;
 const BRIEF_MS_MAX = 1000;
@@ -43,7 +44,7 @@ function isWorthShowing({
 }
 
 export function Jobs() {
-  const query = useQueryAt<{ jobs: JobHead[] }>(`${NATIVE}/jobs`, ["jobs"]);
+  const query = useQuery(nativeRequest("GET /jobs"), ["jobs"]);
   return (
     <Page title="Jobs" about="Background operations, newest first.">
       <Loaded read={query}>
@@ -77,8 +78,7 @@ export function Jobs() {
 }
 
 export function Job({ id }: { readonly id: string }) {
-  const url = NATIVE + path`/jobs/${id}`;
-  const query = useQueryAt<JobResponse>(url, ["jobs"]);
+  const query = useQuery(nativeRequest("GET /jobs/:id", { id }), ["jobs"]);
   const job = query.value;
   return (
     <Page
@@ -100,7 +100,7 @@ export function Job({ id }: { readonly id: string }) {
             kind="danger"
             needs="operator"
             ask={`Cancel job ${id}?`}
-            run={() => call("DELETE", url)}
+            run={() => callApi("DELETE /jobs/:id", { id })}
             done="Job cancellation requested"
           />
         )

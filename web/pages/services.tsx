@@ -1,15 +1,16 @@
+import { nativeRequest, type BodyOf } from "#shared/contract/native-request.ts";
 import type { Service, ServiceCluster } from "#shared/contract/services.ts";
-import { call, NATIVE } from "#web/data/api-client.ts";
-import { useWatchedAt } from "#web/data/query-hooks.ts";
+import { useWatched } from "#web/data/query-hooks.ts";
 import { capitalize } from "#web/data/formatting.ts";
 import { Action } from "#web/components/action-button.tsx";
 import { Field } from "#web/components/form-fields.tsx";
 import { Card, Empty, Item, Loaded, Page } from "#web/components/page-layout.tsx";
 import { Badge, HostLink } from "#web/components/small-display-components.tsx";
+import { callApi } from "#web/data/api-client.ts";
 
 export function Services() {
-  const query = useWatchedAt<{ services: Service[] }>(`${NATIVE}/services`);
-  const clusters = useWatchedAt<{ clusters: ServiceCluster[] }>(`${NATIVE}/service-clusters`).value?.clusters;
+  const query = useWatched(nativeRequest("GET /services"));
+  const clusters = useWatched(nativeRequest("GET /service-clusters")).value?.clusters;
   return (
     <Page
       title="Services"
@@ -84,7 +85,8 @@ function Group(props: {
 
 function EnableToggle({ id, disabled, ...group }: ServiceCluster) {
   const name = group.database ?? group.name;
-  const change = (patch: object) => call("PATCH", `${NATIVE}/service-clusters/${id}`, patch);
+  const change = (body: BodyOf<"PATCH /service-clusters/:id">) =>
+    callApi("PATCH /service-clusters/:id", { id, body });
   if (disabled)
     return (
       <Action

@@ -1,15 +1,10 @@
 import { useState } from "preact/hooks";
 
-import type {
-  HostSettings,
-  HostSettingsList,
-  SettingsHistory,
-  StoredSettings,
-} from "#shared/contract/settings.ts";
-import { NATIVE, path } from "#web/data/api-client.ts";
+import { nativeRequest } from "#shared/contract/native-request.ts";
+import type { HostSettings } from "#shared/contract/settings.ts";
 import { capitalize } from "#web/data/formatting.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
-import { useQueryAt } from "#web/data/query-hooks.ts";
+import { useQuery } from "#web/data/query-hooks.ts";
 import { Action, useHasRole, withLossPreview } from "#web/components/action-button.tsx";
 import {
   assignmentsOf,
@@ -24,7 +19,6 @@ import { Badge, RelativeTime } from "#web/components/small-display-components.ts
 
 type Setting = HostSettings["settings"][number];
 
-const SETTINGS = `${NATIVE}/settings`;
 const TOPICS = ["settings", "groups", "members"];
 const ISSUE_KINDS = ["settings_rejected", "settings_differ", "restart_required"];
 const REVISIONS_SHOWN_MAX = 5;
@@ -59,7 +53,7 @@ function textOf(value: Setting["value"]): string {
 function changeRequest(scope: string, settings: Readonly<Record<string, string | null>>) {
   const [, kind, name] = /^(group|host) (.*)$/.exec(scope) ?? [];
   const body = { ...(kind !== undefined && { [kind]: name }), settings };
-  return { method: "PATCH" as const, path: SETTINGS, body };
+  return nativeRequest("PATCH /settings", { body });
 }
 
 function scopeText(scope: string): string {
@@ -69,7 +63,7 @@ function scopeText(scope: string): string {
 function Stored() {
   return (
     <Card title="Changed settings">
-      <Loaded read={useQueryAt<StoredSettings>(SETTINGS, TOPICS)}>
+      <Loaded read={useQuery(nativeRequest("GET /settings"), TOPICS)}>
         {({ settings }) => (
           <>
             {settings.length === 0 && (
@@ -102,7 +96,7 @@ function Stored() {
 function History() {
   return (
     <Card title="History">
-      <Loaded read={useQueryAt<SettingsHistory>(`${SETTINGS}/history`, TOPICS)}>
+      <Loaded read={useQuery(nativeRequest("GET /settings/history"), TOPICS)}>
         {({ revisions }) => (
           <>
             {revisions.length === 0 && <p class="muted">No changes yet.</p>}
@@ -127,11 +121,9 @@ function History() {
                       label="Roll back to this"
                       needs="admin"
                       ask={`Restore the settings of revision ${revision}?`}
-                      {...withLossPreview(() => ({
-                        method: "POST",
-                        path: `${SETTINGS}/rollback`,
-                        body: { revision },
-                      }))}
+                      {...withLossPreview(() =>
+                        nativeRequest("POST /settings/rollback", { body: { revision } }),
+                      )}
                       done={`The settings of revision ${revision} are restored`}
                     />
                   )}
@@ -180,7 +172,7 @@ function InEffect() {
 }
 
 function SettingsOfHost({ host, search }: { readonly host: string; readonly search: string }) {
-  const query = useQueryAt<HostSettingsList>(SETTINGS + path`/effective?host=${host}`, TOPICS);
+  const query = useQuery(nativeRequest("GET /settings/effective", { query: { host } }), TOPICS);
   return (
     <Loaded read={query}>
       {({ hosts: [own] }) =>
@@ -259,8 +251,7 @@ function SettingItem({ setting }: { readonly setting: Setting }) {
 }
 
 function ScopeField() {
-  const groups =
-    useQueryAt<{ groups: { name: string }[] }>(`${NATIVE}/groups`, ["groups"]).value?.groups ?? [];
+  const groups = useQuery(nativeRequest("GET /groups"), ["groups"]).value?.groups ?? [];
   const scopes = [
     "cluster",
     ...groups.map(({ name }) => `group ${name}`),

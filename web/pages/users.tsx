@@ -1,25 +1,29 @@
-import type { User, UserList } from "#shared/contract/users.ts";
-import { call, NATIVE } from "#web/data/api-client.ts";
+import { nativeRequest } from "#shared/contract/native-request.ts";
+import type { User } from "#shared/contract/users.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
-import { useQueryAt } from "#web/data/query-hooks.ts";
+import { useQuery } from "#web/data/query-hooks.ts";
 import { Action } from "#web/components/action-button.tsx";
 import { SelectField, Field, type FormValues } from "#web/components/form-fields.tsx";
 import { LoginTokens } from "#web/components/login-tokens.tsx";
 import { Card, Item, Loaded, Page } from "#web/components/page-layout.tsx";
 import { Badge, RelativeTime } from "#web/components/small-display-components.tsx";
 import { callAsPreviewed } from "#web/components/data-loss-preview.tsx";
+import { callApi } from "#web/data/api-client.ts";
 
-const USERS = `${NATIVE}/users`;
 const ROLES = [
   ["admin", "Administrator", "Full access"],
   ["operator", "Operator", "Can operate and repair existing resources"],
   ["viewer", "Viewer", "Read-only access"],
 ] as const;
 
+const roleIn = (values: FormValues) => values("role") as User["role"];
+
 export function Users() {
-  const query = useQueryAt<UserList>(USERS, ["users"]);
+  const query = useQuery(nativeRequest("GET /users"), ["users"]);
   const add = (values: FormValues) =>
-    call("POST", USERS, { name: values("name"), password: values("password"), role: values("role") });
+    callApi("POST /users", {
+      body: { name: values("name"), password: values("password"), role: roleIn(values) },
+    });
   return (
     <Page
       title="Users"
@@ -78,19 +82,10 @@ function RoleChoice({ chosen }: { readonly chosen: string }) {
 
 function UserItem({ uid, name, role, has_password, password_changed_at_ms }: User) {
   const isSelf = useSnapshot().user.name === name;
-  const url = `${USERS}/${uid}`;
-  const roleChange = (values: FormValues) => ({
-    method: "PATCH" as const,
-    path: url,
-    body: { role: values("role") },
-  });
-  const change = (values: FormValues) => {
-    const request = roleChange(values);
-    return callAsPreviewed(
-      { ...request, body: { ...request.body, password: values("password") || undefined } },
-      values,
-    );
-  };
+  const changeRequest = (values: FormValues, password?: string) =>
+    nativeRequest("PATCH /users/:name", { name: uid, body: { role: roleIn(values), password } });
+  const change = (values: FormValues) =>
+    callAsPreviewed(changeRequest(values, values("password") || undefined), values);
   return (
     <Item
       title={
@@ -112,7 +107,7 @@ function UserItem({ uid, name, role, has_password, password_changed_at_ms }: Use
         label="Edit"
         needs="admin"
         ask={`Edit ${name}`}
-        preview={(values) => (isSelf ? [roleChange(values)] : [])}
+        preview={(values) => (isSelf ? [changeRequest(values)] : [])}
         run={change}
         done={`${name} is updated`}
       >
@@ -132,7 +127,7 @@ function UserItem({ uid, name, role, has_password, password_changed_at_ms }: Use
           kind="danger"
           needs="admin"
           ask={`Delete ${name}?`}
-          run={() => call("DELETE", url)}
+          run={() => callApi("DELETE /users/:name", { name: uid })}
           done={`${name} is deleted`}
         >
           <p>The user's sessions and login tokens are revoked immediately.</p>

@@ -1,34 +1,28 @@
-import { call, NATIVE, path, send } from "#web/data/api-client.ts";
+import { nativeRequest } from "#shared/contract/native-request.ts";
+import { callApi, sendRequest } from "#web/data/api-client.ts";
 
 /** Maximum console input per request. The API accepts up to 48 KiB. */
 const CHUNK_BYTES_MAX = 4096;
 const PENDING_BYTES_MAX = 64 * 1024;
 
-interface OutputChunk {
-  readonly data: string;
-  readonly next: number;
-  readonly ended: string | null;
-}
-
 export class ConsoleSession {
   /** Whether this is a VM's serial console. If false, it is read-only and shows a program's output. */
   readonly isSerial: boolean;
-  readonly #url: string;
+  readonly #session: string;
   #pending: number[] = [];
   #isSending = false;
 
-  private constructor(url: string, isSerial: boolean) {
-    this.#url = url;
+  private constructor(session: string, isSerial: boolean) {
+    this.#session = session;
     this.isSerial = isSerial;
   }
 
   static async open(instance: string): Promise<ConsoleSession> {
-    const { session, read_only } = await call<{ session: string; read_only?: boolean }>(
-      "POST",
-      NATIVE + path`/instances/${instance}/console`,
-      { kind: "serial" },
-    );
-    return new ConsoleSession(NATIVE + path`/consoles/${session}`, read_only !== true);
+    const { session, read_only } = await callApi("POST /instances/:instance/console", {
+      instance,
+      body: { kind: "serial" },
+    });
+    return new ConsoleSession(session, read_only !== true);
   }
 
   /** Streams console output to `onOutput`. When it ends, closes the session and returns the reason. */
@@ -36,8 +30,8 @@ export class ConsoleSession {
     const decoder = new TextDecoder();
     try {
       for (let from = 0; ;) {
-        const response = await send("GET", `${this.#url}?from=${from}`, undefined, signal);
-        const { data, next, ended } = (await response.json()) as OutputChunk;
+        const request = nativeRequest("GET /consoles/:session", { session: this.#session, query: { from } });
+        const { data, next, ended } = await sendRequest(request, { signal });
         const bytes = Uint8Array.from(atob(data), (char) => char.charCodeAt(0));
         onOutput(decoder.decode(bytes, { stream: true }));
         if (ended !== null) return ended;
@@ -46,7 +40,7 @@ export class ConsoleSession {
     } finally {
       this.#pending = [];
       // If closing fails, the console session expires within a minute anyway.
-      await call("DELETE", this.#url).catch(() => null);
+      await callApi("DELETE /consoles/:session", { session: this.#session }).catch(() => null);
     }
   }
 
@@ -64,7 +58,7 @@ export class ConsoleSession {
     try {
       while (this.#pending.length > 0) {
         const data = btoa(String.fromCharCode(...this.#pending.splice(0, CHUNK_BYTES_MAX)));
-        await call("POST", this.#url, { data });
+        await callApi("POST /consoles/:session", { session: this.#session, body: { data } });
       }
     } finally {
       this.#pending = [];

@@ -6,7 +6,7 @@ import { join } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
-import { call, callAndParse, CliError, callOrThrow, type Target } from "#agent/cli/api-client.ts";
+import { call, callApi, CliError, type Target } from "#agent/cli/api-client.ts";
 import { listMembers, membersTable } from "#agent/cli/members-client.ts";
 import { HTTP_RESPONSE_BYTES_MAX } from "#shared/lib/limits.ts";
 
@@ -38,9 +38,12 @@ function createFakeAgent(): Server {
   return createServer((request, response) => {
     const responses: Record<string, [number, string]> = {
       "/muster/v1/members": [200, JSON.stringify({ members: [{ ...MEMBER, from_a_newer_version: true }] })],
-      "/refused": [409, '{"error":{"code":"change_refused","message":"cannot do that: why","facts":{}}}'],
-      "/secret": [401, "{}"],
-      "/broken": [503, '{"error":{"message":"no majority"}}'],
+      "/muster/v1/leave": [
+        409,
+        '{"error":{"code":"change_refused","message":"cannot do that: why","facts":{}}}',
+      ],
+      "/muster/v1/secrets": [401, "{}"],
+      "/muster/v1/jobs": [503, '{"error":{"message":"no majority"}}'],
       "/no-json": [200, "<html>"],
     };
     const chunks: Buffer[] = [];
@@ -81,7 +84,7 @@ describe("a call", () => {
   });
 
   test("resolves for any status, with null `json` for a non-JSON body", async () => {
-    expect(await call(overTcp, "GET", "/broken")).toMatchObject({ status: 503 });
+    expect(await call(overTcp, "GET", "/muster/v1/jobs")).toMatchObject({ status: 503 });
     expect(await call(overTcp, "GET", "/no-json")).toMatchObject({ status: 200, json: null, text: "<html>" });
   });
 
@@ -126,29 +129,36 @@ describe("a call", () => {
 
 describe("a call that must succeed", () => {
   test("explains authentication failures and includes the agent's error", async () => {
-    await expect(callOrThrow(overTcp, "GET", "/secret")).rejects.toThrow(
+    await expect(callApi(overTcp, "GET /secrets")).rejects.toThrow(
       /requires credentials; specify --user and --password-file/,
     );
     const credentials = { username: "me", password: "wrong" };
-    await expect(callOrThrow({ ...overTcp, credentials }, "GET", "/secret")).rejects.toThrow(
+    await expect(callApi({ ...overTcp, credentials }, "GET /secrets")).rejects.toThrow(
       "does not accept these credentials",
     );
-    await expect(callOrThrow(overTcp, "GET", "/broken")).rejects.toThrow(
-      /returned HTTP 503 for GET \/broken: .*no majority/,
+    await expect(callApi(overTcp, "GET /jobs")).rejects.toThrow(
+      /returned HTTP 503 for GET \/muster\/v1\/jobs: .*no majority/,
     );
   });
 });
 
 describe("a call with a parsed response", () => {
   test("throws the agent's error message unchanged", async () => {
-    await expect(callAndParse(overTcp, "POST", "/refused", () => ({}))).rejects.toThrow(
-      /^cannot do that: why$/,
-    );
+    await expect(callApi(overTcp, "POST /leave")).rejects.toThrow(/^cannot do that: why$/);
   });
 
-  test("sends the method and body and returns the parsed result", async () => {
-    const echo = await callAndParse(overUnix, "PATCH", "/any", (body) => body, { a: 1 });
-    expect(echo).toMatchObject({ method: "PATCH", body: '{"a":1}' });
+  test("sends the route's method and the body", async () => {
+    const echo = await callApi(overUnix, "POST /consoles/:session", {
+      session: "a.b",
+      body: { data: "eA==" },
+    });
+    expect(echo).toMatchObject({ method: "POST", body: '{"data":"eA=="}' });
+  });
+
+  test("refuses a response that does not match the route's schema", async () => {
+    await expect(callApi(overUnix, "GET /users")).rejects.toThrow(
+      "/muster/v1/users returned a response in an unexpected format",
+    );
   });
 });
 
