@@ -8,7 +8,7 @@ const NODE_ONLY = ["{unit,tidy,contract,sim}/**/*", "e2e/cluster/cluster"];
 /** Those of them that take too long for `npm test`: sweeps, simulations, large data, and many child processes. */
 const SLOW = [
   "contract/cluster/*",
-  "contract/native/{dashboard-live-stream,events,issue-remedies,manifest}",
+  "contract/native/{dashboard-live-stream,events,ganeti-parity,issue-remedies,manifest}",
   "contract/orchestrator/{cli-staged-changes,command-line,random-sequences,sharding}",
   "contract/server/{blocking-reads,certificate,certificate-chain,data-loss-checks,listeners,openapi}",
   "{sim,tidy}/**/*",

@@ -1,20 +1,20 @@
 import { setTimeout as sleep } from "node:timers/promises";
-import { stripVTControlCharacters } from "node:util";
 
 import { Option, type Command } from "commander";
 
 import type { RecentEvents } from "#shared/contract/issues-and-diagnostics.ts";
+import type { QueryOf } from "#shared/contract/native-request.ts";
 import { EVENT_QUEUE_MAX, LOG_LINES_MAX } from "#shared/lib/limits.ts";
-import { escapeControls, escapeControlsInLines } from "#shared/lib/escape-control-chars.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { callApi, CliError, type Target } from "./api-client.ts";
+import { callApi, CliError, ResponseError, type Target } from "./api-client.ts";
 import { withConnection, targetOf, wholeNumber, type ConnectionOptions } from "./connection-options.ts";
+import { FULL_CHUNK_CHARS, sanitizeOutput } from "./log-output.ts";
+import { ScalingGroupLog } from "./scaling-group-logs.ts";
 import { printError, printLine } from "./terminal-output.ts";
 import { formatTime } from "./format-table.ts";
 
 const POLL_INTERVAL_MS = 1000;
-/** A log chunk of at least this length may have more data waiting after it. */
-const FULL_CHUNK_CHARS = 32 * 1024;
 
 const TOPIC_LABELS: Readonly<Record<string, string>> = {
   groups: "host groups",
@@ -31,14 +31,25 @@ interface FollowOptions extends ConnectionOptions {
   readonly follow?: true;
 }
 
+/** The kinds of log that an agent serves. The CLI assembles a scaling group's from those of its instances. */
+const LOG_SOURCES = ["database", "instance", "agent"] as const;
+const LOG_KINDS = [...LOG_SOURCES, "scaling-group"] as const;
+
+type LogQuery = QueryOf<"GET /logs/:name">;
+
+interface LogOptions extends FollowOptions {
+  readonly on?: string;
+  readonly kind?: (typeof LOG_KINDS)[number];
+}
+
 export function eventAndLogCommands(program: Command): void {
   withFollowOptions(
     program.command("events").description("list recent changes in the cluster"),
     EVENT_QUEUE_MAX,
   ).action(async (options: FollowOptions) => {
-    let query: { limit: number; after?: number } = { limit: options.lines };
+    let query: QueryOf<"GET /events/recent"> = { limit: options.lines };
     let last = "";
-    await repeat(options, async (target) => {
+    await repeat(await targetOf(options), options, async (target) => {
       const { index, events } = await callApi(target, "GET /events/recent", { query });
       query = { limit: EVENT_QUEUE_MAX, after: index };
       for (const event of events) {
@@ -51,39 +62,54 @@ export function eventAndLogCommands(program: Command): void {
   });
 
   withFollowOptions(
-    program.command("logs").description("show the log of a database, an instance or an agent"),
+    program
+      .command("logs")
+      .description("show the log of a database, an instance, a scaling group or an agent"),
     LOG_LINES_MAX,
   )
-    .argument("<name>", "name of a database, an instance or a host")
-    .option("--on <host>", "show the log of the database's replica on the given host (default: the primary)")
-    .addOption(
-      new Option("--kind <kind>", "type of log, if the name is ambiguous").choices([
-        "database",
-        "instance",
-        "agent",
-      ]),
+    .argument("<name>", "name of a database, an instance, a scaling group or a host")
+    .option(
+      "--on <host>",
+      "show only the log on this host: a database's replica (default: the primary), or a scaling group's instances",
     )
-    .action(
-      async (name: string, options: FollowOptions & { readonly on?: string; readonly kind?: string }) => {
-        const { on, kind, lines } = options;
-        const query = new URLSearchParams({
-          lines: String(lines),
-          ...(on && { host: on }),
-          ...(kind && { kind }),
-        });
-        await repeat(options, async (target) => {
-          const chunk = await callApi(target, "GET /logs/:name", { name, query: Object.fromEntries(query) });
-          const isFirst = !query.has("cursor");
-          query.set("cursor", chunk.cursor);
-          query.set("kind", chunk.kind);
-          // Keep following the same database node across a failover. An instance's log is followed to its new host.
-          if (chunk.kind === "database") query.set("host", chunk.host);
-          if (options.json !== true) process.stdout.write(sanitizeOutput(chunk.text));
-          else if (isFirst || chunk.text !== "") printLine(JSON.stringify(chunk));
-          return chunk.text.length >= FULL_CHUNK_CHARS;
-        });
-      },
-    );
+    .addOption(new Option("--kind <kind>", "type of log, if the name is ambiguous").choices(LOG_KINDS))
+    .action(showLog);
+}
+
+/** A name refers to a scaling group only if no database, instance or host has it. */
+async function showLog(name: string, options: LogOptions): Promise<void> {
+  const { kind } = options;
+  const target = await targetOf(options);
+  let notFound = new CliError(`the scaling group ${name} does not exist`);
+  if (kind !== "scaling-group") {
+    try {
+      return await repeat(target, options, singleLogPoller(name, kind, options));
+    } catch (error) {
+      if (kind !== undefined || !(error instanceof ResponseError) || error.refusal?.code !== "not_found")
+        throw error;
+      notFound = error;
+    }
+  }
+  // An agent that is older, or in no cluster, cannot list scaling groups.
+  const log = await ScalingGroupLog.find(target, name, options).catch((error: unknown) => {
+    throw kind === undefined && error instanceof ResponseError ? notFound : error;
+  });
+  if (log === null) throw notFound;
+  await repeat(target, options, (polled) => log.poll(polled));
+  log.end();
+}
+
+function singleLogPoller(name: string, kind: LogQuery["kind"], { on, lines, json }: LogOptions) {
+  let query: LogQuery = { lines, host: on || undefined, kind };
+  return async (target: Target): Promise<boolean> => {
+    const chunk = await callApi(target, "GET /logs/:name", { name, query });
+    if (json !== true) process.stdout.write(sanitizeOutput(chunk.text));
+    else if (query.cursor === undefined || chunk.text !== "") printLine(JSON.stringify(chunk));
+    // Keep following the same database node across a failover. An instance's log is followed to its new host.
+    const host = chunk.kind === "database" ? chunk.host : query.host;
+    query = { lines, host, kind: LOG_SOURCES.find((one) => one === chunk.kind), cursor: chunk.cursor };
+    return chunk.text.length >= FULL_CHUNK_CHARS;
+  };
 }
 
 function withFollowOptions(command: Command, linesMax: number): Command {
@@ -96,8 +122,11 @@ function withFollowOptions(command: Command, linesMax: number): Command {
  * Polls for events or logs once, or repeatedly with `--follow`. `poll` returns whether more data is waiting. After the
  * first success, an unreachable agent or host is retried.
  */
-async function repeat(options: FollowOptions, poll: (target: Target) => Promise<boolean>): Promise<void> {
-  const target = await targetOf(options);
+async function repeat(
+  target: Target,
+  options: FollowOptions,
+  poll: (target: Target) => Promise<boolean>,
+): Promise<void> {
   const { deadlineMs = Infinity, ...withoutDeadline } = target;
   let hasMore = await poll(target);
   let lastError = "";
@@ -118,13 +147,4 @@ function eventText({ at_ms, topic, op, id, name }: RecentEvents["events"][number
   const what = TOPIC_LABELS[topic] ?? topic.replaceAll(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`);
   const how = op === "delete" ? "deleted" : "changed";
   return escapeControls(`${formatTime(at_ms)}  ${how}  ${what.padEnd(16)}  ${name ?? id}`).trimEnd();
-}
-
-/** Strips colour codes and escapes all other terminal control characters. */
-function sanitizeOutput(printed: string): string {
-  return stripVTControlCharacters(printed)
-    .replaceAll("\r\n", "\n")
-    .split("\t")
-    .map(escapeControlsInLines)
-    .join("\t");
 }

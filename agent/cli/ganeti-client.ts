@@ -1,25 +1,10 @@
 import { validOrNull } from "#shared/contract/schema-validation.ts";
-import type { Method } from "#shared/contract/native-request.ts";
 import { GanetiErrorBody } from "#shared/contract/ganeti-responses.ts";
-import type { Job } from "#shared/contract/jobs.ts";
+import type { Method } from "#shared/contract/native-request.ts";
 
 import { call, CliError, responseError, type Target } from "./api-client.ts";
-import { waitForJobSuccess } from "./jobs.ts";
 
-// Client for Ganeti's remote API, used by the host, network and tag commands, and for instances in JSON.
-
-export async function runGanetiJob(
-  target: Target,
-  method: Method,
-  path: string,
-  body?: unknown,
-): Promise<Job> {
-  return waitForJobSuccess(
-    target,
-    await callGaneti(target, method, path, (json) => (typeof json === "number" ? json : null), body),
-  );
-}
-
+/** Calls Ganeti's remote API, for the `--json` output that was released in its format. */
 export async function callGaneti<T>(
   target: Target,
   method: Method,
@@ -30,8 +15,6 @@ export async function callGaneti<T>(
   const response = await call(target, method, path, body);
   if (response.status === 404 && path.startsWith("/2/instances/"))
     throw new CliError("the instance does not exist; run `muster instances` to list instances");
-  if (response.status === 404)
-    throw new CliError(`${decodeURIComponent(path.split(/[/?]/)[3] ?? path)} does not exist`);
   const refusal = response.status === 401 ? null : validOrNull(GanetiErrorBody, response.json);
   if (refusal !== null) throw new CliError(unescapeHtml(refusal.message));
   const found = response.status === 200 ? read(response.json) : null;

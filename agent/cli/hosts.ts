@@ -1,18 +1,15 @@
 import { Argument, type Command } from "commander";
 
-import { validOrNull } from "#shared/contract/schema-validation.ts";
 import { markDrained } from "#shared/contract/drain-role.ts";
-import { MovedInstances } from "#shared/contract/ganeti-responses.ts";
 import type { HostRow, Overview } from "#shared/contract/issues-and-diagnostics.ts";
 import type { Host } from "#shared/contract/native-api.ts";
-import { nativeRequest } from "#shared/contract/native-request.ts";
+import { nativeRequest, type BodyOf } from "#shared/contract/native-request.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { formatDuration, formatNameList, cliNameOrId } from "#shared/lib/human-readable-format.ts";
 
-import { callApi, CliError, CommandTimeoutError, type Target } from "./api-client.ts";
+import { callApi, CliError, CommandTimeoutError, sendRequest, type Target } from "./api-client.ts";
 import { transferLeadership } from "./cluster-admin-client.ts";
 import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
-import { runGanetiJob } from "./ganeti-client.ts";
 import { formatClockOffset, issuesText, formatHostState } from "./format-issues.ts";
 import { runJob, waitForJobSuccess } from "./jobs.ts";
 import { reviewLosses } from "./confirm-data-loss.ts";
@@ -21,7 +18,8 @@ import { requireOverview } from "./status-commands.ts";
 import { readStatus } from "./agent-status.ts";
 
 const HOST_HELP = "host name, peer ID, UUID or uid";
-const ROLES = { candidate: "master-candidate", regular: "regular", offline: "offline" } as const;
+
+type Role = BodyOf<"PUT /hosts/:name/role">["role"];
 
 export function hostCommands(program: Command): void {
   clientCommand(program, "host", "show a host's resources, workloads and issues")
@@ -39,13 +37,8 @@ export function hostCommands(program: Command): void {
     .action(async (text: string, options: ConnectionOptions & { readonly keepInstances?: true }) => {
       const target = await targetOf(options);
       const { host, row, overview } = await inspectHost(target, text);
-      const node = `/2/nodes/${encodeURIComponent(host.name)}`;
       const moves = !options.keepInstances && row.instances.length > 0;
-      await reviewLosses(
-        target,
-        options,
-        moves ? { method: "POST", path: `${node}/migrate` } : { method: "PUT", path: `${node}/role` },
-      );
+      await reviewLosses(target, options, moves ? movesRequest(host) : roleRequest(host, "drained"));
       const { done, left } = await drain(target, host, row, options.keepInstances === true);
       if (overview.hosts.filter((one) => one !== row && one.out_of_service === null).length === 2)
         done.push(
@@ -65,7 +58,7 @@ export function hostCommands(program: Command): void {
       const target = await targetOf(options);
       const { host, row } = await inspectHost(target, text);
       // Skip a host that is already in service: setting its role to `regular` would remove its vote.
-      if (row.out_of_service !== null) await setRole(target, host, "regular");
+      if (row.out_of_service !== null) await runJob(target, roleRequest(host, "regular"));
       print(options, { in_service: host.name }, () => `${escapeControls(host.name)} is in service`);
     });
 
@@ -75,12 +68,12 @@ export function hostCommands(program: Command): void {
       new Argument(
         "<role>",
         "candidate: may be chosen as a voter; regular: never votes; offline: intentionally shut down",
-      ).choices(Object.keys(ROLES)),
+      ).choices(["candidate", "regular", "offline"]),
     )
-    .action(async (text: string, role: keyof typeof ROLES, options: ConnectionOptions) => {
+    .action(async (text: string, role: Role, options: ConnectionOptions) => {
       const target = await targetOf(options);
       const host = await readHost(target, text);
-      await setRole(target, host, ROLES[role]);
+      await runJob(target, roleRequest(host, role));
       print(options, { host: host.name, role }, () => `${escapeControls(host.name)} has the role ${role}`);
     });
 }
@@ -99,8 +92,17 @@ async function inspectHost(
   return { host, row, overview };
 }
 
-function setRole(target: Target, { name }: Host, role: string): Promise<unknown> {
-  return runGanetiJob(target, "PUT", `/2/nodes/${encodeURIComponent(name)}/role?auto-promote=1`, role);
+/** The audit log shows the path, so it has the name, unless that could be another host's uid. */
+function pathName({ name, peer }: Host): string {
+  return /^\d+$/.test(name) ? peer : name;
+}
+
+function roleRequest(host: Host, role: Role) {
+  return nativeRequest("PUT /hosts/:name/role", { name: pathName(host), body: { role } });
+}
+
+function movesRequest(host: Host) {
+  return nativeRequest("POST /hosts/:name/move-instances", { name: pathName(host) });
 }
 
 /**
@@ -121,7 +123,7 @@ async function drain(target: Target, host: Host, row: HostRow, keepsInstances: b
     isLeader: async () => (await readStatus(target)).registry.leader === host.name,
     transferLeadership: async () =>
       done.push(`${(await transferLeadership(target, undefined)).leader} is now the leader`),
-    setDrainedRole: async () => row.out_of_service ?? setRole(target, host, "drained"),
+    setDrainedRole: async () => row.out_of_service ?? runJob(target, roleRequest(host, "drained")),
   });
   for (const { name, replicaset, takes_writes: writes } of row.databases) {
     if (!writes || replicaset === null) continue;
@@ -139,15 +141,14 @@ async function drain(target: Target, host: Host, row: HostRow, keepsInstances: b
   return { done, left };
 }
 
-async function moveInstances(target: Target, { name }: Host): Promise<string> {
-  const path = `/2/nodes/${encodeURIComponent(name)}/migrate`;
-  const { operations } = await runGanetiJob(target, "POST", path, {});
-  const { jobs = [] } = validOrNull(MovedInstances, operations[0]?.result) ?? {};
+async function moveInstances(target: Target, host: Host): Promise<string> {
+  const started = await sendRequest(target, movesRequest(host));
+  await waitForJobSuccess(target, started.job);
   const moved: string[] = [];
   const failures: string[] = [];
-  for (const [, id] of jobs)
-    await waitForJobSuccess(target, id).then(
-      (job) => moved.push(String(job.operations[0]?.params["instance_name"])),
+  for (const { instance, job } of started.moves)
+    await waitForJobSuccess(target, job).then(
+      () => moved.push(instance),
       (error: unknown) => {
         if (!(error instanceof CliError) || error instanceof CommandTimeoutError) throw error;
         failures.push(error.message);

@@ -17,9 +17,9 @@ import {
   wholeNumber,
   type ConnectionOptions,
 } from "./connection-options.ts";
-import { runGanetiJob } from "./ganeti-client.ts";
+import { callGaneti } from "./ganeti-client.ts";
 import { fetchInstance, INSTANCE_HELP } from "./instances-client.ts";
-import { waitForJobSuccess } from "./jobs.ts";
+import { runJob, waitForJobSuccess } from "./jobs.ts";
 import { backupIntervalOption } from "./instance-backups.ts";
 
 type Assignments = Readonly<Record<string, string>>;
@@ -33,8 +33,6 @@ interface ModifyOptions extends ConnectionOptions {
   readonly backupEvery?: number;
   readonly unset?: readonly string[];
 }
-
-const ganetiPath = (uuid: string, operation: string): string => `/2/instances/${uuid}/${operation}`;
 
 export function instanceChangeCommands(instances: Command): void {
   clientCommand(
@@ -75,21 +73,17 @@ export function instanceChangeCommands(instances: Command): void {
         options: ConnectionOptions & { readonly image?: string; readonly force?: true },
       ) => {
         const target = await targetOf(options);
-        const { uuid, name, state } = await fetchInstance(target, text);
-        const [path, body] = [ganetiPath(uuid, "reinstall"), { os: options.image, start: state === "up" }];
-        if (
-          !(await reviewLosses(target, options, {
-            method: "POST",
-            path,
-            body,
-            force: options.force ?? options.yes,
-            promptsInDoubt: true,
-          }))
-        )
+        const { uuid, name } = await fetchInstance(target, text);
+        const request = nativeRequest("POST /instances/:instance/reinstall", {
+          instance: uuid,
+          body: { image: options.image },
+        });
+        const force = options.force ?? options.yes;
+        if (!(await reviewLosses(target, options, { ...request, force, promptsInDoubt: true })))
           throw new CliError(
             `this would erase the first disk and the files of ${name}; use --force to confirm`,
           );
-        const job = await runGanetiJob(target, "POST", forcedIf(true, { path }).path, body);
+        const job = await runJob(target, forcedIf(true, request));
         print(options, job, () => `reinstalled instance ${escapeControls(name)}`);
       },
     );
@@ -100,7 +94,10 @@ export function instanceChangeCommands(instances: Command): void {
     .action(async (text: string, name: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
       const { uuid } = await fetchInstance(target, text);
-      const job = await runGanetiJob(target, "PUT", ganetiPath(uuid, "rename"), { new_name: name });
+      const job = await runJob(
+        target,
+        nativeRequest("POST /instances/:instance/rename", { instance: uuid, body: { name } }),
+      );
       print(options, job, () => escapeControls(`renamed instance ${text} to ${name}`));
     });
 
@@ -129,7 +126,11 @@ export function instanceChangeCommands(instances: Command): void {
           pnode: on,
           start: !stopped,
         };
-        const job = await runGanetiJob(await targetOf(options), "POST", "/2/instances", body);
+        const target = await targetOf(options);
+        const job = await waitForJobSuccess(
+          target,
+          await callGaneti(target, "POST", "/2/instances", Number, body),
+        );
         print(options, job, () => `imported instance ${escapeControls(name)}`);
       },
     );

@@ -6,8 +6,9 @@ import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { CliError, type Target } from "./api-client.ts";
 import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 import { changeCluster, readCluster } from "./cluster-admin-client.ts";
-import { runGanetiJob } from "./ganeti-client.ts";
+import { callGaneti } from "./ganeti-client.ts";
 import { fetchInstance, INSTANCE_HELP, runRiskyOperation } from "./instances-client.ts";
+import { waitForJobSuccess } from "./jobs.ts";
 import type { ClusterPatch } from "#shared/contract/native-api.ts";
 import { nativeRequest } from "#shared/contract/native-request.ts";
 
@@ -19,6 +20,8 @@ interface ReplaceOptions {
   readonly resync?: true;
 }
 
+const jobIdIn = (body: unknown): number | null => (typeof body === "number" ? body : null);
+
 export function diskCommands(instances: Command): void {
   clientCommand(instances, "allow", "allow new instances to use a disk template")
     .addArgument(new Argument("<template>").choices(DISK_TEMPLATE_NAMES))
@@ -26,8 +29,9 @@ export function diskCommands(instances: Command): void {
       const target = await targetOf(options);
       const all = [...new Set([...(await allowedTemplates(target)), template])] as DiskTemplates;
       // With `--json`, this command prints a job, which only the Ganeti API makes of the change.
+      const change = { ipolicy: { "disk-templates": all } };
       const job = options.json
-        ? await runGanetiJob(target, "PUT", "/2/modify", { ipolicy: { "disk-templates": all } })
+        ? await waitForJobSuccess(target, await callGaneti(target, "PUT", "/2/modify", jobIdIn, change))
         : await changeCluster(target, { disk_templates: all });
       print(
         options,

@@ -1,6 +1,6 @@
 import { type Command, Option } from "commander";
 
-import { GanetiInstances } from "#shared/contract/ganeti-responses.ts";
+import { GanetiObjects } from "#shared/contract/ganeti-responses.ts";
 import { DISK_TEMPLATE_NAMES, type Usage, type UsageOfInstance } from "#shared/contract/instances.ts";
 import type { InstanceDetail, InstanceSummary } from "#shared/contract/workloads.ts";
 import type { Job } from "#shared/contract/jobs.ts";
@@ -69,7 +69,7 @@ export function instanceCommands(program: Command): void {
     const used = await fetchAllUsage(target);
     // With `--json`, `list` and `show` print the Ganeti API's objects, on which users' scripts rely.
     if (options.json) {
-      const all = await callGaneti(target, "GET", "/2/instances?bulk=1", parserOf(GanetiInstances));
+      const all = await callGaneti(target, "GET", "/2/instances?bulk=1", parserOf(GanetiObjects));
       const found = all.map((one) => ({ ...one, usage: used.get(one.uuid) ?? null }));
       return print(options, found, () => "");
     }
@@ -85,7 +85,7 @@ export function instanceCommands(program: Command): void {
       const usageReport = found.status === "running" ? await fetchInstanceUsage(target, found.uuid) : null;
       const json =
         options.json &&
-        (await callGaneti(target, "GET", `/2/instances/${found.uuid}`, parserOf(GanetiInstances.items)));
+        (await callGaneti(target, "GET", `/2/instances/${found.uuid}`, parserOf(GanetiObjects.items)));
       print(options, { ...json, usage: usageReport?.usage ?? null }, () => instanceTable(found, usageReport));
     });
 

@@ -1,6 +1,7 @@
 import type { Command } from "commander";
 
-import { GanetiNetworks } from "#shared/contract/ganeti-responses.ts";
+import { GanetiObjects } from "#shared/contract/ganeti-responses.ts";
+import { nativeRequest } from "#shared/contract/native-request.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import {
@@ -11,12 +12,10 @@ import {
   clientCommand,
   defaultCommand,
 } from "./connection-options.ts";
-import { callGaneti, runGanetiJob } from "./ganeti-client.ts";
+import { callGaneti } from "./ganeti-client.ts";
 import { table } from "./format-table.ts";
-import { parserOf } from "./api-client.ts";
-
-const PATH = "/2/networks";
-const pathOf = (name: string): string => `${PATH}/${encodeURIComponent(name)}`;
+import { callApi, parserOf } from "./api-client.ts";
+import { runJob } from "./jobs.ts";
 
 interface Link {
   readonly group: string;
@@ -31,14 +30,21 @@ export function networkCommands(program: Command): void {
 
   defaultCommand(networks, "list", "list the networks").action(async (options: ConnectionOptions) => {
     const target = await targetOf(options);
-    const found = await callGaneti(target, "GET", `${PATH}?bulk=1`, parserOf(GanetiNetworks));
+    // With `--json`, the command prints the Ganeti API's objects, on which users' scripts rely.
+    if (options.json)
+      return print(
+        options,
+        await callGaneti(target, "GET", "/2/networks?bulk=1", parserOf(GanetiObjects)),
+        () => "",
+      );
+    const { networks: found } = await callApi(target, "GET /networks");
     const rows = found.map((one) => [
       one.name,
-      one.network,
+      one.subnet,
       one.gateway ?? "-",
       String(one.free_count),
-      one.group_list.map(([group, , link]) => `${group} (${link})`).join(", ") || "-",
-      String(one.inst_list.length),
+      one.links.map(({ group, link }) => `${group} (${link})`).join(", ") || "-",
+      String(one.instances.length),
     ]);
     print(options, found, () =>
       rows.length === 0
@@ -53,8 +59,9 @@ export function networkCommands(program: Command): void {
     .option("--gateway <address>", "IP address of the default gateway")
     .action(
       async (name: string, subnet: string, options: ConnectionOptions & { readonly gateway?: string }) => {
-        const body = { network_name: name, network: subnet, gateway: options.gateway };
-        const job = await runGanetiJob(await targetOf(options), "POST", PATH, body);
+        const gateway = options.gateway === "none" ? undefined : options.gateway;
+        const request = nativeRequest("POST /networks", { body: { name, subnet, gateway } });
+        const job = await runJob(await targetOf(options), request);
         print(
           options,
           job,
@@ -71,13 +78,12 @@ export function networkCommands(program: Command): void {
     .option("--vlan <n>", "VLAN ID of the network on the bridge", wholeNumber(1, 4094))
     .action(async (name: string, options: ConnectionOptions & Link) => {
       const { group, bridge, vlan } = options;
-      const body = {
-        group_name: group,
-        network_mode: "bridged",
-        network_link: bridge,
-        network_vlan: vlan?.toString(),
-      };
-      const job = await runGanetiJob(await targetOf(options), "PUT", `${pathOf(name)}/connect`, body);
+      const request = nativeRequest("PUT /networks/:network/groups/:group", {
+        network: name,
+        group,
+        body: { bridge, vlan },
+      });
+      const job = await runJob(await targetOf(options), request);
       print(options, job, () =>
         escapeControls(`connected network ${name} to host group ${group} on bridge ${bridge}`),
       );
@@ -87,8 +93,11 @@ export function networkCommands(program: Command): void {
     .argument("<name>")
     .option("--group <group>", "host group", "default")
     .action(async (name: string, options: ConnectionOptions & Pick<Link, "group">) => {
-      const body = { group_name: options.group };
-      const job = await runGanetiJob(await targetOf(options), "PUT", `${pathOf(name)}/disconnect`, body);
+      const request = nativeRequest("DELETE /networks/:network/groups/:group", {
+        network: name,
+        group: options.group,
+      });
+      const job = await runJob(await targetOf(options), request);
       print(options, job, () =>
         escapeControls(`disconnected network ${name} from host group ${options.group}`),
       );
@@ -97,7 +106,10 @@ export function networkCommands(program: Command): void {
   clientCommand(networks, "delete", "delete a network that is not connected to any host group")
     .argument("<name>")
     .action(async (name: string, options: ConnectionOptions) => {
-      const job = await runGanetiJob(await targetOf(options), "DELETE", pathOf(name));
+      const job = await runJob(
+        await targetOf(options),
+        nativeRequest("DELETE /networks/:network", { network: name }),
+      );
       print(options, job, () => `deleted network ${escapeControls(name)}`);
     });
 }

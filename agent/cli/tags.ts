@@ -1,42 +1,39 @@
 import { Option, type Command } from "commander";
 
-import { Tags } from "#shared/contract/ganeti-responses.ts";
+import { nativeRequest } from "#shared/contract/native-request.ts";
+import type { TagSubject } from "#shared/contract/tags.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
+import { callApi } from "./api-client.ts";
 import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
-import { callGaneti, runGanetiJob } from "./ganeti-client.ts";
-import { parserOf } from "./api-client.ts";
+import { runJob } from "./jobs.ts";
 
-/** Taggable resources other than the cluster: maps each CLI flag to its Ganeti API collection. */
-const COLLECTION_BY_FLAG = {
-  host: "nodes",
-  group: "groups",
-  instance: "instances",
-  network: "networks",
-} as const;
-const FLAGS = Object.keys(COLLECTION_BY_FLAG) as (keyof typeof COLLECTION_BY_FLAG)[];
+/** The resources that have tags, besides the cluster. */
+const FLAGS = ["host", "group", "instance", "network"] as const;
 
-type Options = ConnectionOptions & Readonly<Partial<Record<keyof typeof COLLECTION_BY_FLAG, string>>>;
+type Options = ConnectionOptions & TagSubject;
 
 export function tagCommands(program: Command): void {
   const tags = program.command("tags").description("manage tags on the cluster and its resources");
 
   withResourceFlags(tags.command("list", { isDefault: true }).description("list tags")).action(
     async (options: Options) => {
-      const found = await callGaneti(await targetOf(options), "GET", pathOf(options), parserOf(Tags));
+      const { tags: found } = await callApi(await targetOf(options), "GET /tags", {
+        query: subjectOf(options),
+      });
       print(options, found, () => found.map(escapeControls).join("\n") || "no tags");
     },
   );
 
-  for (const [name, method, done] of [
-    ["add", "PUT", "added"],
-    ["remove", "DELETE", "removed"],
+  for (const [name, done] of [
+    ["add", "added"],
+    ["remove", "removed"],
   ] as const)
     withResourceFlags(tags.command(name).description(`${name} tags`))
       .argument("<tags...>")
       .action(async (given: readonly string[], options: Options) => {
-        const query = new URLSearchParams(given.map((tag): [string, string] => ["tag", tag])).toString();
-        const job = await runGanetiJob(await targetOf(options), method, `${pathOf(options)}?${query}`);
+        const body = { ...subjectOf(options), tags: given };
+        const job = await runJob(await targetOf(options), nativeRequest(`POST /tags/${name}`, { body }));
         print(options, job, () => escapeControls(`${done}: ${given.join(", ")}`));
       });
 }
@@ -51,9 +48,6 @@ function withResourceFlags(command: Command): Command {
   return withConnection(command);
 }
 
-function pathOf(options: Options): string {
-  const flag = FLAGS.find((one) => options[one] !== undefined);
-  return flag === undefined
-    ? "/2/tags"
-    : `/2/${COLLECTION_BY_FLAG[flag]}/${encodeURIComponent(options[flag] ?? "")}/tags`;
+function subjectOf({ host, group, instance, network }: Options) {
+  return { host, group, instance, network };
 }

@@ -4,12 +4,7 @@ import { ImageDefinition, ImageName } from "#shared/model/images.ts";
 import { SECRET_BYTES_MAX } from "#shared/model/instance-environment.ts";
 import { ImageSpec } from "./manifest-fields.ts";
 
-export {
-  IMAGE_CHUNK_BYTES,
-  IMAGE_FILE_FIELDS,
-  ImageChunk,
-  IMAGES_OPT_IN_FILE,
-} from "#shared/model/images.ts";
+export { IMAGE_CHUNK_BYTES, IMAGE_FILE_FIELDS, IMAGES_OPT_IN_FILE } from "#shared/model/images.ts";
 export { SECRET_BYTES_MAX };
 
 const Names = Type.Array(Type.String());

@@ -45,9 +45,15 @@ interface ReadQuery {
   readonly wait?: string;
 }
 
+export type QueryOf<E extends NativeEndpoint> = PartOf<
+  E,
+  "querystring",
+  E extends `GET ${string}` ? ReadQuery : never
+>;
+
 /** The path's parameters by name, `query` and `body`. */
 type Input<E extends NativeEndpoint> = Readonly<Record<ParamNames<E>, string | number>> & {
-  readonly query?: PartOf<E, "querystring", E extends `GET ${string}` ? ReadQuery : never>;
+  readonly query?: QueryOf<E>;
 } & (Extract<BodyOf<E>, null | undefined> extends never
     ? { readonly body: BodyOf<E> }
     : { readonly body?: BodyOf<E> });

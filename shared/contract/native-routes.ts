@@ -6,6 +6,7 @@ import { DATABASE_ROUTES } from "./routes/databases.ts";
 import { DIAGNOSTIC_ROUTES } from "./routes/diagnostics.ts";
 import { HOST_ROUTES } from "./routes/hosts.ts";
 import { INSTANCE_ROUTES } from "./routes/instances.ts";
+import { NETWORK_ROUTES } from "./routes/networks.ts";
 import { SCALING_GROUP_ROUTES } from "./routes/scaling-groups.ts";
 
 export interface RouteSchemas {
@@ -28,6 +29,7 @@ export const NATIVE_ROUTES = {
   ...ACCESS_ROUTES,
   ...DATABASE_ROUTES,
   ...INSTANCE_ROUTES,
+  ...NETWORK_ROUTES,
   ...SCALING_GROUP_ROUTES,
   ...DIAGNOSTIC_ROUTES,
 } satisfies Readonly<Record<string, RouteSchemas>>;

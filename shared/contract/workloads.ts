@@ -105,6 +105,10 @@ export const MoveRequest = optionalBody({
 });
 export const DestinationRequest = optionalBody({ to: To });
 export const ExportRequest = Type.Object({ to: Name }, closed);
+export const RenameRequest = Type.Object({ name: Text }, closed);
+export const ReinstallRequest = optionalBody({
+  image: Type.String({ ...Name, description: "Default: the current image." }),
+});
 export const GrowRequest = Type.Object(
   { size: Size, disk: Type.Optional(Type.Integer({ minimum: 0 })) },
   closed,

@@ -43,7 +43,11 @@ export function undrain(host: Named): Remedy {
   return remedy(
     `undrain ${cliName(host)}`,
     { label: "Put back in service", done: `${host.name} is back in service` },
-    { method: "PUT", path: `/2/nodes/${encodeURIComponent(host.uuid)}/role?auto-promote=1`, body: "regular" },
+    {
+      method: "PUT",
+      path: `${NATIVE}/hosts/${encodeURIComponent(host.uuid)}/role`,
+      body: { role: "regular" },
+    },
   );
 }
 

@@ -1,20 +1,17 @@
 import type { LiveHost } from "#shared/contract/dashboard.ts";
 import { markDrained } from "#shared/contract/drain-role.ts";
+import { nativeRequest } from "#shared/contract/native-request.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 
-import { call, callApi } from "./api-client.ts";
+import { callApi, sendRequest } from "./api-client.ts";
 import { jobSuccess } from "./notifications.ts";
 
-export function setRole(host: string, role: "regular" | "drained"): Promise<unknown> {
-  return call({
-    method: "PUT",
-    path: `/2/nodes/${encodeURIComponent(host)}/role?auto-promote=1`,
-    body: role,
-  });
+export function setRole(name: string, role: "regular" | "drained") {
+  return callApi("PUT /hosts/:name/role", { name, body: { role } });
 }
 
-export function moveInstancesRequest(host: string) {
-  return { method: "POST", path: `/2/nodes/${encodeURIComponent(host)}/migrate`, body: {} } as const;
+export function moveInstancesRequest(name: string) {
+  return nativeRequest("POST /hosts/:name/move-instances", { name });
 }
 
 /**
@@ -36,11 +33,10 @@ export async function drainHost(host: LiveHost, keepsInstances: boolean): Promis
     await attempt(`the primary of ${name} was not moved`, switched);
   }
   if (!keepsInstances && host.instances.length > 0) {
-    const job = await attempt("the instances were not moved", call(moveInstancesRequest(host.name)));
-    const { jobs = [] } = (job?.operations[0]?.result ?? {}) as {
-      jobs?: [isSubmitted: boolean, id: number][];
-    };
-    for (const [, id] of jobs) await attempt("an instance was not moved", Promise.resolve(id));
+    const started = sendRequest(moveInstancesRequest(host.name));
+    await attempt("the instances were not moved", started);
+    const { moves = [] } = (await started.catch(() => null)) ?? {};
+    for (const move of moves) await attempt("an instance was not moved", Promise.resolve(move));
   }
   if (left.length > 0) throw new Error(left.join("; "));
 }

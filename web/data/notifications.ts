@@ -65,9 +65,9 @@ export async function jobSuccess(response: unknown): Promise<Job | null> {
   return job;
 }
 
-/** Ganeti's API returns a job's id as a bare number. */
+/** The job that a response names. */
 export function jobOf(response: unknown): number | null {
-  const id = response instanceof Object && "job" in response ? response.job : response;
+  const id = response instanceof Object && "job" in response ? response.job : null;
   return typeof id === "number" ? id : null;
 }
 

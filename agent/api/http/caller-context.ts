@@ -6,6 +6,7 @@ import type { Principal, Target, WriteContext } from "#agent/api/ports.ts";
 import { expectationOf, preconditionFailed } from "./conditional-requests.ts";
 import { auditContextOf } from "./audit-context.ts";
 import { reviewOf } from "./dry-run.ts";
+import { contentEtag } from "./response-cache.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
 declare module "fastify" {
@@ -50,6 +51,16 @@ export function writeContext(request: FastifyRequest, target: Target | null = nu
     ...(expect === undefined ? {} : { expect }),
     signal: disconnectSignal(request),
   };
+}
+
+/**
+ * The context of one of a request's several jobs. `part` gives it its own idempotency key. Accepted losses describe the
+ * whole request, so they do not apply.
+ */
+export function partialWriteContext(request: FastifyRequest, part: string): WriteContext {
+  const { acceptedLosses: _accepted, ...context } = writeContext(request);
+  if (context.key === undefined) return context;
+  return { ...context, key: contentEtag(Buffer.from(`${context.key} ${part}`)) };
 }
 
 function idempotencyKey({ headers }: FastifyRequest): string | undefined {

@@ -12,6 +12,7 @@ export type Risk = "requested" | "guarded" | "foreign";
 export const RISKS: ReadonlyMap<string, Risk> = new Map([
   ["DELETE /muster/v1/members/:name", "requested"],
   ["PATCH /muster/v1/members/:name", "guarded"],
+  ["POST /muster/v1/hosts/:name/move-instances", "requested"],
   ["PATCH /muster/v1/users/:name", "guarded"],
   ["DELETE /muster/v1/users/:name", "guarded"],
   ["DELETE /muster/v1/images/:image", "requested"],
@@ -39,6 +40,7 @@ export const RISKS: ReadonlyMap<string, Risk> = new Map([
   ["POST /muster/v1/instances/:instance/migrate", "requested"],
   ["POST /muster/v1/instances/:instance/export", "requested"],
   ["POST /muster/v1/instances/:instance/restore", "requested"],
+  ["POST /muster/v1/instances/:instance/reinstall", "guarded"],
   ["DELETE /muster/v1/instance-backups/:backup", "requested"],
   ["POST /muster/v1/instances/:instance/rebuild", "requested"],
   ["POST /muster/v1/instances/:instance/replica", "requested"],

@@ -1,6 +1,5 @@
 import type { FastifyReply, FastifyRequest } from "fastify";
 
-import { writeContext } from "#agent/api/http/caller-context.ts";
 import { refusedPlan, type InstancePlan } from "#shared/instances/job-steps.ts";
 import { planOnLeader, type PlacementRequest } from "#shared/instances/leader-placement-steps.ts";
 import { canMigrate } from "#shared/instances/move-plans.ts";
@@ -8,19 +7,22 @@ import {
   deleteInstance,
   exportInstance,
   growDisk,
+  renameInstance,
   restartInstance,
   startInstance,
   stopInstance,
 } from "#shared/instances/operation-plans.ts";
+import { reinstallOperations } from "#shared/instances/reinstall-operations.ts";
 import { instanceView } from "#shared/instances/status-views.ts";
 import { mibOf } from "#shared/manifest/section.ts";
 import { DISK_TEMPLATES, INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
-import { requireInstance } from "./instances.ts";
+import { requireInstance, requireInstanceName } from "./instances.ts";
 import { requireInstanceHost } from "./name-lookup.ts";
 import { defineRoutes, OPERATE, WRITE } from "./route-access.ts";
+import { submitJob } from "./submit-job.ts";
 
 const REPLICA_MODES = { catch_up: "auto", resync: "on_secondary", move: "new_secondary" } as const;
 
@@ -28,23 +30,19 @@ type Plan = Omit<InstancePlan, "host"> & { readonly result?: unknown };
 
 /** Operations on existing instances. Each is a job, named as in Ganeti, whose API lists the same jobs. */
 export const instanceOperationRoutes = defineRoutes("Instances", (route, { queries, jobs }) => {
-  const submit = async (
+  const submit = (
     request: FastifyRequest & { readonly params: { readonly instance: string } },
     reply: Pick<FastifyReply, "code">,
     name: string,
     plan: (instance: Instance) => Plan,
   ) => {
     const instance = requireInstance(queries, request.params.instance);
-    const { steps, locks, log, result = null } = plan(instance);
-    const op = {
+    return submitJob(jobs, request, reply, {
       name,
       params: { instance_name: instance.name },
-      steps: [...steps, { do: "answer", result } as const],
-      log,
-    };
-    const job = await jobs.submit({ ops: [op], locks }, writeContext(request));
-    reply.code(202);
-    return { job };
+      result: null,
+      ...plan(instance),
+    });
   };
   const at = (host?: string): PlacementRequest =>
     host === undefined ? {} : { host: requireInstanceHost(queries, host).peer };
@@ -116,6 +114,32 @@ export const instanceOperationRoutes = defineRoutes("Instances", (route, { queri
           : refusedPlan(`migrate ${one.name}`, "it is not running; use `muster instances move`");
       }),
     );
+
+  route("POST /instances/:instance/rename", WRITE)
+    .describe("renameInstance", "Rename a stopped instance")
+    .handle((request, reply) => {
+      const { instance } = request.params;
+      const name = requireInstanceName(request.body.name);
+      return submitJob(jobs, request, reply, {
+        name: "OP_INSTANCE_RENAME",
+        params: { instance_name: instance, new_name: name },
+        ...renameInstance(queries, requireInstance(queries, instance), name),
+        result: name,
+      });
+    });
+
+  route("POST /instances/:instance/reinstall", WRITE)
+    .describe("reinstallInstance", "Replace the first disk with a fresh copy of an image")
+    .about("A running instance is stopped, and started again.")
+    .handle((request, reply) => {
+      const instance = requireInstance(queries, request.params.instance);
+      const reinstall = {
+        text: request.params.instance,
+        image: request.body?.image,
+        start: instance.wanted === "up",
+      };
+      return submitJob(jobs, request, reply, ...reinstallOperations(queries, instance, reinstall));
+    });
 
   route("POST /instances/:instance/grow", WRITE)
     .describe("growDisk", "Enlarge a disk, by default the first, to `size`")

@@ -67,8 +67,7 @@ export const instanceRoutes = defineRoutes("Instances", (route, deps) => {
       const { name, from, ...given } = request.body;
       const backup = from === undefined ? null : await requireInstanceBackup(deps, from);
       const spec = backup === null ? given : specFromBackup(queries.registry, savedSpecOf(backup), given);
-      if (!Value.Check(InstanceName, name))
-        throw new AppError("bad_request", { field: "name", rule: `must be ${INSTANCE_NAME_RULE}` });
+      requireInstanceName(name);
       for (const field of ["host", "replica_host"] as const)
         spec[field] &&= requireInstanceHost(queries, spec[field]).name;
       if (Object.keys(spec.env ?? {}).length > 0)
@@ -113,6 +112,11 @@ export function requireInstance({ registry }: Queries, text: string): Instance {
   const instance = resolveInstance(registry, text);
   if (instance === undefined) throw new AppError("instance_not_found", { instance: text });
   return instance;
+}
+
+export function requireInstanceName(name: string): string {
+  if (Value.Check(InstanceName, name)) return name;
+  throw new AppError("bad_request", { field: "name", rule: `must be ${INSTANCE_NAME_RULE}` });
 }
 
 /** Finds a backup by id, or this cluster's newest one of a named, possibly deleted, VM. Rejects with `not_found`. */

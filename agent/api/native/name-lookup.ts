@@ -35,15 +35,17 @@ export function requireMember(queries: Queries, name: string): Member {
   return member;
 }
 
-/** Finds the host for an instance. As in Ganeti, leading labels suffice if they are unambiguous: `node1` for `node1.example.com`. */
-export function requireInstanceHost(queries: Queries, text: string): Member {
+/** Like `findMember`, but as in Ganeti, leading labels suffice if they are unambiguous: `node1` for `node1.example.com`. */
+export function findHost(queries: Queries, text: string): Member | undefined {
   const prefix = `${text.toLowerCase()}.`;
   const [only, other] = [...queries.registry.members.values()].filter(({ name }) =>
     name.toLowerCase().startsWith(prefix),
   );
-  return (
-    findMember(queries, text) ?? (other === undefined ? only : undefined) ?? requireMember(queries, text)
-  );
+  return findMember(queries, text) ?? (other === undefined ? only : undefined);
+}
+
+export function requireInstanceHost(queries: Queries, text: string): Member {
+  return findHost(queries, text) ?? requireMember(queries, text);
 }
 
 /** Returns a record's display name; null if it is unnamed or deleted. */

@@ -29,6 +29,7 @@ import {
   SettingsRollback,
   StoredSettings,
 } from "#shared/contract/settings.ts";
+import { TagChange, TagList, TagSubject } from "#shared/contract/tags.ts";
 
 /** Extra readiness conditions. `writes`: writes can succeed. `max_age`: maximum staleness, such as `10s`. */
 const ReadinessQuery = Type.Object({
@@ -52,7 +53,7 @@ const ExportQuery = Type.Object({
 });
 const JobParams = Type.Object({ id: Type.String({ pattern: "^[1-9][0-9]{0,15}$" }) });
 
-/** The native routes for the cluster, its settings, manifests and jobs. */
+/** The native routes for the cluster, its settings, manifests, tags and jobs. */
 export const CLUSTER_ROUTES = {
   "GET /status": { response: { 200: AgentStatus } },
   "GET /cluster": { response: { 200: Cluster } },
@@ -85,6 +86,9 @@ export const CLUSTER_ROUTES = {
     body: ManifestRequest,
     response: { 200: AppliedManifest },
   },
+  "GET /tags": { querystring: TagSubject, response: { 200: TagList } },
+  "POST /tags/add": { body: TagChange, response: { 202: StartedJob } },
+  "POST /tags/remove": { body: TagChange, response: { 202: StartedJob } },
   "GET /jobs": { response: { 200: JobList } },
   "GET /jobs/:id": { params: JobParams, response: { 200: Job } },
   "DELETE /jobs/:id": { params: JobParams, response: { 200: Job } },

@@ -1,5 +1,6 @@
 import { Type } from "typebox";
 
+import { StartedJob } from "#shared/contract/databases.ts";
 import { ForceQuery } from "#shared/contract/dry-run.ts";
 import {
   Group,
@@ -25,6 +26,14 @@ import {
 export const HostParams = Type.Object({ name: Type.String({ minLength: 1, maxLength: 253 }) });
 /** `force` allows removing a member that is still alive. */
 const RemovalQuery = Type.Object({ force: Type.Optional(Type.Boolean()) });
+const RoleRequest = Type.Object(
+  { role: Type.Enum(["candidate", "regular", "drained", "offline"]) },
+  { additionalProperties: false },
+);
+const StartedMoves = Type.Object({
+  ...StartedJob.properties,
+  moves: Type.Array(Type.Object({ instance: Type.String(), ...StartedJob.properties })),
+});
 const GroupParams = Type.Object({ name: Type.String({ minLength: 1, maxLength: 128 }) });
 const ClusterParams = Type.Object({ id: Type.Integer({ minimum: 0 }) });
 const LocalParams = Type.Object({ name: Type.String({ minLength: 1, maxLength: 63 }) });
@@ -42,6 +51,8 @@ export const HOST_ROUTES = {
   "DELETE /members/:name": { params: HostParams, querystring: RemovalQuery },
   "GET /hosts": { response: { 200: HostList } },
   "GET /hosts/:name": { params: HostParams, response: { 200: Host } },
+  "PUT /hosts/:name/role": { params: HostParams, body: RoleRequest, response: { 202: StartedJob } },
+  "POST /hosts/:name/move-instances": { params: HostParams, response: { 202: StartedMoves } },
   "GET /groups": { response: { 200: GroupList } },
   "POST /groups": { body: NewGroup, response: { 201: Group } },
   "PATCH /groups/:name": { params: GroupParams, body: GroupPatch, response: { 200: Group } },

@@ -30,6 +30,8 @@ import {
   InstanceRestoreRequest,
   MoveRequest,
   NewInstance,
+  ReinstallRequest,
+  RenameRequest,
   ReplicaRequest,
   StopRequest,
 } from "#shared/contract/workloads.ts";
@@ -71,6 +73,8 @@ export const INSTANCE_ROUTES = {
   "POST /instances/:instance/restart": { ...started, body: StopRequest },
   "POST /instances/:instance/move": { ...started, body: MoveRequest },
   "POST /instances/:instance/migrate": { ...started, body: DestinationRequest },
+  "POST /instances/:instance/rename": { ...started, body: RenameRequest },
+  "POST /instances/:instance/reinstall": { ...started, querystring: ForceQuery, body: ReinstallRequest },
   "POST /instances/:instance/grow": { ...started, body: GrowRequest },
   "POST /instances/:instance/export": { ...started, body: ExportRequest },
   "POST /instances/:instance/rebuild": { ...started, body: DestinationRequest },

@@ -48,3 +48,12 @@ function hasUngrouped({ members }: Pick<RegistryState, "members">): boolean {
 function defaultUuid(clusterId: string): string {
   return `${clusterId.slice(0, 14)}8${clusterId.slice(15)}`;
 }
+
+/** Finds a host group by name or UUID. */
+export function findGroup(
+  { registry }: { readonly registry: Parameters<typeof allGroups>[0] },
+  text: string,
+): NodeGroup | undefined {
+  const groups = allGroups(registry);
+  return groups.find(({ name }) => name === text) ?? groups.find(({ uuid }) => uuid === text);
+}

@@ -34,7 +34,7 @@ export function instancesIn(state: InstanceState, network: string): readonly Ins
   return instancesByName(state).filter(({ nics }) => nics.some((nic) => nic.network === network));
 }
 
-export function addressOwners(
+function addressOwners(
   { instances }: InstanceState,
   { uuid }: Pick<Network, "uuid">,
 ): ReadonlyMap<string, Instance> {
@@ -90,4 +90,16 @@ export function validateNetwork(
 
 export function sortedAddresses(addresses: readonly number[]): string[] {
   return [...new Set(addresses)].toSorted((a, b) => a - b).map(formatIpv4);
+}
+
+/** Finds a network by name or UUID. */
+export function findNetwork({ registry }: { readonly registry: State }, text: string): Network | undefined {
+  return registry.networks.values().find(({ name }) => name === text) ?? registry.networks.get(text);
+}
+
+/** The positions in a network's subnet of the addresses that are reserved or in use. */
+export function takenOffsets(state: InstanceState, network: Network): ReadonlySet<number | null> {
+  const addresses = [...reservedAddresses(network), ...addressOwners(state, network).keys()];
+  const range = subnetIn(network);
+  return new Set(addresses.map((address) => offsetInSubnet(range, address)));
 }

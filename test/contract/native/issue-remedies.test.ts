@@ -51,7 +51,7 @@ beforeEach(async () => {
       recordedCalls.push({ method, path, ...(body !== "" && { body: JSON.parse(body) }) } as RemedyCall);
       // Return the id of a successful job so that the CLI command proceeds to its next call.
       if (url.startsWith("/muster/v1/instances/")) return response.end('{"job": 1}');
-      return url.startsWith("/2/") ? response.end("1") : response.writeHead(409).end("{}");
+      return response.writeHead(409).end("{}");
     });
   });
   await once(server.listen(0, "127.0.0.1"), "listening");

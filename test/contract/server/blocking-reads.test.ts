@@ -113,6 +113,8 @@ const ROUTES: Readonly<Record<string, { readonly path: string; readonly woken: r
   "/muster/v1/elastic-clusters/:id": { path: "/muster/v1/elastic-clusters/farm-1", woken: GROUP_CHANGES },
   "/muster/v1/images": { path: "/muster/v1/images", woken: ["instance", "elasticCluster"] },
   "/muster/v1/secrets": { path: "/muster/v1/secrets", woken: ["instance", "elasticCluster"] },
+  "/muster/v1/networks": { path: "/muster/v1/networks", woken: ["network", "group", "instance"] },
+  "/muster/v1/tags": { path: "/muster/v1/tags", woken: INSTANCE_CHANGES },
   "/muster/v1/users": { path: "/muster/v1/users", woken: ["user"] },
   "/2/filters": { path: "/2/filters", woken: ["filter"] },
   "/2/filters/:filter": { path: `/2/filters/${FILTER}`, woken: ["filter"] },

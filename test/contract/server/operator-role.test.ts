@@ -26,6 +26,8 @@ const OPERATOR_ROUTES = [
   "POST /muster/v1/databases/sets/:set/upgrade",
   "POST /muster/v1/elastic-clusters/:id/recover",
   "POST /muster/v1/elastic-clusters/:id/resize",
+  "PUT /muster/v1/hosts/:name/role",
+  "POST /muster/v1/hosts/:name/move-instances",
   "POST /muster/v1/instances/:instance/migrate",
   "POST /muster/v1/instances/:instance/move",
   "POST /muster/v1/instances/:instance/rebuild",

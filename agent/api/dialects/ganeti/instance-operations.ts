@@ -9,13 +9,12 @@ import {
   changeInstance,
   deleteInstance,
   growDisk,
-  beforeReinstall,
-  reinstallInstance,
   renameInstance,
   restartInstance,
   startInstance,
   stopInstance,
 } from "#shared/instances/operation-plans.ts";
+import { reinstallOperations } from "#shared/instances/reinstall-operations.ts";
 import { parseSizeMib } from "#shared/lib/parse-size.ts";
 import { DISK_TEMPLATES, INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
@@ -32,15 +31,13 @@ import {
   instanceOpcodeRoutes,
 } from "./register-instance-operation.ts";
 import { parseMigrationMode, parsePlacement } from "./instance-spec-parser.ts";
-import { findInstance, instanceNameIn, instanceNotFound } from "./instances.ts";
+import { findInstance, instanceNameIn } from "./instances.ts";
 import { requireName } from "./name-lookup.ts";
-import type { OpcodeName } from "./opcodes.ts";
 import { pythonTypeName, type OpcodeParams } from "./opcode-param-validation.ts";
 import { wrongInput, wrongState } from "./failing-job-steps.ts";
 import { defineRoutes } from "./register-route.ts";
-import { submit, type OpcodeWork } from "./submit-job.ts";
+import { submit } from "./submit-job.ts";
 import { parametersOf, returnsJob } from "./operation-docs.ts";
-import { pinImage } from "#shared/instances/image-offers.ts";
 
 /** Operations on existing instances. Errors of a well-formed request are reported in its job. */
 export const instanceOperationRoutes = defineRoutes("Instances", (route, { queries, jobs }) => {
@@ -211,36 +208,15 @@ export const instanceOperationRoutes = defineRoutes("Instances", (route, { queri
       };
     });
 
-  // A reinstall is one job: shutdown, reinstall and optionally startup.
   route("POST /2/instances/:instance/reinstall", WRITE)
     .describe("reinstallInstance", "Reinstall an instance from an image")
     .with(returnsJob({ body: orNull(partial({ os: Text, start: Flag, osparams: AnyObject })) }))
     .handle((request) => {
-      const instanceName = instanceNameIn(request);
-      const { os, start, osparams } = parseReinstall(request);
+      const { os: image, start, osparams } = parseReinstall(request);
       const instance = findInstance(queries, request);
-      const params = { instance_name: instanceName };
-      const summary = { ...params, ...(os === undefined ? {} : { os_type: os }), osparams };
-      const part = (
-        name: OpcodeName,
-        given: OpcodeParams,
-        order: (one: Instance) => InstancePlan,
-      ): OpcodeWork => ({
-        name,
-        params: given,
-        ...(instance === undefined ? { steps: [instanceNotFound(instanceName)] } : order(instance)),
-        result: null,
-      });
-      return submit(
-        jobs,
-        request,
-        part("OP_INSTANCE_SHUTDOWN", params, (one) => beforeReinstall(stopInstance(queries, one))),
-        part("OP_INSTANCE_REINSTALL", summary, (one) => {
-          const system = os === undefined ? {} : { system: pinImage(queries, os).system };
-          return reinstallInstance(queries, one, { ...system, params: mergedParams(one, osparams) });
-        }),
-        ...(start ? [part("OP_INSTANCE_STARTUP", params, (one) => startInstance(queries, one))] : []),
-      );
+      const params = instance && mergedParams(instance, osparams);
+      const reinstall = { text: instanceNameIn(request), image, start, osparams, params };
+      return submit(jobs, request, ...reinstallOperations(queries, instance, reinstall));
     });
 });
 

@@ -17,12 +17,14 @@ import { policyOf } from "#shared/registry/queries/instance-policy.ts";
 
 import { badRequest } from "./errors.ts";
 import { HYPERVISORS, availableHypervisors } from "./hypervisors.ts";
-import { requireName, findGroup, findNetwork, findNode } from "./name-lookup.ts";
+import { requireName, findNode } from "./name-lookup.ts";
 import { withoutNulls, type OpcodeParams } from "./opcode-param-validation.ts";
 import { type OrFailure, unknownNode, wrongInput, wrongState } from "./failing-job-steps.ts";
 import { pinImage } from "#shared/instances/image-offers.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { parseHvparams } from "#shared/model/hypervisor-parameters.ts";
+import { findGroup } from "#shared/registry/queries/host-groups.ts";
+import { findNetwork } from "#shared/registry/queries/networks.ts";
 
 type ClusterQueries = Pick<Queries, "registry" | "membership">;
 

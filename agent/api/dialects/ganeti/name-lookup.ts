@@ -3,9 +3,8 @@ import type { FastifyRequest } from "fastify";
 import type { Queries } from "#agent/api/ports.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { GROUP_NAME_CHARS_MAX, INSTANCE_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
-import { allGroups } from "#shared/registry/queries/host-groups.ts";
+import { findGroup } from "#shared/registry/queries/host-groups.ts";
 import type { NodeGroup } from "#shared/registry/records/host-group.ts";
-import type { Network } from "#shared/registry/records/network.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
 import { badRequest } from "./errors.ts";
@@ -26,19 +25,10 @@ export function requireNode(queries: Pick<Queries, "registry">, text: string): M
   return found;
 }
 
-export function findGroup({ registry }: Pick<Queries, "registry">, text: string): NodeGroup | undefined {
-  const groups = allGroups(registry);
-  return groups.find(({ name }) => name === text) ?? groups.find(({ uuid }) => uuid === text);
-}
-
 export function requireGroup(queries: Pick<Queries, "registry">, text: string): NodeGroup {
   const found = findGroup(queries, text);
   if (found === undefined) throw new AppError("not_found", { what: `the node group ${text}` });
   return found;
-}
-
-export function findNetwork({ registry }: Pick<Queries, "registry">, text: string): Network | undefined {
-  return registry.networks.values().find(({ name }) => name === text) ?? registry.networks.get(text);
 }
 
 /** Resource names must be usable in URL paths. Ganeti accepts any name but then cannot route to it. */

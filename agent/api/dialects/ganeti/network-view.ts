@@ -11,14 +11,13 @@ import {
   type Documented,
 } from "#agent/api/openapi/operation.ts";
 import type { Queries } from "#agent/api/ports.ts";
-import { offsetInSubnet } from "#shared/lib/ipv4.ts";
 import { groupByUuid } from "#shared/registry/queries/host-groups.ts";
 import {
   instancesIn,
   networksByName,
   reservedAddresses,
   subnetIn,
-  addressOwners,
+  takenOffsets,
 } from "#shared/registry/queries/networks.ts";
 import type { Network } from "#shared/registry/records/network.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
@@ -47,8 +46,7 @@ export function toNetwork({ registry }: Registry, network: Network) {
   const { name, subnet, gateway, subnet6, gateway6, macPrefix, links, tags, uuid } = network;
   const reserved = reservedAddresses(network);
   const range = subnetIn(network);
-  const users = addressOwners(registry, network);
-  const taken = new Set([...reserved, ...users.keys()].map((address) => offsetInSubnet(range, address)));
+  const taken = takenOffsets(registry, network);
   return {
     name,
     network: subnet,

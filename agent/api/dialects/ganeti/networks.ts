@@ -1,17 +1,19 @@
 import type { FastifyRequest } from "fastify";
 
 import { returns } from "#agent/api/openapi/operation.ts";
-import type { Queries } from "#agent/api/ports.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { offsetInSubnet, subnetOf } from "#shared/lib/ipv4.ts";
-import type { Command } from "#shared/registry/command-catalog.ts";
-import { groupByUuid } from "#shared/registry/queries/host-groups.ts";
-import { networksByName } from "#shared/registry/queries/networks.ts";
+import {
+  connectNetwork,
+  createNetwork,
+  deleteNetwork,
+  disconnectNetwork,
+} from "#shared/instances/network-operations.ts";
+import { findNetwork, networksByName } from "#shared/registry/queries/networks.ts";
 import type { Network } from "#shared/registry/records/network.ts";
 
 import { queryFlag } from "./url-query-params.ts";
 import { READ_NETWORKS, WRITE } from "./route-access.ts";
-import { requireName, findGroup, findNetwork } from "./name-lookup.ts";
+import { requireName } from "./name-lookup.ts";
 import { allNetworks, toNetwork, NetworkView } from "./network-view.ts";
 import type { OpcodeParams } from "./opcode-param-validation.ts";
 import { defineRoutes, opcodeRoutes } from "./register-route.ts";
@@ -46,33 +48,21 @@ export const networkRoutes = defineRoutes("Networks", (route, { queries, jobs, r
   opcodeRoute("POST /2/networks", WRITE, "OP_NETWORK_ADD")
     .describe("createNetwork", "Create a network")
     .handle((params) => {
-      const subnet = String(params["network"]);
-      const hosts = params["conflicts_check"] === false ? [] : hostsIn(queries, subnet);
-      const { reserve = [], ...details } = parseNetworkSettings(params);
-      const command = {
-        type: "network.create" as const,
+      const network = {
         uuid: crypto.randomUUID(),
         name: requireName("network", params["network_name"]),
-        subnet,
-        ...details,
-        reserve: [...reserve, ...hosts.map(({ addr }) => addr)],
+        subnet: String(params["network"]),
+        ...parseNetworkSettings(params),
         tags: (params["tags"] ?? []) as string[],
-      } satisfies Command;
-      const log = hosts.map((host) => ` - INFO: Reserved IP address of node '${host.name}' (${host.addr})`);
-      return { commands: [command], result: null, log };
+      };
+      return createNetwork(queries, network, { reservesHosts: params["conflicts_check"] !== false });
     });
 
   route("DELETE /2/networks/:network", WRITE)
     .describe("deleteNetwork", "Delete a network that is not connected", returnsJob())
     .handle((request) => {
-      const params = nameParam(request);
-      const groups = (find(request)?.links ?? []).map(
-        ({ group }) => groupByUuid(queries.registry, group)?.name,
-      );
-      const connected = `Network '${nameIn(request)}' is connected to the following node groups`;
-      const commands = [{ type: "network.delete", uuid: idOf(request) } as const];
-      const log = groups.length === 0 ? [] : [` - WARNING: ${connected}: ${groups.join(", ")}`];
-      return submit(jobs, request, { name: "OP_NETWORK_REMOVE", params, commands, result: null, log });
+      const work = deleteNetwork(queries, nameIn(request));
+      return submit(jobs, request, { name: "OP_NETWORK_REMOVE", params: nameParam(request), ...work });
     });
 
   opcodeRoute("PUT /2/networks/:network/rename", WRITE, "OP_NETWORK_RENAME", nameParam)
@@ -98,25 +88,17 @@ export const networkRoutes = defineRoutes("Networks", (route, { queries, jobs, r
 
   opcodeRoute("PUT /2/networks/:network/connect", WRITE, "OP_NETWORK_CONNECT", nameParam)
     .describe("connectNetwork", "Connect a node group to a network")
-    .handle((params, request) => {
-      const command = {
-        type: "network.connect",
-        uuid: idOf(request),
-        group: groupIn(queries, params),
+    .handle((params, request) =>
+      connectNetwork(queries, nameIn(request), String(params["group_name"]), {
         mode: params["network_mode"] as "bridged",
         link: String(params["network_link"]),
         vlan: (params["network_vlan"] ?? "") as string,
-      } as const;
-      return { commands: [command], result: null };
-    });
+      }),
+    );
 
   opcodeRoute("PUT /2/networks/:network/disconnect", WRITE, "OP_NETWORK_DISCONNECT", nameParam)
     .describe("disconnectNetwork", "Disconnect a node group from a network")
-    .handle((params, request) => {
-      const group = groupIn(queries, params);
-      const commands = [{ type: "network.disconnect", uuid: idOf(request), group } as const];
-      return { commands, result: null };
-    });
+    .handle((params, request) => disconnectNetwork(queries, nameIn(request), String(params["group_name"])));
 });
 
 function nameParam(request: FastifyRequest): OpcodeParams {
@@ -125,18 +107,6 @@ function nameParam(request: FastifyRequest): OpcodeParams {
 
 function nameIn({ params }: FastifyRequest): string {
   return (params as { readonly network: string }).network;
-}
-
-function groupIn(queries: Queries, params: OpcodeParams): string {
-  const group = String(params["group_name"]);
-  return findGroup(queries, group)?.uuid ?? group;
-}
-
-/** Returns the nodes with an address in the subnet; instances must not get those addresses. */
-function hostsIn({ registry }: Queries, subnet: string) {
-  const range = subnetOf(subnet);
-  const members = [...registry.members.values()];
-  return members.filter(({ addr }) => range !== null && offsetInSubnet(range, addr) !== null);
 }
 
 function parseNetworkSettings(params: OpcodeParams) {

@@ -3,7 +3,8 @@ import type { FastifyRequest } from "fastify";
 import { isDryRun } from "#agent/api/http/dry-run.ts";
 import { each, orNull, Text } from "#agent/api/openapi/operation.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { canMigrate, evacuateHost } from "#shared/instances/move-plans.ts";
+import { moveOperation, movesLog } from "#shared/instances/host-evacuation.ts";
+import { evacuateHost } from "#shared/instances/move-plans.ts";
 import {
   planOnLeader,
   constraintsOf,
@@ -66,7 +67,7 @@ export const nodeMoveRoutes = defineRoutes("Nodes", (route, { queries, jobs }) =
   async function moveAll(
     request: FastifyRequest,
     name: OpcodeName,
-    opcode: OpcodeName,
+    restartName: "OP_INSTANCE_FAILOVER" | "OP_INSTANCE_MIGRATE",
     params: OpcodeParams,
   ): Promise<number> {
     const nodeName = nodeNameIn(request);
@@ -89,25 +90,10 @@ export const nodeMoveRoutes = defineRoutes("Nodes", (route, { queries, jobs }) =
         log: stuck.map(({ instance, work }) => ` - WARNING: ${instance.name}: ${failureReason(work)}`),
       });
     }
-    const operations: OpcodeWork[] = [];
-    const log: string[] = [];
-    for (const { instance, work } of moves) {
-      if (work.host === null && (stuck.length > 0 || isDryRun(request))) continue;
-      const target = work.host === null ? {} : { target_node: work.host.name };
-      if (work.host !== null) log.push(` - INFO: moving ${instance.name} to ${work.host.name}`);
-      const own = { instance_name: instance.name, ...target };
-      const { uuid } = instance;
-      const likely = work.host === null ? {} : { likely: work.host.peer };
-      const migration = canMigrate(queries, instance) && { migration: parseMigrationMode(params) };
-      const move = planOnLeader({
-        what: "move_instance",
-        instance: uuid,
-        where: { ...where, ...likely },
-        ...migration,
-      });
-      const moveName = migration ? "OP_INSTANCE_MIGRATE" : opcode;
-      operations.push({ name: moveName, params: own, ...move, result: null, part: uuid });
-    }
+    const options = { where, migration: parseMigrationMode(params), restartName };
+    const operations: OpcodeWork[] = moves
+      .filter(({ work }) => work.host !== null || (stuck.length === 0 && !isDryRun(request)))
+      .map((move) => ({ ...moveOperation(queries, move, options), part: move.instance.uuid }));
     if (name === "OP_NODE_EVACUATE" && params["mode"] !== "primary-only") {
       const leaving = moves.flatMap(({ instance, work }) => (work.host === null ? [] : instance.uuid));
       operations.push(...replicaMoves(node.peer, where, leaving));
@@ -120,7 +106,7 @@ export const nodeMoveRoutes = defineRoutes("Nodes", (route, { queries, jobs }) =
     const submitted: (readonly [isSubmitted: true, job: number])[] = [];
     for (const work of queryFlag(request, "dry-run") ? [] : operations)
       submitted.push([true, await submit(jobs, request, work)]);
-    return submit(jobs, request, { name, params, result: { jobs: submitted }, log });
+    return submit(jobs, request, { name, params, result: { jobs: submitted }, log: movesLog(moves) });
   }
 
   /** Plans moving the node's disk replicas, including those that departing instances will leave behind. */

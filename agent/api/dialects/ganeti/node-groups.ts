@@ -1,7 +1,7 @@
 import type { FastifyRequest } from "fastify";
 
 import { returns } from "#agent/api/openapi/operation.ts";
-import { allGroups } from "#shared/registry/queries/host-groups.ts";
+import { allGroups, findGroup } from "#shared/registry/queries/host-groups.ts";
 import type { NodeGroup } from "#shared/registry/records/host-group.ts";
 
 import { queryFlag } from "./url-query-params.ts";
@@ -9,7 +9,7 @@ import { isUnchanged } from "./unchanged-values.ts";
 import { badRequest } from "./errors.ts";
 import { READ_GROUPS, WRITE } from "./route-access.ts";
 import { DISK_PARAMETERS, toGroups, GroupView } from "./node-group-view.ts";
-import { requireGroup, requireName, findGroup, findNode } from "./name-lookup.ts";
+import { requireGroup, requireName, findNode } from "./name-lookup.ts";
 import type { OpcodeParams } from "./opcode-param-validation.ts";
 import { mergeIpolicy, mergeNdparams } from "./merge-ipolicy-ndparams.ts";
 import { defineRoutes, opcodeRoutes } from "./register-route.ts";

@@ -1,5 +1,6 @@
 import type { Queries } from "#agent/api/ports.ts";
-import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
+import { ROLE_PARAMS, roleAssignment, type AssignedRole } from "#shared/cluster/voters/assigned-roles.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 
 import { queryFlag, optionalFlag } from "./url-query-params.ts";
 import { isUnchanged } from "./unchanged-values.ts";
@@ -8,27 +9,25 @@ import { WRITE, OPERATE, OPERATE_CLUSTER } from "./route-access.ts";
 import { findNode, nodeNameIn } from "./name-lookup.ts";
 import { parseOpcodeParams, wrongType, type OpcodeParams } from "./opcode-param-validation.ts";
 import { mergeNdparams } from "./merge-ipolicy-ndparams.ts";
-import { currentNodeRoles, RoleName } from "./node-roles.ts";
+import { RoleName } from "./node-roles.ts";
 import { unknownNode, wrongState } from "./failing-job-steps.ts";
 import { defineRoutes } from "./register-route.ts";
 import { submit } from "./submit-job.ts";
 import { flagParam, NODE_PARAMS, opcodeJob, returnsJob } from "./operation-docs.ts";
 
-type Role = CommandOf<"member.assign_role">["role"];
-
-/** Maps each Ganeti role name to Muster's role and the flags listed in the job. */
-const ROLES: Readonly<Record<string, readonly [Role, OpcodeParams]>> = {
-  "master-candidate": ["candidate", { master_candidate: true }],
-  regular: ["regular", { master_candidate: false, offline: false, drained: false }],
-  drained: ["drained", { drained: true }],
-  offline: ["offline", { offline: true }],
+/** Maps each Ganeti role name to Muster's role. */
+const ROLES: Readonly<Record<string, AssignedRole>> = {
+  "master-candidate": "candidate",
+  regular: "regular",
+  drained: "drained",
+  offline: "offline",
 };
 
 const FLAGS = [
   ["offline", "offline"],
   ["drained", "drained"],
   ["master_candidate", "candidate"],
-] as const satisfies readonly (readonly [flag: string, role: Role])[];
+] as const satisfies readonly (readonly [flag: string, role: AssignedRole])[];
 
 /** Routes that change a node's role and parameters. */
 export const nodeChangeRoutes = defineRoutes("Nodes", (route, { queries, commands, jobs }) => {
@@ -62,11 +61,14 @@ export const nodeChangeRoutes = defineRoutes("Nodes", (route, { queries, command
         const params = { ...common, master: true };
         return submit(jobs, request, { name, params, result: [["master", "True"]] });
       }
-      const known = Object.hasOwn(ROLES, desired) ? ROLES[desired] : undefined;
-      if (known === undefined) throw badRequest("role", `Can't set '${desired}' role`);
-      const [role, flags] = known;
+      const role = Object.hasOwn(ROLES, desired) ? ROLES[desired] : undefined;
+      if (role === undefined) throw badRequest("role", `Can't set '${desired}' role`);
       const command = assignRoleCommand(queries, node, role, promote);
-      return submit(jobs, request, { name, params: { ...common, ...flags }, commands: [command] });
+      return submit(jobs, request, {
+        name,
+        params: { ...common, ...ROLE_PARAMS[role] },
+        commands: [command],
+      });
     });
 
   route("POST /2/nodes/:node/modify", OPERATE)
@@ -106,19 +108,8 @@ export const nodeChangeRoutes = defineRoutes("Nodes", (route, { queries, command
 });
 
 /** Builds the role change command. An unknown node's name is passed on, so that the error names it. */
-function assignRoleCommand(queries: Queries, node: string, role: Role, promote: boolean): Command {
-  const member = findNode(queries, node);
-  const peer = member?.peer ?? node;
-  const before = member === undefined ? "regular" : currentNodeRoles(queries).get(peer);
-  return {
-    type: "member.assign_role",
-    peer,
-    role,
-    promote,
-    leads: before === "master",
-    candidate: before === "master-candidate",
-    answers: member !== undefined && (peer === queries.agent.peer || queries.membership.isAlive(peer)),
-  };
+function assignRoleCommand(queries: Queries, node: string, role: AssignedRole, promote: boolean): Command {
+  return roleAssignment(queries, findNode(queries, node)?.peer ?? node, role, promote);
 }
 
 function parseNodeChanges(queries: Queries, node: string, params: OpcodeParams): readonly Command[] {

@@ -1,9 +1,8 @@
 import { Type } from "typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
+import { assignedRolesOf } from "#shared/cluster/voters/assigned-roles.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { rolesOf } from "#shared/cluster/voters/roles.ts";
-import { SETTINGS_DEFAULT } from "#shared/registry/records/cluster.ts";
 
 export type NodeRole = "master" | "master-candidate" | "regular" | "drained" | "offline";
 
@@ -17,33 +16,16 @@ export const ROLE_LETTERS = {
 
 export const RoleName = Type.Enum(Object.keys(ROLE_LETTERS));
 
-/**
- * Returns each node's Ganeti role: the leader is `master`; voters and standbys are candidates. An unresponsive node
- * keeps its role until it is marked failed, then is `offline`, because Ganeti's htools fail on a node that is neither
- * offline nor reachable.
- */
-export function currentNodeRoles({
-  registry,
-  status,
-}: Pick<Queries, "registry" | "status">): ReadonlyMap<MemberId, NodeRole> {
-  const { leader, config } = status();
-  const members = [...registry.members.values()];
-  const roles = rolesOf({
-    members,
-    config,
-    leader,
-    isAlive: () => true,
-    poolSize: (registry.cluster?.settings ?? SETTINGS_DEFAULT).candidatePoolSize,
-  });
+/** Returns each node's Ganeti role. A failed node is `offline`: htools fail on one that is neither that nor reachable. */
+export function currentNodeRoles(
+  queries: Pick<Queries, "registry" | "status">,
+): ReadonlyMap<MemberId, NodeRole> {
   return new Map(
-    members.map((member) => {
-      const { peer, outOfService, failedAt } = member;
-      if (peer === leader) return [peer, "master"];
-      if (outOfService !== undefined) return [peer, outOfService];
-      if (failedAt !== null) return [peer, "offline"];
-      // A node that was just barred from candidacy may briefly remain a voter.
-      const isCandidate = roles.get(peer) !== "learner" && member.candidacy !== "never";
-      return [peer, isCandidate ? "master-candidate" : "regular"];
-    }),
+    assignedRolesOf(queries)
+      .entries()
+      .map(([peer, role]) => [
+        peer,
+        role === "leader" ? "master" : role === "candidate" ? "master-candidate" : role,
+      ]),
   );
 }

@@ -1,30 +1,18 @@
 import type { FastifyRequest } from "fastify";
 
-import type { Jobs, WriteContext } from "#agent/api/ports.ts";
-import { contentEtag } from "#agent/api/http/response-cache.ts";
-import { writeContext } from "#agent/api/http/caller-context.ts";
+import type { Jobs } from "#agent/api/ports.ts";
+import { partialWriteContext, writeContext } from "#agent/api/http/caller-context.ts";
 import { DryRunEnded, reviewOf } from "#agent/api/http/dry-run.ts";
-import type { JobSpec, StepSpec } from "#shared/jobs/job-spec.ts";
+import { jobSpecOf, type OperationPlan } from "#shared/jobs/operation-plan.ts";
 import { epochMs } from "#shared/lib/time.ts";
-import type { Command } from "#shared/registry/command-catalog.ts";
 import { JobEnd } from "#shared/registry/records/job.ts";
 
 import { queryFlag, queryValue } from "./url-query-params.ts";
 import { badRequest } from "./errors.ts";
 import type { OpcodeName } from "./opcodes.ts";
-import type { OpcodeParams } from "./opcode-param-validation.ts";
 
 /** An opcode with the commands and steps that implement it. */
-export interface OpcodeWork {
-  readonly name: OpcodeName;
-  readonly params: OpcodeParams;
-  readonly commands?: readonly Command[];
-  readonly steps?: readonly StepSpec[];
-  /** The opcode's result; defaults to the result of its commands. */
-  readonly result?: unknown;
-  readonly log?: readonly string[];
-  /** A job holds the locks of all its opcodes. */
-  readonly locks?: JobSpec["locks"];
+export interface OpcodeWork extends OperationPlan<OpcodeName> {
   /** Gives each of a request's jobs its own idempotency key. Their losses are checked together: see `requireAcceptedLosses`. */
   readonly part?: string;
 }
@@ -40,19 +28,18 @@ export async function submit(
   request: FastifyRequest,
   ...operations: readonly [OpcodeWork, ...OpcodeWork[]]
 ): Promise<number> {
-  const { depends, priority } = operations[0].params;
+  const { params, part } = operations[0];
+  const { depends, priority } = params;
   const isDry = queryFlag(request, "dry-run");
-  const locks = new Map(operations.flatMap((work) => work.locks ?? []).map((lock) => [lock.object, lock]));
   return jobs.submit(
     {
-      ops: operations.map((work) => opOf(work, isDry)),
-      locks: [...locks.values()],
+      ...jobSpecOf(operations.map((work) => planOf(work, isDry))),
       ...(depends === undefined ? {} : { depends: parseDependencies(depends) }),
       ...(typeof priority === "number" ? { priority } : {}),
       ...(isDry ? { dry_run: true } : {}),
       reason: reasonTrailOf(request),
     },
-    contextOf(request, operations[0].part),
+    part === undefined ? writeContext(request) : partialWriteContext(request, part),
   );
 }
 
@@ -69,28 +56,9 @@ export async function requireAcceptedLosses(
   });
 }
 
-function contextOf(request: FastifyRequest, part?: string): WriteContext {
-  if (part === undefined) return writeContext(request);
-  const { acceptedLosses: _accepted, ...context } = writeContext(request);
-  if (context.key === undefined) return context;
-  return { ...context, key: contentEtag(Buffer.from(`${context.key} ${part}`)) };
-}
-
-function opOf(
-  { name, params: given, commands = [], steps = [], result, log = [] }: OpcodeWork,
-  isDry: boolean,
-) {
-  const { depends: _depends, priority: _priority, debug_level: _level, ...params } = given;
-  return {
-    name,
-    params,
-    steps: [
-      ...(commands.length === 0 ? [] : [{ do: "commands" as const, commands }]),
-      ...steps,
-      ...(result === undefined ? [] : [{ do: "answer" as const, result }]),
-    ],
-    log: isDry ? [...log, DRY_RUN_LOG_LINE] : log,
-  };
+function planOf(work: OpcodeWork, isDry: boolean): OperationPlan {
+  const { depends: _depends, priority: _priority, debug_level: _level, ...params } = work.params;
+  return { ...work, params, ...(isDry && { log: [...(work.log ?? []), DRY_RUN_LOG_LINE] }) };
 }
 
 function parseDependencies(depends: unknown) {

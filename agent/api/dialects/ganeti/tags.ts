@@ -2,7 +2,7 @@ import type { FastifyRequest, FastifyContextConfig } from "fastify";
 
 import { described, orNull, returns, Texts } from "#agent/api/openapi/operation.ts";
 import type { Jobs } from "#agent/api/ports.ts";
-import type { Command } from "#shared/registry/command-catalog.ts";
+import { tagOperation } from "#shared/jobs/tag-operation.ts";
 
 import { queryValues } from "./url-query-params.ts";
 import { badRequest } from "./errors.ts";
@@ -12,13 +12,13 @@ import type { GanetiRoute } from "./register-route.ts";
 import { submit } from "./submit-job.ts";
 import { returnsJob } from "./operation-docs.ts";
 
-/** Each taggable type's path, and its name in Ganeti (`kind`) and in the registry (`of`). */
+/** Each taggable type's path, and its name in the registry. */
 const TAGGABLE = {
-  Cluster: { path: "/2", kind: "cluster", of: "cluster" },
-  Group: { path: "/2/groups/:group", kind: "nodegroup", of: "group" },
-  Instance: { path: "/2/instances/:instance", kind: "instance", of: "instance" },
-  Network: { path: "/2/networks/:network", kind: "network", of: "network" },
-  Node: { path: "/2/nodes/:node", kind: "node", of: "member" },
+  Cluster: { path: "/2", of: "cluster" },
+  Group: { path: "/2/groups/:group", of: "group" },
+  Instance: { path: "/2/instances/:instance", of: "instance" },
+  Network: { path: "/2/networks/:network", of: "network" },
+  Node: { path: "/2/nodes/:node", of: "member" },
 } as const;
 
 interface TagOwner {
@@ -35,13 +35,10 @@ export function registerTagRoutes(
   owner: keyof typeof TAGGABLE,
   { read, existing, nameIn, idOf }: TagOwner,
 ): void {
-  const { path, kind, of } = TAGGABLE[owner];
+  const { path, of } = TAGGABLE[owner];
   const change = (type: "tags.add" | "tags.remove") => (request: FastifyRequest) => {
-    const tags = parseTags(request);
-    const command: Command = { type, of, id: idOf(request), tags };
-    const params = { kind, tags, ...(nameIn && { name: nameIn(request) }) };
-    const opcode = type === "tags.add" ? "OP_TAGS_SET" : "OP_TAGS_DEL";
-    return submit(jobs, request, { name: opcode, params, commands: [command], result: null });
+    const subject = { of, id: idOf(request), ...(nameIn && { name: nameIn(request) }) };
+    return submit(jobs, request, tagOperation(type, subject, parseTags(request)));
   };
   const details = returnsJob({
     query: { tag: described(Texts, "The tags to add or remove. They can be sent in the body instead.") },

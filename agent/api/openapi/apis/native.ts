@@ -64,6 +64,7 @@ In an error response, \`error.code\` is a stable name such as \`member_not_found
     Dashboard: "Additional operations that the dashboard uses. They work without quorum.",
     Instances:
       "Programs, containers and VMs, with their resource usage and consoles. Console data is base64-encoded.",
+    Networks: "The subnets that instances get addresses from.",
     "Scaling groups": "Groups of identical instances. The Senlin API calls them clusters.",
     "Images and secrets": "What instances run, and the passwords and keys that they get.",
     Manifest: "The whole cluster as one document, for `muster apply` and `muster export`.",
