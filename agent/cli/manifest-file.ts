@@ -4,7 +4,8 @@ import {
   isScalar,
   isSeq,
   LineCounter,
-  parseDocument,
+  parseAllDocuments,
+  visit,
   type Document,
   type Pair,
   type YAMLMap,
@@ -34,7 +35,7 @@ export async function readManifest(file: string): Promise<ManifestFile> {
   const lineCounter = new LineCounter();
   const text = await readText(file, HTTP_BODY_BYTES_MAX);
   // The library's check for repeated keys takes quadratic time.
-  const document = parseDocument(text, {
+  const documents = parseAllDocuments(text, {
     lineCounter,
     merge: true,
     stringKeys: true,
@@ -45,12 +46,13 @@ export async function readManifest(file: string): Promise<ManifestFile> {
     const { line, col } = lineCounter.linePos(offset);
     return `${name}:${line}:${col}`;
   };
+  const [document, second] = documents.filter((one) => !isBlank(one));
+  if (document === undefined) throw new CliError(`${name} is empty`);
   const [syntax] = [...document.errors, ...document.warnings];
-  if (syntax !== undefined) {
-    const message =
-      syntax.code === "MULTIPLE_DOCS" ? "a manifest is one document; remove this separator" : syntax.message;
-    throw new CliError(`${placeOf(syntax.pos[0])}: ${message}`);
-  }
+  if (syntax !== undefined) throw new CliError(`${placeOf(syntax.pos[0])}: ${syntax.message}`);
+  if (second !== undefined)
+    throw new CliError(`${placeOf(second.range[0])}: a manifest is one document; remove this separator`);
+  keepInfiniteNumbersAsText(document);
   inlineAliases(document, (offset, rule) => new CliError(`${placeOf(offset)}: ${rule}`));
   const locate = ({ path, rule, isKey }: DocumentProblem): string => {
     const { key, value } = find(document, path);
@@ -67,6 +69,19 @@ export async function readManifest(file: string): Promise<ManifestFile> {
   const [last = "", ...earlier] = checked.problems.map(locate).toReversed();
   for (const line of earlier.toReversed()) printError(line);
   throw new CliError(last);
+}
+
+/** A separator at the start or the end of a file makes a document without content. */
+const isBlank = ({ contents, errors }: Document): boolean =>
+  errors.length === 0 && (contents === null || (isScalar(contents) && contents.source === ""));
+
+/** YAML reads a commit ID such as `12e34567` as an infinite number, which JSON would turn into null. */
+function keepInfiniteNumbersAsText(document: Document): void {
+  visit(document, {
+    Scalar(_key, node) {
+      if (typeof node.value === "number" && !Number.isFinite(node.value)) node.value = node.source;
+    },
+  });
 }
 
 function toJson(name: string, document: Document): unknown {

@@ -9,6 +9,9 @@ import { isRecord, tryParseJson } from "#shared/lib/json.ts";
 /** Checking stops after this many problems, because describing one costs far more than writing it. */
 const PROBLEMS_MAX = 20;
 
+/** Among fixed fields, a key with this prefix is ignored. It usually holds YAML anchors. Among names, it is a name. */
+const EXTENSION_PREFIX = "x-";
+
 export type DocumentPath = readonly string[];
 
 export interface DocumentProblem {
@@ -80,11 +83,31 @@ function normalize(context: Context, schema: Schema, value: unknown, path: Docum
   if (Array.isArray(value) && items !== undefined)
     return value.map((item, index) => check(context, items, orEmpty(items, item), [...path, String(index)]));
   if (isRecord(value)) {
-    const [only, ...others] = [schema, ...anyOf].filter(({ type }) => type === "object");
-    return only === undefined || others.length > 0 ? value : checkEntries(context, only, value, path);
+    const maps = [schema, ...anyOf].filter(({ type }) => type === "object");
+    const [only, ...others] = maps;
+    const map = maps.every(hasFixedFields) ? withoutExtensions(value) : value;
+    return only === undefined ? value : others.length > 0 ? map : checkEntries(context, only, map, path);
   }
   if (typeof value === "object" || Value.Check(schema, value)) return value;
   return readingsOf(context, schema, value, path).find((one) => Value.Check(schema, one)) ?? value;
+}
+
+const hasFixedFields = ({ properties }: Schema): boolean => properties !== undefined;
+const withoutExtensions = (map: object) =>
+  Object.fromEntries(Object.entries(map).filter(([key]) => !key.startsWith(EXTENSION_PREFIX)));
+
+/** Returns a JSON Schema that accepts extension keys wherever `checkDocument` ignores them. */
+export function allowingExtensions(schema: Schema): Schema {
+  const { properties, patternProperties, items, anyOf } = schema;
+  const each = (schemas: Readonly<Record<string, Schema>>) =>
+    Object.fromEntries(Object.entries(schemas).map(([key, one]) => [key, allowingExtensions(one)]));
+  return {
+    ...schema,
+    ...(patternProperties && { patternProperties: each(patternProperties) }),
+    ...(properties && { properties: each(properties), patternProperties: { [`^${EXTENSION_PREFIX}`]: {} } }),
+    ...(items && { items: allowingExtensions(items) }),
+    ...(anyOf && { anyOf: anyOf.map(allowingExtensions) }),
+  };
 }
 
 /** What a scalar of the wrong form may have been meant as. */

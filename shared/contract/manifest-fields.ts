@@ -27,7 +27,7 @@ export const byName = <T extends TSchema>(key: TString, value: T, names: string)
 export const Size = Type.Union(
   [
     Type.Integer({ minimum: 1, maximum: limits.INSTANCE_MIB_MAX }),
-    Type.String({ pattern: "^ *[0-9]{1,12}(?:\\.[0-9]{1,6})? *(?:[MGTmgt](?:[Ii]?[Bb])?)? *$" }),
+    Type.String({ pattern: "^ *[0-9]{1,12}(?:\\.[0-9]{1,6})? *(?:[MGTmgt][Ii]?[Bb]?)? *$" }),
   ],
   { description: "a size such as 512M or 2G, or a number of MiB" },
 );
@@ -72,7 +72,7 @@ const Variables = Type.Record(
     maxProperties: ENVIRONMENT_VARIABLES_MAX,
     propertyNames: {
       description:
-        "a variable name other than PORT, and without the prefixes MUSTER_, INSTANCE_, DISK_ and NIC_",
+        "a variable name that muster does not set itself, as it does PORT, INSTANCE_NAME and DISK_0_PATH",
     },
   },
 );

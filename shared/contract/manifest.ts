@@ -9,6 +9,7 @@ import { HostParameters, InstancePolicy } from "#shared/registry/records/instanc
 import { LinkMode } from "#shared/registry/records/network.ts";
 import { Address, Tags } from "#shared/registry/records/shared-field-schemas.ts";
 import { UserRole } from "#shared/registry/records/user.ts";
+import { allowingExtensions } from "./check-document.ts";
 import { Losses } from "./dry-run.ts";
 import { about, byName, fields, ImageSpec, InstanceSpec, Size } from "./manifest-fields.ts";
 import { ElasticName, ScalingGroupSpec } from "./scaling-groups.ts";
@@ -136,7 +137,7 @@ export const MANIFEST_SCHEMA = {
   $schema: "http://json-schema.org/draft-07/schema#",
   title: "A muster cluster",
   description: "The file of `muster apply` and `muster export`.",
-  ...Manifest,
+  ...allowingExtensions(Manifest as object),
 };
 
 export const ManifestRequest = Type.Object(

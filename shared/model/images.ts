@@ -14,7 +14,7 @@ export const IMAGE_NAME = "[A-Za-z0-9](?:[A-Za-z0-9._-]{0,52}[A-Za-z0-9])?";
 export const ImageName = Type.String({ pattern: `^${IMAGE_NAME}$` });
 export const ImageVersionNumber = Type.Integer({ minimum: 1, maximum: 999_999_999 });
 export const Sha256 = Type.String({ pattern: "^[0-9a-f]{64}$" });
-export const ImageCommand = Type.Array(Type.String({ minLength: 1, maxLength: 4096 }), {
+export const ImageCommand = Type.Array(Type.String({ maxLength: 4096 }), {
   minItems: 1,
   maxItems: 64,
 });

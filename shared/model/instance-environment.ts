@@ -8,10 +8,10 @@ export const ENVIRONMENT_BYTES_MAX = 96 * 1024;
 export const ENVIRONMENT_VARIABLES_MAX = 64;
 
 export const SecretName = Type.String({ pattern: "^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$" });
-/** Excludes the variables that muster sets itself. */
-export const VariableName = Type.String({
-  pattern: "^(?!(?:MUSTER|INSTANCE|DISK|NIC)_|PORT$)[A-Za-z_][A-Za-z0-9_]{0,63}$",
-});
+/** The variables that muster sets itself. */
+const RESERVED =
+  "PORT|MUSTER_INSTANCE|INSTANCE_(?:NAME|UUID|OS|ADDRESS)|DISK_(?:COUNT|[0-9]+_(?:PATH|SIZE))|NIC_(?:COUNT|[0-9]+_(?:MAC|IP))";
+export const VariableName = Type.String({ pattern: `^(?!(?:${RESERVED})$)[A-Za-z_][A-Za-z0-9_]{0,63}$` });
 export const VariableText = Type.String({ maxLength: 4096, pattern: "^[^\\u0000]*$" });
 
 const closed = { additionalProperties: false };

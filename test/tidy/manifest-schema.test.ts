@@ -23,3 +23,13 @@ test("the manual's manifests pass both the published schema and muster's own che
     expect(checkDocument(Manifest, manifest)).toHaveProperty("value");
   }
 });
+
+test.each([
+  [{ "x-a": 1, instances: { a: { "x-b": [], nics: [{ "x-c": 1 }] } } }, true],
+  [{ instances: { a: { env: { A: { secret: "a", "x-b": 1 } } } } }, true],
+  [{ instances: { "x-a": { imgae: "web" } } }, false],
+  [{ instances: { a: { env: { "x-a": "1" } } } }, false],
+])("both ignore x- keys among fixed fields, and only there: %j", (manifest, isValid) => {
+  expect(new Ajv({ strictTypes: false }).validate(MANIFEST_SCHEMA, manifest)).toBe(isValid);
+  expect("value" in checkDocument(Manifest, manifest)).toBe(isValid);
+});

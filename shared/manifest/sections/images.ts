@@ -21,6 +21,7 @@ import {
   nextImageVersion,
   versionsOfImage,
 } from "#shared/registry/queries/images.ts";
+import { requireRulesLevelFor } from "#shared/registry/rules-level-requirements.ts";
 
 /** Hides the query of a URL, which may be a signature, and passwords in the command. */
 export function maskedDefinition(definition: ImageDefinition): ImageDefinition {
@@ -60,6 +61,7 @@ function parseDefinition(path: DocumentPath, spec: ImageSpec): ImageDefinition {
   const isProgram = kind === "process" && file !== undefined && !isArchive(file);
   const { command = isProgram ? [`${IMAGE_MOUNT_POINT}/${file.name}`] : undefined } = spec;
   if (kind === "process" && command === undefined) throw invalid(path, "needs a command");
+  if (command?.[0] === "") throw invalid([...path, "command"], "must begin with a program");
   if (kind === "container" && file === undefined)
     throw invalid(path, "needs a file: an image, or an archive of the root file system");
   if (kind === "vm" && command !== undefined) throw invalid([...path, "command"], "a VM has no command");
@@ -91,7 +93,9 @@ export function imageAddition(
   }
   const unchanged = isSame(stored, definition) ? existing?.version : undefined;
   const version = Number(explicit ?? unchanged ?? nextImageVersion(view.registry, name, definition));
-  return { type: "image.add", name, version, definition };
+  const addition = { type: "image.add", name, version, definition } as const;
+  requireRulesLevelFor(view.registry, addition);
+  return addition;
 }
 
 /** `NAME` stands for an image's newest version, and `NAME+N` for one that never changes. */

@@ -1,8 +1,7 @@
 import { Type, type Static } from "typebox";
 
 import { INSTANCE_DISKS_MAX, INSTANCE_MIB_MAX } from "#shared/registry/limits.ts";
-import { INSTANCE_FIELDS, GatedInstanceKind } from "./instance.ts";
-import { Environment } from "#shared/model/instance-environment.ts";
+import { INSTANCE_FIELDS, GatedEnvironment, GatedInstanceKind } from "./instance.ts";
 
 /** Template for the instances of elastic nodes; see `Instance` for the fields. */
 export const NodeTemplate = Type.Object({
@@ -12,7 +11,7 @@ export const NodeTemplate = Type.Object({
   vcpus: INSTANCE_FIELDS.vcpus,
   params: INSTANCE_FIELDS.params,
   /** Since level 4: no profile has variables before. */
-  env: Type.Optional(Environment),
+  env: Type.Optional(GatedEnvironment),
   /** Sizes of an elastic node's disks, in MiB. */
   disks: Type.Array(Type.Integer({ minimum: 1, maximum: INSTANCE_MIB_MAX }), {
     maxItems: INSTANCE_DISKS_MAX,

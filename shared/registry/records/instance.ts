@@ -11,7 +11,7 @@ import {
   INSTANCE_TEXT_CHARS_MAX,
 } from "#shared/registry/limits.ts";
 import { Timestamp, Count, Id, Uuid } from "./shared-field-schemas.ts";
-import { longerSince, valuesSince } from "#shared/registry/reducers/level-gated-values.ts";
+import { longerSince, relaxedSince, valuesSince } from "#shared/registry/reducers/level-gated-values.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import { Environment } from "#shared/model/instance-environment.ts";
 import { BackupInterval } from "#shared/model/instance-backups.ts";
@@ -63,6 +63,14 @@ export const INSTANCE_FIELDS = {
   metadata: InstanceTexts,
 };
 
+export const GatedEnvironment = relaxedSince(
+  {
+    level: 5,
+    what: "a variable with the prefix MUSTER_, INSTANCE_, DISK_ or NIC_",
+    before: Type.Object({}, { propertyNames: { pattern: "^(?!(?:MUSTER|INSTANCE|DISK|NIC)_)" } }),
+  },
+  Environment,
+);
 export const GatedInstanceKind = valuesSince({ vm: 3, container: 3 }, Type.Enum([...InstanceKind.enum]));
 export const GatedDiskTemplate = valuesSince({ drbd: 3, plain: 3 }, Type.Enum([...DiskTemplate.enum]));
 

@@ -17,11 +17,21 @@ import {
 import { definitionDigest } from "#shared/registry/queries/images.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { ruleSince } from "./define-command.ts";
+import { relaxedSince } from "./level-gated-values.ts";
 import { done, recordDeleted, recordSet, refuse, type Touched } from "./result-types.ts";
+
+const GatedDefinition = relaxedSince(
+  {
+    level: 5,
+    what: "an empty argument",
+    before: Type.Object({ command: Type.Optional(Type.Array(Type.String({ minLength: 1 }))) }),
+  },
+  ImageDefinition,
+);
 
 const addImage = ruleSince(
   IMAGES_SINCE,
-  { name: ImageName, version: ImageVersionNumber, definition: ImageDefinition },
+  { name: ImageName, version: ImageVersionNumber, definition: GatedDefinition },
   ({ images, removedImages }, { name, version, definition }, { at, by }) => {
     const id = imageId(name, version);
     const existing = images.get(id);

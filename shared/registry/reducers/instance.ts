@@ -27,6 +27,7 @@ import {
   CpuModel,
   INSTANCE_FIELDS,
   InstanceTexts,
+  GatedEnvironment,
   GatedInstanceKind,
   GatedDiskTemplate,
   type Instance,
@@ -35,7 +36,6 @@ import {
 import { done, refuse, recordSet, recordDeleted, type Refused, type Done } from "./result-types.ts";
 import { newSince, ruleSince, type EntryContext } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { Environment } from "#shared/model/instance-environment.ts";
 import { SECRETS_SINCE } from "#shared/registry/records/secret.ts";
 import { BackupInterval, INSTANCE_BACKUPS_SINCE } from "#shared/model/instance-backups.ts";
 
@@ -44,7 +44,7 @@ const GraceS = Type.Integer({ minimum: 0, maximum: INSTANCE_GRACE_S_MAX });
 const GRACE_S_DEFAULT = 120;
 const { system, memory, vcpus, spindles, disks, nics, params, metadata } = INSTANCE_FIELDS;
 const hvparams = () => newSince(3, Type.Optional(InstanceTexts));
-const env = () => newSince(SECRETS_SINCE, Type.Optional(Environment));
+const env = () => newSince(SECRETS_SINCE, Type.Optional(GatedEnvironment));
 /** 0 turns scheduled backups off. */
 const backupInterval = () => newSince(INSTANCE_BACKUPS_SINCE, Type.Optional(BackupInterval));
 const InstanceTerm = { uuid: Uuid, term: Count };

@@ -1,18 +1,26 @@
 import { Type, type TSchema } from "typebox";
 import { Value } from "typebox/value";
 
-// Gates new enum values and raised string lengths by rules level. Older agents reject such commands while newer ones
+// Gates new enum values and relaxed constraints by rules level. Older agents reject such commands while newer ones
 // would apply them and diverge, so all agents reject them below their level.
 
 const VALUES = "valuesSince";
-const LONGER = "longerSince";
+const RELAXED = "relaxedSince";
 
 type Levels = Readonly<Record<string, number>>;
+
+interface Relaxation {
+  readonly level: number;
+  /** Describes what only the relaxed schema accepts. */
+  readonly what: string;
+  /** The constraint below the level. */
+  readonly before: TSchema;
+}
 
 /** A schema's rules level annotations, and the JSON Schema keywords that contain subschemas. */
 interface SchemaKeywords {
   readonly [VALUES]?: Levels;
-  readonly [LONGER]?: { readonly chars: number; readonly level: number };
+  readonly [RELAXED]?: Relaxation;
   readonly properties?: Readonly<Record<string, TSchema>>;
   readonly patternProperties?: Readonly<Record<string, TSchema>>;
   readonly items?: TSchema | readonly TSchema[];
@@ -25,15 +33,21 @@ export function valuesSince<S extends TSchema>(levels: Levels, enumeration: S): 
   return Object.assign(enumeration, { [VALUES]: levels });
 }
 
+/** Returns a copy of a schema that accepts values which violate `before` only from `level` on. */
+export function relaxedSince<S extends TSchema>(relaxation: Relaxation, schema: S): S {
+  return Type.With(schema, { [RELAXED]: relaxation }) as S;
+}
+
 /** Marks a string schema as allowing more than `chars` characters only from `level` on. */
 export function longerSince<S extends TSchema>(level: number, chars: number, text: S): S {
-  return Object.assign(text, { [LONGER]: { chars, level } });
+  const before = Type.String({ maxLength: chars });
+  return relaxedSince({ level, what: `a text of more than ${chars} characters`, before }, text);
 }
 
 export function hasLevelGatedValues(schema: TSchema): boolean {
   const {
     [VALUES]: levels,
-    [LONGER]: longer,
+    [RELAXED]: relaxed,
     properties = {},
     patternProperties = {},
     items = [],
@@ -41,7 +55,7 @@ export function hasLevelGatedValues(schema: TSchema): boolean {
     allOf = [],
   } = schema as SchemaKeywords;
   const parts = [Object.values(properties), Object.values(patternProperties), items, anyOf, allOf].flat();
-  return levels !== undefined || longer !== undefined || parts.some(hasLevelGatedValues);
+  return levels !== undefined || relaxed !== undefined || parts.some(hasLevelGatedValues);
 }
 
 export function levelGatedValues(
@@ -49,7 +63,7 @@ export function levelGatedValues(
   value: unknown,
 ): readonly (readonly [text: string, level: number])[] {
   const { properties = {}, patternProperties = {}, items, anyOf = [], allOf = [] } = schema as SchemaKeywords;
-  const found = typeof value === "string" ? gatedString(schema, value) : [];
+  const found = gatedValue(schema, value);
   const same = [...anyOf, ...allOf].flatMap((one) => levelGatedValues(one, value));
   if (Array.isArray(value)) {
     const inner = value.flatMap((one, i) => {
@@ -66,10 +80,10 @@ export function levelGatedValues(
   return [...found, ...same, ...inner];
 }
 
-function gatedString(schema: TSchema, text: string): readonly (readonly [text: string, level: number])[] {
-  const { [VALUES]: levels = {}, [LONGER]: longer } = schema as SchemaKeywords;
-  if (longer === undefined) return Object.entries(levels).filter(([value]) => value === text);
-  // Measure the string with the same validator that older agents use for their length limit.
-  const isShort = Value.Check(Type.String({ maxLength: longer.chars }), text);
-  return isShort ? [] : [[`a text of more than ${longer.chars} characters`, longer.level]];
+function gatedValue(schema: TSchema, value: unknown): readonly (readonly [text: string, level: number])[] {
+  const { [VALUES]: levels = {}, [RELAXED]: relaxed } = schema as SchemaKeywords;
+  if (relaxed === undefined) return Object.entries(levels).filter(([known]) => known === value);
+  // Check with the same validator that older agents use. A value that both schemas reject is simply invalid.
+  const isNew = !Value.Check(relaxed.before, value) && Value.Check(schema, value);
+  return isNew ? [[relaxed.what, relaxed.level]] : [];
 }

@@ -179,7 +179,7 @@ test.each([
   [withWeb({ env: { URL: { database: "db" } } }), "instances/web1/env/URL: the database db does not exist"],
   [
     withWeb({ env: { PORT: "1" } }),
-    "instances/web1/env/PORT: the name must be a variable name other than PORT",
+    "instances/web1/env/PORT: the name must be a variable name that muster does not set itself",
   ],
   [{ instances: { big: { image: "web", memory: "1T" } } }, "instances/big: no host can run the instance big"],
   [
@@ -187,6 +187,7 @@ test.each([
     "do not allow images from the registry",
   ],
   [{ images: { "web+1": { kind: "fake", command: ["other"] } } }, "that version already exists"],
+  [{ images: { job: { command: ["", "a"] } } }, "images/job/command: must begin with a program"],
   [{ images: { app: { file: { checksum: "a".repeat(64) } } } }, "no host has its file"],
   [{ networks: { lan: { subnet: "10.2.0.0/24" } } }, "networks/lan/subnet: cannot be changed"],
   [{ settings: { data_dir: "/tmp" } }, "settings/data_dir: "],
@@ -301,6 +302,34 @@ describe("the file", () => {
       expect(await apply(content)).toBe("nothing to change");
   });
 
+  test("may hold extension keys, binary units, empty arguments, commit IDs and separators", async () => {
+    await apply(`---
+x-common: &common { image: dummy+one, memory: 1Gi, x-note: ignored }
+images:
+  cache: { kind: fake, command: [redis-server, --save, "", 12e34567] }
+instances:
+  x-ray:
+    <<: *common
+    disks: [{ name: data, size: 1536Mi, x-note: ignored }]
+    params: { x-mode: a, commit: 12e34567 }
+    env: { DISK_CACHE_DIR: /tmp, INSTANCE_ID: 0123456, A: 1e3, B: 1.10, C: 12e34567 }
+---
+# the end
+`);
+    expect(cluster.state.images.get("cache+1")?.definition.command).toEqual([
+      "redis-server",
+      "--save",
+      "",
+      "12e34567",
+    ]);
+    expect(instance("x-ray")).toMatchObject({
+      memory: { max: 1024 },
+      disks: [{ name: "data", size: 1536 }],
+      params: { "x-mode": "a", commit: "12e34567" },
+      env: { DISK_CACHE_DIR: "/tmp", INSTANCE_ID: "0123456", A: "1e3", B: "1.10", C: "12e34567" },
+    });
+  });
+
   test.each([
     [
       "instances:\n  web:\n    imgae: x\n",
@@ -320,6 +349,7 @@ describe("the file", () => {
     ["users: {}\n---\nusers: {}\n", "cluster.yaml:2:1: a manifest is one document"],
     ["users: &a {b: *a}\n", "its aliases cannot be resolved"],
     ["users:\n  a:\u00A0{}\n", "users: must be a map; it has a no-break space"],
+    ["---\n---\n", "cluster.yaml is empty"],
     ["# nothing\n", "cluster.yaml is empty"],
   ])("has its errors named by line and column: %j", async (text, message) => {
     await expect(apply(text)).rejects.toThrow(message);
