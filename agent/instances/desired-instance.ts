@@ -2,7 +2,7 @@ import { paramsOf } from "#shared/elastic/profile-instance-template.ts";
 import { resolveNic } from "#shared/instances/nics.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { DISK_TEMPLATES } from "#shared/model/instance-reports.ts";
-import type { Instance } from "#shared/registry/records/instance.ts";
+import { optionsOf, type Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { DesiredInstance } from "./drivers/driver-interface.ts";
 import { hvparamsInEffect } from "#shared/model/hypervisor-parameters.ts";
@@ -27,6 +27,7 @@ export function desiredInstanceOf(
     params: paramsOf(state, instance),
     installed,
     ...(DISK_TEMPLATES[instance.diskTemplate].isMirrored && { isMirrored: true }),
+    ...optionsOf(instance),
     hvparams: hvparamsInEffect(instance),
   };
 }

@@ -4,17 +4,18 @@ import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { DesiredInstance } from "./drivers/driver-interface.ts";
 import { whyVlanIsOpen } from "./drivers/guest/tap-devices.ts";
-import { parameterVariables, withheld } from "./drivers/program-environment.ts";
+import { parameterVariables, programOf, withheld } from "./drivers/program-environment.ts";
 
 /** Describes an unsafe setup that an instance is allowed to run with, and its remedy. Null if there is none. */
 export async function exposureOf(
-  { kind, system, env = {} }: Instance,
-  { cards, params }: DesiredInstance,
+  { kind, env = {} }: Instance,
+  desired: DesiredInstance,
   systems: readonly SystemSetting[],
 ): Promise<string | null> {
+  const { cards, params } = desired;
   if (INSTANCE_KINDS[kind].isGuest)
     return (await Promise.all(cards.map(whyVlanIsOpen))).find((why) => why !== null) ?? null;
-  const command = systems.find((one) => one.name === system && one.kind === "process")?.command;
+  const { command } = programOf(desired, systems);
   const [secret] = command
     ? secretsInCommand(command, { ...parameterVariables(params), ...withheld(env) })
     : [];

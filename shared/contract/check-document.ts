@@ -27,6 +27,7 @@ export interface Schema {
   readonly enum?: readonly unknown[];
   readonly anyOf?: readonly Schema[];
   readonly items?: Schema;
+  readonly not?: Schema;
   readonly required?: readonly string[];
   readonly properties?: Readonly<Record<string, Schema>>;
   readonly patternProperties?: Readonly<Record<string, Schema>>;
@@ -150,7 +151,7 @@ const orEmpty = ({ type }: Schema, value: unknown): unknown =>
 
 function keyRuleFor({ properties, propertyNames }: Schema, key: string): string {
   if (properties === undefined) return `the name must be ${propertyNames?.description ?? "shorter"}`;
-  const known = Object.keys(properties).filter((name) => !name.startsWith("$"));
+  const known = Object.keys(properties).filter((name) => !name.startsWith("$") && !properties[name]?.not);
   const similar = closestMatch(key.toLowerCase().replaceAll("-", "_"), known);
   return `is not a known field; ${similar ? `did you mean ${similar}?` : `use ${known.join(", ")}`}`;
 }

@@ -1,4 +1,4 @@
-import { Type, type Static, type TProperties, type TSchema, type TString } from "typebox";
+import { Type, type Static, type TNever, type TProperties, type TSchema, type TString } from "typebox";
 
 import { ImageCommand, ImageFile, ImageUrl, KernelArgs } from "#shared/model/images.ts";
 import {
@@ -9,8 +9,16 @@ import {
 } from "#shared/model/instance-environment.ts";
 import { DiskTemplate, InstanceKind } from "#shared/model/instance-reports.ts";
 import * as limits from "#shared/registry/limits.ts";
-import { INSTANCE_FIELDS, InstanceNic, InstanceTexts } from "#shared/registry/records/instance.ts";
+import { INSTANCE_FIELDS, INSTANCE_OPTIONS, InstanceNic } from "#shared/registry/records/instance.ts";
 import { Tags } from "#shared/registry/records/shared-field-schemas.ts";
+import {
+  FIELD_TRAITS,
+  fieldsWith,
+  type FieldTraits,
+  type FieldWith,
+  type InstanceField,
+} from "#shared/model/instance-fields.ts";
+import { pickFields } from "#shared/lib/pick-fields.ts";
 import { BackupInterval } from "#shared/model/instance-backups.ts";
 
 // The descriptions of images, instances and scaling groups. A manifest and the native API share them.
@@ -105,6 +113,7 @@ const INSTANCE_SPEC = {
   disk_template: about(DiskTemplate, "Default: file, or diskless without disks. Cannot be changed."),
   disk_format: Type.Enum(["raw", "qcow2"], { description: "Cannot be changed." }),
   nics: Type.Array(Nic, { maxItems: limits.INSTANCE_NICS_MAX, description: "Default: one NIC." }),
+  ...INSTANCE_OPTIONS,
   env: Variables,
   params: Type.Record(
     Type.String({ pattern: `^.{1,${limits.INSTANCE_TEXT_CHARS_MAX}}$` }),
@@ -115,7 +124,6 @@ const INSTANCE_SPEC = {
       description: "Parameters of the image. A program gets them as OSP_NAME.",
     },
   ),
-  hvparams: about(InstanceTexts, "Hypervisor parameters of a VM."),
   backup_interval_h: about(BackupInterval, "Hours between a VM's scheduled backups. Default: 0, for none."),
   tags: Tags,
   auto_balance: Type.Boolean({
@@ -127,16 +135,27 @@ const INSTANCE_SPEC = {
   host: about(Name, "Where a new instance is placed."),
   group: about(Name, "The host group in which a new instance is placed."),
   replica_host: about(Name, "Where a new instance's disk replica is placed."),
-};
+} satisfies Record<InstanceField, TSchema>;
 export const InstanceSpec = fields(INSTANCE_SPEC);
 export type InstanceSpec = Static<typeof InstanceSpec>;
 
+/** Fails to compile if a field of the spec has no traits. */
+const TRAITS: Readonly<Record<keyof InstanceSpec, FieldTraits>> = FIELD_TRAITS;
+
+const NOT_IN_GROUPS = Object.fromEntries(
+  Object.entries(TRAITS).flatMap(([field, { inGroup }]) =>
+    inGroup === true ? [] : [[field, Type.Never({ description: `omitted, because ${inGroup}` })]],
+  ),
+) as Record<FieldWith<"inGroup", string>, TNever>;
+
 /** The fields of a scaling group that describe its instances. */
 export const TEMPLATE_SPEC = {
-  image: ImageReference,
-  memory: Size,
-  vcpus: INSTANCE_FIELDS.vcpus,
-  disks: Type.Array(Size, { maxItems: limits.INSTANCE_DISKS_MAX }),
-  env: Variables,
+  ...pickFields(INSTANCE_SPEC, fieldsWith("inGroup", true)),
+  spindles: about(INSTANCE_SPEC.spindles, "Default: the number of disks."),
+  disk_template: about(DiskTemplate, "Default: file, or diskless without disks. Not drbd."),
+  disk_format: about(INSTANCE_SPEC.disk_format, "Default: raw."),
+  nics: about(INSTANCE_SPEC.nics, "Default: none. Each instance gets its own MAC and IP addresses."),
   params: Type.Record(Type.String(), Type.String()),
+  group: about(Name, "The host group in which the instances are placed."),
+  ...NOT_IN_GROUPS,
 };

@@ -16,7 +16,14 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { textOf, type Values } from "./spec-property-resolver.ts";
 import { profileType, propertiesOf } from "./profile-policy-validation.ts";
 import type { ProfileType } from "./spec-types/profile-types.ts";
-import type { NodeTemplate } from "#shared/registry/records/instance-template.ts";
+import { laterPropertiesOf, type NodeTemplate } from "#shared/registry/records/instance-template.ts";
+import {
+  profileOptionsOf,
+  validateProfileOptions,
+  withProfileOptions,
+  type FieldProblem,
+  type ProfileOptions,
+} from "./instance-profile.ts";
 
 /** Nova's default flavors: vCPUs, memory in MiB, disk in GiB. The first five also have the IDs 1 to 5. */
 const FLAVORS: Readonly<Record<string, readonly [vcpus: number, memory: number, disk: number]>> = {
@@ -43,8 +50,17 @@ function flavorOf(text: string): Pick<ProfileSettings, "vcpus" | "memory" | "roo
 /** Returns a profile's instance template, given the systems that hosts now offer, or an error message. */
 export function templateOf(
   view: ClusterView,
-  { type, spec }: Pick<Profile, "type" | "spec">,
+  profile: Pick<Profile, "type" | "spec">,
 ): NodeTemplate | string {
+  const found = resolveTemplate(view, profile);
+  return typeof found !== "string" && "rule" in found ? `Invalid '${found.field}': ${found.rule}.` : found;
+}
+
+/** Like `templateOf`, but names the field if one is at fault. */
+export function resolveTemplate(
+  view: ClusterView,
+  { type, spec }: Pick<Profile, "type" | "spec">,
+): NodeTemplate | FieldProblem | string {
   const known = profileType(type);
   const parse = known === undefined ? undefined : PROFILE_PARSERS.get(known.name);
   if (known === undefined || parse === undefined) return `The profile type ${type} is not known.`;
@@ -53,10 +69,13 @@ export function templateOf(
   const [long] = Object.keys(longParamsOf(settings.params));
   if (long !== undefined && view.registry.level < LONG_PARAMS_SINCE)
     return `Parameter '${long}' is limited to ${INSTANCE_PARAM_CHARS_MAX} characters until all hosts have been upgraded.`;
-  const image = resolveImage(view, settings.system);
+  const [later] = laterPropertiesOf(spec).find(([, level]) => level > view.registry.level) ?? [];
+  if (later !== undefined) return `A profile cannot have ${later} until all hosts have been upgraded.`;
+  const { options = {}, ...basic } = settings;
+  const image = resolveImage(view, basic.system);
   return image === null
-    ? `No host offers the image '${settings.system}'.`
-    : buildTemplate({ ...settings, ...image });
+    ? `No host offers the image '${basic.system}'.`
+    : withProfileOptions(view.registry, buildTemplate({ ...basic, ...image }), options);
 }
 
 /** The rules level from which agents read long instance parameters from the profile. */
@@ -96,7 +115,8 @@ export function validateProfile({ name }: Pick<ProfileType, "name">, properties:
   if (env !== null && !Value.Check(Environment, env))
     return "Each entry of 'env' must be a variable name with a string, a secret, a secret_file or a database.";
   const settings = PROFILE_PARSERS.get(name)?.(properties);
-  return settings === undefined || typeof settings === "string" ? null : validateParams(settings.params);
+  if (settings === undefined || typeof settings === "string") return null;
+  return validateParams(settings.params) ?? validateProfileOptions(settings.options ?? {});
 }
 
 function validateParams(params: Readonly<Record<string, string>>): string | null {
@@ -125,6 +145,7 @@ interface ProfileSettings extends Pick<NodeTemplate, "system" | "vcpus" | "param
   readonly disks: readonly number[];
   /** Root disk size for a guest whose profile type cannot specify disks. */
   readonly rootDisk?: number;
+  readonly options?: ProfileOptions;
 }
 
 /** Resources for instances whose profile type cannot specify any. */
@@ -140,6 +161,7 @@ const PROFILE_PARSERS = new Map<string, (properties: Values) => ProfileSettings 
       disks: (properties["disks"] ?? []) as readonly number[],
       params: stringifyValues(properties["params"] as Values | null),
       ...(properties["env"] !== null && { env: properties["env"] as Environment }),
+      options: profileOptionsOf(properties),
     }),
   ],
   [

@@ -3,7 +3,7 @@ import type { NodeTemplate } from "#shared/registry/records/instance-template.ts
 
 /** Describes the `i`th new instance of a template for placement. */
 export function allocationRequestOf(
-  { disk_template, disks, params: _params, ...own }: NodeTemplate,
+  { disk_template, disks, spindles = disks.length, ...own }: NodeTemplate,
   i: number,
 ): AllocationRequest {
   const name = `node ${i + 1}`;
@@ -11,7 +11,7 @@ export function allocationRequestOf(
     ...own,
     uuid: name,
     name,
-    spindles: disks.length,
+    spindles,
     disks: disks.map((size, at) => ({ uuid: `${name} ${at}`, name: null, size })),
     nics: [],
     wanted: "up",

@@ -1,8 +1,7 @@
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import { isRecord } from "#shared/lib/json.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import type { InstanceBackup } from "#shared/model/instance-backups.ts";
-import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
+import { whyNoBackups, type InstanceBackup } from "#shared/model/instance-backups.ts";
 import { hasClusterTag } from "#shared/registry/queries/backup-ids.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -36,12 +35,6 @@ const HOUR_MS = 3_600_000;
 type State = Readonly<RegistryState>;
 /** A backup and a host that can read it. */
 type Located = Pick<InstanceBackup, "id" | "disks" | "spec"> & { readonly peer: MemberId };
-
-/** Returns why an instance can have no backups, or null if it can. */
-export function whyNoBackups({ kind, disks }: Pick<Instance, "kind" | "disks">): string | null {
-  if (!INSTANCE_KINDS[kind].isVm) return "only VMs have backups; use `muster instances export`";
-  return disks.length === 0 ? "the VM has no disks" : null;
-}
 
 export function snapshotInstance(view: ClusterView, instance: Instance): InstancePlan {
   const { uuid, name } = instance;

@@ -2,17 +2,6 @@ import type { InstanceExport } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { liveReportOf, type ClusterView } from "./cluster-view.ts";
-import { firmwareOf } from "./qemu-config.ts";
-
-/** Returns the summary of an instance export that is reported to other hosts. */
-export function exportOf(instance: Instance): InstanceExport {
-  const { name, system, kind, diskTemplate, memory, vcpus, spindles, disks, nics } = instance;
-  const sizes = disks.map(({ size }) => size);
-  const networks = nics.map(({ network }) => network);
-  const format = instance.diskFormat && { diskFormat: instance.diskFormat };
-  const hardware = { memory, vcpus, spindles, disks: sizes, networks, ...firmwareOf(instance.params) };
-  return { name, system, kind, diskTemplate, ...format, ...hardware };
-}
 
 /** Returns the instance exports stored on a host, or none if it is unresponsive. */
 export function exportsOn(view: ClusterView, { peer }: Member): readonly InstanceExport[] {
@@ -32,8 +21,8 @@ export function findExport(
   return null;
 }
 
-/** Settings that an import takes from its request and not from the export, by label. Metadata values are left out, as they may be secret. */
-export function settingsNotImported(instance: Instance): Record<string, string> {
+/** The settings, by label, that an import logs if it gives them other values. Metadata values are left out, as they may be secret. */
+export function comparedSettings(instance: Instance): Record<string, string> {
   const { tags, metadata, autoBalance, disks, nics } = instance;
   const fields = ["name", "mac", "ip", "mode", "link", "vlan"] as const;
   const settings: (readonly [string, string])[] = [
@@ -55,7 +44,7 @@ export function importDifferences(
     return [
       "The export does not record tags, metadata, auto_balance, disk names or NIC settings: check them.",
     ];
-  const now = settingsNotImported(instance);
+  const now = comparedSettings(instance);
   return Object.entries(saved)
     .filter(([label, value]) => now[label] !== value)
     .map(([label, value]) => `${label}: ${value} in the export, ${now[label] ?? "not set"} now`);

@@ -1,12 +1,9 @@
 import { groupOf } from "#shared/registry/queries/host-groups.ts";
-import { freeAddress } from "#shared/registry/queries/networks.ts";
+import { freeAddress, freeMac } from "#shared/registry/queries/networks.ts";
 import type { Instance, InstanceNic } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { Network } from "#shared/registry/records/network.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-
-/** A locally administered MAC address prefix. It is Ganeti's default, reported to clients as `mac_prefix`. */
-const MAC_PREFIX = "aa:00:00";
 
 /** Placeholder IP that requests any free address in the NIC's network. */
 export const POOL = "pool";
@@ -98,16 +95,4 @@ export function withAddresses(
     assigned.push({ ...nic, ip });
   }
   return assigned;
-}
-
-function freeMac(uuid: string, taken: ReadonlySet<string>): string {
-  const digits = uuid
-    .toLowerCase()
-    .replaceAll(/[^0-9a-f]/g, "")
-    .padEnd(6, "0");
-  const tries = Array.from({ length: digits.length - 5 }, (_, at) => {
-    const [one, two, three] = [0, 2, 4].map((from) => digits.slice(at + from, at + from + 2));
-    return `${MAC_PREFIX}:${one}:${two}:${three}`;
-  });
-  return tries.find((mac) => !taken.has(mac)) ?? (tries[0] as string);
 }

@@ -3,7 +3,8 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
 import { volumeGroupUsageOf } from "#shared/registry/queries/instance-disks.ts";
 import { hasLocalDisks, hostLoads, hasUnreplicatedData } from "#shared/registry/queries/instances.ts";
-import type { Instance } from "#shared/registry/records/instance.ts";
+import { invalidFields } from "#shared/model/instance-fields.ts";
+import { optionsOf, type Instance, type InstanceOptions } from "#shared/registry/records/instance.ts";
 import { ROLLBACK_SINCE } from "#shared/registry/records/job.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import {
@@ -36,6 +37,7 @@ import {
   type InstancePlan,
 } from "./job-steps.ts";
 import { RESTORE_TASK } from "./backup-plans.ts";
+import { findExport } from "./export-lookup.ts";
 import { sharedCpuModel } from "./cpu-selection.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 
@@ -165,6 +167,8 @@ export function reinstallInstance(
   changes: Pick<CommandOf<"instance.reinstall">, "system" | "params"> = {},
 ): InstancePlan {
   const { uuid } = instance;
+  const refusal = imageChangeRefusal(view, instance, changes);
+  if (refusal !== null) return refusal;
   const keep = view.registry.level >= 4 && ({ keep_data: true } as const);
   const reinstall: Command = { type: "instance.reinstall", uuid, ...changes, ...keep };
   const plan = commandAndSettle(view, instance, reinstall, DISK_TASK_TIMEOUT_MS);
@@ -198,6 +202,8 @@ export function changeInstance(
   },
 ): InstancePlan {
   const { uuid } = instance;
+  const refusal = imageChangeRefusal(view, instance, changes);
+  if (refusal !== null) return refusal;
   const { nics, ...others } = changes;
   const nicChanges = nics === undefined ? {} : { nics: withMacs(view.registry, nics) };
   const change: Command = { type: "instance.change", uuid, ...others, ...nicChanges };
@@ -216,6 +222,18 @@ export function changeInstance(
   }
   if (host === null || !isHostResponsive(view, host)) return instancePlan(uuid, host, [commands(change)]);
   return commandAndSettle(view, instance, change, DISK_TASK_TIMEOUT_MS);
+}
+
+/** Refuses a new image that rules out one of the instance's options. */
+function imageChangeRefusal(
+  { registry }: ClusterView,
+  instance: Instance,
+  { system, ...changes }: InstanceOptions & { readonly system?: string },
+): InstancePlan | null {
+  if (system === undefined || system === instance.system) return null;
+  const [problem] = invalidFields(registry, { ...instance, system }, optionsOf({ ...instance, ...changes }));
+  if (problem === undefined) return null;
+  return refusedPlan(`give ${instance.name} the image ${system}`, `${problem.field}: ${problem.rule}`);
 }
 
 /** Plans growing the disk at `index` to `size` MiB. */
@@ -245,7 +263,16 @@ export function importInstance(
   constraints: PlacementConstraints = {},
 ): InstancePlan {
   const isUp = spec.wanted === "up";
-  const plan = createInstance(view, { ...spec, wanted: isUp ? "down" : spec.wanted }, constraints);
+  const stopped = { ...spec, wanted: isUp ? "down" : spec.wanted } as const;
+  const source = view.registry.members.get(from.peer);
+  const needsIsolation = source && findExport(view, from.name, [source])?.found.needsIsolation;
+  // The variables arrive with the disks. A stand-in for them selects a host that will accept them.
+  const trial = needsIsolation && createInstance(view, { ...stopped, env: { STAND_IN: "" } }, constraints);
+  if (trial?.host === null) return trial;
+  const plan = createInstance(view, stopped, {
+    ...constraints,
+    ...(trial && { among: new Set([trial.host.peer]) }),
+  });
   const { host, steps } = plan;
   if (host === null) return plan;
   const { uuid } = spec;

@@ -1,16 +1,28 @@
-import type { ScalingGroupSpec } from "#shared/contract/scaling-groups.ts";
-import { stringifyValues } from "#shared/elastic/profile-instance-template.ts";
+import type { DocumentPath } from "#shared/contract/check-document.ts";
+import type { InstanceSpec } from "#shared/contract/manifest-fields.ts";
+import { profileOptionsOf, type ProfileOptions } from "#shared/elastic/instance-profile.ts";
+import { resolveTemplate, stringifyValues } from "#shared/elastic/profile-instance-template.ts";
 import { profileType, propertiesOf, specTypeNameOf } from "#shared/elastic/profile-policy-validation.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { pinImage } from "#shared/instances/image-offers.ts";
+import { POOL } from "#shared/instances/nics.ts";
 import { withoutSecrets } from "#shared/lib/mask-secrets.ts";
-import { maskedEnvironment, type Environment } from "#shared/model/instance-environment.ts";
+import { pickFields } from "#shared/lib/pick-fields.ts";
+import type { Environment } from "#shared/model/instance-environment.ts";
+import { fieldsWith, maskedSpec, type FieldWith } from "#shared/model/instance-fields.ts";
+import { DISK_TEMPLATES } from "#shared/model/instance-reports.ts";
+import { laterPropertiesOf } from "#shared/registry/records/instance-template.ts";
+import { sortedTags } from "#shared/registry/records/shared-field-schemas.ts";
+import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
+import { invalid } from "./draft.ts";
+import { describeDisk, parseDisk } from "./instance-spec.ts";
 import { compact, formatSize, mibOf, type Values } from "./section.ts";
+import { findGroup } from "./sections/cluster-and-hosts.ts";
 
 // Converts between a profile, and the fields of a scaling group that describe its instances.
 
 const INSTANCE_PROFILE = { type: "muster.instance", version: "1.0" };
-export const TEMPLATE_FIELDS = ["image", "memory", "vcpus", "disks", "env", "params"] as const;
+export const TEMPLATE_FIELDS = fieldsWith("inGroup", true);
 
 export interface TypedSpec {
   readonly type: string;
@@ -18,27 +30,50 @@ export interface TypedSpec {
   readonly properties: Values;
 }
 
-export type GroupTemplate = {
-  readonly image?: string;
-  readonly memory?: string;
-  readonly vcpus?: number;
-  readonly disks?: readonly string[];
-  readonly env?: Environment;
-  readonly params?: Values;
+export type GroupTemplate = Readonly<Pick<InstanceSpec, FieldWith<"inGroup", true>>> & {
   readonly profile?: TypedSpec;
 };
 
-export function profileSpecOf(group: GroupTemplate | ScalingGroupSpec): TypedSpec {
-  const { image: system, memory, vcpus, disks, env, params } = group;
-  const properties = compact({
-    system,
+/** Defaults are left out, so that a profile stays the same when the spec gets a new field. */
+function withoutDefaults<T extends Values>(options: T, memory: unknown, diskCount: number) {
+  const defaults = {
+    min_memory: memory,
+    spindles: diskCount,
+    disk_names: Array.from({ length: diskCount }, () => null),
+    disk_template: diskCount > 0 ? "file" : "diskless",
+    disk_format: "raw",
+    backup_interval_h: 0,
+    auto_balance: true,
+  };
+  return compact(compact(options, defaults));
+}
+
+export function profileSpecOf(group: GroupTemplate): TypedSpec {
+  const {
+    image,
+    memory,
+    min_memory,
+    disks,
+    nics,
+    tags,
+    group: zone,
+    ...same
+  } = pickFields(group, TEMPLATE_FIELDS);
+  const parsed = disks?.map(parseDisk);
+  const all = {
+    ...same,
+    system: image,
     memory: memory && mibOf(memory),
-    vcpus,
-    disks: disks?.map(mibOf),
-    env,
-    params,
-  });
-  return group.profile ?? { ...INSTANCE_PROFILE, properties };
+    min_memory: min_memory && mibOf(min_memory),
+    disks: parsed?.map(({ size }) => size),
+    disk_names: parsed?.map(({ name }) => name),
+    nics: nics?.map(({ ip: _pool, ...nic }) => nic),
+    tags: tags && sortedTags(tags),
+    availability_zone: zone,
+  };
+  return (
+    group.profile ?? { ...INSTANCE_PROFILE, properties: withoutDefaults(all, all.memory, disks?.length ?? 0) }
+  );
 }
 
 export function describeProfile(view: ClusterView, profile: TypedSpec): GroupTemplate {
@@ -46,22 +81,50 @@ export function describeProfile(view: ClusterView, profile: TypedSpec): GroupTem
   // Instances have no password, so the Senlin API stores only a mask in its place.
   const { admin_pass: _ignored, ...properties } = profile.properties;
   if (known?.name !== INSTANCE_PROFILE.type) return { profile: { ...profile, properties } };
-  const { system, memory, vcpus, disks, env, params } = propertiesOf(known, { ...profile });
+  const resolved = propertiesOf(known, { ...profile });
+  const { system, memory, vcpus, env, params } = resolved;
+  const sizes = (resolved["disks"] ?? []) as readonly number[];
+  const options: ProfileOptions = withoutDefaults(profileOptionsOf(resolved), memory, sizes.length);
+  const { min_memory, disk_names, availability_zone, ...same } = options;
   return {
     image: pinImage(view, String(system)).system,
     memory: formatSize(Number(memory)),
     vcpus: Number(vcpus),
-    disks: ((disks ?? []) as readonly number[]).map(formatSize),
+    disks: sizes.map((size, at) => describeDisk({ size, name: disk_names?.[at] ?? null })),
     env: (env ?? {}) as Environment,
     params: stringifyValues(params as Values | null),
+    ...same,
+    ...compact({ min_memory: min_memory ? formatSize(min_memory) : null, group: availability_zone }),
   };
 }
 
+/** Throws `bad_request` for a value that identical instances cannot share, and `upgrade_required` for a new field. */
+export function requireSharableFields(view: ClusterView, path: DocumentPath, group: GroupTemplate): void {
+  for (const [at, { mac, ip = POOL }] of (group.nics ?? []).entries())
+    if (mac !== undefined || ip !== POOL)
+      throw invalid(
+        [...path, "nics", String(at), mac === undefined ? "ip" : "mac"],
+        "must be omitted, because each instance of a scaling group gets its own addresses",
+      );
+  if (DISK_TEMPLATES[group.disk_template ?? "file"].isMirrored)
+    throw invalid(
+      [...path, "disk_template"],
+      "a scaling group replaces a lost instance, so it keeps no disk replicas; use sharedfile to keep the disks",
+    );
+  if (group.group !== undefined && findGroup(view.registry, group.group) === undefined)
+    throw invalid([...path, "group"], `the group ${group.group} does not exist`);
+  for (const [what, level] of laterPropertiesOf(profileSpecOf(group)))
+    requireRulesLevel(view.registry, level, `a scaling group with ${what}`);
+}
+
+/** Throws `bad_request` for a field that the image of a valid profile rules out. */
+export function requireFieldsFitImage(view: ClusterView, path: DocumentPath, profile: TypedSpec): void {
+  const spec = { ...profile };
+  const template = resolveTemplate(view, { type: specTypeNameOf(spec), spec });
+  if (typeof template !== "string" && "rule" in template)
+    throw invalid([...path, template.field], template.rule);
+}
+
 export function maskedTemplate<T extends GroupTemplate>(group: T): T {
-  const { env, params, profile } = group;
-  return {
-    ...group,
-    ...withoutSecrets(compact({ params, profile })),
-    ...(env && { env: maskedEnvironment(env) }),
-  };
+  return { ...maskedSpec(group), ...withoutSecrets(compact({ profile: group.profile })) };
 }

@@ -1,3 +1,6 @@
+import { Type } from "typebox";
+import { Value } from "typebox/value";
+
 import type { DocumentPath } from "#shared/contract/check-document.ts";
 import type { InstanceSpec, NicSpec } from "#shared/contract/manifest-fields.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
@@ -5,20 +8,32 @@ import { pinImage } from "#shared/instances/image-offers.ts";
 import type { InstanceOrder, PlacementRequest } from "#shared/instances/leader-placement-steps.ts";
 import { POOL, type NicRequest } from "#shared/instances/nics.ts";
 import type { NewInstance } from "#shared/instances/operation-plans.ts";
-import { withoutSecrets } from "#shared/lib/mask-secrets.ts";
+import { pickFields } from "#shared/lib/pick-fields.ts";
 import { parseHvparams } from "#shared/model/hypervisor-parameters.ts";
-import { maskedEnvironment } from "#shared/model/instance-environment.ts";
+import {
+  invalidFields,
+  maskedSpec,
+  SECRET_FIELDS,
+  type FieldWith,
+  type InstanceField,
+} from "#shared/model/instance-fields.ts";
 import { DISK_TEMPLATES, INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import { validateDiskOptions, withRoundedDiskSizes } from "#shared/registry/queries/instance-disks.ts";
 import { policyOf } from "#shared/registry/queries/instance-policy.ts";
-import type { Instance } from "#shared/registry/records/instance.ts";
+import {
+  INSTANCE_OPTIONS,
+  optionsOf,
+  type Instance,
+  type InstanceOptions,
+} from "#shared/registry/records/instance.ts";
 import { sortedTags } from "#shared/registry/records/shared-field-schemas.ts";
+import { requireRulesLevelFor } from "#shared/registry/rules-level-requirements.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
 import { matchDevices } from "./device-matching.ts";
 import { invalid } from "./draft.ts";
 import { compact, formatSize, mibOf, unmask } from "./section.ts";
 import { findGroup, findHost } from "./sections/cluster-and-hosts.ts";
 import { findNetwork } from "./sections/networks.ts";
-import { whyNoBackups } from "#shared/instances/backup-plans.ts";
 
 // Converts between an instance's record and its description, for manifests and for the native API.
 
@@ -36,38 +51,49 @@ export type DefinedInstance = Pick<
   | "diskTemplate"
   | "diskFormat"
   | "params"
-  | "hvparams"
-  | "env"
   | "backupIntervalH"
   | "tags"
   | "autoBalance"
   | "wanted"
-> & { readonly nics: readonly NicRequest[] };
+> &
+  InstanceOptions & { readonly nics: readonly NicRequest[] };
 
-export function describeInstance({ registry }: Pick<ClusterView, "registry">, instance: DefinedInstance) {
-  const { system, memory, vcpus, spindles, disks, nics, params, hvparams = {}, env = {}, tags } = instance;
+type Disk = Instance["disks"][number];
+type DiskSpec = NonNullable<InstanceSpec["disks"]>[number];
+
+export const describeDisk = ({ name, size }: Omit<Disk, "uuid">): DiskSpec =>
+  name === null ? formatSize(size) : { size: formatSize(size), name };
+export const parseDisk = (disk: DiskSpec): Omit<Disk, "uuid"> =>
+  typeof disk === "object" ? { name: disk.name, size: mibOf(disk.size) } : { name: null, size: mibOf(disk) };
+
+/** The value of each option that is not set. */
+const EMPTY_OPTIONS = Value.Create(Type.Required(Type.Object(INSTANCE_OPTIONS)));
+
+export function describeInstance(
+  { registry }: { readonly registry: Pick<RegistryState, "networks"> },
+  instance: DefinedInstance,
+) {
+  const { system, memory, vcpus, spindles, disks, nics, params, tags } = instance;
   return {
     image: system,
     memory: formatSize(memory.max),
     min_memory: memory.min === memory.max ? null : formatSize(memory.min),
     vcpus,
     spindles,
-    disks: disks.map(({ name, size }) =>
-      name === null ? formatSize(size) : { size: formatSize(size), name },
-    ),
+    disks: disks.map(describeDisk),
     disk_template: instance.diskTemplate,
     disk_format: instance.diskFormat ?? null,
     nics: nics.map(({ uuid: _uuid, network, ...nic }) =>
       compact({ network: registry.networks.get(network ?? "")?.name ?? network, ...nic }),
     ),
-    env,
+    ...EMPTY_OPTIONS,
+    ...optionsOf(instance),
     params,
-    hvparams,
     backup_interval_h: instance.backupIntervalH ?? null,
     tags,
     auto_balance: instance.autoBalance,
     state: instance.wanted,
-  };
+  } satisfies Record<Exclude<InstanceField, FieldWith<"change", "ignored">>, unknown>;
 }
 export type InstanceDescription = ReturnType<typeof describeInstance>;
 
@@ -84,12 +110,6 @@ export function instanceDefaults({ registry }: ClusterView, { disks }: Pick<Inst
     state: "up",
   };
 }
-
-export function maskedInstance<T extends Pick<InstanceDescription, "env" | "params">>(one: T): T {
-  return { ...one, env: maskedEnvironment(one.env), params: withoutSecrets(one.params) };
-}
-
-type Disk = Instance["disks"][number];
 
 interface Context {
   readonly view: ClusterView;
@@ -123,18 +143,21 @@ export function defineInstance(
   if (diskRule !== null) throw invalid([...path, "disk_template"], diskRule);
   const hvparams = parseHvparams(kind, spec.hvparams ?? {});
   if (typeof hvparams === "string") throw invalid([...path, "hvparams"], hvparams);
-  const backupIntervalH = spec.backup_interval_h || undefined;
-  const backupRule = backupIntervalH === undefined ? null : whyNoBackups({ kind, disks });
-  if (backupRule !== null) throw invalid([...path, "backup_interval_h"], backupRule);
-  const stored = { env: existing?.env ?? {}, params: existing?.params ?? {} };
-  const { env, params } = unmask(
+  const stored = existing === undefined ? {} : pickFields(describeInstance(view, existing), SECRET_FIELDS);
+  const { params = {}, ...secrets } = unmask(
     path,
-    { env: spec.env ?? {}, params: spec.params ?? {} },
+    pickFields(spec, SECRET_FIELDS),
     stored,
-    maskedInstance(stored),
+    maskedSpec(stored),
   );
+  const [problem] = invalidFields(view.registry, { kind, system, disks }, spec);
+  if (problem !== undefined) throw invalid([...path, problem.field], problem.rule);
+  const uuid = existing?.uuid ?? newUuid();
+  const options = optionsOf({ ...spec, ...secrets, hvparams });
+  // A manifest's later stages are submitted by the leader, so their rules level is checked here.
+  requireRulesLevelFor(view.registry, { type: "instance.change", uuid, ...options });
   return withRoundedDiskSizes({
-    uuid: existing?.uuid ?? newUuid(),
+    uuid,
     name,
     kind,
     system,
@@ -146,7 +169,8 @@ export function defineInstance(
     ...format,
     nics: defineNics(context, spec.nics ?? [{}], existing?.nics ?? []),
     params,
-    ...compact({ hvparams, env, backupIntervalH }),
+    ...options,
+    ...compact({ backupIntervalH: spec.backup_interval_h || undefined }),
     tags: sortedTags(spec.tags ?? []),
     autoBalance: spec.auto_balance ?? true,
     wanted: spec.state ?? existing?.wanted ?? "up",
@@ -159,11 +183,7 @@ function defineDisks(
   instance?: Instance,
 ): Instance["disks"] {
   const existing = instance?.disks ?? [];
-  const listed = specs.map((disk) =>
-    typeof disk === "object"
-      ? { name: disk.name, size: mibOf(disk.size) }
-      : { name: null, size: mibOf(disk) },
-  );
+  const listed = specs.map(parseDisk);
   const matches = matchDevices<Omit<Disk, "uuid">, Disk>(listed, existing, {
     path: [...path, "disks"],
     noun: "disk",

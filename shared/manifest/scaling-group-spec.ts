@@ -24,6 +24,8 @@ import {
   describeProfile,
   maskedTemplate,
   profileSpecOf,
+  requireFieldsFitImage,
+  requireSharableFields,
   TEMPLATE_FIELDS,
   type GroupTemplate,
   type TypedSpec,
@@ -133,12 +135,14 @@ export function defineScalingGroup(
     const typed = validated([...path, "policies", name], policy, policyType, validatePolicy);
     return [name, { ...typed, ...(!enabled && { enabled }) }] as const;
   });
+  requireSharableFields(view, path, spec);
   const typed = validated(
     path,
     profileSpecOf(spec),
     profileType,
     (known, values) => validateProfile(known, values) ?? validateFlavor(known, values),
   );
+  requireFieldsFitImage(view, path, typed);
   const timeout_s = spec.timeout_s ?? SCALING_GROUP_DEFAULTS.timeout_s;
   return {
     ...describeProfile(view, typed),

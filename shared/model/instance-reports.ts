@@ -4,6 +4,7 @@ import { Type, type Static } from "typebox";
 
 export const INSTANCES_PER_HOST_MAX = 512;
 export const EXPORTS_PER_HOST_MAX = 512;
+export const EXPORT_SPEC_CHARS_MAX = 2048;
 /** Maximum number of systems (programs or OS images) that one host offers. */
 export const SYSTEMS_PER_HOST_MAX = 256;
 export const INSTANCE_WHY_CHARS_MAX = 200;
@@ -141,6 +142,10 @@ export const InstanceExport = Type.Object({
   firmware: Type.Optional(Type.Literal("uefi")),
   /** Network uuid of each NIC, or null for a NIC without a network. */
   networks: Type.Array(Type.Union([Text, Type.Null()]), { maxItems: 64 }),
+  /** In JSON, the reported fields of the instance's spec that those above do not imply, such as a NIC's bridge. */
+  spec: Type.Optional(Type.String({ maxLength: EXPORT_SPEC_CHARS_MAX })),
+  /** Set if the export has variables that only a host that allows images accepts. */
+  needsIsolation: Type.Optional(Type.Literal(true)),
 });
 export type InstanceExport = Readonly<Static<typeof InstanceExport>>;
 

@@ -7,6 +7,7 @@ import type { Expectation } from "./command-envelope.ts";
 import { commandsIn } from "./nested-commands.ts";
 import { SUPPORTED_LEVEL } from "./rules-level.ts";
 import { membersToUpgrade } from "#shared/registry/queries/rules-level-blockers.ts";
+import { laterPropertiesOf } from "#shared/registry/records/instance-template.ts";
 import type { RegistryState } from "./state.ts";
 import { levelOfTopic } from "./tables.ts";
 
@@ -25,7 +26,11 @@ export function checkRulesLevel(
   const inner = commandsIn(command).map((one) => checkRulesLevel(state, one, undefined, now));
   const unsupported = inner.find((refusal) => refusal !== null);
   if (unsupported !== undefined) return unsupported;
-  const gated = [...laterFieldsOf(command), ...laterValuesOf(command)];
+  const gated = [
+    ...laterFieldsOf(command),
+    ...laterValuesOf(command),
+    ...(command.type === "profile.create" ? laterPropertiesOf(command.spec) : []),
+  ];
   const needed = [
     { needs: command.type, since: ruleOf(command.type)?.since ?? 1 },
     ...gated.map(([part, since]) => ({ needs: `${command.type} with ${part}`, since })),

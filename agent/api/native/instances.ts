@@ -31,10 +31,10 @@ import { requireInstanceHost } from "./name-lookup.ts";
 import { defineRoutes, READ_CLUSTER, WRITE } from "./route-access.ts";
 import { pickBackup } from "./backup-lookup.ts";
 import type { BackupListing, Found } from "#agent/ports/backup-store.ts";
-import { whyDisksDiffer, whyNoBackups } from "#shared/instances/backup-plans.ts";
-import { specFromBackup } from "#shared/manifest/backed-up-spec.ts";
+import { whyDisksDiffer } from "#shared/instances/backup-plans.ts";
+import { specFromSaved } from "#shared/manifest/saved-specs.ts";
 import { hvparamsInEffect, parametersOf } from "#shared/model/hypervisor-parameters.ts";
-import { INSTANCE_BACKUPS_SINCE, type InstanceBackup } from "#shared/model/instance-backups.ts";
+import { INSTANCE_BACKUPS_SINCE, whyNoBackups, type InstanceBackup } from "#shared/model/instance-backups.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import { hasClusterTag } from "#shared/registry/queries/backup-ids.ts";
 
@@ -66,7 +66,7 @@ export const instanceRoutes = defineRoutes("Instances", (route, deps) => {
     .handle(async (request, reply) => {
       const { name, from, ...given } = request.body;
       const backup = from === undefined ? null : await requireInstanceBackup(deps, from);
-      const spec = backup === null ? given : specFromBackup(queries.registry, savedSpecOf(backup), given);
+      const spec = backup === null ? given : specFromSaved(queries.registry, savedSpecOf(backup), given);
       requireInstanceName(name);
       for (const field of ["host", "replica_host"] as const)
         spec[field] &&= requireInstanceHost(queries, spec[field]).name;

@@ -2,14 +2,11 @@ import { randomUUID } from "node:crypto";
 import { readdir } from "node:fs/promises";
 import { join } from "node:path";
 
-import { Type, type Static } from "typebox";
-
 import type { BackupKind } from "#agent/lib/backup-store/store-interface.ts";
 import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { isLowOnSpace } from "#shared/instances/disk-space-reserve.ts";
 import { InstanceBackup } from "#shared/model/instance-backups.ts";
-import { Environment } from "#shared/model/instance-environment.ts";
 
 // A VM's backup has a compressed qcow2 file per disk, which any QEMU can boot, and a file with the settings that may be
 // secret.
@@ -23,8 +20,6 @@ export const INSTANCE_BACKUPS: BackupKind<InstanceBackup> = {
 export const diskFileOf = (index: number): string => `disk${index}.qcow2`;
 
 export const SETTINGS_FILE = "settings.json";
-export const Settings = Type.Object({ params: Type.Record(Type.String(), Type.String()), env: Environment });
-export type Settings = Static<typeof Settings>;
 
 const STAGING_PREFIX = "backup-staging-";
 const SPACE_CHECK_MS = 200;

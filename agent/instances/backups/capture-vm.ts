@@ -9,8 +9,8 @@ import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { GuestState } from "#shared/model/instance-backups.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { diskFileOf, makeStaging, SETTINGS_FILE, type Settings } from "./backup-files.ts";
-import { specForBackup } from "#shared/manifest/backed-up-spec.ts";
+import { diskFileOf, makeStaging, SETTINGS_FILE } from "./backup-files.ts";
+import { settingsForBackup, specForBackup } from "#shared/manifest/saved-specs.ts";
 
 const QUORUM_TIMEOUT_MS = 5000;
 
@@ -27,9 +27,9 @@ export async function captureVm(
   into: string,
   options: SnapshotOptions,
 ) {
-  const { disks, params, env = {} } = instance;
+  const { disks } = instance;
   const guest = await captureDisks(deps, instance, into, options);
-  await new WorkloadPath(into).below(SETTINGS_FILE).write(JSON.stringify({ params, env } satisfies Settings));
+  await new WorkloadPath(into).below(SETTINGS_FILE).write(JSON.stringify(settingsForBackup(instance)));
   return {
     files: [...disks.map((_, index) => diskFileOf(index)), SETTINGS_FILE],
     guest,

@@ -21,9 +21,8 @@ import {
   RESTORE_TASK,
   scheduledBackups,
   SNAPSHOT_TASK,
-  whyNoBackups,
 } from "#shared/instances/backup-plans.ts";
-import { InstanceBackup } from "#shared/model/instance-backups.ts";
+import { InstanceBackup, whyNoBackups } from "#shared/model/instance-backups.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import { hasClusterTag, newBackupId } from "#shared/registry/queries/backup-ids.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";

@@ -8,6 +8,7 @@ import { parseOrBadRequest, PlainUuid, requireInstance } from "#agent/instances/
 import { RAW_FILES, rawFileOf } from "#agent/instances/storage/disks/raw-files.ts";
 import { ARRIVING_SUFFIX, type InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
 import { adoptDirectory } from "#agent/instances/storage/received-disks.ts";
+import { applySavedSettings } from "#agent/instances/transfer/apply-saved-settings.ts";
 import { fetchBackup, fetchManifest } from "#agent/lib/backup-store/download.ts";
 import { decrypt, readKeys } from "#agent/lib/backup-store/encryption.ts";
 import type { BackupSource } from "#agent/lib/backup-store/store-interface.ts";
@@ -15,22 +16,13 @@ import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { AppError } from "#shared/errors/app-error.ts";
 import { whyDisksDiffer } from "#shared/instances/backup-plans.ts";
+import { SavedSettings } from "#shared/manifest/saved-specs.ts";
 import { InstanceBackup } from "#shared/model/instance-backups.ts";
 import { ENCRYPTED_VERSION } from "#shared/model/stored-backups.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { Peer } from "#shared/registry/records/shared-field-schemas.ts";
-import {
-  diskFileOf,
-  INSTANCE_BACKUPS,
-  makeStaging,
-  Settings,
-  SETTINGS_FILE,
-  whileSpaceLasts,
-} from "./backup-files.ts";
-
-const SUBMIT_TIMEOUT_MS = 10_000;
+import { diskFileOf, INSTANCE_BACKUPS, makeStaging, SETTINGS_FILE, whileSpaceLasts } from "./backup-files.ts";
 
 const RestoreParams = Type.Object({
   uuid: PlainUuid,
@@ -73,14 +65,7 @@ export async function restoreDisks(deps: RestoreDeps, sources: Sources, task: Ho
   // The log index makes the name of the retired files unique.
   if (!isNew) await storage.retire({ ...instance, installed: registry.state.index });
   await adoptDirectory(arriving, directory, instance);
-  if (!isNew) return;
-  const [params, env] = [
-    { ...saved.params, ...instance.params },
-    { ...saved.env, ...instance.env },
-  ];
-  const change = { type: "instance.change", uuid, params, env } as const;
-  const { result } = await registry.submit(change, { by: "agent", timeoutMs: SUBMIT_TIMEOUT_MS });
-  if (!result.ok) throw AppError.of(result.refusal);
+  if (isNew) await applySavedSettings(registry, uuid, saved, task);
 }
 
 /** Writes a backup's disks into a directory as raw files, and returns its settings. */
@@ -93,7 +78,7 @@ async function unpack(
   instance: Instance,
   into: string,
   signal: AbortSignal,
-): Promise<Settings> {
+): Promise<SavedSettings> {
   const backup = await fetchManifest(INSTANCE_BACKUPS, source, id, signal);
   const reason = whyDisksDiffer(backup, instance);
   if (reason !== null) throw new Error(reason);
@@ -107,7 +92,7 @@ async function unpack(
     await copyImage(image, { path: rawFileOf(into, disk.uuid), size: disk.size }, signal);
   }
   return Value.Parse(
-    Settings,
+    SavedSettings,
     JSON.parse(await new WorkloadPath(staging.path).below(SETTINGS_FILE).readText()),
   );
 }

@@ -3,7 +3,7 @@ import type { Container } from "#agent/ports/privileged.ts";
 import type { ResolvedNic } from "#shared/instances/nics.ts";
 import type { MigrationRole } from "#shared/instances/migration-outcome.ts";
 import type { DiskForm, InstanceKind } from "#shared/model/instance-reports.ts";
-import type { Instance } from "#shared/registry/records/instance.ts";
+import type { Instance, InstanceOptions } from "#shared/registry/records/instance.ts";
 
 /** Prefix of agent-owned temporary directories of an instance. The guest's user cannot plant files there. */
 export const SCRATCH_PREFIX = "scratch-";
@@ -24,7 +24,10 @@ export interface InstancePaths {
 
 /** An instance's desired configuration, from the registry. */
 export interface DesiredInstance
-  extends Limits, Pick<Instance, "uuid" | "name" | "system" | "nics" | "params" | "installed" | "hvparams"> {
+  extends
+    Limits,
+    InstanceOptions,
+    Pick<Instance, "uuid" | "name" | "system" | "nics" | "params" | "installed"> {
   /** Log index of the registry command that requested this run of the instance; see `Instance`. */
   readonly run: number;
   /** The instance's `nics`, resolved against this host's networks. */

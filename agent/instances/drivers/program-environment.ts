@@ -3,12 +3,22 @@ import { mountPointOf } from "#agent/privileged/container-config.ts";
 import { childEnvironment } from "#agent/host/programs/child-environment.ts";
 import { hasProgram } from "#agent/host/programs/find-program.ts";
 import { expandCommand } from "#shared/instances/command-expansion.ts";
-import type { LaunchSpec } from "./driver-interface.ts";
+import type { DesiredInstance, LaunchSpec } from "./driver-interface.ts";
 import { IMAGE_MOUNT_POINT } from "#agent/ports/privileged.ts";
 
 const MOUNT_POINT = new RegExp(String.raw`(?<![\w./])${IMAGE_MOUNT_POINT}(?![\w.-])`, "g");
 
 type ResolvedProgram = Pick<NonNullable<LaunchSpec["program"]>, "command" | "user">;
+
+/** Returns the command and the user of an instance that is a program. The command is null if the host lacks the image. */
+export function programOf(
+  instance: DesiredInstance,
+  systems: readonly SystemSetting[],
+): Pick<SystemSetting, "command" | "user"> {
+  const { command = null, user = null } =
+    systems.find(({ name, kind }) => name === instance.system && kind === "process") ?? {};
+  return { command, user };
+}
 
 export async function resolveProgram(
   launch: LaunchSpec,
@@ -17,8 +27,7 @@ export async function resolveProgram(
 ): Promise<ResolvedProgram> {
   const { system: desired, program: given, environment, secretFiles } = launch;
   if (given !== undefined) return given;
-  const { command = null, user = null } =
-    systems.find(({ name, kind }) => name === desired && kind === "process") ?? {};
+  const { command, user } = programOf(launch, systems);
   if (command === null) throw new Error(`this host does not offer image ${desired}`);
   const [program] = command;
   if (!(await hasProgram(withImagePath(program, launch))))

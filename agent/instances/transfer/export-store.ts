@@ -12,9 +12,10 @@ import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { SystemUser } from "#agent/host/supervision/run-as-user.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { exportOf, importDifferences, settingsNotImported } from "#shared/instances/export-lookup.ts";
+import { comparedSettings, importDifferences } from "#shared/instances/export-lookup.ts";
+import { exportOf, SavedSettings, settingsForExport } from "#shared/manifest/saved-specs.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
-import { EXPORTS_PER_HOST_MAX, INSTANCE_KINDS, InstanceExport } from "#shared/model/instance-reports.ts";
+import { EXPORTS_PER_HOST_MAX, InstanceExport } from "#shared/model/instance-reports.ts";
 import { Peer } from "#shared/registry/records/shared-field-schemas.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { ARRIVING_SUFFIX } from "#agent/instances/storage/instance-storage.ts";
@@ -25,21 +26,20 @@ import {
   requireInstance,
 } from "#agent/instances/path-component-validation.ts";
 import { adoptDirectory, renameDisks } from "#agent/instances/storage/received-disks.ts";
+import { applySavedSettings } from "./apply-saved-settings.ts";
 import type { DiskTransfers } from "./disk-transfers.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 
 const MANIFEST = "instance.json";
-const SUBMIT_TIMEOUT_MS = 10_000;
 
 const Manifest = Type.Object({
   ...InstanceExport.properties,
   /** UUIDs of the exported disks, which determine their file names. */
   files: Type.Array(PlainUuid),
-  params: Type.Record(Type.String(), Type.String()),
-  hvparams: Type.Optional(Type.Record(Type.String(), Type.String())),
+  ...SavedSettings.properties,
   /** Id of the cluster that wrote the export. Absent before 0.4. */
   cluster: Type.Optional(Type.String()),
-  /** Instance settings that an import does not restore; see `settingsNotImported`. Absent before 0.4. */
+  /** See `comparedSettings`. Absent before 0.4. */
   settings: Type.Optional(Type.Record(Type.String(), Type.String())),
 });
 type Manifest = Static<typeof Manifest>;
@@ -142,7 +142,7 @@ export class Exports {
     }
   }
 
-  /** Runs the import task on the new instance's host, restoring the export's disks and parameters. */
+  /** Runs the import task on the new instance's host, restoring the export's disks and settings. */
   async read({ params, signal, appendLog }: HostTask): Promise<null> {
     const { uuid, export: name, from } = parseOrBadRequest(ImportParams, params);
     const { registry, transfers, directoryOf, hold, ownerOf } = this.#deps;
@@ -154,21 +154,14 @@ export class Exports {
     const { disks, system } = requireInstance(registry, uuid);
     const arrival = { into: unfinished, disks, owner: await ownerOf(system), signal };
     await transfers.download({ kind: "export", of: name }, from, arrival);
-    const { files, params: exportedParams, hvparams, settings } = await readManifest(unfinished);
+    const { files, settings, ...saved } = await readManifest(unfinished);
     const instance = requireInstance(registry, uuid);
     await new WorkloadPath(unfinished).below(MANIFEST).remove();
     await renameDisks(unfinished, instance.disks, files);
     await adoptDirectory(unfinished, directory, instance);
-    const hasVmParams = hvparams !== undefined && INSTANCE_KINDS[instance.kind].isVm;
-    const change = {
-      type: "instance.change",
-      uuid,
-      params: { ...exportedParams, ...instance.params },
-      ...(hasVmParams && { hvparams: { ...hvparams, ...instance.hvparams } }),
-    } as const;
-    const { result } = await registry.submit(change, { by: "agent", timeoutMs: SUBMIT_TIMEOUT_MS });
-    if (!result.ok) throw AppError.of(result.refusal);
-    for (const line of importDifferences(settings, instance)) appendLog(line);
+    await applySavedSettings(registry, uuid, saved, { appendLog });
+    if (saved.env === undefined) appendLog("The export does not record environment variables: check them.");
+    for (const line of importDifferences(settings, requireInstance(registry, uuid))) appendLog(line);
     return null;
   }
 }
@@ -190,7 +183,10 @@ async function readManifest(directory: string): Promise<Manifest> {
 
 function manifestOf(instance: Instance): Manifest {
   const files = instance.disks.map(({ uuid }) => uuid);
-  const { params, hvparams } = instance;
-  const settings = settingsNotImported(instance);
-  return { ...exportOf(instance), files, params, settings, ...(hvparams && { hvparams }) };
+  return {
+    ...exportOf(instance),
+    files,
+    ...settingsForExport(instance),
+    settings: comparedSettings(instance),
+  };
 }

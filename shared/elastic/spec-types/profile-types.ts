@@ -1,3 +1,4 @@
+import { PROFILE_OPTION_FIELDS } from "#shared/elastic/instance-profile.ts";
 import type { Fields } from "#shared/elastic/spec-property-resolver.ts";
 import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import type { SpecType } from "./policy-types.ts";
@@ -112,6 +113,7 @@ const INSTANCE: Fields = {
     description: "Environment variables: strings, or references to secrets and databases.",
     updatable: true,
   },
+  ...PROFILE_OPTION_FIELDS,
 };
 
 /** All profile types, in the order in which the API lists them. */

@@ -12,14 +12,15 @@ import {
   stopInstance,
 } from "#shared/instances/operation-plans.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
+import { pickFields } from "#shared/lib/pick-fields.ts";
 import { invalid, type Draft } from "#shared/manifest/draft.ts";
 import {
   creationOrder,
   defineInstance,
   describeInstance,
   instanceDefaults,
-  maskedInstance,
   type DefinedInstance,
+  type InstanceDescription,
 } from "#shared/manifest/instance-spec.ts";
 import {
   compact,
@@ -32,9 +33,10 @@ import {
   type Section,
 } from "#shared/manifest/section.ts";
 import { requireReferences, shortImageName } from "#shared/manifest/workload-references.ts";
+import { fieldsWith, maskedSpec } from "#shared/model/instance-fields.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import { instanceNamed, instancesByName } from "#shared/registry/queries/instances.ts";
-import type { Instance } from "#shared/registry/records/instance.ts";
+import { OPTION_NAMES, type Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { lockOf } from "#shared/instances/job-steps.ts";
 
@@ -60,8 +62,8 @@ function planInstance(draft: Draft, name: string, spec: InstanceSpec): void {
   const after = describeInstance(view, desired);
   const fields =
     existing === undefined
-      ? diff(null, compact(after, instanceDefaults(view, after)), () => maskedInstance(after))
-      : diff(describeInstance(view, existing), after, maskedInstance);
+      ? diff(null, compact(after, instanceDefaults(view, after)), () => maskedSpec(after))
+      : diff(describeInstance(view, existing), after, maskedSpec);
   if (fields.length === 0) return;
   requireReferences(view, path, desired.env, draft.newDatabases);
   const change = { kind: "instance", name, fields, path };
@@ -75,8 +77,10 @@ function planInstance(draft: Draft, name: string, spec: InstanceSpec): void {
   }
   if (existing.kind !== desired.kind)
     throw invalid([...path, "image"], `must be of the kind ${existing.kind}, like the instance`);
-  requireUnchanged([...path, "disk_template"], existing.diskTemplate, desired.diskTemplate);
-  requireUnchanged([...path, "disk_format"], existing.diskFormat ?? "raw", desired.diskFormat ?? "raw");
+  const from = { ...describeInstance(view, existing), disk_format: existing.diskFormat ?? "raw" };
+  const to = { ...after, disk_format: desired.diskFormat ?? "raw" };
+  for (const field of fieldsWith("change", "immutable"))
+    requireUnchanged([...path, field], from[field], to[field]);
   const locks = [lockOf(existing.uuid)];
   const steps = changeSteps(draft, existing, desired);
   draft.add({ ...change, action: "change", steps, locks, needsForce: needsReinstall(existing, desired) });
@@ -89,29 +93,18 @@ const needsReinstall = (before: Instance, { system }: DefinedInstance): boolean 
 /** Changes an instance, and restarts it if it would not see the change otherwise. */
 function changeSteps({ view }: Draft, before: Instance, desired: DefinedInstance): readonly StepSpec[] {
   const { isVm } = INSTANCE_KINDS[before.kind];
-  const differs = (...names: readonly (keyof DefinedInstance)[]): boolean =>
-    names.some((name) => !isSame(compact({ value: before[name] }), compact({ value: desired[name] })));
+  const [from, to] = [describeInstance(view, before), describeInstance(view, desired)];
+  const differs = (field: keyof InstanceDescription): boolean => !isSame(from[field], to[field]);
   const nics = withAddresses(view.registry, desired.nics);
   if (typeof nics === "string") throw invalid(["instances", desired.name, "nics"], nics);
-  const {
-    system,
-    memory,
-    vcpus,
-    spindles,
-    disks,
-    params,
-    hvparams = {},
-    env = {},
-    autoBalance,
-    wanted: state,
-  } = desired;
+  const { system, memory, vcpus, spindles, disks, params, autoBalance, wanted: state } = desired;
   const reinstalls = needsReinstall(before, desired);
+  const options = pickFields(to, OPTION_NAMES.filter(differs));
   const changes = {
     ...(!reinstalls && { system }),
     ...(differs("nics") && { nics }),
-    ...(differs("hvparams") && { hvparams }),
-    ...(differs("env") && { env }),
-    ...(differs("backupIntervalH") && { backup_interval_h: desired.backupIntervalH ?? 0 }),
+    ...options,
+    ...(differs("backup_interval_h") && { backup_interval_h: desired.backupIntervalH ?? 0 }),
     memory,
     vcpus,
     spindles,
@@ -122,16 +115,16 @@ function changeSteps({ view }: Draft, before: Instance, desired: DefinedInstance
   const mustStop = reinstalls || (!isVm && disks.length < before.disks.length);
   const stops = before.wanted === "up" && (state !== "up" || mustStop);
   const isUp = before.wanted === "up" && !stops;
-  const needsRestart =
-    differs("system", "params", "env", "hvparams") ||
-    (isVm ? differs("memory", "vcpus") : differs("disks", "nics"));
+  const needsRestart = fieldsWith("change", "restarts", isVm ? "restarts-vm" : "restarts-unless-vm").some(
+    differs,
+  );
   const preparation = [
     (stops || (before.wanted === "offline" && state !== "offline")) && stopInstance(view, before),
     changeInstance(view, before, changes),
   ];
   const plans = [
     ...preparation.map((plan) => (plan && reinstalls ? beforeReinstall(plan) : plan)),
-    reinstalls && reinstallInstance(view, before, { system, params }),
+    reinstalls && reinstallInstance(view, { ...before, ...options }, { system, params }),
     stops && state === "up" && { steps: [startAfterFailure(before)] },
     isUp && needsRestart && restartInstance(view, before),
     !isUp && state === "up" && startInstance(view, before),
@@ -157,7 +150,7 @@ export const instancesSection: Section = {
         };
         return [
           instance.name,
-          compact(showsSecrets ? described : maskedInstance(described), instanceDefaults(view, described)),
+          compact(showsSecrets ? described : maskedSpec(described), instanceDefaults(view, described)),
         ];
       }),
     ),

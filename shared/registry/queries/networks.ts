@@ -12,6 +12,9 @@ type InstanceState = Pick<RegistryState, "instances">;
 const ADDRESSES_MIN = 4;
 const ADDRESSES_MAX = 2 ** 16;
 
+/** A locally administered MAC address prefix. It is Ganeti's default, reported to clients as `mac_prefix`. */
+const MAC_PREFIX = "aa:00:00";
+
 export function networksByName({ networks }: State): readonly Network[] {
   return [...networks.values()].toSorted((a, b) => byText(a.name, b.name));
 }
@@ -54,6 +57,19 @@ export function freeAddress(state: InstanceState, network: Network, taken: reado
     if (!used.has(address)) return address;
   }
   return null;
+}
+
+/** Derives an unused MAC address from a NIC's UUID. */
+export function freeMac(uuid: string, taken: ReadonlySet<string>): string {
+  const digits = uuid
+    .toLowerCase()
+    .replaceAll(/[^0-9a-f]/g, "")
+    .padEnd(6, "0");
+  const tries = Array.from({ length: digits.length - 5 }, (_, at) => {
+    const [one, two, three] = [0, 2, 4].map((from) => digits.slice(at + from, at + from + 2));
+    return `${MAC_PREFIX}:${one}:${two}:${three}`;
+  });
+  return tries.find((mac) => !taken.has(mac)) ?? (tries[0] as string);
 }
 
 export function validateNicAddresses(

@@ -1,4 +1,4 @@
-import { Type, type Static } from "typebox";
+import { Type, type Static, type TOptional } from "typebox";
 
 import { DiskFormat, DiskTemplate, InstanceKind } from "#shared/model/instance-reports.ts";
 import {
@@ -12,6 +12,10 @@ import {
 } from "#shared/registry/limits.ts";
 import { Timestamp, Count, Id, Uuid } from "./shared-field-schemas.ts";
 import { longerSince, relaxedSince, valuesSince } from "#shared/registry/reducers/level-gated-values.ts";
+import { newSince } from "#shared/registry/reducers/define-command.ts";
+import { pickFields } from "#shared/lib/pick-fields.ts";
+import { isSet } from "#shared/model/instance-fields.ts";
+import { SECRETS_SINCE } from "./secret.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import { Environment } from "#shared/model/instance-environment.ts";
 import { BackupInterval } from "#shared/model/instance-backups.ts";
@@ -43,7 +47,7 @@ const stringMapOf = (text: Type.TString) =>
     maxProperties: INSTANCE_PARAMS_MAX,
     additionalProperties: false,
   });
-export const InstanceTexts = stringMapOf(Type.String({ maxLength: INSTANCE_PARAM_CHARS_MAX }));
+const InstanceTexts = stringMapOf(Type.String({ maxLength: INSTANCE_PARAM_CHARS_MAX }));
 const LongText = Type.String({ maxLength: INSTANCE_LONG_PARAM_CHARS_MAX });
 
 /** Fields shared by the instance record and its create and update commands. */
@@ -63,7 +67,7 @@ export const INSTANCE_FIELDS = {
   metadata: InstanceTexts,
 };
 
-export const GatedEnvironment = relaxedSince(
+const GatedEnvironment = relaxedSince(
   {
     level: 5,
     what: "a variable with the prefix MUSTER_, INSTANCE_, DISK_ or NIC_",
@@ -71,6 +75,40 @@ export const GatedEnvironment = relaxedSince(
   },
   Environment,
 );
+
+/**
+ * The optional fields that have the same name and form in specs, commands, templates and records, with the rules levels
+ * that introduced them. An empty value means that the option is not set. Each needs a row in `FIELD_TRAITS`.
+ */
+const OPTIONS = {
+  env: { since: SECRETS_SINCE, schema: GatedEnvironment },
+  hvparams: { since: 3, schema: Type.With(InstanceTexts, { description: "Hypervisor parameters of a VM." }) },
+};
+type OptionName = keyof typeof OPTIONS;
+type OptionSchemas = { [N in OptionName]: TOptional<(typeof OPTIONS)[N]["schema"]> };
+
+export const OPTION_NAMES = Object.keys(OPTIONS) as readonly OptionName[];
+export const OPTION_LEVELS: ReadonlyMap<string, number> = new Map(
+  OPTION_NAMES.map((name) => [name, OPTIONS[name].since]),
+);
+export const INSTANCE_OPTIONS = Object.fromEntries(
+  OPTION_NAMES.map((name) => [name, Type.Optional(OPTIONS[name].schema)]),
+) as OptionSchemas;
+/** The options as fields of a command. */
+export const GATED_OPTIONS = Object.fromEntries(
+  OPTION_NAMES.map((name) => [name, newSince(OPTIONS[name].since, Type.Optional(OPTIONS[name].schema))]),
+) as OptionSchemas;
+
+export type InstanceOptions = Pick<Instance, OptionName>;
+
+/** Returns the options that are set. */
+export function optionsOf(values: InstanceOptions): InstanceOptions {
+  return pickFields(
+    values,
+    OPTION_NAMES.filter((name) => isSet(values[name])),
+  );
+}
+
 export const GatedInstanceKind = valuesSince({ vm: 3, container: 3 }, Type.Enum([...InstanceKind.enum]));
 export const GatedDiskTemplate = valuesSince({ drbd: 3, plain: 3 }, Type.Enum([...DiskTemplate.enum]));
 
@@ -110,13 +148,11 @@ export const Instance = Type.Object({
   diskTemplate: DiskTemplate,
   /** Format of all the instance's disks; immutable. Absent means raw. */
   diskFormat: Type.Optional(DiskFormat),
-  /** VM hypervisor parameters, if any were set; see hypervisor-parameters.ts. */
-  hvparams: Type.Optional(InstanceTexts),
+  ...INSTANCE_OPTIONS,
   /** The CPU model that was chosen for a new VM. The hypervisor parameter `cpu_type` overrides it. */
   cpuModel: Type.Optional(CpuModel),
   /** Hours between a VM's scheduled backups. Absent if it has none. */
   backupIntervalH: Type.Optional(BackupInterval),
-  env: Type.Optional(Environment),
   /** Whether the instance is restarted elsewhere when its host fails. */
   autoBalance: Type.Boolean(),
   /** The instance's tags, sorted and unique. */

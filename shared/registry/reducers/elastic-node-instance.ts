@@ -7,7 +7,14 @@ import { type Touched } from "./result-types.ts";
 import type { EntryContext } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { SECRETS_SINCE } from "#shared/registry/records/secret.ts";
-import type { NodeTemplate } from "#shared/registry/records/instance-template.ts";
+import { pickFields } from "#shared/lib/pick-fields.ts";
+import { freeAddress, freeMac } from "#shared/registry/queries/networks.ts";
+import type { InstanceNic } from "#shared/registry/records/instance.ts";
+import {
+  levelOfSetting,
+  TEMPLATE_SETTING_NAMES,
+  type NodeTemplate,
+} from "#shared/registry/records/instance-template.ts";
 import { putFailed, putNode, type NodePlacement } from "./elastic-state-updates.ts";
 
 /** Creates a node's instance on the chosen host, or records the failure on the node. Returns the changed records. */
@@ -18,7 +25,11 @@ export function createNodeInstance(
   entry: EntryContext,
 ): readonly Touched[] {
   if (place.host === null) return putFailed(state, node, place.failure);
-  const { kind, system, memory, vcpus, params, env, disk_template } = template;
+  const { kind, system, memory, vcpus, params, env, disks, disk_template } = template;
+  const inEffect = TEMPLATE_SETTING_NAMES.filter((name) => state.level >= levelOfSetting(name));
+  const { disk_names: names = [], nics: requested = [], ...settings } = pickFields(template, inEffect);
+  const nics = newNics(state, node, requested);
+  if (typeof nics === "string") return putFailed(state, node, nics);
   const outcome = instanceRules["instance.create"].reduce(
     state,
     {
@@ -30,17 +41,18 @@ export function createNodeInstance(
       vcpus,
       params,
       ...(env !== undefined && state.level >= SECRETS_SINCE && { env }),
-      spindles: template.disks.length,
-      disks: template.disks.map((size, i) => ({
+      spindles: disks.length,
+      disks: disks.map((size, i) => ({
         uuid: deterministicId("disk", node.instance, i),
-        name: null,
+        name: names[i] ?? null,
         size,
       })),
-      nics: [],
+      nics,
       metadata: { elastic_node: node.id },
       disk_template,
       auto_balance: true,
       tags: [],
+      ...settings,
       wanted: "up",
       ...place,
     },
@@ -49,6 +61,30 @@ export function createNodeInstance(
   return outcome.ok
     ? [...outcome.touched, putNode(state, node)]
     : putFailed(state, node, storedReasonOf(outcome.refusal));
+}
+
+/** Gives a template's NICs unused addresses, or returns why it cannot. */
+function newNics(
+  state: RegistryState,
+  { instance }: ElasticNode,
+  requested: NonNullable<NodeTemplate["nics"]>,
+): InstanceNic[] | string {
+  const nics: InstanceNic[] = [];
+  for (const [
+    i,
+    { name = null, mode = null, link = null, vlan = null, network = null },
+  ] of requested.entries()) {
+    const known = network === null ? null : state.networks.get(network);
+    if (known === undefined) return `the network ${network} does not exist`;
+    const taken = nics.flatMap((one) => (one.network === network ? (one.ip ?? []) : []));
+    const ip = known && freeAddress(state, known, taken);
+    if (known !== null && ip === null) return `subnet ${known.subnet} has no free IP address`;
+    const uuid = deterministicId("nic", instance, i);
+    const others = [...nics, ...state.instances.values().flatMap((one) => one.nics)];
+    const mac = freeMac(uuid, new Set(others.map((one) => one.mac)));
+    nics.push({ uuid, name, mac, ip, mode, link, vlan, network });
+  }
+  return nics;
 }
 
 /** Describes a refused `instance.create`. The node's record stores the text, so it must be equal in all versions. */

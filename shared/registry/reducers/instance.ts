@@ -26,8 +26,8 @@ import {
   CPU_MODELS_SINCE,
   CpuModel,
   INSTANCE_FIELDS,
-  InstanceTexts,
-  GatedEnvironment,
+  GATED_OPTIONS,
+  OPTION_NAMES,
   GatedInstanceKind,
   GatedDiskTemplate,
   type Instance,
@@ -36,17 +36,20 @@ import {
 import { done, refuse, recordSet, recordDeleted, type Refused, type Done } from "./result-types.ts";
 import { newSince, ruleSince, type EntryContext } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { SECRETS_SINCE } from "#shared/registry/records/secret.ts";
+import { pickFields } from "#shared/lib/pick-fields.ts";
 import { BackupInterval, INSTANCE_BACKUPS_SINCE } from "#shared/model/instance-backups.ts";
 
 const Name = Type.String({ pattern: `^[\\w-][\\w.-]{0,${INSTANCE_NAME_CHARS_MAX - 1}}$` });
 const GraceS = Type.Integer({ minimum: 0, maximum: INSTANCE_GRACE_S_MAX });
 const GRACE_S_DEFAULT = 120;
 const { system, memory, vcpus, spindles, disks, nics, params, metadata } = INSTANCE_FIELDS;
-const hvparams = () => newSince(3, Type.Optional(InstanceTexts));
-const env = () => newSince(SECRETS_SINCE, Type.Optional(GatedEnvironment));
 /** 0 turns scheduled backups off. */
 const backupInterval = () => newSince(INSTANCE_BACKUPS_SINCE, Type.Optional(BackupInterval));
+/** The fields that commands copy into the record unchanged. */
+const COPIED_FIELDS = [
+  ...(Object.keys(INSTANCE_FIELDS) as (keyof typeof INSTANCE_FIELDS)[]),
+  ...OPTION_NAMES,
+];
 const InstanceTerm = { uuid: Uuid, term: Count };
 
 /** Creates an instance. If `host` is null, the leader chooses one later. */
@@ -56,10 +59,9 @@ const create = ruleSince(
     uuid: Uuid,
     name: Name,
     kind: GatedInstanceKind,
-    hvparams: hvparams(),
     cpu_model: newSince(CPU_MODELS_SINCE, Type.Optional(CpuModel)),
     backup_interval_h: backupInterval(),
-    env: env(),
+    ...GATED_OPTIONS,
     ...INSTANCE_FIELDS,
     disk_template: GatedDiskTemplate,
     disk_format: newSince(3, Type.Optional(Type.Literal(DiskFormat.const))),
@@ -76,7 +78,7 @@ const create = ruleSince(
     const { uuid, name, kind, host, wanted: desired, auto_balance, memory_room } = command;
     const format = command.disk_format && { diskFormat: command.disk_format };
     const spec = withRoundedDiskSizes({
-      ...fieldsOf(command),
+      ...pickFields(command, COPIED_FIELDS),
       diskTemplate: command.disk_template,
       ...format,
     });
@@ -140,8 +142,7 @@ const change = ruleSince(
     nics: Type.Optional(nics),
     params: Type.Optional(params),
     metadata: Type.Optional(metadata),
-    hvparams: hvparams(),
-    env: env(),
+    ...GATED_OPTIONS,
     backup_interval_h: backupInterval(),
     auto_balance: Type.Optional(Type.Boolean()),
   },
@@ -152,7 +153,11 @@ const change = ruleSince(
     const autoBalance = auto_balance ?? existing.autoBalance;
     const { backupIntervalH: before, ...unscheduled } = existing;
     const backupIntervalH = command.backup_interval_h ?? before;
-    const changed = { ...fieldsOf(command), autoBalance, ...(backupIntervalH && { backupIntervalH }) };
+    const changed = {
+      ...pickFields(command, COPIED_FIELDS),
+      autoBalance,
+      ...(backupIntervalH && { backupIntervalH }),
+    };
     const next: Instance = withRoundedDiskSizes({ ...unscheduled, ...changed });
     const error =
       validateInstance(state, next) ?? (command.nics === undefined ? null : checkAddresses(state, next));
@@ -347,16 +352,6 @@ export const instanceRules = {
   "instance.place": place,
   "instance.arrived": arrived,
 };
-
-type Fields = {
-  -readonly [F in keyof typeof INSTANCE_FIELDS | "hvparams" | "env"]-?: NonNullable<Instance[F]>;
-};
-
-function fieldsOf<C extends Partial<Fields>>(command: C): Pick<C, keyof C & keyof Fields> {
-  const names = [...Object.keys(INSTANCE_FIELDS), "hvparams", "env"] as (keyof Fields)[];
-  const given = names.filter((name) => command[name] !== undefined);
-  return Object.fromEntries(given.map((name) => [name, command[name]])) as Pick<C, keyof C & keyof Fields>;
-}
 
 /** Cancels any live migration: the instance stops on its current host, and transferred state is discarded. */
 export function withoutMigration({ migration: _ended, cameBy: _over, ...instance }: Instance): Instance {

@@ -1,7 +1,7 @@
 import type { TaskHandler } from "#agent/ports/jobs.ts";
 import type { HostReport } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { exportOf } from "#shared/instances/export-lookup.ts";
+import { exportOf } from "#shared/manifest/saved-specs.ts";
 import {
   REMOTE_IMPORT_LOG_PREFIX,
   PREPARE_TRANSFER_TASK,

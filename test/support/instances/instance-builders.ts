@@ -37,7 +37,10 @@ export function forAllKinds(driver: Driver): Drivers {
 }
 
 /** Builds a registry with `count` members, at a rules level that supports instances. */
-export function withHosts(count: number, { level = 2 }: { readonly level?: 2 | 3 | 4 } = {}): RegistryLog {
+export function withHosts(
+  count: number,
+  { level = 2 }: { readonly level?: 2 | 3 | 4 | 5 } = {},
+): RegistryLog {
   const log = new RegistryLog();
   const software = { software_version: versionOfLevel(level) };
   log.must(makeCluster(makeMember(1, software)));

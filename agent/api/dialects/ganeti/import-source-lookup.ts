@@ -1,6 +1,8 @@
 import type { Queries } from "#agent/api/ports.ts";
 import { findExport } from "#shared/instances/export-lookup.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
+import { parseDisk } from "#shared/manifest/instance-spec.ts";
+import { specOfExport } from "#shared/manifest/saved-specs.ts";
 import type { InstanceExport } from "#shared/model/instance-reports.ts";
 import type { JobOp } from "#shared/registry/records/job.ts";
 
@@ -63,10 +65,11 @@ export function resolveImportSource(queries: Queries, params: OpcodeParams): OrF
 }
 
 function withExportDefaults(found: InstanceExport, params: OpcodeParams): OpcodeParams {
-  const { memory, vcpus, spindles, networks, firmware } = found;
+  const { memory, vcpus, spindles, firmware } = found;
+  const { nics: exportedNics = [], auto_balance } = specOfExport(found);
   const nics = params["nics"] as readonly unknown[];
   // The exported instance's addresses may have been reassigned, so draw new ones from the pool.
-  const defaultNics = networks.map((network) => (network === null ? {} : { network, ip: "pool" }));
+  const defaultNics = exportedNics.map((nic) => (nic.network === undefined ? nic : { ...nic, ip: "pool" }));
   const overrides = params["beparams"] as OpcodeParams | undefined;
   const sizes = overrides?.["memory"] === undefined ? { minmem: memory.min, maxmem: memory.max } : {};
   const template = params["disk_template"] ?? found.diskTemplate;
@@ -80,16 +83,17 @@ function withExportDefaults(found: InstanceExport, params: OpcodeParams): Opcode
     mode: "create",
     // The other parameters arrive with the disks, but the image is installed before that.
     ...(firmware && { osparams: { firmware, ...(params["osparams"] as OpcodeParams | undefined) } }),
-    beparams: { ...sizes, vcpus, spindle_use: spindles, ...overrides },
+    beparams: { ...sizes, vcpus, spindle_use: spindles, auto_balance, ...overrides },
     nics: nics.length === 0 ? defaultNics : nics,
   };
 }
 
 function disksOf(
-  { disks }: InstanceExport,
+  found: InstanceExport,
   given: readonly OpcodeParams[],
 ): OrFailure<{ readonly disks: readonly OpcodeParams[] }> {
-  if (given.length === 0) return { disks: disks.map((size) => ({ size })) };
+  if (given.length === 0) return { disks: (specOfExport(found).disks ?? []).map(parseDisk) };
+  const { disks } = found;
   const fits =
     given.length >= disks.length && disks.every((size, i) => parseDiskSize(given[i] ?? {}) >= size);
   if (fits) return { disks: given };

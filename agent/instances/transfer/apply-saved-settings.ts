@@ -1,0 +1,22 @@
+import { requireInstance } from "#agent/instances/path-component-validation.ts";
+import type { HostTask } from "#agent/ports/jobs.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { restoreSettings, type SavedSettings } from "#shared/manifest/saved-specs.ts";
+
+const SUBMIT_TIMEOUT_MS = 10_000;
+
+/** Gives a new instance the settings that have arrived with the disks of an export or a backup. */
+export async function applySavedSettings(
+  registry: Pick<Registry, "state" | "submit">,
+  uuid: string,
+  saved: SavedSettings,
+  { appendLog }: Pick<HostTask, "appendLog">,
+): Promise<void> {
+  const { commands, log } = restoreSettings(registry.state, requireInstance(registry, uuid), saved);
+  for (const command of commands) {
+    const { result } = await registry.submit(command, { by: "agent", timeoutMs: SUBMIT_TIMEOUT_MS });
+    if (!result.ok) throw AppError.of(result.refusal);
+  }
+  for (const line of log) appendLog(line);
+}

@@ -1,0 +1,115 @@
+import { withoutSecrets } from "#shared/lib/mask-secrets.ts";
+import { whyNoBackups } from "./instance-backups.ts";
+import { maskedEnvironment } from "./instance-environment.ts";
+import { INSTANCE_KINDS, type InstanceKind } from "./instance-reports.ts";
+
+// How manifests, scaling groups, exports and backups treat each field of an instance's spec. The fields' schemas are in
+// shared/contract/manifest-fields.ts, which does not compile unless it has exactly these fields.
+
+/** What decides whether an instance can have a field. */
+interface Subject {
+  readonly kind: InstanceKind;
+  readonly disks: readonly unknown[];
+  readonly hasRegistryImage: boolean;
+}
+
+export interface FieldTraits {
+  /**
+   * What a change does to an existing instance. `restarts-vm` and `restarts-unless-vm` restart only those kinds; the
+   * others see the change while they run. `ignored`: the field only places a new instance.
+   */
+  readonly change: "live" | "restarts" | "restarts-vm" | "restarts-unless-vm" | "immutable" | "ignored";
+  /** Masks the field if it may hold secrets. A backup keeps such a field out of its unencrypted manifest. */
+  readonly secret: ((value: never) => unknown) | false;
+  /**
+   * Where an export keeps the field. `report`: hosts gossip it, because it is needed to create the instance, so it must
+   * be small and not secret. `files`: it arrives with the disks. A backup keeps the same fields.
+   */
+  readonly exported: "report" | "files" | false;
+  /** True if a scaling group may have the field, or else why not. */
+  readonly inGroup: true | string;
+  /** Returns why an instance cannot have the value, or null if it can. */
+  readonly rule?: (subject: Subject, value: never) => string | null;
+}
+
+const CHOOSES_HOSTS = "muster spreads a scaling group's instances over hosts; `group` limits them";
+
+export const FIELD_TRAITS = {
+  image: { change: "restarts", secret: false, exported: "report", inGroup: true },
+  memory: { change: "restarts-vm", secret: false, exported: "report", inGroup: true },
+  min_memory: { change: "restarts-vm", secret: false, exported: "report", inGroup: true },
+  vcpus: { change: "restarts-vm", secret: false, exported: "report", inGroup: true },
+  spindles: { change: "live", secret: false, exported: "report", inGroup: true },
+  disks: { change: "restarts-unless-vm", secret: false, exported: "report", inGroup: true },
+  disk_template: { change: "immutable", secret: false, exported: "report", inGroup: true },
+  disk_format: { change: "immutable", secret: false, exported: "report", inGroup: true },
+  nics: { change: "restarts-unless-vm", secret: false, exported: "report", inGroup: true },
+  env: { change: "restarts", secret: maskedEnvironment, exported: "files", inGroup: true },
+  params: { change: "restarts", secret: withoutSecrets, exported: "files", inGroup: true },
+  hvparams: {
+    change: "restarts",
+    secret: false,
+    exported: "files",
+    inGroup: true,
+    rule: ({ kind }) => (INSTANCE_KINDS[kind].isVm ? null : "only a VM has hypervisor parameters"),
+  },
+  backup_interval_h: { change: "live", secret: false, exported: "files", inGroup: true, rule: whyNoBackups },
+  tags: { change: "live", secret: false, exported: "files", inGroup: true },
+  auto_balance: { change: "live", secret: false, exported: "report", inGroup: true },
+  state: {
+    change: "live",
+    secret: false,
+    exported: false,
+    inGroup: "a scaling group keeps its instances running; `size: 0` removes them",
+  },
+  host: { change: "ignored", secret: false, exported: false, inGroup: CHOOSES_HOSTS },
+  group: { change: "ignored", secret: false, exported: false, inGroup: true },
+  replica_host: { change: "ignored", secret: false, exported: false, inGroup: CHOOSES_HOSTS },
+} as const satisfies Readonly<Record<string, FieldTraits>>;
+
+export type InstanceField = keyof typeof FIELD_TRAITS;
+
+/** The fields whose trait `T` has one of the values `V`. */
+export type FieldWith<T extends keyof FieldTraits, V> = {
+  [F in InstanceField]: (typeof FIELD_TRAITS)[F] extends Readonly<Record<T, V>> ? F : never;
+}[InstanceField];
+export type SecretField = Exclude<InstanceField, FieldWith<"secret", false>>;
+
+type Fields = Readonly<Partial<Record<InstanceField, unknown>>>;
+
+const ROWS = Object.entries(FIELD_TRAITS) as readonly (readonly [InstanceField, FieldTraits])[];
+
+export function fieldsWith<T extends keyof FieldTraits, const V extends FieldTraits[T]>(
+  trait: T,
+  ...values: readonly V[]
+): readonly FieldWith<T, V>[] {
+  const rows = ROWS.filter(([, traits]) => values.some((value) => value === traits[trait]));
+  return rows.map(([field]) => field as FieldWith<T, V>);
+}
+
+export const SECRET_FIELDS = ROWS.flatMap(([field, { secret }]) => (secret ? [field as SecretField] : []));
+
+/** Whether a value is other than absent, empty, zero or false. */
+export function isSet(value: unknown): boolean {
+  return typeof value === "object" && value !== null ? Object.keys(value).length > 0 : Boolean(value);
+}
+
+export function maskedSpec<T extends Fields>(spec: T): T {
+  const masked = ROWS.flatMap(([field, { secret }]) =>
+    secret && isSet(spec[field]) ? [[field, secret(spec[field] as never)] as const] : [],
+  );
+  return { ...spec, ...Object.fromEntries(masked) };
+}
+
+/** Returns the fields of a spec that an instance cannot have, each with the reason. */
+export function invalidFields(
+  { images }: { readonly images: ReadonlyMap<string, unknown> },
+  { kind, system, disks }: Pick<Subject, "kind" | "disks"> & { readonly system: string },
+  spec: Fields,
+): readonly { readonly field: InstanceField; readonly rule: string }[] {
+  const subject = { kind, disks, hasRegistryImage: images.has(system) };
+  return ROWS.flatMap(([field, traits]) => {
+    const rule = isSet(spec[field]) ? (traits.rule?.(subject, spec[field] as never) ?? null) : null;
+    return rule === null ? [] : [{ field, rule }];
+  });
+}

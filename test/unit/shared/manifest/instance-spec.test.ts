@@ -1,0 +1,377 @@
+import * as fc from "fast-check";
+import { Value } from "typebox/value";
+import { describe, expect, test } from "vitest";
+
+import { resolveImportSource } from "#agent/api/dialects/ganeti/import-source-lookup.ts";
+import { parseInstanceSpec } from "#agent/api/dialects/ganeti/instance-spec-parser.ts";
+import type { Queries } from "#agent/api/ports.ts";
+import { checkDocument } from "#shared/contract/check-document.ts";
+import { InstanceSpec } from "#shared/contract/manifest-fields.ts";
+import { Manifest } from "#shared/contract/manifest.ts";
+import { templateOf } from "#shared/elastic/profile-instance-template.ts";
+import type { ClusterView } from "#shared/instances/cluster-view.ts";
+import { importInstance, placeNewInstances, type NewInstance } from "#shared/instances/operation-plans.ts";
+import { Prng } from "#shared/lib/prng.ts";
+import { invalid, type Draft } from "#shared/manifest/draft.ts";
+import { describeProfile, profileSpecOf, type GroupTemplate } from "#shared/manifest/group-template.ts";
+import { creationOrder, defineInstance, describeInstance } from "#shared/manifest/instance-spec.ts";
+import { exportManifest, planManifest } from "#shared/manifest/manifest.ts";
+import {
+  exportOf,
+  restoreSettings,
+  SavedSettings,
+  settingsForBackup,
+  settingsForExport,
+  specForBackup,
+  specFromSaved,
+  specOfExport,
+} from "#shared/manifest/saved-specs.ts";
+import type { FieldWith, InstanceField } from "#shared/model/instance-fields.ts";
+import { InstanceExport, type HostInstances } from "#shared/model/instance-reports.ts";
+import { ruleOf, type Command } from "#shared/registry/command-catalog.ts";
+import { instanceNamed } from "#shared/registry/queries/instances.ts";
+import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import { createNodeInstance } from "#shared/registry/reducers/elastic-node-instance.ts";
+import { checkRulesLevel } from "#shared/registry/rules-level-requirements.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { clusterViewOf, makeHostView, withHosts } from "#test/support/instances/instance-builders.ts";
+
+const SECRET = "hunter2";
+const RUNS = { numRuns: 60 };
+const ENTRY = { index: 1000, at: 0, by: "admin" };
+const FILE = { checksum: "a".repeat(64) };
+const BASE = {
+  cluster: {
+    instance_policy: {
+      "disk-templates": ["diskless", "file", "sharedfile", "plain"],
+      minmax: [
+        {
+          min: {
+            "memory-size": 1,
+            "disk-size": 1,
+            "disk-count": 0,
+            "cpu-count": 1,
+            "nic-count": 0,
+            "spindle-use": 0,
+          },
+          max: {
+            "memory-size": 4096,
+            "disk-size": 4096,
+            "disk-count": 4,
+            "cpu-count": 4,
+            "nic-count": 4,
+            "spindle-use": 4,
+          },
+        },
+      ],
+    },
+  },
+  networks: { lan: { subnet: "10.1.0.0/24" }, tiny: { subnet: "10.2.0.0/30" } },
+  images: { app: { command: ["/bin/app"] }, os: { kind: "vm", file: FILE } },
+};
+const HOST: Partial<HostInstances> = {
+  registryImages: [{ kind: "process" }, { kind: "vm" }],
+  shared: "shared",
+  volumes: 100_000,
+};
+
+const newUuid = (): string => crypto.randomUUID();
+const openLogins = () => null;
+const throughJson = (value: unknown): unknown => JSON.parse(JSON.stringify(value));
+
+function plan(clusterView: ClusterView, document: unknown): Draft {
+  const checked = checkDocument(Manifest, document);
+  if ("problems" in checked) throw invalid(checked.problems[0]?.path ?? [], checked.problems[0]?.rule ?? "");
+  const options = {
+    by: "admin",
+    prunes: false,
+    newUuid,
+    openLogins,
+    parseSetting: () => expect.unreachable(),
+    reports: new Map(),
+  };
+  const steps = planManifest({ clusterView, at: 0, random: new Prng(0) }, checked.value, options);
+  for (let step = steps.next(); ; step = steps.next()) if (step.done) return step.value;
+}
+
+/** Builds a cluster with the images `app` and `os` in its registry, and `web` in its hosts' settings. */
+function clusterWith(manifest: object = {}, level: 4 | 5 = 5): ClusterView {
+  const empty = clusterViewOf(withHosts(2, { level }), [makeHostView(HOST), makeHostView(HOST)]);
+  return plan(empty, { ...BASE, ...manifest }).view;
+}
+
+function run({ registry }: ClusterView, command: Command): void {
+  const rule = ruleOf(command.type) ?? expect.unreachable();
+  expect([...Value.Errors(rule.body, command)]).toEqual([]);
+  expect(rule.reduce(registry, command, ENTRY)).toMatchObject({ ok: true });
+}
+
+const named = (view: ClusterView, name: string): Instance =>
+  instanceNamed(view.registry, name) ?? expect.unreachable();
+
+function wishOf(view: ClusterView, spec: InstanceSpec): NewInstance {
+  const context = { view, path: [], newUuid };
+  return creationOrder(context, defineInstance(context, "copy", spec), spec).wish;
+}
+
+/** Creates an instance, and applies the settings that its host would read from a file. */
+function restore(view: ClusterView, wish: NewInstance, settings: SavedSettings): Instance {
+  const [placed] = placeNewInstances(view, [wish], {});
+  run(view, placed?.host ? placed.create : expect.unreachable(JSON.stringify(placed)));
+  const saved = Value.Parse(SavedSettings, throughJson(settings));
+  for (const command of restoreSettings(view.registry, named(view, "copy"), saved).commands)
+    run(view, command);
+  return named(view, "copy");
+}
+
+/** An instance's spec without the addresses, which each instance has for itself. */
+function specOf(view: ClusterView, instance: Instance) {
+  const { nics, ...spec } = describeInstance(view, instance);
+  return { ...spec, nics: nics.map(({ mac: _mac, ip, ...nic }) => ({ ...nic, hasIp: ip !== undefined })) };
+}
+
+function withExports(view: ClusterView, exports: InstanceExport[], second = HOST): ClusterView {
+  const [first, other] = [makeHostView({ ...second, exports }), makeHostView(HOST)];
+  return { ...view, membership: { view: (peer) => (peer === "peer-1" ? first : other) } };
+}
+
+const some = <T extends object>(model: { [K in keyof T]: fc.Arbitrary<T[K]> }) =>
+  fc.record(model, { requiredKeys: [], noNullPrototype: true });
+const oneOf = fc.constantFrom;
+
+function specsOf(isVm: boolean): fc.Arbitrary<InstanceSpec> {
+  const onlyIf = <T>(applies: boolean, values: fc.Arbitrary<T>) =>
+    applies ? values : fc.constant(undefined);
+  const disks = fc.subarray(["1G", 100, { name: "data", size: "2Gi" }], { minLength: Number(isVm) });
+  const model = {
+    memory: oneOf("256M", 300, "1Gi"),
+    min_memory: oneOf("64M", 128),
+    vcpus: oneOf(1, 2),
+    spindles: oneOf(0, 1, 3),
+    disk_template: isVm ? oneOf("file", "sharedfile", "plain") : oneOf("file", "sharedfile"),
+    disk_format: isVm ? oneOf("raw", "qcow2") : oneOf("raw"),
+    nics: fc.array(
+      some({ network: oneOf("lan"), link: oneOf("br7"), mode: oneOf("routed"), vlan: oneOf("7") }),
+      { maxLength: 2 },
+    ),
+    env: some({ OSP_MODE: fc.string(), DISK_CACHE_DIR: oneOf("/tmp"), DB_PASSWORD: oneOf(SECRET) }),
+    params: some({ firmware: oneOf("uefi"), note: fc.string(), token: oneOf(SECRET) }),
+    hvparams: onlyIf(isVm, some({ cpu_type: oneOf("host") })),
+    backup_interval_h: onlyIf(isVm, oneOf(0, 6)),
+    tags: fc.shuffledSubarray(["a", "b", "c"]),
+    auto_balance: fc.boolean(),
+  } satisfies Record<Exclude<InstanceField, "image" | "disks" | FieldWith<"exported", false>>, unknown>;
+  return fc
+    .tuple(disks, some(model))
+    .map(([list, rest]) => throughJson({ image: isVm ? "os" : "app", disks: list, ...rest }) as InstanceSpec)
+    .filter(({ disk_template, disk_format }) => disk_template !== "plain" || disk_format !== "qcow2");
+}
+const specs = fc.oneof(specsOf(false), specsOf(true));
+
+function forRandomInstances(
+  from: typeof specs,
+  check: (view: ClusterView, original: Instance) => void,
+): void {
+  const property = fc.property(from, (spec) => {
+    const view = clusterWith({ instances: { original: spec } });
+    check(view, named(view, "original"));
+  });
+  fc.assert(property, RUNS);
+}
+
+describe("a random spec survives", () => {
+  test("an export and an import, and the export's report holds no secret", () =>
+    forRandomInstances(specs, (view, original) => {
+      const report = Value.Parse(InstanceExport, throughJson(exportOf(original)));
+      expect(JSON.stringify(report)).not.toContain(SECRET);
+      const wish = wishOf(view, specFromSaved(view.registry, specOfExport(report), {}));
+      expect(specOf(view, restore(view, wish, settingsForExport(original)))).toEqual(specOf(view, original));
+    }));
+
+  test("an export and an import through Ganeti's API", () =>
+    forRandomInstances(specs, (view, original) => {
+      const queries = withExports(view, [exportOf(original)]) as Queries;
+      const request = { mode: "import", instance_name: "copy", src_path: "original", disks: [], nics: [] };
+      const source = resolveImportSource(queries, request);
+      const parsed = "fails" in source ? source : parseInstanceSpec(queries, source.params);
+      const wish = "fails" in parsed ? expect.unreachable(JSON.stringify(parsed)) : parsed.wish;
+      expect(specOf(view, restore(view, wish, settingsForExport(original)))).toEqual(specOf(view, original));
+    }));
+
+  test("a backup and a restore, and the backup's manifest holds no secret", () =>
+    forRandomInstances(specsOf(true), (view, original) => {
+      const saved = Value.Parse(InstanceSpec, throughJson(specForBackup(view.registry, original)));
+      expect(JSON.stringify(saved)).not.toContain(SECRET);
+      const wish = wishOf(view, specFromSaved(view.registry, saved, {}));
+      expect(specOf(view, restore(view, wish, settingsForBackup(original)))).toEqual(specOf(view, original));
+    }));
+
+  test("a manifest's export and apply, masked on the same cluster and whole on another", () =>
+    forRandomInstances(specs, (view, original) => {
+      const exported = (showsSecrets: boolean) =>
+        throughJson(
+          exportManifest(view, { showsSecrets, openLogins, namesOrigin: false }).manifest,
+        ) as Manifest;
+      expect(JSON.stringify(exported(false))).not.toContain(SECRET);
+      expect(plan(view, exported(false)).changes).toEqual([]);
+      const other = clusterWith({ instances: exported(true).instances });
+      expect(describeInstance(other, named(other, "original"))).toEqual(describeInstance(view, original));
+    }));
+
+  test("a scaling group's profile, whose instances equal one created directly", () => {
+    const property = fc.property(specs, (given) => {
+      const spec = { nics: [], spindles: given.disks?.length ?? 0, ...given };
+      const view = clusterWith({ instances: { original: spec } });
+      const described = describeProfile(view, profileSpecOf(spec));
+      expect(describeProfile(view, profileSpecOf(described))).toEqual(described);
+      expect(specOf(view, nodeInstance(view, described) ?? expect.unreachable())).toEqual(
+        specOf(view, named(view, "original")),
+      );
+    });
+    fc.assert(property, RUNS);
+  });
+});
+
+/** Creates an instance from a group's template, which a cluster at `planned` has resolved. */
+function nodeInstance(view: ClusterView, group: GroupTemplate, planned = view): Instance | undefined {
+  const template = templateOf(planned, { type: "muster.instance-1.0", spec: { ...profileSpecOf(group) } });
+  if (typeof template === "string") throw new Error(template);
+  const node = {
+    id: newUuid(),
+    name: "node",
+    instance: newUuid(),
+    cluster: null,
+    action: "a",
+  } as ElasticNode;
+  const place = { host: "peer-1", memory_room: 8192 };
+  createNodeInstance(view.registry as RegistryState, node, { template, place }, ENTRY);
+  return view.registry.instances.get(node.instance);
+}
+
+describe("an import", () => {
+  test("prefers the request's values, and names the settings that the new instance cannot have", () => {
+    const view = clusterWith({ instances: { copy: { image: "app", env: { A: "new" }, tags: ["new"] } } });
+    const saved = { env: { A: "old", B: "old" }, tags: ["old"], hvparams: { cpu_type: "host" } };
+    expect(restoreSettings(view.registry, named(view, "copy"), saved)).toEqual({
+      commands: [{ type: "instance.change", uuid: named(view, "copy").uuid, env: { A: "new", B: "old" } }],
+      log: ["hvparams is not restored: only a VM has hypervisor parameters"],
+    });
+  });
+
+  test("goes to a host that accepts the variables which arrive with the disks", () => {
+    const view = clusterWith({
+      instances: { original: { image: "web", env: { A: "b" }, host: "tnt2.public.i" } },
+    });
+    const report = exportOf(named(view, "original"));
+    const wish = wishOf(view, specOfExport(report));
+    const hostFor = (found: InstanceExport) =>
+      importInstance(withExports(view, [found], {}), wish, { peer: "peer-1", name: "original" }).host?.peer;
+    const { needsIsolation: _flag, ...plain } = report;
+    expect([hostFor(plain), hostFor(report)]).toEqual(["peer-1", "peer-2"]);
+  });
+});
+
+test.each([
+  ["app", { env: { A: "b" } }, true],
+  ["app", { disks: ["2G"] }, true],
+  ["app", { memory: "1G", vcpus: 2, spindles: 2, tags: ["a"], auto_balance: false }, false],
+  ["os", { min_memory: "64M" }, true],
+  ["os", { hvparams: { cpu_type: "host" } }, true],
+  ["os", { disks: ["2G"], nics: [{}, {}], backup_interval_h: 1 }, false],
+])("an instance of %s with the change %j restarts: %s", (image, change, restarts) => {
+  const spec = { image, disks: ["1G"] };
+  const { view } = plan(clusterWith({ instances: { one: spec } }), {
+    instances: { one: { ...spec, ...change } },
+  });
+  expect(named(view, "one").restarted > 0).toBe(restarts);
+});
+
+describe("a scaling group", () => {
+  test("without the newer fields, or with their defaults, has the profile of 0.4.0", () => {
+    const view = clusterWith();
+    const basic = { image: "app", disks: ["1G"], env: { A: "b" } };
+    const defaults = {
+      min_memory: 128,
+      spindles: 1,
+      disk_template: "file",
+      disk_format: "raw",
+      nics: [],
+      tags: [],
+      auto_balance: true,
+    } satisfies GroupTemplate;
+    for (const group of [basic, { ...basic, ...defaults }])
+      expect(profileSpecOf(describeProfile(view, profileSpecOf(group))).properties).toStrictEqual({
+        system: "app+1",
+        memory: 128,
+        vcpus: 1,
+        disks: [1024],
+        env: { A: "b" },
+      });
+  });
+
+  test("gives each instance its own addresses, until the network is full", () => {
+    const view = clusterWith();
+    const group = { image: "app", nics: [{ network: "tiny" }] };
+    const nics = [1, 2, 3].map(() => nodeInstance(view, group)?.nics[0]);
+    expect(nics.map((nic) => nic?.ip)).toEqual(["10.2.0.1", "10.2.0.2", undefined]);
+    expect(nics[0]?.mac).not.toBe(nics[1]?.mac);
+    expect([...view.registry.elasticNodes.values()].at(-1)?.reason).toBe(
+      "subnet 10.2.0.0/30 has no free IP address",
+    );
+  });
+
+  test("places its instances in its host group", () => {
+    const { registry } = clusterWith({
+      groups: { edge: {} },
+      hosts: { "tnt2.public.i": { group: "edge" } },
+      scaling_groups: { web: { image: "app", size: 2, group: "edge" } },
+    });
+    expect([...registry.instances.values()].map(({ host }) => host)).toEqual(["peer-2", "peer-2"]);
+  });
+
+  test.each([
+    [{ host: "a" }, "web/host: must be omitted, because muster spreads"],
+    [{ state: "down" }, "web/state: must be omitted, because a scaling group keeps its instances running"],
+    [{ nics: [{ network: "lan", ip: "10.1.0.9" }] }, "web/nics/0/ip: must be omitted, because each instance"],
+    [{ nics: [{ mac: "aa:00:00:00:00:01" }] }, "web/nics/0/mac: must be omitted"],
+    [{ nics: [{ network: "wan" }] }, "web/nics: the network wan does not exist"],
+    [{ image: "os", disks: ["1G"], disk_template: "drbd" }, "web/disk_template: a scaling group replaces"],
+    [{ disks: ["1G"], disk_template: "plain" }, "web/disk_template: plain is for virtual machines"],
+    [{ min_memory: "1G" }, "web/min_memory: must not be above memory"],
+    [{ backup_interval_h: 1 }, "web/backup_interval_h: only VMs have backups"],
+    [{ image: "os", hvparams: { cpu_typ: "host" } }, "web/hvparams: Unknown parameter"],
+    [{ group: "edge" }, "web/group: the group edge does not exist"],
+  ])("refuses %j, and says why", (fields, message) => {
+    expect(() => clusterWith({ scaling_groups: { web: { image: "app", ...fields } } })).toThrow(message);
+  });
+});
+
+describe("below rules level 5", () => {
+  test.each([
+    { instances: { one: { image: "app", env: { INSTANCE_ID: "1" } } } },
+    { images: { cache: { command: ["redis-server", ""] } } },
+    { scaling_groups: { web: { image: "app", env: { INSTANCE_ID: "1" } } } },
+    { scaling_groups: { web: { image: "app", tags: ["a"] } } },
+  ])("%j needs an upgrade", (manifest) => {
+    expect(() => clusterWith(manifest, 4)).toThrow(expect.objectContaining({ kind: "upgrade_required" }));
+    expect(() => clusterWith(manifest, 5)).not.toThrow();
+  });
+
+  test("a profile with a newer field is not submitted, and a template's newer fields have no effect", () => {
+    const [view, group] = [clusterWith({}, 4), { image: "app", tags: ["a"], nics: [{}] }];
+    const spec = { ...profileSpecOf(group) };
+    const creation = {
+      type: "profile.create",
+      id: "p",
+      name: "p",
+      kind: "muster.instance-1.0",
+      spec,
+      metadata: {},
+      by: "admin",
+    } as const;
+    expect(checkRulesLevel(view.registry, creation, undefined, 0)?.kind).toBe("upgrade_required");
+    expect(() => nodeInstance(view, group)).toThrow("until all hosts have been upgraded");
+    expect(nodeInstance(view, group, clusterWith())).toMatchObject({ tags: [], nics: [] });
+  });
+});
