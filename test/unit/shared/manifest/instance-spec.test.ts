@@ -12,6 +12,7 @@ import { templateOf } from "#shared/elastic/profile-instance-template.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { importInstance, placeNewInstances, type NewInstance } from "#shared/instances/operation-plans.ts";
 import { Prng } from "#shared/lib/prng.ts";
+import type { EpochMs } from "#shared/lib/time.ts";
 import { invalid, type Draft } from "#shared/manifest/draft.ts";
 import { describeProfile, profileSpecOf, type GroupTemplate } from "#shared/manifest/group-template.ts";
 import { creationOrder, defineInstance, describeInstance } from "#shared/manifest/instance-spec.ts";
@@ -34,12 +35,12 @@ import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { createNodeInstance } from "#shared/registry/reducers/elastic-node-instance.ts";
 import { checkRulesLevel } from "#shared/registry/rules-level-requirements.ts";
-import type { RegistryState } from "#shared/registry/state.ts";
 import { clusterViewOf, makeHostView, withHosts } from "#test/support/instances/instance-builders.ts";
 
 const SECRET = "hunter2";
 const RUNS = { numRuns: 60 };
-const ENTRY = { index: 1000, at: 0, by: "admin" };
+const NOW = 0 as EpochMs;
+const ENTRY = { index: 1000, at: NOW, by: "admin" };
 const FILE = { checksum: "a".repeat(64) };
 const BASE = {
   cluster: {
@@ -77,7 +78,7 @@ const HOST: Partial<HostInstances> = {
 };
 
 const newUuid = (): string => crypto.randomUUID();
-const openLogins = () => null;
+const openLogins = () => expect.unreachable();
 const throughJson = (value: unknown): unknown => JSON.parse(JSON.stringify(value));
 
 function plan(clusterView: ClusterView, document: unknown): Draft {
@@ -91,7 +92,7 @@ function plan(clusterView: ClusterView, document: unknown): Draft {
     parseSetting: () => expect.unreachable(),
     reports: new Map(),
   };
-  const steps = planManifest({ clusterView, at: 0, random: new Prng(0) }, checked.value, options);
+  const steps = planManifest({ clusterView, at: NOW, random: new Prng(0) }, checked.value, options);
   for (let step = steps.next(); ; step = steps.next()) if (step.done) return step.value;
 }
 
@@ -245,7 +246,7 @@ function nodeInstance(view: ClusterView, group: GroupTemplate, planned = view): 
     action: "a",
   } as ElasticNode;
   const place = { host: "peer-1", memory_room: 8192 };
-  createNodeInstance(view.registry as RegistryState, node, { template, place }, ENTRY);
+  createNodeInstance(view.registry, node, { template, place }, ENTRY);
   return view.registry.instances.get(node.instance);
 }
 
@@ -370,7 +371,7 @@ describe("below rules level 5", () => {
       metadata: {},
       by: "admin",
     } as const;
-    expect(checkRulesLevel(view.registry, creation, undefined, 0)?.kind).toBe("upgrade_required");
+    expect(checkRulesLevel(view.registry, creation, undefined, NOW)?.kind).toBe("upgrade_required");
     expect(() => nodeInstance(view, group)).toThrow("until all hosts have been upgraded");
     expect(nodeInstance(view, group, clusterWith())).toMatchObject({ tags: [], nics: [] });
   });
