@@ -24,9 +24,13 @@ export function provisioningOf(
   host: Pick<HostDrivers, "systems" | "registryImages" | "exposureOf">,
 ): Provisioning {
   return {
-    async provide({ uuid, system, kind, env }, signal) {
+    async provide({ uuid, system, kind, env, command = [] }, signal) {
       const isOwn = host.systems.some((one) => one.name === system && one.kind === kind);
       const isStored = !isOwn && registry.state.images.has(system);
+      if (command.length > 0 && !isStored)
+        throw new Error(
+          `the image ${system} is not from the registry on this host, so its command cannot be replaced`,
+        );
       const needsIsolation = kind !== "fake" && (isStored || hasUnprefixedVariables(env));
       if (needsIsolation && host.registryImages === undefined) {
         const what = isStored ? "images from the registry" : "variables without the prefix OSP_";

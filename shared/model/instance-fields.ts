@@ -1,4 +1,4 @@
-import { withoutSecrets } from "#shared/lib/mask-secrets.ts";
+import { maskedText, withoutSecrets } from "#shared/lib/mask-secrets.ts";
 import { whyNoBackups } from "./instance-backups.ts";
 import { maskedEnvironment } from "./instance-environment.ts";
 import { INSTANCE_KINDS, type InstanceKind } from "./instance-reports.ts";
@@ -34,8 +34,23 @@ export interface FieldTraits {
 
 const CHOOSES_HOSTS = "muster spreads a scaling group's instances over hosts; `group` limits them";
 
+/** An image in a host's settings may run as a configured user, so only that host chooses its command. */
+function whyNoCommand({ kind, hasRegistryImage }: Subject, [program]: readonly string[]): string | null {
+  if (INSTANCE_KINDS[kind].isVm) return "a VM has no command";
+  if (!hasRegistryImage)
+    return "only an image in the registry takes another command, not one in a host's settings; see `muster images add`";
+  return program === "" ? "must begin with a program" : null;
+}
+
 export const FIELD_TRAITS = {
   image: { change: "restarts", secret: false, exported: "report", inGroup: true },
+  command: {
+    change: "restarts",
+    secret: (command: readonly string[]) => command.map(maskedText),
+    exported: "files",
+    inGroup: true,
+    rule: whyNoCommand,
+  },
   memory: { change: "restarts-vm", secret: false, exported: "report", inGroup: true },
   min_memory: { change: "restarts-vm", secret: false, exported: "report", inGroup: true },
   vcpus: { change: "restarts-vm", secret: false, exported: "report", inGroup: true },

@@ -17,7 +17,8 @@ export function programOf(
 ): Pick<SystemSetting, "command" | "user"> {
   const { command = null, user = null } =
     systems.find(({ name, kind }) => name === instance.system && kind === "process") ?? {};
-  return { command, user };
+  const [program, ...args] = instance.command ?? [];
+  return { command: command === null || program === undefined ? command : [program, ...args], user };
 }
 
 export async function resolveProgram(

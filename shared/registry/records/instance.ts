@@ -81,6 +81,13 @@ const GatedEnvironment = relaxedSince(
  * that introduced them. An empty value means that the option is not set. Each needs a row in `FIELD_TRAITS`.
  */
 const OPTIONS = {
+  command: {
+    since: 5,
+    schema: Type.Array(Type.String({ maxLength: 4096, pattern: "^[^\\u0000]*$" }), {
+      maxItems: 64,
+      description: "Replaces the command of a program or container whose image is in the registry.",
+    }),
+  },
   env: { since: SECRETS_SINCE, schema: GatedEnvironment },
   hvparams: { since: 3, schema: Type.With(InstanceTexts, { description: "Hypervisor parameters of a VM." }) },
 };

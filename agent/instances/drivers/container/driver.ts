@@ -109,7 +109,7 @@ export class ContainerDriver implements Driver {
     // As with `docker run`, a command replaces the image's CMD and keeps its ENTRYPOINT.
     const [program, ...args] = [
       ...(process?.entrypoint ?? []),
-      ...(this.#systemOf(system).command ?? process?.command ?? []),
+      ...(launch.command ?? this.#systemOf(system).command ?? process?.command ?? []),
     ];
     if (program === undefined) throw new Error(`image ${system} needs a command`);
     const disks = disksOf(launch).map(({ path }) => path);

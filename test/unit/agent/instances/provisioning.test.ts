@@ -17,14 +17,14 @@ const environment = new EnvironmentResolver({
   proxyAddress: () => "10.0.0.1",
 });
 
-function provide(system: string, env: Environment, isAllowed: boolean) {
+function provide(system: string, env: Environment, isAllowed: boolean, command: string[] = []) {
   const host = {
     exposureOf: async () => null,
     systems: [{ name: "own", kind: "process" as const }],
     registryImages: isAllowed ? [] : undefined,
   };
   return provisioningOf({ registry, environment }, host).provide(
-    { system, kind: "process", env } as Instance,
+    { system, kind: "process", env, command } as Instance,
     new AbortController().signal,
   );
 }
@@ -35,6 +35,11 @@ test.each([
 ])("code that an API user chose needs root's opt-in and isolation: %s %j", async (system, env) => {
   await expect(provide(system, env, false)).rejects.toThrow("as root, create /etc/muster/allow-images");
   expect(await provide(system, env, true)).toMatchObject({ needsIsolation: true });
+});
+
+test("a host never runs its own image with another command", async () => {
+  await expect(provide("own", {}, true, ["sh"])).rejects.toThrow("its command cannot be replaced");
+  expect(await provide("web+1", {}, true, ["sh"])).toMatchObject({ needsIsolation: true });
 });
 
 test("a host's own image gets secrets under the parameter prefix without an opt-in", async () => {

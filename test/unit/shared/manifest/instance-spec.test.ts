@@ -5,12 +5,20 @@ import { describe, expect, test } from "vitest";
 import { resolveImportSource } from "#agent/api/dialects/ganeti/import-source-lookup.ts";
 import { parseInstanceSpec } from "#agent/api/dialects/ganeti/instance-spec-parser.ts";
 import type { Queries } from "#agent/api/ports.ts";
+import { desiredInstanceOf } from "#agent/instances/desired-instance.ts";
+import { programOf } from "#agent/instances/drivers/program-environment.ts";
 import { checkDocument } from "#shared/contract/check-document.ts";
 import { InstanceSpec } from "#shared/contract/manifest-fields.ts";
 import { Manifest } from "#shared/contract/manifest.ts";
 import { templateOf } from "#shared/elastic/profile-instance-template.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
-import { importInstance, placeNewInstances, type NewInstance } from "#shared/instances/operation-plans.ts";
+import {
+  changeInstance,
+  importInstance,
+  placeNewInstances,
+  reinstallInstance,
+  type NewInstance,
+} from "#shared/instances/operation-plans.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import { invalid, type Draft } from "#shared/manifest/draft.ts";
@@ -90,7 +98,7 @@ function plan(clusterView: ClusterView, document: unknown): Draft {
     newUuid,
     openLogins,
     parseSetting: () => expect.unreachable(),
-    reports: new Map(),
+    reports: { statusOf: () => expect.unreachable(), isInGrace: () => false },
   };
   const steps = planManifest({ clusterView, at: NOW, random: new Prng(0) }, checked.value, options);
   for (let step = steps.next(); ; step = steps.next()) if (step.done) return step.value;
@@ -146,6 +154,7 @@ function specsOf(isVm: boolean): fc.Arbitrary<InstanceSpec> {
     applies ? values : fc.constant(undefined);
   const disks = fc.subarray(["1G", 100, { name: "data", size: "2Gi" }], { minLength: Number(isVm) });
   const model = {
+    command: onlyIf(!isVm, oneOf(["/bin/app", "work", ""], ["/bin/app", `pg://app:${SECRET}@db`])),
     memory: oneOf("256M", 300, "1Gi"),
     min_memory: oneOf("64M", 128),
     vcpus: oneOf(1, 2),
@@ -275,6 +284,7 @@ describe("an import", () => {
 
 test.each([
   ["app", { env: { A: "b" } }, true],
+  ["app", { command: ["/bin/app", "work"] }, true],
   ["app", { disks: ["2G"] }, true],
   ["app", { memory: "1G", vcpus: 2, spindles: 2, tags: ["a"], auto_balance: false }, false],
   ["os", { min_memory: "64M" }, true],
@@ -286,6 +296,35 @@ test.each([
     instances: { one: { ...spec, ...change } },
   });
   expect(named(view, "one").restarted > 0).toBe(restarts);
+});
+
+describe("a command", () => {
+  const worker = { image: "app", command: ["/bin/app", "work"] };
+
+  test("replaces the image's, until a manifest omits it", () => {
+    const systems = [{ name: "app+1", kind: "process", command: ["/bin/app"], user: null }] as const;
+    const commandIn = (view: ClusterView) =>
+      programOf(desiredInstanceOf(view.registry, "peer-1", named(view, "one")), systems).command;
+    const view = clusterWith({ instances: { one: worker } });
+    expect(commandIn(view)).toEqual(worker.command);
+    expect(commandIn(plan(view, { instances: { one: { image: "app" } } }).view)).toEqual(["/bin/app"]);
+  });
+
+  test.each([
+    [{ image: "web" }, "one/command: only an image in the registry takes another command"],
+    [{ image: "os", disks: ["1G"] }, "one/command: a VM has no command"],
+    [{ command: ["", "work"] }, "one/command: must begin with a program"],
+  ])("is refused with %j", (fields, message) => {
+    for (const section of ["instances", "scaling_groups"])
+      expect(() => clusterWith({ [section]: { one: { ...worker, ...fields } } })).toThrow(message);
+  });
+
+  test("keeps an instance from getting an image from a host's settings, unless it is removed too", () => {
+    const view = clusterWith({ instances: { one: worker } });
+    for (const change of [changeInstance, reinstallInstance])
+      expect(change(view, named(view, "one"), { system: "web" }).steps).toMatchObject([{ do: "fail" }]);
+    expect(named(plan(view, { instances: { one: { image: "web" } } }).view, "one").system).toBe("web");
+  });
 });
 
 describe("a scaling group", () => {
@@ -351,6 +390,8 @@ describe("a scaling group", () => {
 describe("below rules level 5", () => {
   test.each([
     { instances: { one: { image: "app", env: { INSTANCE_ID: "1" } } } },
+    { instances: { one: { image: "app", command: ["work"] } } },
+    { scaling_groups: { web: { image: "app", command: ["work"] } } },
     { images: { cache: { command: ["redis-server", ""] } } },
     { scaling_groups: { web: { image: "app", env: { INSTANCE_ID: "1" } } } },
     { scaling_groups: { web: { image: "app", tags: ["a"] } } },
