@@ -67,7 +67,7 @@ export const WALLS: Walls = {
     ],
     [OWN, ...TYPEBOX],
   ),
-  "shared/manifest": ["#shared/**", ...TYPEBOX],
+  "shared/manifest": ["#shared/**"],
   "shared/errors": [OWN, "#shared/lib/**"],
   "shared/lib": [],
   "shared/lib/lazy-validator.ts": TYPEBOX,

@@ -1,6 +1,3 @@
-import { Type } from "typebox";
-import { Value } from "typebox/value";
-
 import type { DocumentPath } from "#shared/contract/check-document.ts";
 import type { InstanceSpec, NicSpec } from "#shared/contract/manifest-fields.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
@@ -21,7 +18,7 @@ import { DISK_TEMPLATES, INSTANCE_KINDS } from "#shared/model/instance-reports.t
 import { validateDiskOptions, withRoundedDiskSizes } from "#shared/registry/queries/instance-disks.ts";
 import { policyOf } from "#shared/registry/queries/instance-policy.ts";
 import {
-  INSTANCE_OPTIONS,
+  EMPTY_OPTIONS,
   optionsOf,
   type Instance,
   type InstanceOptions,
@@ -65,9 +62,6 @@ export const describeDisk = ({ name, size }: Omit<Disk, "uuid">): DiskSpec =>
   name === null ? formatSize(size) : { size: formatSize(size), name };
 export const parseDisk = (disk: DiskSpec): Omit<Disk, "uuid"> =>
   typeof disk === "object" ? { name: disk.name, size: mibOf(disk.size) } : { name: null, size: mibOf(disk) };
-
-/** The value of each option that is not set. */
-const EMPTY_OPTIONS = Value.Create(Type.Required(Type.Object(INSTANCE_OPTIONS)));
 
 export function describeInstance(
   { registry }: { readonly registry: Pick<RegistryState, "networks"> },

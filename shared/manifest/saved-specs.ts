@@ -1,7 +1,6 @@
-import { Type, type Static } from "typebox";
-import { Value } from "typebox/value";
-
+import { checkDocument } from "#shared/contract/check-document.ts";
 import { InstanceSpec } from "#shared/contract/manifest-fields.ts";
+import type { SavedSettings } from "#shared/contract/saved-settings.ts";
 import { firmwareOf } from "#shared/instances/qemu-config.ts";
 import { isRecord, tryParseJson } from "#shared/lib/json.ts";
 import { pickFields } from "#shared/lib/pick-fields.ts";
@@ -21,10 +20,6 @@ type State = Readonly<RegistryState>;
 
 const REPORTED_FIELDS = fieldsWith("exported", "report");
 const SETTINGS_FIELDS = fieldsWith("exported", "files");
-
-/** Fields from a later version are ignored. */
-export const SavedSettings = Type.Object(pickFields(InstanceSpec.properties, SETTINGS_FIELDS));
-export type SavedSettings = Static<typeof SavedSettings>;
 
 /** Describes an instance for a file or a report. Its NICs name their networks by UUID. */
 function savedSpecOf(instance: Instance): InstanceSpec {
@@ -60,7 +55,7 @@ export function exportOf(instance: Instance): InstanceExport {
 export function specOfExport(found: InstanceExport): InstanceSpec {
   const { system, memory, vcpus, spindles, disks, networks, diskTemplate, diskFormat, firmware } = found;
   const parsed = tryParseJson(found.spec ?? "{}");
-  const reported = isRecord(parsed) ? pickFields(parsed, REPORTED_FIELDS) : {};
+  const reported = checkDocument(InstanceSpec, isRecord(parsed) ? pickFields(parsed, REPORTED_FIELDS) : {});
   return {
     image: system,
     memory: formatSize(memory.max),
@@ -74,7 +69,7 @@ export function specOfExport(found: InstanceExport): InstanceSpec {
     auto_balance: true,
     // The other parameters arrive with the disks, but the image is installed before that.
     ...(firmware && { params: { firmware } }),
-    ...(Value.Check(InstanceSpec, reported) && reported),
+    ...("value" in reported && reported.value),
   };
 }
 

@@ -17,7 +17,7 @@ import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { whyDisksDiffer } from "#shared/instances/backup-plans.ts";
-import { SavedSettings } from "#shared/manifest/saved-specs.ts";
+import { SavedSettings } from "#shared/contract/saved-settings.ts";
 import { InstanceBackup } from "#shared/model/instance-backups.ts";
 import { ENCRYPTED_VERSION } from "#shared/model/stored-backups.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";

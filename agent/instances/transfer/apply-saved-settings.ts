@@ -1,8 +1,9 @@
 import { requireInstance } from "#agent/instances/path-component-validation.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
+import type { SavedSettings } from "#shared/contract/saved-settings.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { restoreSettings, type SavedSettings } from "#shared/manifest/saved-specs.ts";
+import { restoreSettings } from "#shared/manifest/saved-specs.ts";
 
 const SUBMIT_TIMEOUT_MS = 10_000;
 

@@ -11,9 +11,10 @@ import { syncDirectory, writeFileAtomic } from "#agent/lib/files/atomic-write.ts
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { SystemUser } from "#agent/host/supervision/run-as-user.ts";
+import { SavedSettings } from "#shared/contract/saved-settings.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { comparedSettings, importDifferences } from "#shared/instances/export-lookup.ts";
-import { exportOf, SavedSettings, settingsForExport } from "#shared/manifest/saved-specs.ts";
+import { exportOf, settingsForExport } from "#shared/manifest/saved-specs.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
 import { EXPORTS_PER_HOST_MAX, InstanceExport } from "#shared/model/instance-reports.ts";
 import { Peer } from "#shared/registry/records/shared-field-schemas.ts";

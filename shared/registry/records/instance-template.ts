@@ -20,7 +20,7 @@ import {
 import { Tags } from "./shared-field-schemas.ts";
 
 /** The rules level from which a template has more than an image, sizes, parameters and variables. */
-export const FULL_TEMPLATES_SINCE = 5;
+const FULL_TEMPLATES_SINCE = 5;
 
 const Text = Type.String({ minLength: 1, maxLength: INSTANCE_TEXT_CHARS_MAX });
 const { env, ...options } = INSTANCE_OPTIONS;

@@ -1,4 +1,5 @@
 import { Type, type Static, type TOptional } from "typebox";
+import { Value } from "typebox/value";
 
 import { DiskFormat, DiskTemplate, InstanceKind } from "#shared/model/instance-reports.ts";
 import {
@@ -105,6 +106,9 @@ export const INSTANCE_OPTIONS = Object.fromEntries(
 export const GATED_OPTIONS = Object.fromEntries(
   OPTION_NAMES.map((name) => [name, newSince(OPTIONS[name].since, Type.Optional(OPTIONS[name].schema))]),
 ) as OptionSchemas;
+
+/** The value of each option that is not set. */
+export const EMPTY_OPTIONS = Value.Create(Type.Required(Type.Object(INSTANCE_OPTIONS)));
 
 export type InstanceOptions = Pick<Instance, OptionName>;
 

@@ -10,6 +10,7 @@ import { programOf } from "#agent/instances/drivers/program-environment.ts";
 import { checkDocument } from "#shared/contract/check-document.ts";
 import { InstanceSpec } from "#shared/contract/manifest-fields.ts";
 import { Manifest } from "#shared/contract/manifest.ts";
+import { SavedSettings } from "#shared/contract/saved-settings.ts";
 import { templateOf } from "#shared/elastic/profile-instance-template.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import {
@@ -28,7 +29,6 @@ import { exportManifest, planManifest } from "#shared/manifest/manifest.ts";
 import {
   exportOf,
   restoreSettings,
-  SavedSettings,
   settingsForBackup,
   settingsForExport,
   specForBackup,
@@ -119,14 +119,14 @@ function run({ registry }: ClusterView, command: Command): void {
 const named = (view: ClusterView, name: string): Instance =>
   instanceNamed(view.registry, name) ?? expect.unreachable();
 
-function wishOf(view: ClusterView, spec: InstanceSpec): NewInstance {
+function requestOf(view: ClusterView, spec: InstanceSpec): NewInstance {
   const context = { view, path: [], newUuid };
   return creationOrder(context, defineInstance(context, "copy", spec), spec).wish;
 }
 
 /** Creates an instance, and applies the settings that its host would read from a file. */
-function restore(view: ClusterView, wish: NewInstance, settings: SavedSettings): Instance {
-  const [placed] = placeNewInstances(view, [wish], {});
+function restore(view: ClusterView, creation: NewInstance, settings: SavedSettings): Instance {
+  const [placed] = placeNewInstances(view, [creation], {});
   run(view, placed?.host ? placed.create : expect.unreachable(JSON.stringify(placed)));
   const saved = Value.Parse(SavedSettings, throughJson(settings));
   for (const command of restoreSettings(view.registry, named(view, "copy"), saved).commands)
@@ -195,8 +195,10 @@ describe("a random spec survives", () => {
     forRandomInstances(specs, (view, original) => {
       const report = Value.Parse(InstanceExport, throughJson(exportOf(original)));
       expect(JSON.stringify(report)).not.toContain(SECRET);
-      const wish = wishOf(view, specFromSaved(view.registry, specOfExport(report), {}));
-      expect(specOf(view, restore(view, wish, settingsForExport(original)))).toEqual(specOf(view, original));
+      const creation = requestOf(view, specFromSaved(view.registry, specOfExport(report), {}));
+      expect(specOf(view, restore(view, creation, settingsForExport(original)))).toEqual(
+        specOf(view, original),
+      );
     }));
 
   test("an export and an import through Ganeti's API", () =>
@@ -205,16 +207,20 @@ describe("a random spec survives", () => {
       const request = { mode: "import", instance_name: "copy", src_path: "original", disks: [], nics: [] };
       const source = resolveImportSource(queries, request);
       const parsed = "fails" in source ? source : parseInstanceSpec(queries, source.params);
-      const wish = "fails" in parsed ? expect.unreachable(JSON.stringify(parsed)) : parsed.wish;
-      expect(specOf(view, restore(view, wish, settingsForExport(original)))).toEqual(specOf(view, original));
+      const creation = "fails" in parsed ? expect.unreachable(JSON.stringify(parsed)) : parsed.wish;
+      expect(specOf(view, restore(view, creation, settingsForExport(original)))).toEqual(
+        specOf(view, original),
+      );
     }));
 
   test("a backup and a restore, and the backup's manifest holds no secret", () =>
     forRandomInstances(specsOf(true), (view, original) => {
       const saved = Value.Parse(InstanceSpec, throughJson(specForBackup(view.registry, original)));
       expect(JSON.stringify(saved)).not.toContain(SECRET);
-      const wish = wishOf(view, specFromSaved(view.registry, saved, {}));
-      expect(specOf(view, restore(view, wish, settingsForBackup(original)))).toEqual(specOf(view, original));
+      const creation = requestOf(view, specFromSaved(view.registry, saved, {}));
+      expect(specOf(view, restore(view, creation, settingsForBackup(original)))).toEqual(
+        specOf(view, original),
+      );
     }));
 
   test("a manifest's export and apply, masked on the same cluster and whole on another", () =>
@@ -274,9 +280,10 @@ describe("an import", () => {
       instances: { original: { image: "web", env: { A: "b" }, host: "tnt2.public.i" } },
     });
     const report = exportOf(named(view, "original"));
-    const wish = wishOf(view, specOfExport(report));
+    const creation = requestOf(view, specOfExport(report));
     const hostFor = (found: InstanceExport) =>
-      importInstance(withExports(view, [found], {}), wish, { peer: "peer-1", name: "original" }).host?.peer;
+      importInstance(withExports(view, [found], {}), creation, { peer: "peer-1", name: "original" }).host
+        ?.peer;
     const { needsIsolation: _flag, ...plain } = report;
     expect([hostFor(plain), hostFor(report)]).toEqual(["peer-1", "peer-2"]);
   });
