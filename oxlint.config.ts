@@ -187,7 +187,11 @@ export const WALLS: Walls = {
     "#agent/api/http/client-disconnect.ts",
     "#agent/api/http/user-changes.ts",
   ],
-  "agent/api/dialects/ganeti": [...TRANSLATOR, "#agent/api/http/response-cache.ts"],
+  "agent/api/dialects/ganeti": [
+    ...TRANSLATOR,
+    "#agent/api/export-reports.ts",
+    "#agent/api/http/response-cache.ts",
+  ],
   "agent/api/openstack": TRANSLATOR,
   "agent/api/dialects/cinder": [...TRANSLATOR, "#agent/api/openstack/**"],
   "agent/api/dialects/openstack-identity": [...TRANSLATOR, "#agent/api/openstack/**"],

@@ -17,7 +17,6 @@ import {
   wholeNumber,
   type ConnectionOptions,
 } from "./connection-options.ts";
-import { callGaneti } from "./ganeti-client.ts";
 import { fetchInstance, INSTANCE_HELP } from "./instances-client.ts";
 import { runJob, waitForJobSuccess } from "./jobs.ts";
 import { backupIntervalOption } from "./instance-backups.ts";
@@ -116,21 +115,8 @@ export function instanceChangeCommands(instances: Command): void {
         },
       ) => {
         const { from, on, stopped } = options;
-        const body = {
-          __version__: 1,
-          disks: [],
-          nics: [],
-          mode: "import",
-          instance_name: name,
-          src_path: from,
-          pnode: on,
-          start: !stopped,
-        };
-        const target = await targetOf(options);
-        const job = await waitForJobSuccess(
-          target,
-          await callGaneti(target, "POST", "/2/instances", Number, body),
-        );
+        const body = { name, from, host: on, state: stopped ? "down" : "up" } as const;
+        const job = await runJob(await targetOf(options), nativeRequest("POST /instance-imports", { body }));
         print(options, job, () => `imported instance ${escapeControls(name)}`);
       },
     );

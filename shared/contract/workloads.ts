@@ -105,6 +105,17 @@ export const MoveRequest = optionalBody({
 });
 export const DestinationRequest = optionalBody({ to: To });
 export const ExportRequest = Type.Object({ to: Name }, closed);
+export const ImportRequest = Type.Object(
+  {
+    name: Text,
+    from: Type.Optional(
+      Type.String({ maxLength: 1024, description: "The exported instance's name. Default: `name`." }),
+    ),
+    host: Type.Optional(To),
+    state: Type.Optional(Type.Enum(["up", "down"], { description: "Default: `up`." })),
+  },
+  closed,
+);
 export const RenameRequest = Type.Object({ name: Text }, closed);
 export const ReinstallRequest = optionalBody({
   image: Type.String({ ...Name, description: "Default: the current image." }),

@@ -8,6 +8,11 @@ export function exportsOn(view: ClusterView, { peer }: Member): readonly Instanc
   return liveReportOf(view, peer)?.instances?.exports ?? [];
 }
 
+/** An import names its export by a name or a path, by default the new instance's name. */
+export function exportNameOf(path: string | undefined, instance: string): string {
+  return path?.split("/").findLast((part) => part !== "") ?? instance;
+}
+
 export function findExport(
   view: ClusterView,
   name: string,

@@ -23,7 +23,6 @@ test("clients call a foreign API for hosts, instances or networks only to keep r
     "agent/cli/elastic-clusters.ts /clustering/v1${below}",
     // Not a call: it selects an error message.
     "agent/cli/ganeti-client.ts /2/instances/",
-    "agent/cli/instance-changes.ts /2/instances",
     "agent/cli/instance-disks.ts /2/modify",
     "agent/cli/instances.ts /2/instances/${found.uuid}",
     "agent/cli/instances.ts /2/instances?bulk=1",

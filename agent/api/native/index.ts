@@ -56,6 +56,7 @@ import { imageRoutes } from "./images.ts";
 import { manifestRoutes } from "./manifest.ts";
 import { instanceRoutes } from "./instances.ts";
 import { instanceOperationRoutes } from "./instance-operations.ts";
+import { instanceImportRoutes } from "./instance-imports.ts";
 import { scalingGroupRoutes } from "./scaling-groups.ts";
 import { instanceBackupRoutes } from "./instance-backups.ts";
 import type { BackupListing } from "#agent/ports/backup-store.ts";
@@ -128,6 +129,7 @@ export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }>
   await app.register(manifestRoutes, options);
   await app.register(instanceRoutes, options);
   await app.register(instanceOperationRoutes, options);
+  await app.register(instanceImportRoutes, options);
   await app.register(instanceBackupRoutes, options);
   await app.register(scalingGroupRoutes, options);
   await app.register(consoleRoutes, options);

@@ -1,6 +1,8 @@
+import type { Command } from "commander";
 import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { hostCommands } from "#agent/cli/hosts.ts";
+import { instanceMaintenanceCommands } from "#agent/cli/instance-restart-grow-export.ts";
 import { instanceCommands } from "#agent/cli/instances.ts";
 import { networkCommands } from "#agent/cli/networks.ts";
 import { tagCommands } from "#agent/cli/tags.ts";
@@ -26,6 +28,7 @@ class Cluster {
     const cluster = stack.use(await GanetiCluster.start());
     const cli = await CliRunner.start(cluster.api, (program) => {
       for (const add of [hostCommands, instanceCommands, networkCommands, tagCommands]) add(program);
+      instanceMaintenanceCommands(program.commands.find((one) => one.name() === "instances") as Command);
     });
     const started = new Cluster(cluster, stack.use(cli));
     await started.muster("instances create web --image dummy+one --disk 1G --on node2");
@@ -72,6 +75,7 @@ afterEach(() => stack.disposeAsync());
 type Call = readonly [method: Method, path: string, body?: unknown];
 const role = (name: string): Call => ["PUT", "/2/nodes/node2.gnt.test/role?auto-promote=1", name];
 const LAN = { network_name: "lan", network: "10.77.0.0/24", gateway: "10.77.0.254" };
+const IMPORT = { __version__: 1, disks: [], nics: [], mode: "import" };
 const LINK = { group_name: "default", network_mode: "bridged", network_link: "br0", network_vlan: "7" };
 
 /** Each step is a command, with the calls that it stands for. */
@@ -91,6 +95,18 @@ const SCENARIOS: Readonly<Record<string, readonly (readonly [command: string, ..
     ["instances stop web", ["POST", "/muster/v1/instances/WEB/stop"]],
     ["instances reinstall web --force", ["POST", "/2/instances/WEB/reinstall?force=true", { start: false }]],
     ["instances rename web shop", ["PUT", "/2/instances/WEB/rename", { new_name: "shop" }]],
+  ],
+  imports: [
+    ["instances export web --to node3", ["POST", "/muster/v1/instances/web/export", { to: "node3" }]],
+    ["instances import web", ["POST", "/2/instances", { ...IMPORT, instance_name: "web", start: true }]],
+    [
+      "instances import copy --from /exports/web --on node1 --stopped",
+      [
+        "POST",
+        "/2/instances",
+        { ...IMPORT, instance_name: "copy", src_path: "/exports/web", pnode: "node1", start: false },
+      ],
+    ],
   ],
   networks: [
     ["networks create lan 10.77.0.0/24 --gateway 10.77.0.254", ["POST", "/2/networks", LAN]],
@@ -126,6 +142,23 @@ test.each(Object.entries(SCENARIOS))(
     }
   },
 );
+
+test("an import creates the same instance as Ganeti's, and needs an export", async () => {
+  await expect(native.muster("instances import copy --from db")).rejects.toThrow(
+    "the export db does not exist",
+  );
+  await native.muster("networks create lan 10.1.0.0/24");
+  await native.muster("networks connect lan --bridge br0");
+  await native.muster("instances create db --image dummy+two --disk 1G,2G --memory 256M --network lan");
+  await native.muster("instances export db --to node3");
+  await native.muster("instances import copy --from db");
+  await native.send("POST", "/2/instances", { ...IMPORT, instance_name: "twin", src_path: "db" });
+  await native.jobs();
+  const { instances } = (await native.send("GET", "/muster/v1/manifest")).json().manifest;
+  const nics = [{ ...instances.twin.nics[0], mac: expect.any(String), ip: "10.1.0.2" }];
+  expect(instances.copy).toEqual({ ...instances.twin, nics });
+  expect(instances.copy).toMatchObject({ image: "dummy+two", memory: "256M", disks: ["1G", "2G"] });
+});
 
 test("a network shows its links, instances and free addresses", async () => {
   await native.muster("networks create lan 10.1.0.0/29 --gateway 10.1.0.1");

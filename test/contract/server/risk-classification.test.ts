@@ -24,7 +24,7 @@ const HARMLESS = [
      POST /users, POST /manifest/diff, POST /elastic-clusters,
      POST /images, PUT /image-files/:checksum, PUT /secrets/:name,
      POST /instances, POST /instances/:instance/start, POST /instances/:instance/grow,
-     POST /instances/:instance/rename, PUT /hosts/:name/role, POST /tags/add, POST /tags/remove,
+     POST /instance-imports, POST /instances/:instance/rename, PUT /hosts/:name/role, POST /tags/add, POST /tags/remove,
      POST /networks, DELETE /networks/:network, PUT /networks/:network/groups/:group, DELETE /networks/:network/groups/:group,
      POST /instances/:instance/console, POST /instances/:instance/exec, POST /consoles/:session, DELETE /consoles/:session`,
   ),

@@ -1,10 +1,9 @@
 import type { Queries } from "#agent/api/ports.ts";
-import { findExport } from "#shared/instances/export-lookup.ts";
+import { exportNameOf, findExport } from "#shared/instances/export-lookup.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { parseDisk } from "#shared/manifest/instance-spec.ts";
 import { specOfExport } from "#shared/manifest/saved-specs.ts";
 import type { InstanceExport } from "#shared/model/instance-reports.ts";
-import type { JobOp } from "#shared/registry/records/job.ts";
 
 import { HYPERVISORS } from "./hypervisors.ts";
 import { parseDiskSize } from "./instance-spec-parser.ts";
@@ -18,38 +17,13 @@ interface Source {
   readonly params: OpcodeParams;
 }
 
-const REPORT_TIMEOUT_MS = 5000;
-
-/** Waits until a host reports the export, since the export job can finish before that report arrives. */
-export async function waitForExportReport(
-  queries: Pick<Queries, "registry" | "membership">,
-  params: OpcodeParams,
-): Promise<void> {
-  if (params["mode"] !== "import") return;
-  const name = nameIn(params).toLowerCase();
-  const isReported = (): boolean => findExport(queries, name) !== null;
-  const isFinishedExport = ({ name: opcode, status, params: of }: JobOp): boolean =>
-    opcode === "OP_BACKUP_EXPORT" &&
-    status === "success" &&
-    `${name}.`.startsWith(`${String(of["instance_name"]).toLowerCase()}.`);
-  if (isReported() || !queries.registry.jobs.values().some(({ ops }) => ops.some(isFinishedExport))) return;
-  const { promise, resolve } = Promise.withResolvers<void>();
-  const timer = setTimeout(resolve, REPORT_TIMEOUT_MS);
-  using _subscription = queries.membership.onChange(() => {
-    if (isReported()) resolve();
-  });
-  await promise;
-  clearTimeout(timer);
-}
-
-function nameIn(params: OpcodeParams): string {
-  const path = params["src_path"] as string | undefined;
-  return path?.split("/").findLast((part) => part !== "") ?? String(params["instance_name"]);
+export function exportNameIn(params: OpcodeParams): string {
+  return exportNameOf(params["src_path"] as string | undefined, String(params["instance_name"]));
 }
 
 /** Finds the export by path or name (default: the new instance's name), on `src_node` or any node. */
 export function resolveImportSource(queries: Queries, params: OpcodeParams): OrFailure<Source> {
-  const name = nameIn(params);
+  const name = exportNameIn(params);
   const nodeName = params["src_node"] as string | undefined;
   const node = nodeName === undefined ? undefined : findNode(queries, nodeName);
   if (nodeName !== undefined && node === undefined) return { fails: unknownNode(nodeName) };

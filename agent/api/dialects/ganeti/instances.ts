@@ -2,6 +2,7 @@ import type { FastifyRequest } from "fastify";
 import { Type } from "typebox";
 
 import { described, each, object, returns, Text, Texts } from "#agent/api/openapi/operation.ts";
+import { waitForExportReport } from "#agent/api/export-reports.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { canSeeSecrets } from "#agent/api/http/caller-context.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -17,7 +18,7 @@ import { consoleOf } from "./ssh-console-info.ts";
 import { badRequest } from "./errors.ts";
 import { READ_PRIVILEGED, READ, READ_INSTANCES, WRITE, OPERATE } from "./route-access.ts";
 import { availableImages } from "#shared/instances/image-offers.ts";
-import { resolveImportSource, waitForExportReport } from "./import-source-lookup.ts";
+import { exportNameIn, resolveImportSource } from "./import-source-lookup.ts";
 import { InstanceJsonCache } from "./instance-json-cache.ts";
 import { toInstanceDetail, toInstanceInfo, InstanceResponse } from "./instance-view.ts";
 import { parseInstanceSpec } from "./instance-spec-parser.ts";
@@ -104,7 +105,7 @@ export const instanceRoutes = defineRoutes("Instances", (route, { queries, jobs,
     .handle(async (request) => {
       const name = "OP_INSTANCE_CREATE";
       const params = parseOpcodeParams(name, requireVersion1Body(request.body), {});
-      await waitForExportReport(queries, params);
+      if (params["mode"] === "import") await waitForExportReport(queries, exportNameIn(params));
       const order = creationOrder(queries, params, queryFlag(request, "dry-run"));
       if ("fails" in order) return submit(jobs, request, { name, params, steps: [order.fails] });
       return submit(jobs, request, { name, params, ...planOnLeader(order) });

@@ -8,9 +8,11 @@ import * as issues from "#shared/contract/issues-and-diagnostics.ts";
 import * as jobs from "#shared/contract/jobs.ts";
 import * as loginTokens from "#shared/contract/login-tokens.ts";
 import * as native from "#shared/contract/native-api.ts";
+import * as networks from "#shared/contract/networks.ts";
 import * as revocation from "#shared/contract/user-revocation.ts";
 import * as services from "#shared/contract/services.ts";
 import { Image, Secret } from "#shared/contract/images-and-secrets.ts";
+import { TagChange, TagList } from "#shared/contract/tags.ts";
 import { User } from "#shared/contract/users.ts";
 import * as workloads from "#shared/contract/workloads.ts";
 
@@ -18,7 +20,7 @@ const { NativeError, CLUSTER_SETTINGS: _fields, ...contract } = native;
 
 export const NATIVE: ApiDescription = {
   title: "muster's native API",
-  about: `muster's own API: hosts, settings, databases, images, secrets, instances, scaling groups, users, services, jobs and backups.
+  about: `muster's own API: hosts, settings, databases, images, secrets, instances, scaling groups, networks, users, services, jobs and backups.
 
 Fields that end in \`_ms\` are in milliseconds, and timestamps count from the Unix epoch. Sizes are in bytes, or in MiB if the field ends in \`_mb\`. Unknown values are null. In a request body, null is treated as omitted unless the field defines a meaning for it.
 
@@ -35,10 +37,13 @@ In an error response, \`error.code\` is a stable name such as \`member_not_found
     ...issues,
     ...jobs,
     ...loginTokens,
+    ...networks,
     ...revocation,
     ...services,
     Image,
     Secret,
+    TagChange,
+    TagList,
     ...workloads,
     User,
   },

@@ -1,0 +1,46 @@
+import { randomUUID } from "node:crypto";
+
+import { waitForExportReport } from "#agent/api/export-reports.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { exportNameOf, findExport } from "#shared/instances/export-lookup.ts";
+import { planOnLeader } from "#shared/instances/leader-placement-steps.ts";
+import { creationOrder, defineInstance } from "#shared/manifest/instance-spec.ts";
+import { specOfExport } from "#shared/manifest/saved-specs.ts";
+
+import { requireInstanceName } from "./instances.ts";
+import { JOB_NOTE } from "./jobs.ts";
+import { requireInstanceHost } from "./name-lookup.ts";
+import { defineRoutes, WRITE } from "./route-access.ts";
+import { submitJob } from "./submit-job.ts";
+
+export const instanceImportRoutes = defineRoutes("Instances", (route, { queries, jobs }) => {
+  route("POST /instance-imports", WRITE)
+    .describe("importInstance", "Create an instance from an export")
+    .about(`The instance gets new MAC and IP addresses. ${JOB_NOTE}`)
+    .handle(async (request, reply) => {
+      const { name, from, host, state = "up" } = request.body;
+      const exportName = exportNameOf(from, requireInstanceName(name));
+      await waitForExportReport(queries, exportName);
+      const source = findExport(queries, exportName);
+      if (source === null) throw new AppError("not_found", { what: `the export ${exportName}` });
+      const { found } = source;
+      const placement = host !== undefined && { host: requireInstanceHost(queries, host).name };
+      const spec = { ...specOfExport(found), ...placement, state };
+      const context = { view: queries, path: [], newUuid: () => randomUUID() };
+      // The disks were made for this kind of instance, whatever the image's name means now.
+      const instance = { ...defineInstance(context, name, spec), kind: found.kind };
+      const shown = {
+        ...(from !== undefined && { src_path: from }),
+        ...(host !== undefined && { pnode: host }),
+      };
+      return submitJob(jobs, request, reply, {
+        name: "OP_INSTANCE_CREATE",
+        params: { disks: [], nics: [], mode: "import", instance_name: name, ...shown, start: state === "up" },
+        ...planOnLeader({
+          ...creationOrder(context, instance, spec),
+          what: "import_instance",
+          from: { peer: source.host.peer, name: found.name },
+        }),
+      });
+    });
+});
