@@ -123,7 +123,8 @@ function linesOf({ losses }: Losses): string {
 
 /** Extracts the message from an error response of any API dialect. */
 function errorMessageOf({ status, json, text }: ApiResponse, { url }: Target): string {
-  if (status === 404 && text.includes(DRY_RUN_PATH)) return `--dry-run needs muster 0.4.0 or newer at ${url}`;
+  if (status === 404 && text.includes(DRY_RUN_PATH))
+    return `the agent at ${url} is too old for a dry run of this command`;
   const { error, message } = (json ?? {}) as {
     error?: { details?: string; message?: string };
     message?: string;
