@@ -11,7 +11,12 @@ import {
   type YAMLMap,
 } from "yaml";
 
-import { checkDocument, type DocumentProblem, type DocumentPath } from "#shared/contract/check-document.ts";
+import {
+  checkDocument,
+  hintFor,
+  type DocumentProblem,
+  type DocumentPath,
+} from "#shared/contract/check-document.ts";
 import { Manifest } from "#shared/contract/manifest.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { HTTP_BODY_BYTES_MAX } from "#shared/lib/limits.ts";
@@ -49,7 +54,10 @@ export async function readManifest(file: string): Promise<ManifestFile> {
   const [document, second] = documents.filter((one) => !isBlank(one));
   if (document === undefined) throw new CliError(`${name} is empty`);
   const [syntax] = [...document.errors, ...document.warnings];
-  if (syntax !== undefined) throw new CliError(`${placeOf(syntax.pos[0])}: ${syntax.message}`);
+  if (syntax !== undefined) {
+    const line = text.split("\n")[lineCounter.linePos(syntax.pos[0]).line - 1];
+    throw new CliError(`${placeOf(syntax.pos[0])}: ${syntax.message}${hintFor(line)}`);
+  }
   if (second !== undefined)
     throw new CliError(`${placeOf(second.range[0])}: a manifest is one document; remove this separator`);
   keepInfiniteNumbersAsText(document);

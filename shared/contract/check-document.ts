@@ -156,7 +156,7 @@ function keyRuleFor({ properties, propertyNames }: Schema, key: string): string 
   return `is not a known field; ${similar ? `did you mean ${similar}?` : `use ${known.join(", ")}`}`;
 }
 
-const hintFor = (value: unknown): string =>
+export const hintFor = (value: unknown): string =>
   typeof value === "string" && value.includes("\u00A0")
     ? "; it has a no-break space, which YAML reads as text"
     : "";

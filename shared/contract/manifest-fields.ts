@@ -142,10 +142,16 @@ export type InstanceSpec = Static<typeof InstanceSpec>;
 /** Fails to compile if a field of the spec has no traits. */
 const TRAITS: Readonly<Record<keyof InstanceSpec, FieldTraits>> = FIELD_TRAITS;
 
-const NOT_IN_GROUPS = Object.fromEntries(
+export const WHY_NOT_IN_GROUPS: ReadonlyMap<string, string> = new Map(
   Object.entries(TRAITS).flatMap(([field, { inGroup }]) =>
-    inGroup === true ? [] : [[field, Type.Never({ description: `omitted, because ${inGroup}` })]],
+    inGroup === true ? [] : [[field, inGroup] as const],
   ),
+);
+const NOT_IN_GROUPS = Object.fromEntries(
+  [...WHY_NOT_IN_GROUPS].map(([field, why]) => [
+    field,
+    Type.Never({ description: `omitted, because ${why}` }),
+  ]),
 ) as Record<FieldWith<"inGroup", string>, TNever>;
 
 /** The fields of a scaling group that describe its instances. */

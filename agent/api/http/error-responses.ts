@@ -9,6 +9,7 @@ import { pathOf } from "./request-log.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import type { ErrorClass } from "#shared/errors/error-categories.ts";
 import type { BadField } from "#shared/errors/kinds.ts";
+import { WHY_NOT_IN_GROUPS } from "#shared/contract/manifest-fields.ts";
 import { SET_NAME } from "#shared/registry/limits.ts";
 
 /** An error response in one API's format. */
@@ -180,6 +181,8 @@ function depthOf({ instancePath }: Violation): number {
 function ruleOf(first: Violation, all: readonly Violation[]): string {
   if (first.keyword === "required") return "is required";
   if (first.keyword === "additionalProperties") return "is not a known field";
+  const reason = first.keyword === "not" && WHY_NOT_IN_GROUPS.get(first.instancePath.slice(1));
+  if (reason) return `must be omitted, because ${reason}`;
   if (first.params["pattern"] === SET_NAME)
     return "must be 1 to 63 letters, digits, dots, dashes or underscores, and start with a letter or digit";
   const allowed = first.params["allowedValues"];

@@ -209,6 +209,11 @@ test.each([
   expect(cluster.state.index).toBe(index);
 });
 
+test("a new scaling group refuses a field of single instances, and says why", async () => {
+  const response = await cluster.send("POST", "elastic-clusters", { name: "web", image: "web", host: "a" });
+  expect(response.json().error.message).toContain("must be omitted, because muster spreads");
+});
+
 test("a user from a manifest cannot log in until a password is set", async () => {
   await cluster.apply(MANIFEST);
   const statusWith = async (password: string) =>
@@ -349,6 +354,7 @@ instances:
     ["users: {}\n---\nusers: {}\n", "cluster.yaml:2:1: a manifest is one document"],
     ["users: &a {b: *a}\n", "its aliases cannot be resolved"],
     ["users:\n  a:\u00A0{}\n", "users: must be a map; it has a no-break space"],
+    ["users:\n  a:\u00A0b\n  c: {}\n", "it has a no-break space"],
     ["---\n---\n", "cluster.yaml is empty"],
     ["# nothing\n", "cluster.yaml is empty"],
   ])("has its errors named by line and column: %j", async (text, message) => {

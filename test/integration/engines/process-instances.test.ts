@@ -249,8 +249,9 @@ test("an instance is stopped for export, and the export is imported as a new ins
   expect(await readdir(join(host.root, "disks"))).toEqual(["i-1"]);
   expect(await order(importInstance(clusterView(), spec, from))).toMatchObject({
     status: "success",
-    log: expect.arrayContaining([expect.objectContaining({ text: "tags: shop in the export, not set now" })]),
+    log: expect.arrayContaining([expect.objectContaining({ text: expect.stringMatching(/^NIC 0 mac: /) })]),
   });
+  expect(clusterView().registry.instances.get(spec.uuid)?.tags).toEqual(["shop"]);
   expect(await readDiskHead(join(host.root, "disks", "i-2", "disk-d-2"))).toBe("precious");
   expect((await stat(join(host.root, "disks", "i-2", "disk-d-2"))).size).toBe(2 * 1024 ** 3);
   const began = () => readFile(join(host.root, "disks", "i-2", "home", "began"), "utf8");
