@@ -34,7 +34,7 @@ export const RISKY_COMMANDS: readonly (readonly string[])[] = [
       "delete-backup",
       "delete",
     ],
-    "scaling-groups": ["update", "rollback", "resize", "recover", "delete"],
+    "scaling-groups": ["update", "rollback", "restart", "resize", "recover", "delete"],
     config: ["set", "unset", "rollback"],
     groups: ["add", "remove"],
     users: ["role", "delete"],

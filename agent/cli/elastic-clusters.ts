@@ -1,6 +1,5 @@
 import type { Command } from "commander";
 
-import type { Policies, PolicyOptions } from "#shared/contract/scaling-group-policies.ts";
 import type { ScalingGroupDetail } from "#shared/contract/scaling-groups.ts";
 import {
   forcedIf,
@@ -27,8 +26,8 @@ import {
 import { NoWaitExit, waitForJobSuccess } from "./jobs.ts";
 import { reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
 import { patchAsManifest } from "./instance-changes.ts";
-import { policiesFromFlags, withPolicyOptions } from "./scaling-group-policies.ts";
 import { keyValueTable, table } from "./format-table.ts";
+import { policiesWith, type Policies } from "#shared/contract/scaling-group-policies.ts";
 
 const GROUP_HELP = "scaling group name or ID";
 const size = wholeNumber(0, 1000);
@@ -36,20 +35,25 @@ const size = wholeNumber(0, 1000);
 /** A request that starts a job on a scaling group. */
 type GroupRequest = NativeRequest<EndpointReturning<{ job: number; id: string; action: string }>>;
 
-interface CreateOptions extends TemplateOptions, PolicyOptions {
+interface CreateOptions extends GroupOptions {
   readonly size: number;
   readonly min?: number;
   readonly max?: number;
 }
 
-interface TemplateOptions {
+interface GroupOptions {
+  readonly port?: number;
+  readonly healthPath?: string;
+  readonly startTimeout?: number;
+  readonly drainTimeout?: number;
+  readonly heal?: true;
   readonly image?: string;
   readonly memory?: string;
   readonly vcpus?: number;
   readonly env?: Readonly<Record<string, string>>;
 }
 
-interface UpdateOptions extends TemplateOptions, PolicyOptions {
+interface UpdateOptions extends GroupOptions {
   readonly unset?: readonly string[];
   readonly force?: true;
 }
@@ -58,10 +62,42 @@ const IMAGE_HELP = "image that the instances run; see `muster images`";
 const FORCE_HELP = "accept that the instances' disks are replaced with empty ones";
 
 function withGroupOptions(command: Command): Command {
-  return withPolicyOptions(command)
+  return command
+    .option(
+      "--port <port>",
+      "serve the group over HTTP on this port of the load balancer hosts",
+      wholeNumber(1, 65_535),
+    )
+    .option("--health-path <path>", "path at which a healthy instance returns 2xx or 3xx, such as /health")
+    .option(
+      "--start-timeout <s>",
+      "seconds in which a new instance must become healthy (default: 60)",
+      wholeNumber(1, 3000),
+    )
+    .option(
+      "--drain-timeout <s>",
+      "seconds that an instance's requests may take before it stops (default: 60)",
+      wholeNumber(0, 86_400),
+    )
+    .option("--heal", "also replace failed instances that have disks, with empty ones")
     .option("--memory <size>", "memory per instance, such as 512M")
     .option("--vcpus <n>", "vCPUs per instance", wholeNumber(1, 4096))
     .option("--env <name=value>", "environment variable; repeatable", readAssignment);
+}
+
+/** Returns the fields of a group that the options set. `--heal` adds to its `policies`. */
+function fieldsOf(options: GroupOptions, policies: Policies) {
+  const { image, memory, vcpus, port, healthPath: health, startTimeout, drainTimeout, heal } = options;
+  const hasTimeouts = (startTimeout ?? drainTimeout) !== undefined;
+  return {
+    image,
+    memory: memory && requireSize(memory),
+    vcpus,
+    port,
+    health,
+    update: hasTimeouts ? { start_timeout_s: startTimeout, drain_timeout_s: drainTimeout } : undefined,
+    policies: heal && policiesWith(policies, { heal }),
+  };
 }
 
 /** Registers `muster scaling-groups` and its subcommands. Other policies are set by a manifest, receivers by the OpenStack CLI. */
@@ -93,7 +129,7 @@ export function elasticCommands(program: Command): void {
     );
 
   withGroupOptions(
-    clientCommand(elastic, "create", "create a scaling group and an instance profile of the same name"),
+    clientCommand(elastic, "create", "create a scaling group, and wait until its instances are healthy"),
   )
     .argument("<name>")
     .requiredOption("--image <name>", IMAGE_HELP)
@@ -101,16 +137,10 @@ export function elasticCommands(program: Command): void {
     .option("--min <n>", "minimum number of instances", size)
     .option("--max <n>", "maximum number of instances", size)
     .action(async (name: string, options: ConnectionOptions & CreateOptions) => {
-      const { image, size: count, memory, vcpus, env, min, max } = options;
+      const { size: count, env, min, max } = options;
       const target = await targetOf(options);
-      const policies = policiesFromFlags({}, options);
-      const hasPolicies = Object.keys(policies).length > 0;
-      const creation = nativeRequest("POST /elastic-clusters", {
-        body: { name, image, size: count, memory: memory && requireSize(memory), vcpus, env, min, max },
-      });
-      const id = await run(hasPolicies ? { ...target, waitsForJobs: true } : target, creation);
-      const change = nativeRequest("PATCH /elastic-clusters/:id", { id, body: { policies } });
-      if (hasPolicies) await patchAsManifest(target, { ...options, yes: true }, change);
+      const body = { name, ...fieldsOf(options, {}), size: count, env, min, max };
+      const id = await run(target, nativeRequest("POST /elastic-clusters", { body }));
       await show(target, id, options);
     });
 
@@ -122,18 +152,15 @@ export function elasticCommands(program: Command): void {
     .addOption(listOption("--unset <names>", "environment variables to remove"))
     .option("--force", FORCE_HELP)
     .action(async (text: string, options: ConnectionOptions & UpdateOptions) => {
-      const { image, memory, vcpus, unset = [] } = options;
+      const { unset = [] } = options;
       const target = await targetOf(options);
       const { id, spec } = await fetchGroup(target, text);
       const kept = Object.entries(spec["env"] ?? {}).filter(([name]) => !unset.includes(name));
       const change = nativeRequest("PATCH /elastic-clusters/:id", {
         id,
         body: {
-          image,
-          memory: memory && requireSize(memory),
-          vcpus,
+          ...fieldsOf(options, spec["policies"] as Policies),
           env: (options.env ?? options.unset) && { ...Object.fromEntries(kept), ...options.env },
-          policies: policiesFromFlags(spec["policies"] as Policies, options),
         },
       });
       await patchAsManifest(target, options, change);
@@ -147,6 +174,12 @@ export function elasticCommands(program: Command): void {
       runAction(nativeRequest("POST /elastic-clusters/:id/rollback", { id: group }), options, {
         promptsInDoubt: true,
       }),
+    );
+
+  clientCommand(elastic, "restart", "restart the instances batch by batch, with the current secrets")
+    .argument("<group>", GROUP_HELP)
+    .action((group: string, options: ConnectionOptions) =>
+      runAction(nativeRequest("POST /elastic-clusters/:id/restart", { id: group }), options),
     );
 
   clientCommand(elastic, "resize", "change the number of instances in a scaling group")
@@ -221,6 +254,7 @@ async function show(target: Target, text: string, options: ConnectionOptions): P
       "instances",
       `${group.running_count} of ${group.size} running; at least ${min}${max === null ? "" : `, at most ${max}`}`,
     ],
+    ...(group.health ? [["health check", group.health]] : []),
     ...(addresses.length === 0 ? [] : [["load balancers", formatNameList(addresses)]]),
   ]);
   const rows = instances.map((one) => [

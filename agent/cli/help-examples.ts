@@ -59,6 +59,7 @@ muster scaling-groups create workers --image worker --size 3 --max 10
 muster scaling-groups show workers
 muster scaling-groups update workers --image worker --port 8080 --health-path /health
 muster scaling-groups rollback workers
+muster scaling-groups restart workers
 muster scaling-groups resize workers 5
 muster scaling-groups recover workers
 muster scaling-groups delete workers --dry-run

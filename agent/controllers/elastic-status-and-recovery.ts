@@ -9,12 +9,16 @@ import { jobCommand } from "#shared/jobs/job-spec.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import { nodesToRecover, type RecoveryCandidate } from "#shared/elastic/auto-recovery.ts";
 import { actionIdOf, nodeSubject, orderJobSpec } from "#shared/elastic/action-job-specs.ts";
-import { evaluateNodes, type NodeObservation, type ProbeBackend } from "#shared/elastic/node-status.ts";
+import { evaluateNodes, type HasRequests, type ProbeBackend } from "#shared/elastic/node-status.ts";
 import { prepareJob } from "#shared/planner/job-planner.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { ELASTIC_CLUSTER_NODES_MAX } from "#shared/registry/limits.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import type { NodeObservation } from "#shared/elastic/node-observations.ts";
+import { groupSteps, isSettled, ReconcilerMemory } from "#shared/elastic/reconciler/group-steps.ts";
+import { isReconciled, isRunningScript } from "#shared/registry/queries/reconciled-groups.ts";
+import { PlacementLock } from "./placement-lock.ts";
 
 /** Minimum interval between checks of scaling group instances while no node operation is in progress. */
 const IDLE_INTERVAL_MS = 1000;
@@ -27,16 +31,21 @@ interface Deps {
   readonly membership: Pick<Membership, "view" | "onChange">;
   readonly clock: Pick<Clock, "now">;
   readonly log: Log;
+  readonly placing?: PlacementLock;
   readonly probe?: ProbeBackend;
+  readonly hasRequests?: HasRequests;
 }
 
 /**
  * Records the status of elastic cluster nodes from their hosts' instance reports, which completes the actions waiting
- * on them. Also unlocks clusters whose action was canceled or timed out, and recovers nodes as health policies require.
+ * on them, and runs the reconciler of native scaling groups. For other clusters, it recovers nodes as health policies
+ * require. It also unlocks clusters whose action was canceled or timed out.
  */
 export class ElasticClusterController implements Controller {
   readonly #deps: Deps;
   readonly #seen = new Map<string, NodeObservation>();
+  readonly #placementLock: PlacementLock;
+  #memory = new ReconcilerMemory();
   #isDue = true;
   /** Whether an elastic cluster node's status can change merely because time passes. */
   #hasPendingTimeout = true;
@@ -47,10 +56,12 @@ export class ElasticClusterController implements Controller {
 
   constructor(deps: Deps) {
     this.#deps = deps;
+    this.#placementLock = deps.placing ?? new PlacementLock();
     // Running instances appear in host reports; deleted ones appear as registry changes.
     deps.membership.onChange(() => this.#handleChange());
     deps.registry.onChange((changes) => {
-      if (changes.some(({ topic }) => topic === "instances")) this.#handleChange();
+      if (changes.some(({ topic }) => topic === "instances" || topic === "elasticClusters"))
+        this.#handleChange();
     });
   }
 
@@ -67,7 +78,8 @@ export class ElasticClusterController implements Controller {
     if (!hasBusyNodes(state) && nowMs - this.#lastCheck.ms < IDLE_INTERVAL_MS) return;
     const topics = ["elasticClusters", "elasticNodes", "instances", "jobs"] as const;
     const at = topics.map((topic) => topicVersions[topic]).join(" ");
-    if (!this.#isDue && !this.#hasPendingTimeout && at === this.#lastCheck.at) return;
+    const isSpreadDue = nowMs >= this.#memory.nextSpreadMs && elasticClusters.values().some(isReconciled);
+    if (!this.#isDue && !this.#hasPendingTimeout && !isSpreadDue && at === this.#lastCheck.at) return;
     this.#isDue = false;
     this.#lastCheck = { at, ms: nowMs };
     const next = this.#nextCommands(state, nowMs);
@@ -76,6 +88,7 @@ export class ElasticClusterController implements Controller {
 
   reset(): void {
     this.#seen.clear();
+    this.#memory = new ReconcilerMemory();
     this.#isDue = true;
     this.#runAgain = null;
   }
@@ -84,21 +97,34 @@ export class ElasticClusterController implements Controller {
     const { membership, clock } = this.#deps;
     const clusterView = { registry: state, membership };
     const live = new Set(liveJobs(state).map(actionIdOf));
-    const all = evaluateNodes(clusterView, this.#seen, { nowMs, live, probe: this.#deps.probe });
-    this.#hasPendingTimeout = all.needsRecheck;
+    const { probe, hasRequests } = this.#deps;
+    const all = evaluateNodes(clusterView, this.#seen, { nowMs, live, probe, hasRequests });
+    const clusters = [...state.elasticClusters.values()];
+    const mayPlace = this.#placementLock.isFree(this);
+    this.#hasPendingTimeout =
+      all.needsRecheck || !mayPlace || clusters.some((one) => isReconciled(one) && !isSettled(one));
     // Elastic cluster nodes that do not fit in one command are picked up by the controller's next run.
-    const finished = all.finished.slice(0, ELASTIC_CLUSTER_NODES_MAX);
-    const found = all.found.slice(0, ELASTIC_CLUSTER_NODES_MAX);
-    const nodeUpdates: Command[] = [
-      ...(finished.length === 0 ? [] : [{ type: "elasticnode.finished" as const, nodes: finished }]),
-      ...(found.length === 0 ? [] : [{ type: "elasticnode.found" as const, nodes: found }]),
-    ];
-    const endedActions = [...state.elasticClusters.values()].flatMap(({ id, action }): Command[] =>
-      action === null || live.has(action) ? [] : [{ type: "elasticcluster.end", id, action }],
+    const statuses = [
+      { type: "elasticnode.finished", nodes: all.finished.slice(0, ELASTIC_CLUSTER_NODES_MAX) },
+      { type: "elasticnode.found", nodes: all.found.slice(0, ELASTIC_CLUSTER_NODES_MAX) },
+      { type: "elasticnode.drained", nodes: all.drained.slice(0, ELASTIC_CLUSTER_NODES_MAX) },
+    ] satisfies Command[];
+    const nodeUpdates = statuses.filter(({ nodes }) => nodes.length > 0);
+    const endedActions = clusters
+      .filter(isRunningScript)
+      .flatMap(({ id, action }): Command[] =>
+        action === null || live.has(action) ? [] : [{ type: "elasticcluster.end", id, action }],
+      );
+    const changing = [...all.finished, ...all.found, ...all.drained];
+    const skipped = new Set(changing.map(({ id }) => state.elasticNodes.get(id)?.cluster ?? null));
+    const round = { nowMs, at: clock.now(), live, conditions: all.conditions.values(), skipped };
+    const steps = mayPlace ? groupSteps(clusterView, this.#memory, round) : [];
+    const hasRecords = nodeUpdates.length + endedActions.length > 0;
+    if (hasRecords) return [...steps, ...nodeUpdates, ...endedActions, { type: "job.advance" }];
+    if (steps.length > 0) return steps;
+    const failed = nodesToRecover(state, clock.now()).filter(
+      ({ node }) => !all.conditions.get(node.id)?.awaitsAgent,
     );
-    if (nodeUpdates.length + endedActions.length > 0)
-      return [...nodeUpdates, ...endedActions, { type: "job.advance" }];
-    const failed = nodesToRecover(state, clock.now()).filter(({ node }) => !all.awaitingAgent.has(node.id));
     return failed.slice(0, RECOVERIES_MAX).map((failedNode) => this.#recoveryCommand(state, failedNode));
   }
 
@@ -127,17 +153,31 @@ export class ElasticClusterController implements Controller {
   async #submit(commands: readonly Command[], runAgain: (inMs: number) => void): Promise<void> {
     const { registry, log } = this.#deps;
     this.#isChanging = true;
+    const places = commands.some((one) => one.type === "scalinggroup.step" && one.template !== undefined);
+    if (places) this.#placementLock.acquire(this);
+    let hasFinishedWork = false;
     try {
-      for (const command of commands) await registry.submit(command, { by: "agent" });
+      for (const command of commands) {
+        const { result } = await registry.submit(command, { by: "agent" });
+        hasFinishedWork ||= result.ok && command.type === "elasticnode.finished";
+      }
     } catch (error) {
       log.warn({ err: error }, "failed to record the status of scaling group instances");
     }
+    if (places) this.#placementLock.release();
     this.#isChanging = false;
     this.#isDue = true;
+    // A node's finished work leads to its group's next step, although no node may be busy any more.
+    if (hasFinishedWork) this.#lastCheck.ms = -Infinity;
     runAgain(0);
   }
 }
 
-function hasBusyNodes({ elasticNodes }: Pick<RegistryState, "elasticNodes">): boolean {
-  return elasticNodes.values().some(({ work }) => work !== null);
+function hasBusyNodes({ elasticNodes, elasticClusters }: Readonly<RegistryState>): boolean {
+  return (
+    elasticClusters
+      .values()
+      .some(({ desiredState, draining = 0 }) => draining > 0 || (desiredState?.waiting.length ?? 0) > 0) ||
+    elasticNodes.values().some(({ work, move }) => work !== null || move !== undefined)
+  );
 }

@@ -49,8 +49,11 @@ import type { DiskTransfers } from "#agent/instances/transfer/disk-transfers.ts"
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { desiredInstanceOf } from "./desired-instance.ts";
 import type { Provisioning } from "./provisioning.ts";
+import { isInReconciledGroup } from "#shared/registry/queries/reconciled-groups.ts";
 
 const QUORUM_TIMEOUT_MS = 2500;
+/** A clean exit after less than this counts as a crash, such as that of a program that only prints its usage. */
+const CLEAN_RUN_MS_MIN = 1000;
 
 export interface StepDeps {
   readonly registry: Pick<Registry, "state" | "submit" | "readBarrier">;
@@ -200,7 +203,9 @@ export class ReconcileSteps {
       await driver.kill(this.#uuid); // Kill any leftover processes of the instance.
       const nowMs = this.#deps.clock.monotonicMs();
       if (this.#retryMs === null) this.lastExit = this.#toExitReport(status);
-      if (status.well) {
+      // A native scaling group keeps its size. Without an exit code, muster has stopped the instance on purpose.
+      const isRestarted = status.code === 0 && isInReconciledGroup(this.#deps.registry.state, this.#uuid);
+      if (status.well && !isRestarted) {
         this.#retryMs ??= nowMs;
         await this.#tryProtectReplica(instance);
         await this.#recordDisks(instance);
@@ -208,12 +213,18 @@ export class ReconcileSteps {
         return this.#settle("ended");
       }
       if (this.#retryMs === null) {
-        this.#crashCount = consecutiveExits(this.#crashCount, nowMs - this.startedMs);
+        const ranMs = nowMs - this.startedMs;
+        const hasWorked = status.well && ranMs >= CLEAN_RUN_MS_MIN;
+        this.#crashCount = hasWorked ? 0 : consecutiveExits(this.#crashCount, ranMs);
         this.#retryMs = nowMs + restartDelayMs(this.#crashCount);
-        this.#deps.log.warn({ reason: status.why }, "instance exited and will be restarted");
+        this.#deps.log[hasWorked ? "info" : "warn"](
+          { reason: status.why },
+          "instance exited and will be restarted",
+        );
       }
       const waitMs = this.#retryMs - nowMs;
       const why = reasonOf(this.lastExit ?? this.#toExitReport(status));
+      if (waitMs > 0 && this.#crashCount === 0) return { ...RECONCILE_AGAIN, waitMs };
       if (waitMs > 0) return { state: "failed", why, hasRun: true, settled: true, waitMs };
     }
     return this.#start(instance, driver, signal);

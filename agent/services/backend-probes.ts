@@ -4,8 +4,6 @@ import { defineRpc } from "#agent/lib/rpc.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { BalancerSettings } from "#shared/elastic/balancer-policy-settings.ts";
-import { balancingOf } from "#shared/elastic/effective-policies.ts";
 import type { ProbeBackend } from "#shared/elastic/node-status.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
@@ -13,9 +11,10 @@ import { Nullable } from "#shared/model/nullable.ts";
 import type { Check } from "./checks/check-interface.ts";
 import { httpCheck } from "./checks/http.ts";
 import { tcpCheck } from "./checks/tcp.ts";
+import { healthCheckOf, type HealthCheck } from "#shared/elastic/health-check.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 const PROBE_EVERY_MS = 250;
-const DEFAULT_TIMEOUT_S = 5;
 const REQUEST_TIMEOUT_MS = 60_000;
 /** A result that was not asked for this long is dropped. */
 const FORGET_MS = 5000;
@@ -39,7 +38,7 @@ interface Deps {
 }
 
 /**
- * Lets the leader run a load balancer's health check on a new instance before the instance gets requests. The
+ * Lets the leader run a health check on a new instance below rules level 5, where hosts may not report health. The
  * instance's own host runs the check, since a firewall may keep the leader out.
  */
 export function backendProbes(deps: Deps): ProbeBackend {
@@ -65,28 +64,38 @@ export function backendProbes(deps: Deps): ProbeBackend {
   };
 }
 
-/** Runs the health check of a node's load balancer against a port of this host. */
-export async function probeLocally(
+async function probeLocally(
   { registry: { state }, transport }: Omit<Deps, "clock">,
   { node, port }: ProbeRequest,
 ) {
-  const balancing = balancingOf(state, state.elasticNodes.get(node)?.cluster ?? null);
+  const known = state.elasticNodes.get(node);
+  const check = known === undefined ? null : healthCheckOf(state, known);
   const host = state.members.get(transport.self)?.addr;
-  if (balancing === null || host === undefined) return { failure: NOT_CHECKED };
-  const signal = AbortSignal.timeout((balancing.monitor?.timeoutS ?? DEFAULT_TIMEOUT_S) * 1000);
-  const failure = await checkOf(
-    balancing,
-    host,
-    port,
-  )({ signal, begin: () => {} }).then(
-    (verdict) => (verdict.state === "pass" ? null : verdict.output),
-    (error: unknown) => (signal.aborted ? "timed out" : errorMessage(error)),
-  );
-  return { failure: failure?.slice(0, FAILURE_CHARS_MAX) ?? null };
+  return {
+    failure: check === null || host === undefined ? NOT_CHECKED : await runHealthCheck(check, { host, port }),
+  };
 }
 
-function checkOf({ monitor }: BalancerSettings, host: string, port: number): Check {
-  if (!monitor?.http) return tcpCheck({ host, port });
+/** Checks a port of this host once. Returns why that fails, or null. Never rejects. */
+export async function runHealthCheck(
+  check: HealthCheck,
+  { host, port }: { readonly host: string; readonly port: number },
+  ...stopped: readonly AbortSignal[]
+): Promise<string | null> {
+  const timeout = AbortSignal.timeout(check.timeoutS * 1000);
+  const failure = await checkOf(
+    check,
+    host,
+    port,
+  )({ signal: AbortSignal.any([timeout, ...stopped]), begin: () => {} }).then(
+    (verdict) => (verdict.state === "pass" ? null : verdict.output),
+    (error: unknown) => (timeout.aborted ? "timed out" : errorMessage(error)),
+  );
+  return failure && escapeControls(failure).slice(0, FAILURE_CHARS_MAX).toWellFormed();
+}
+
+function checkOf(monitor: HealthCheck, host: string, port: number): Check {
+  if (!monitor.http) return tcpCheck({ host, port });
   const { method, path, codes } = monitor.http;
   const expected = codes.split(",").flatMap((range) => {
     const [first = 0, last = first] = range.split("-").map(Number);

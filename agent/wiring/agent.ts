@@ -39,6 +39,7 @@ import {
   openServices,
   serveHealth,
 } from "./workloads.ts";
+import type { InstanceHealthMonitor } from "#agent/services/instance-health-monitor.ts";
 
 // Wake-ups dominate the cost of an idle agent. To keep that cost low:
 // - Non-urgent timers fire together, on whole seconds.
@@ -109,11 +110,11 @@ async function build(settings: LiveSettings, options: StartOptions, from?: Hando
   let isRestartingInProcess = false;
   const willRestart = async () => isRestartingInProcess || isRestarting();
   const balancers = await openBalancers(base, cluster);
-  const { instances, imageFiles } = await openInstances(base, cluster, balancers);
+  const { instances, reports, imageFiles } = await openInstances(base, cluster, balancers);
   const databases = await openDatabases(base, cluster, { willRestart, files: imageFiles });
   const services = await openServices(base, host, cluster, databases);
   const proxy = openProxy(base, cluster);
-  const served = { services, certificate, instances, imageFiles, databases };
+  const served = { services, certificate, instances, reports, imageFiles, databases };
   const api = await buildApi(base, host, cluster, served);
 
   // Resume the previous agent run's bootstrap and cluster membership before accepting any request.
@@ -129,7 +130,7 @@ async function build(settings: LiveSettings, options: StartOptions, from?: Hando
   startBackupScheduler(base, cluster, api);
   const sentinel = openSentinel(base, cluster, api);
   services.start();
-  startHostReporting(base, cluster, api, { host, databases, services, instances, sentinel, proxy });
+  startHostReporting(base, cluster, api, { host, databases, services, reports, sentinel, proxy });
   stack.defer(() => cluster.replica.transferLeadership(LEADER_TRANSFER_TIMEOUT_MS));
   const restart = restartTriggers(base, cluster, api.bootstrap, from?.job ?? null);
   await startWorkloads(base, cluster, { ...options, databases, instances, balancers, restart });
@@ -191,12 +192,13 @@ function startHostReporting(
   {
     host,
     databases,
+    reports,
     ...parts
   }: {
     readonly host: Host;
     readonly databases: Databases;
     readonly services: Services;
-    readonly instances: InstanceManager;
+    readonly reports: InstanceHealthMonitor;
     readonly sentinel: Sentinel;
     readonly proxy: ProxyManager;
   },
@@ -211,8 +213,13 @@ function startHostReporting(
     settings,
   };
   const declared = (): readonly DeclaredEngine[] => databases.declared;
+  stack.use(reports).start();
   stack.use(
-    publishHostState({ ...known, declared, installed: databases.installed, ...parts }, cluster, bootstrap),
+    publishHostState(
+      { ...known, declared, instances: reports, installed: databases.installed, ...parts },
+      cluster,
+      bootstrap,
+    ),
   );
 }
 

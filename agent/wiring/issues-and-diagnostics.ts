@@ -1,4 +1,3 @@
-import { probeLocally } from "#agent/services/backend-probes.ts";
 import { join } from "node:path";
 
 import type { ClusterCa } from "#agent/api/tls/cluster-ca.ts";
@@ -19,7 +18,7 @@ import type { WorkloadLogQuery } from "#agent/ports/issues-and-diagnostics.ts";
 
 export interface LocalWorkloads {
   readonly databases: Pick<Databases, "settingOf">;
-  readonly instances: LocalInstances;
+  readonly reports: LocalInstances;
 }
 
 /** Builds issue detection and diagnostics for operators. Nothing is checked until this host is running. */
@@ -33,7 +32,7 @@ export function openIssues(
     readonly authority: Pick<ClusterCa, "isUnreadable">;
   },
 ) {
-  const { databases, instances, backups } = parts;
+  const { databases, reports: instances, backups } = parts;
   const path = join(config.dataDir, CERTIFICATE_FILE);
   const certificate = () => {
     const { notAfter, maker, forbidden } = parts.certificate;
@@ -41,9 +40,7 @@ export function openIssues(
     return { path, notAfter, origin: maker, forbidden, lacksKey: parts.authority.isUnreadable };
   };
   const known = { self: mesh.self, registry, membership, inventory, clock, certificate };
-  const checkBackend = async (node: string, port: number) =>
-    (await probeLocally({ registry, transport: mesh }, { node, port })).failure;
-  const own = { engines, checkBackend, databaseBackups, instances, logins, backups, log: part("issues") };
+  const own = { engines, databaseBackups, instances, logins, backups, log: part("issues") };
   const options = settings.options(({ database }) => ({ backsUp: database.backups.intervalMs > 0 }));
   const hostIssues = stack.use(new HostIssueMonitor({ ...known, ...own }, options));
   hostIssues.start();

@@ -47,6 +47,7 @@ import { isMember, isAttemptInProgress } from "#shared/cluster/bootstrap/state-m
 import type { DeclaredEngine } from "#shared/registry/records/member.ts";
 import type { LocalSettingsReport } from "#agent/ports/settings.ts";
 import type { EngineRelease } from "#shared/model/engine-status.ts";
+import { OpenRequests } from "#agent/instances/balancers/open-requests.ts";
 
 /** Dependencies of a cluster member. Interfaces only, so simulations build the same member as the agent. */
 export interface MemberDeps extends Pick<RegistryNodeDeps, "createCore" | "compression"> {
@@ -71,6 +72,7 @@ export interface MemberComponents {
   readonly replica: RegistryNode;
   readonly cluster: Cluster;
   readonly split: SplitBrainTracker;
+  readonly openRequests: OpenRequests;
 }
 
 /** This host's current identity, as announced to the cluster. */
@@ -119,7 +121,9 @@ export function buildMemberComponents(
             membership,
             clock,
             log,
+            placing,
             probe: backendProbes({ transport, registry, clock }),
+            hasRequests: (group, node) => openRequests.hasRequests(group, node),
           }),
       ),
       // Instance failover runs before the job planner, so that instances from lost hosts are placed first.
@@ -149,6 +153,7 @@ export function buildMemberComponents(
     { ...shared, log, membership, session: starts, controllers },
     options.raft,
   );
+  const openRequests = new OpenRequests({ transport, registry: replica, membership, clock });
   const cluster = new Cluster({ registry: replica, transport, membership, clock });
   const split = new SplitBrainTracker({
     transport,
@@ -157,7 +162,7 @@ export function buildMemberComponents(
     clock,
     log: part("bootstrap"),
   });
-  return { membership, replica, cluster, split };
+  return { membership, replica, cluster, split, openRequests };
 }
 
 /** Wraps a controller to measure its runs and log its registry changes. */

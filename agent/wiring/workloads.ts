@@ -17,6 +17,7 @@ import { EnvironmentResolver } from "#agent/instances/environment-resolver.ts";
 import { RegistryImages } from "#agent/instances/images/registry-images.ts";
 import type { ImageFiles } from "#agent/ports/images.ts";
 import { replicaCertificates } from "#agent/api/tls/replica-certificates.ts";
+import { InstanceHealthMonitor } from "#agent/services/instance-health-monitor.ts";
 
 /** Opens this host's database subsystem without starting or touching any database. */
 export async function openDatabases(
@@ -71,9 +72,16 @@ export async function openServices(
 /** Opens this host's load balancers for elastic clusters without starting them. */
 export function openBalancers(
   { config, clock, part }: WiringContext,
-  { replica, membership, mesh }: ClusterComponents,
+  { replica, membership, mesh, openRequests }: ClusterComponents,
 ): Promise<Balancers | null> {
-  const deps = { registry: replica, membership, clock, log: part("balancers"), self: mesh.self };
+  const deps = {
+    registry: replica,
+    membership,
+    openRequests,
+    clock,
+    log: part("balancers"),
+    self: mesh.self,
+  };
   return Balancers.open(deps, { listen: config.balancer, directory: join(config.dataDir, "balancers") });
 }
 
@@ -82,7 +90,7 @@ export async function openInstances(
   { config, settings, clock, part, timings }: WiringContext,
   { replica, leaseManager, membership, mesh, logins }: ClusterComponents,
   balancers: Balancers | null,
-): Promise<{ readonly instances: InstanceManager; readonly imageFiles: ImageFiles }> {
+) {
   const common = { registry: replica, clock, log: part("instances"), transport: mesh };
   const listen = settings.options(({ database }) => ({ addresses: database.portListen }));
   const proxyAddress = (): string => {
@@ -118,7 +126,8 @@ export async function openInstances(
     (backups) => opened.backups.configure(backups),
   );
   timings.add(instanceMetrics(() => opened.usage));
-  return { instances: opened, imageFiles: deps.images.files };
+  const reports = new InstanceHealthMonitor({ ...common, instances: opened, self: mesh.self });
+  return { instances: opened, reports, imageFiles: deps.images.files };
 }
 
 /** Creates the Sentinel server, through which Redis clients find the primary. Does not listen yet. */

@@ -3,6 +3,7 @@ import { Type, type Static } from "typebox";
 import { Nullable } from "#shared/model/nullable.ts";
 import * as limits from "#shared/registry/limits.ts";
 import { about, byName, fields, Name, TEMPLATE_SPEC } from "./manifest-fields.ts";
+import { HealthPath, UpdateSettings } from "#shared/registry/records/desired-state.ts";
 
 // Scaling groups in a manifest and in the native API (docs/api/native.md).
 
@@ -18,8 +19,15 @@ const SCALING_GROUP_SPEC = {
   ...TEMPLATE_SPEC,
   profile: Type.Object(SenlinSpec, {
     additionalProperties: false,
-    description: "A Senlin profile, in place of image, memory, vcpus, disks, env and params.",
+    description: "A Senlin profile, in place of the fields that describe an instance.",
   }),
+  port: Type.Integer({
+    minimum: 1,
+    maximum: 65_535,
+    description: "The port at which the load balancers serve the group over HTTP.",
+  }),
+  health: about(HealthPath, "a path such as /health, at which a healthy instance returns 2xx or 3xx"),
+  update: UpdateSettings,
   size: about(GroupSize, "The number of instances. Default: 1 for a new group, else unchanged."),
   min: GroupSize,
   max: about(GroupSize, "Default: no limit."),
@@ -58,6 +66,8 @@ export const ScalingGroupDetail = Type.Object({
   /** The image that new instances get, and the one before the last update. */
   image: Nullable(Text),
   previous_image: Nullable(Text),
+  /** The path of the health check; null if instances are only connected to, or not checked. */
+  health: Type.Optional(Nullable(Text)),
   /** `HOST:PORT` of the group's load balancers. */
   addresses: Type.Array(Text),
   instances: Type.Array(
@@ -79,10 +89,7 @@ export const ScalingGroupDetail = Type.Object({
 });
 export type ScalingGroupDetail = Static<typeof ScalingGroupDetail>;
 
-export const NewScalingGroup = Type.Object(
-  { name: ElasticName, ...Type.Omit(ScalingGroupSpec, ["policies"]).properties },
-  closed,
-);
+export const NewScalingGroup = Type.Object({ name: ElasticName, ...ScalingGroupSpec.properties }, closed);
 export const ResizeRequest = Type.Object({ size: SCALING_GROUP_SPEC.size }, closed);
 /** `id` is the scaling group's, and `action` names the job in the Senlin API. */
 export const ScalingGroupJob = Type.Object({ job: Type.Integer(), id: Text, action: Text });

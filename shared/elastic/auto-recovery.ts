@@ -1,6 +1,7 @@
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { effectivePolicies, type HealthPolicy } from "./effective-policies.ts";
+import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 
 const RECOVERY_INTERVAL_S_MIN = 5;
 
@@ -9,11 +10,11 @@ export interface RecoveryCandidate {
   readonly recovery: HealthPolicy["recovery"];
 }
 
-/** Returns failed nodes of elastic clusters with no action in progress, unless recently created or updated. */
+/** Returns failed nodes of unreconciled clusters with no action in progress, unless recently created or updated. */
 export function nodesToRecover(state: Readonly<RegistryState>, nowMs: number): readonly RecoveryCandidate[] {
   const healthPolicies = new Map(
     [...state.elasticClusters.values()].flatMap((cluster) => {
-      if (cluster.policies.length === 0 || cluster.action !== null) return [];
+      if (cluster.policies.length === 0 || cluster.action !== null || isReconciled(cluster)) return [];
       const { health } = effectivePolicies(state, cluster);
       return health === null ? [] : [[cluster.id, health] as const];
     }),

@@ -7,19 +7,27 @@ import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { Policy } from "#shared/registry/records/elastic-profile-and-policy.ts";
 import { effectivePolicies } from "./effective-policies.ts";
 import { parseBalancerSettings, type BalancerSettings } from "./balancer-policy-settings.ts";
-import { isHealthChecked } from "./node-status.ts";
+import { isFailureUnseen } from "./node-status.ts";
 import { policyType, propertiesOf } from "./profile-policy-validation.ts";
+import { isLeaving } from "#shared/registry/queries/reconciled-groups.ts";
+import { balancerOf } from "./health-check.ts";
 
 export interface Backend {
   readonly address: string;
   readonly port: number;
 }
 
-export function acceptsRequests(
-  { action }: Pick<ElasticCluster, "action">,
-  { status, port, leaving }: ElasticNode,
-): boolean {
-  return status === "active" && port !== null && (leaving === null || leaving !== action);
+export function acceptsRequests(cluster: Pick<ElasticCluster, "id" | "action">, node: ElasticNode): boolean {
+  return node.status === "active" && node.port !== null && !isLeaving(cluster, node);
+}
+
+/** Returns where load balancers reach a node, or null if it has no host or no port. */
+export function backendOf(
+  { instances, members }: ClusterView["registry"],
+  node: ElasticNode,
+): Backend | null {
+  const member = members.get(instances.get(node.instance)?.host ?? "");
+  return member === undefined || node.port === null ? null : { address: member.addr, port: node.port };
 }
 
 /** Returns the load balancer that a host must run for an elastic cluster, or null if none. */
@@ -29,7 +37,7 @@ export function balancerSpecFor(
   cluster: ElasticCluster | undefined,
 ): { readonly balancing: BalancerSettings; readonly backends: readonly Backend[] } | null {
   if (cluster === undefined || cluster.policies.length === 0) return null;
-  const { balancing } = effectivePolicies(view.registry, cluster);
+  const balancing = balancerOf(view.registry, cluster);
   return balancing === null || !isInZone(view, self, balancing.zone)
     ? null
     : { balancing, backends: backendsOf(view, cluster) };
@@ -47,29 +55,32 @@ function isInZone({ registry }: ClusterView, peer: MemberId, zone: string | null
 function backendsOf(view: ClusterView, cluster: ElasticCluster): readonly Backend[] {
   const { registry } = view;
   const all = nodesOfCluster(registry, cluster.id).flatMap((node) => {
-    const { host = null } = registry.instances.get(node.instance) ?? {};
-    const member = host === null ? undefined : registry.members.get(host);
-    if (member === undefined || node.port === null || node.work !== null) return [];
-    const reports = liveReportOf(view, member.peer)?.instances?.instances;
-    const report = reports?.find(({ uuid }) => uuid === node.instance);
-    if (report !== undefined && report.state !== "up") return [];
-    return [{ node, isSilent: report === undefined, address: member.addr, port: node.port }];
+    const backend = backendOf(registry, node);
+    if (backend === null || node.work !== null) return [];
+    const reports = liveReportOf(view, registry.instances.get(node.instance)?.host ?? "")?.instances
+      ?.instances;
+    return [{ node, backend, state: reports?.find(({ uuid }) => uuid === node.instance)?.state }];
   });
-  const routable = all.filter(({ node }) => acceptsRequests(cluster, node));
-  const unconfirmed = all.filter(
-    ({ node, isSilent }) =>
+  const running = all.filter(({ state }) => state === undefined || state === "up");
+  const routable = running.filter(({ node }) => acceptsRequests(cluster, node));
+  // This host may not have heard yet that an instance has started, although the leader has.
+  const justStarted = all.filter(
+    ({ node, state }) => (state === "starting" || state === "making") && acceptsRequests(cluster, node),
+  );
+  const unconfirmed = running.filter(
+    ({ node, state }) =>
       node.status === "error" &&
-      (isSilent || !isHealthChecked(registry, node)) &&
+      (state === undefined || !isFailureUnseen(registry, node)) &&
       acceptsRequests(cluster, { ...node, status: "active" }),
   );
-  return (routable.length > 0 ? routable : unconfirmed).map(({ address, port }) => ({ address, port }));
+  return (routable.length > 0 ? routable : [...justStarted, ...unconfirmed]).map(({ backend }) => backend);
 }
 
 /** Returns a load-balancing policy's client-facing address or an error message; null for other policies. */
 export function resolveVipAddress(
   view: ClusterView,
   cluster: Pick<ElasticCluster, "id">,
-  { type, spec }: Policy,
+  { type, spec }: Pick<Policy, "type" | "spec">,
 ): { readonly address: string } | string | null {
   const known = policyType(type);
   const balancing =
@@ -95,10 +106,20 @@ export function balancerAddressesOf(view: ClusterView, cluster: ElasticCluster):
   return addresses.map((address) => ({ address, port: balancing.port }));
 }
 
-function listenAddressesOf(view: ClusterView, { zone }: BalancerSettings): readonly string[] {
+/** Returns the responsive hosts that run a load balancer for a cluster. */
+export function balancerHostsOf(view: ClusterView, cluster: ElasticCluster): readonly MemberId[] {
+  const { balancing } = effectivePolicies(view.registry, cluster);
+  return balancing === null ? [] : listenersOf(view, balancing).map(({ peer }) => peer);
+}
+
+function listenAddressesOf(view: ClusterView, balancing: BalancerSettings): readonly string[] {
+  return listenersOf(view, balancing).map(({ address }) => address);
+}
+
+function listenersOf(view: ClusterView, { zone }: BalancerSettings) {
   return [...view.registry.members.values()].flatMap(({ peer, addr }) => {
     const listenAddress = liveReportOf(view, peer)?.instances?.balancer;
     if (listenAddress === undefined || !isInZone(view, peer, zone)) return [];
-    return [listenAddress === "0.0.0.0" || listenAddress === "::" ? addr : listenAddress];
+    return [{ peer, address: listenAddress === "0.0.0.0" || listenAddress === "::" ? addr : listenAddress }];
   });
 }

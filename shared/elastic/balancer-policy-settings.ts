@@ -24,7 +24,7 @@ export interface BalancerSettings {
   readonly zone: string | null;
 }
 
-interface HealthMonitor {
+export interface HealthMonitor {
   readonly everyS: number;
   readonly timeoutS: number;
   readonly fall: number;

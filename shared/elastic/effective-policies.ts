@@ -84,7 +84,19 @@ export interface EffectivePolicies {
   readonly health: HealthPolicy | null;
 }
 
+/** A cluster's list of bindings is replaced whenever it changes, and an attached policy's spec never does. */
+const BY_BINDINGS = new WeakMap<readonly Binding[], EffectivePolicies>();
+
 export function effectivePolicies(
+  state: Pick<RegistryState, "policies">,
+  cluster: ElasticCluster,
+): EffectivePolicies {
+  const known = BY_BINDINGS.get(cluster.policies) ?? readPolicies(state, cluster);
+  BY_BINDINGS.set(cluster.policies, known);
+  return known;
+}
+
+function readPolicies(
   { policies }: Pick<RegistryState, "policies">,
   cluster: ElasticCluster,
 ): EffectivePolicies {

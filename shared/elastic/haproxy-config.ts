@@ -13,6 +13,9 @@ export const ADMIN_SOCKET = "admin";
 /** HAProxy's default connection limit. Its service may open 65,536 files, and each connection takes two. */
 const CONNECTIONS_MAX = 8000;
 
+/** The port of a server slot that has never had a backend. */
+const UNUSED_PORT = 1;
+
 const TUNNEL_IDLE_TIMEOUT_MS = 3_600_000;
 
 /** Builds HAProxy's configuration. `key` must be equal on all hosts, so that their persistence cookies match. */
@@ -71,7 +74,7 @@ export function haproxyConfig(
             `http-check send meth ${monitor.http.method} uri '${monitor.http.path}'`,
             `http-check expect status ${monitor.http.codes}`,
           ]),
-      `server-template n ${ELASTIC_CLUSTER_NODES_MAX} 127.0.0.1:1 disabled${check}`,
+      `server-template n ${ELASTIC_CLUSTER_NODES_MAX} 127.0.0.1:${UNUSED_PORT} disabled${check}`,
     ],
   });
 }
@@ -82,7 +85,8 @@ function sections(all: Readonly<Record<string, readonly string[]>>): string {
 }
 
 /** One of HAProxy's preallocated server slots. */
-interface Slot extends Backend {
+export interface Slot extends Backend {
+  readonly id: string;
   readonly name: string;
   /** Whether the HAProxy server slot is enabled, and so receives requests while healthy. */
   readonly isOpen: boolean;
@@ -95,14 +99,19 @@ const FORCED_MAINTENANCE = 1;
 export function parseServerSlots(output: string): readonly Slot[] {
   const [, head = "", ...lines] = output.split("\n");
   const names = head.replace(/^# /, "").split(" ");
-  const [name, address, port, state] = ["srv_name", "srv_addr", "srv_port", "srv_admin_state"].map((one) =>
-    names.indexOf(one),
-  ) as [number, number, number, number];
+  const [id, name, address, port, state] = [
+    "srv_id",
+    "srv_name",
+    "srv_addr",
+    "srv_port",
+    "srv_admin_state",
+  ].map((one) => names.indexOf(one)) as [number, number, number, number, number];
   return lines.flatMap((line) => {
     const fields = line.split(" ");
     if (fields.length < names.length) return [];
     return [
       {
+        id: fields[id] ?? "",
         name: fields[name] ?? "",
         address: fields[address] ?? "",
         port: Number(fields[port]),
@@ -112,8 +121,25 @@ export function parseServerSlots(output: string): readonly Slot[] {
   });
 }
 
-/** Returns the commands that make HAProxy route to exactly these backends. */
-export function slotUpdateCommands(slots: readonly Slot[], backends: readonly Backend[]): readonly string[] {
+/** Returns the commands that print the statistics of the closed slots that may still have requests. */
+export function closedSlotStatCommands(slots: readonly Slot[]): readonly string[] {
+  return slots.flatMap(({ id, isOpen, port }) =>
+    isOpen || port === UNUSED_PORT ? [] : `show stat nodes 4 ${id}`,
+  );
+}
+
+/** Returns the names of the slots with requests or connections in progress, from the output of `show stat`. */
+export function parseBusySlots(output: string): ReadonlySet<string> {
+  const rows = output.split("\n").map((line) => line.split(","));
+  return new Set(rows.flatMap(([, name = "", , , sessions]) => (Number(sessions) > 0 ? name : [])));
+}
+
+/** Returns the commands that make HAProxy route to exactly these backends. A `busy` slot keeps its address. */
+export function slotUpdateCommands(
+  slots: readonly Slot[],
+  backends: readonly Backend[],
+  busy: ReadonlySet<string> = new Set(),
+): readonly string[] {
   const keyOf = ({ address, port }: Backend): string => `${address} ${port}`;
   const missing = new Map(backends.map((backend) => [keyOf(backend), backend]));
   const closed = slots.flatMap((slot) => {
@@ -121,7 +147,7 @@ export function slotUpdateCommands(slots: readonly Slot[], backends: readonly Ba
     const isDesired = slot.isOpen && missing.delete(keyOf(slot));
     return slot.isOpen && !isDesired ? [`set server nodes/${slot.name} state maint`] : [];
   });
-  const free = slots.filter(({ isOpen }) => !isOpen).values();
+  const free = slots.filter(({ name, isOpen }) => !isOpen && !busy.has(name)).values();
   const opened = [...missing.values()].flatMap(({ address, port }) => {
     const { value: slot } = free.next();
     if (slot === undefined) return [];

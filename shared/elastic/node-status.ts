@@ -1,12 +1,20 @@
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
-import { instanceViews, isRunning, type InstanceView } from "#shared/instances/status-views.ts";
+import { instanceViews, type InstanceView } from "#shared/instances/status-views.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { INSTANCE_LEASE_MS } from "#shared/lib/limits.ts";
-import { ROLLOUTS_SINCE } from "#shared/registry/records/elastic-cluster.ts";
 import type { CommandOf } from "#shared/registry/command-catalog.ts";
+import { isAwaitedBy, isLeaving, isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
+import { RECONCILED_SINCE } from "#shared/registry/records/desired-state.ts";
+import { ROLLOUTS_SINCE, type ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import { balancingOf } from "./effective-policies.ts";
+import { healthCheckOf, type HealthCheck } from "./health-check.ts";
+import { healthOf, lastExitOf, observeNode, type NodeObservation } from "./node-observations.ts";
 import { unhealthyResult, healthyResult } from "./plans/cluster-actions.ts";
+import { probationMsOf } from "./reconciler/probation.ts";
+import { updateTimingOf } from "./update-timing.ts";
+
+// The readiness rule of all scaling groups: a node is active while its instance runs and passes its health check.
 
 /** A restarted instance must be seen running for this long, since earlier reports may be of the old process. */
 const STEADY_MS = 1500;
@@ -15,146 +23,213 @@ const FAILED_MS = 3000;
 /** Time after which a non-running node fails if its action was canceled or timed out. */
 const ABANDONED_MS = 30_000;
 
-/** An instance's state, reduced to what matters for its elastic node. */
-type ObservedState = "runs" | "down" | "broken" | "unheard" | "gone";
-
-/** The leader's latest observation of a node, and the monotonic time since which it has held. */
-export interface NodeObservation {
-  readonly what: string;
-  readonly sinceMs: number;
-}
-
 /** Returns why a running instance fails its load balancer's health check, or null if it passes. Never waits. */
 export type ProbeBackend = (
   node: ElasticNode,
   at: { readonly host: MemberId; readonly port: number },
 ) => string | null;
 
-/** The actions that stop a serving node next, and so must know that the last one serves. */
-const CHECKED_ACTIONS = ["CLUSTER_UPDATE", "NODE_MOVE"];
+/** Returns whether a leaving node may still have requests at one of its cluster's load balancers. Never waits. */
+export type HasRequests = (cluster: ElasticCluster, node: ElasticNode) => boolean;
+
+/** Below `RECONCILED_SINCE`, the leader asks for health checks, and only in these actions. */
+const PROBED_ACTIONS = ["CLUSTER_UPDATE", "NODE_MOVE"];
 
 interface EvaluationOptions {
   readonly nowMs: number;
   /** IDs of the actions in progress. */
   readonly live: ReadonlySet<string>;
-  /** If omitted, a running instance counts as healthy. */
+  /** If omitted, a running instance counts as healthy below `RECONCILED_SINCE`. */
   readonly probe?: ProbeBackend | undefined;
+  /** If omitted, no instance has requests. */
+  readonly hasRequests?: HasRequests | undefined;
 }
 
-interface NodeUpdates {
+/** A node with what the leader knows of its instance. */
+export interface NodeCondition {
+  readonly node: ElasticNode;
+  readonly view: InstanceView | undefined;
+  readonly check: HealthCheck | null;
+  readonly seen: NodeObservation;
+  /** Whether its agent may be restarting. Its instance probably runs then, and must not be replaced yet. */
+  readonly awaitsAgent: boolean;
+}
+
+export interface NodeUpdates {
   /** Whether the elastic nodes must be evaluated again, as elapsed time alone may change the result. */
   readonly needsRecheck: boolean;
   readonly finished: CommandOf<"elasticnode.finished">["nodes"];
   readonly found: CommandOf<"elasticnode.found">["nodes"];
-  /** IDs of the nodes whose agent may be restarting. Their instances probably run, and must not be replaced yet. */
-  readonly awaitingAgent: ReadonlySet<string>;
+  readonly drained: CommandOf<"elasticnode.drained">["nodes"];
+  readonly conditions: ReadonlyMap<string, NodeCondition>;
 }
 
 /**
- * Determines which elastic nodes have finished their pending work and which have changed status. The caller retains
- * `observations` between calls.
+ * Determines which elastic nodes have finished their pending work, changed status or lost their last request. The
+ * caller retains `observations` between calls.
  */
 export function evaluateNodes(
   clusterView: ClusterView,
   observations: Map<string, NodeObservation>,
-  { nowMs, live, probe }: EvaluationOptions,
+  options: EvaluationOptions,
 ): NodeUpdates {
   const { registry } = clusterView;
+  const conditions = observeNodes(clusterView, observations, options.nowMs);
+  const probationMs = probationMsOf(registry, conditions.values());
+  const finished: NodeUpdates["finished"] = [];
+  const found: NodeUpdates["found"] = [];
+  const drained: NodeUpdates["drained"] = [];
+  let needsRecheck = false;
+  for (const condition of conditions.values()) {
+    const { node, view, seen } = condition;
+    const { id, instance, leavingAt = 0 } = node;
+    const port = view?.report?.port;
+    const portField = port === undefined ? {} : { port };
+    if (
+      node.work !== null ||
+      node.status !== "active" ||
+      seen.state !== "runs" ||
+      seen.leavingSinceMs !== null
+    )
+      needsRecheck = true;
+    if (isNewlyDrained(registry, condition, options)) drained.push({ id, since: leavingAt });
+    if (node.work !== null) {
+      const failure = workFailureOf(registry, condition, { ...options, probationMs: probationMs(condition) });
+      if (failure !== undefined) finished.push({ id, instance, failure, ...portField });
+      continue;
+    }
+    // A node that failed its health check still runs. It must not count as recovered before the action has seen that.
+    if (isFailureUnseen(registry, node)) continue;
+    if (node.hasFailedWork && options.nowMs - (seen.healthySinceMs ?? options.nowMs) < probationMs(condition))
+      continue;
+    const update = idleStatusOf(condition, options.nowMs);
+    const hasPortChanged = seen.state === "runs" && port !== undefined && port !== node.port;
+    if (update !== null && (update.status !== node.status || hasPortChanged))
+      found.push({ ...update, ...portField });
+  }
+  return { finished, found, drained, conditions, needsRecheck };
+}
+
+function observeNodes(clusterView: ClusterView, observations: Map<string, NodeObservation>, nowMs: number) {
+  const { registry, membership } = clusterView;
   const { elasticNodes } = registry;
   for (const id of observations.keys()) if (!elasticNodes.has(id)) observations.delete(id);
   const views = new Map(instanceViews(clusterView).map((view) => [view.instance.uuid, view]));
-  const finished: NodeUpdates["finished"] = [];
-  const found: NodeUpdates["found"] = [];
-  const awaitingAgent = new Set<string>();
-  let needsRecheck = false;
+  const checks = new Map<string, HealthCheck | null>();
+  const conditions = new Map<string, NodeCondition>();
   for (const node of elasticNodes.values()) {
     const view = views.get(node.instance);
-    const observed = observedStateOf(view);
-    const port = view?.report?.port;
-    const portField = port === undefined ? {} : { port };
-    const what = `${node.instance} ${node.work} ${node.action} ${observed}`;
-    const known = observations.get(node.id);
-    if (known?.what !== what) observations.set(node.id, { what, sinceMs: nowMs });
-    const forMs = known?.what === what ? nowMs - known.sinceMs : 0;
-    if (mayBeRestarting(clusterView, view, { observed, forMs })) awaitingAgent.add(node.id);
-    if (node.work !== null || node.status !== "active" || observed !== "runs") needsRecheck = true;
-    // A node that failed its health check still runs. It must not count as recovered before the action has seen that.
-    if (node.work === null && node.status === "error" && isHealthChecked(registry, node)) continue;
-    if (node.work === null) {
-      const update = checkResultOf(node, { observed, forMs }, view?.instance.wanted === "up");
-      const hasPortChanged = observed === "runs" && port !== undefined && port !== node.port;
-      if (update !== null && (update.status !== node.status || hasPortChanged))
-        found.push({ ...update, ...portField });
-      continue;
-    }
-    const why = view?.report?.why ?? "";
-    const ended = failureOf(node, { observed, forMs, why, isLive: live.has(node.action) });
-    const isStarted = ended === null && observed === "runs";
-    const failure =
-      isStarted && view && probe ? healthFailureOf(clusterView, node, { view, forMs, probe }) : ended;
-    if (failure !== undefined) finished.push({ id: node.id, instance: node.instance, failure, ...portField });
+    const key = `${node.cluster} ${node.profile}`;
+    if (!checks.has(key))
+      checks.set(key, registry.level < RECONCILED_SINCE ? null : healthCheckOf(registry, node));
+    const check = view !== undefined && canBeChecked(view) ? (checks.get(key) ?? null) : null;
+    const seen = observeNode(observations.get(node.id), node, { view, check, nowMs });
+    observations.set(node.id, seen);
+    const peer = view?.host?.peer;
+    const isBrieflySilent = seen.state === "unheard" && nowMs - seen.stateSinceMs < INSTANCE_LEASE_MS;
+    const awaitsAgent = isBrieflySilent && peer !== undefined && membership.view(peer).liveness !== "dead";
+    conditions.set(node.id, { node, view, check, seen, awaitsAgent });
   }
-  return { finished, found, awaitingAgent, needsRecheck };
+  return conditions;
 }
 
-/** Whether an instance's agent has been silent for no longer than a restart takes, and is not known to have failed. */
-function mayBeRestarting(
-  { membership }: ClusterView,
-  view: InstanceView | undefined,
-  { observed, forMs }: Observation,
-): boolean {
-  const peer = view?.host?.peer;
-  if (peer === undefined || observed !== "unheard") return false;
-  return forMs < INSTANCE_LEASE_MS && membership.view(peer).liveness !== "dead";
+/** A running instance that has no port on its host, such as a VM, has nothing to check. */
+function canBeChecked({ instance, report }: InstanceView): boolean {
+  return instance.kind !== "fake" && !(report?.state === "up" && report.port === undefined);
 }
 
-function observedStateOf(view: InstanceView | undefined): ObservedState {
-  if (view === undefined) return "gone";
-  if (isRunning(view) === true) return "runs";
-  if (view.report === null) return "unheard";
-  const { state } = view.report;
-  return state === "failed" || state === "ended" ? "broken" : "down";
+type Registry = ClusterView["registry"];
+
+function isNewlyDrained(
+  registry: Registry,
+  { node, seen }: NodeCondition,
+  { nowMs, hasRequests }: EvaluationOptions,
+) {
+  const cluster = registry.elasticClusters.get(node.cluster ?? "");
+  if (registry.level < RECONCILED_SINCE || seen.leavingSinceMs === null) return false;
+  if (cluster === undefined || !isLeaving(cluster, node)) return false;
+  const isOverdue = nowMs - seen.leavingSinceMs >= updateTimingOf(registry, cluster).drainS * 1000;
+  return isOverdue || hasRequests?.(cluster, node) !== true;
 }
 
 /** Returns why an elastic node's pending work failed, null if it succeeded, or undefined if still in progress. */
-function failureOf(
-  { work, operation }: ElasticNode,
-  { observed, forMs, why, isLive }: Observation & { readonly why: string; readonly isLive: boolean },
+function workFailureOf(
+  registry: Registry,
+  condition: NodeCondition,
+  options: EvaluationOptions & { readonly probationMs: number },
 ): string | null | undefined {
-  if (work === "delete") return observed === "gone" ? null : undefined;
-  if (observed === "gone") return "The instance was deleted.";
-  if (operation === "stop") return observed === "runs" || observed === "unheard" ? undefined : null;
+  const { node, view, seen } = condition;
+  const { nowMs, live, probationMs } = options;
+  const { work, operation } = node;
+  const { state } = seen;
+  const forMs = nowMs - seen.stateSinceMs;
+  if (work === "delete") return state === "gone" ? null : undefined;
+  if (state === "gone") return "The instance was deleted.";
+  if (operation === "stop") return state === "down" || state === "broken" ? null : undefined;
   const keepsInstance = operation !== null && operation !== "recreate";
-  if (observed === "runs" && (!keepsInstance || forMs >= STEADY_MS)) return null;
-  if (observed === "broken" && forMs >= FAILED_MS)
-    return why === "" ? "The instance exited unexpectedly." : why;
-  if (observed !== "runs" && !isLive && forMs >= ABANDONED_MS) return "The instance is not running.";
-  return undefined;
+  const healthyMs = nowMs - (seen.healthySinceMs ?? nowMs);
+  if (state === "runs" && healthyMs >= probationMs && (!keepsInstance || forMs >= STEADY_MS))
+    return probedFailureOf(registry, condition, { ...options, forMs });
+  if (state === "broken" && forMs >= FAILED_MS)
+    return view?.report?.why || "The instance exited unexpectedly.";
+  const cluster = registry.elasticClusters.get(node.cluster ?? "");
+  const overdue = cluster === undefined ? undefined : overdueReason(registry, cluster, condition, options);
+  if (overdue !== undefined || isReconciled(cluster)) return overdue;
+  const isAbandoned = !live.has(node.action) && forMs >= ABANDONED_MS;
+  return isAbandoned && state !== "runs" && state !== "unready" ? "The instance is not running." : undefined;
 }
 
-/** Whether the node was last started by one of `CHECKED_ACTIONS` that is still in progress. */
-export function isHealthChecked(registry: ClusterView["registry"], node: ElasticNode): boolean {
+/** Returns why a starting instance has had its time, or undefined if it has not. */
+function overdueReason(
+  registry: Registry,
+  cluster: ElasticCluster,
+  { view, check, seen }: NodeCondition,
+  { nowMs, probationMs }: { readonly nowMs: number; readonly probationMs: number },
+): string | undefined {
+  if (registry.level < RECONCILED_SINCE) return undefined;
+  const { startS } = updateTimingOf(registry, cluster);
+  const ranMs = nowMs - (seen.firstRunMs ?? nowMs);
+  const crash = seen.hasCrashed ? lastExitOf(view) : null;
+  const isOverdue =
+    seen.state === "unready"
+      ? ranMs >= startS * 1000
+      : crash !== null && ranMs >= startS * 1000 + probationMs;
+  if (isOverdue && crash !== null) return `The instance does not stay up: ${crash}`;
+  if (isOverdue)
+    return `The health check did not pass within ${startS} s: ${healthOf(view, check)?.why ?? "no response yet"}`;
+  if (!isReconciled(cluster)) return undefined;
+  const timeoutS = Math.max(cluster.timeoutS, startS + probationMs / 1000);
+  return nowMs - seen.subjectSinceMs >= timeoutS * 1000
+    ? `The instance did not start within ${timeoutS} s.`
+    : undefined;
+}
+
+/** Whether a node has failed in an action that is still in progress, and that acts on that failure. */
+export function isFailureUnseen(registry: Registry, node: ElasticNode): boolean {
+  const cluster = node.status === "error" ? registry.elasticClusters.get(node.cluster ?? "") : undefined;
+  if (cluster === undefined) return false;
+  return isAwaitedBy(cluster, node.action) ? node.hasFailedWork === true : isInProbedAction(registry, node);
+}
+
+function isInProbedAction(registry: Registry, node: ElasticNode): boolean {
   const { action, actionName = "" } = registry.elasticClusters.get(node.cluster ?? "") ?? {};
-  return registry.level >= ROLLOUTS_SINCE && action === node.action && CHECKED_ACTIONS.includes(actionName);
+  return registry.level >= ROLLOUTS_SINCE && action === node.action && PROBED_ACTIONS.includes(actionName);
 }
 
-/** Returns like `failureOf`, for a node whose instance has started. */
-function healthFailureOf(
-  { registry }: ClusterView,
-  node: ElasticNode,
-  {
-    view,
-    forMs,
-    probe,
-  }: { readonly view: InstanceView; readonly forMs: number; readonly probe: ProbeBackend },
+/** Returns like `workFailureOf`, for a running instance whose host may be too old to report its health. */
+function probedFailureOf(
+  registry: Registry,
+  { node, view }: NodeCondition,
+  { forMs, probe }: EvaluationOptions & { readonly forMs: number },
 ): string | null | undefined {
-  if (!isHealthChecked(registry, node)) return null;
+  if (probe === undefined || registry.level >= RECONCILED_SINCE || !isInProbedAction(registry, node))
+    return null;
   const [balancing, host, port] = [
     balancingOf(registry, node.cluster),
-    view.instance.host,
-    view.report?.port,
+    view?.instance.host,
+    view?.report?.port,
   ];
-  if (balancing === null || host === null || port === undefined) return null;
+  if (balancing === null || !host || port === undefined) return null;
   const failure = probe(node, { host, port });
   if (failure === null) return null;
   return forMs < balancing.startS * 1000
@@ -162,14 +237,16 @@ function healthFailureOf(
     : `The health check did not pass within ${balancing.startS} s: ${failure}`;
 }
 
-interface Observation {
-  readonly observed: ObservedState;
-  readonly forMs: number;
-}
-
-function checkResultOf({ id }: ElasticNode, { observed, forMs }: Observation, shouldRun: boolean) {
-  if (observed === "runs") return healthyResult(id);
-  if (forMs < FAILED_MS) return null;
+function idleStatusOf({ node, view, check, seen }: NodeCondition, nowMs: number) {
+  const { id, status } = node;
+  if (seen.state === "runs") return healthyResult(id);
+  const health = healthOf(view, check);
+  // Without a result yet, or without continuous checks, a running instance stays as it is recorded.
+  if (seen.state === "unready" && (health === undefined || !check?.isContinuous))
+    return status === "warning" ? unhealthyResult(id) : null;
+  if (seen.state === "unready" && (health?.state === "failing" || nowMs - seen.stateSinceMs >= FAILED_MS))
+    return { ...unhealthyResult(id), reason: `The health check fails: ${health?.why}` };
+  if (nowMs - seen.stateSinceMs < FAILED_MS) return null;
   // A deliberately stopped instance is a warning, not an error.
-  return unhealthyResult(id, shouldRun || observed === "gone" ? "error" : "warning");
+  return unhealthyResult(id, view === undefined || view.instance.wanted === "up" ? "error" : "warning");
 }

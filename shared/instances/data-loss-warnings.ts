@@ -33,6 +33,9 @@ const uptimeLoss = (text: string): Loss => requestedLoss("uptime", text);
 /** Returns the data and uptime that an instance loses between `before` and the state after a plan's commands. */
 export function instanceLosses(before: Instance, state: State): Loss[] {
   const { uuid, name, metadata } = before;
+  // A reconciled group replaces instances without disks at any time, so their number may differ by the confirmation.
+  if (before.disks.length === 0 && state.elasticNodes.get(metadata["elastic_node"] ?? "")?.due !== undefined)
+    return changeLosses(before, state).map((loss) => identifiedBy(loss));
   // A scaling group replaces its instances and picks those to delete by itself, so a confirmation covers their number.
   return changeLosses(before, state).map((loss) =>
     metadata["elastic_node"] === undefined

@@ -22,6 +22,7 @@ import { utilization, hostCapacityOf, type HostCapacity } from "./host-capacity.
 import { liveReportOf, whyUnschedulable, type ClusterView } from "./cluster-view.ts";
 import { offerFor } from "./image-offers.ts";
 import { lacksCpuModel } from "./cpu-selection.ts";
+import { fixedPortOf, portUsersOf } from "./fixed-ports.ts";
 
 /** The instance fields that determine where it can be placed. */
 export type AllocationRequest = Pick<
@@ -30,6 +31,7 @@ export type AllocationRequest = Pick<
 > &
   Pick<Instance, "hvparams" | "env" | "cpuModel"> & {
     readonly kind: InstanceKind;
+    readonly params?: Instance["params"];
     readonly diskTemplate: DiskTemplate;
   };
 
@@ -63,6 +65,11 @@ export interface Allocation {
 export interface AllocationFailure {
   readonly host: null;
   readonly reasons: readonly string[];
+}
+
+interface HostChoice extends PlacementConstraints {
+  readonly whyNot?: (peer: MemberId) => string | null;
+  readonly hasPortInUse?: (peer: MemberId) => boolean;
 }
 
 interface Candidate {
@@ -99,22 +106,32 @@ export function allocate(
 ): readonly (Allocation | AllocationFailure)[] {
   const loads = new Map(hostLoads(view.registry));
   const near = [...(specs.spreadFrom ?? [])];
+  const newPorts = new Set<string>();
   return guests.map((guest) => {
     const known = view.registry.instances.get(guest.uuid);
+    const port = fixedPortOf(guest);
+    const portUsers = port === null ? null : portUsersOf(view.registry, guest, port);
+    const hasPortInUse = (peer: MemberId): boolean =>
+      portUsers?.hosts.has(peer) === true || newPorts.has(`${peer} ${port}`);
+    // Programs can share a port. So it only lowers a host's score where that may be intended, or is the last resort.
+    const needsFreePort = known === undefined && specs.among?.size !== 1 && portUsers?.isShared === false;
     const whyNot = (peer: MemberId): string | null =>
-      known === undefined ||
-      specs.recreatesDisks === true ||
-      (specs.evenIfBehind === true && known.replica?.host === peer)
-        ? null
-        : missingReplicaReason(known, peer);
+      needsFreePort && hasPortInUse(peer)
+        ? `has another instance on port ${port}`
+        : known === undefined ||
+            specs.recreatesDisks === true ||
+            (specs.evenIfBehind === true && known.replica?.host === peer)
+          ? null
+          : missingReplicaReason(known, peer);
     const without = new Set([...(specs.without ?? []), specs.secondary ?? ""]);
     const spreadFrom = [...near, ...siblingHostsOf(view.registry, guest.uuid)];
-    const first = choose(view, guest, { ...specs, without, spreadFrom, whyNot }, loads);
+    const first = choose(view, guest, { ...specs, without, spreadFrom, whyNot, hasPortInUse }, loads);
     const isPair = known === undefined && DISK_TEMPLATES[guest.diskTemplate].isMirrored;
     const found = isPair && first.host !== null ? withReplicaHost(view, guest, first, specs, loads) : first;
     if (found.host === null) return found;
     const { peer } = found.host;
     loads.set(peer, withGuest(loads.get(peer) ?? NO_LOAD, guest));
+    if (port !== null) newPorts.add(`${peer} ${port}`);
     if (guests.length > 1) near.push(peer);
     return found;
   });
@@ -163,7 +180,7 @@ function replicaConstraintsOf({ registry }: ClusterView, host: Member, constrain
 function choose(
   view: ClusterView,
   guest: AllocationRequest,
-  specs: PlacementConstraints & { readonly whyNot?: (peer: MemberId) => string | null },
+  specs: HostChoice,
   loads: ReadonlyMap<MemberId, HostLoad>,
 ): Allocation | AllocationFailure {
   const candidates: Candidate[] = [];
@@ -207,7 +224,7 @@ function evaluateHost(
   guest: AllocationRequest,
   host: Member,
   load: HostLoad,
-  specs: PlacementConstraints,
+  specs: HostChoice,
 ): Candidate | PolicyRejection | string {
   if (specs.without?.has(host.peer) === true) return "is excluded from this placement";
   const unfit = whyUnschedulable(view, host);
@@ -245,6 +262,7 @@ function evaluateHost(
   const full = utilization(capacity, after, policy["vcpu-ratio"]);
   const near = (specs.spreadFrom ?? []).flatMap((peer) => view.registry.members.get(peer) ?? []);
   const score = [
+    Number(specs.hasPortInUse?.(host.peer) ?? false),
     Number(offered.emulated === true && kvm !== "disabled"),
     group?.allocPolicy === "last_resort" ? 1 : 0,
     near.filter((one) => zoneOf(view, one) === zoneOf(view, host)).length,

@@ -5,7 +5,6 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
 import { HOST_RESTARTED, type InstanceReport } from "#shared/model/instance-reports.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
-import { plainReasonOf } from "#shared/registry/queries/elastic-clusters.ts";
 import { assignedHostOf, isPinned } from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
@@ -24,6 +23,7 @@ import {
   type DetectedIssue,
   type IssueContext,
 } from "./rule-types.ts";
+import { groupReasonOf } from "#shared/elastic/plain-reasons.ts";
 
 type Fault = "removed" | "silent" | "starting" | "failing";
 
@@ -204,7 +204,7 @@ function groupIssues(
       {
         ...about,
         kind: "elastic_down",
-        summary: `Scaling group ${name} has no instance that is known to serve: ${cause ?? plainReasonOf(group)}`,
+        summary: `Scaling group ${name} has no instance that is known to serve: ${cause ?? groupReasonOf(group, nodes)}`,
         meaning: isRegistryStale(context.consensus)
           ? "Requests to the application fail, unless only this host is cut off."
           : "Requests to the application fail.",
@@ -214,7 +214,7 @@ function groupIssues(
     {
       ...about,
       kind: "elastic_degraded",
-      summary: `Scaling group ${name} is degraded: ${cause ?? plainReasonOf(group)}`,
+      summary: `Scaling group ${name} is degraded: ${cause ?? groupReasonOf(group, nodes)}`,
       meaning: `${serving} of its ${desired} instances are known to serve.`,
     },
   ];

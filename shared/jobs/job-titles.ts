@@ -48,10 +48,10 @@ const TITLES: Readonly<Record<string, string | ((params: Params) => string)>> = 
   INSTANCE_BACKUP_DELETE: "Delete a backup of instance %",
 
   CLUSTER_CREATE: "Create scaling group %",
-  CLUSTER_UPDATE: ({ inputs }) =>
-    (inputs as Params | undefined)?.["rollback"] === true
-      ? "Roll back scaling group %"
-      : "Update scaling group %",
+  CLUSTER_UPDATE: ({ inputs }) => {
+    const { rollback, restart } = (inputs ?? {}) as Params;
+    return `${rollback === true ? "Roll back" : restart === true ? "Restart" : "Update"} scaling group %`;
+  },
   CLUSTER_RESIZE: "Resize scaling group %",
   CLUSTER_SCALE_OUT: "Grow scaling group %",
   CLUSTER_SCALE_IN: "Shrink scaling group %",

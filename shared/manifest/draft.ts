@@ -59,6 +59,8 @@ export class Draft {
   readonly notes: string[] = [];
   /** Names of the databases to create. Only hosts can do that, so the draft's registry lacks them. */
   readonly newDatabases = new Set<string>();
+  /** The names of the changed scaling groups that the job must wait for, by ID. They roll out side by side. */
+  readonly awaitedGroups = new Map<string, string>();
   readonly #planning: PlanningContext;
 
   constructor(planning: PlanningContext, options: ApplyOptions) {

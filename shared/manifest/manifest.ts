@@ -23,6 +23,10 @@ import { instancesSection } from "./sections/instances.ts";
 import { networksSection } from "./sections/networks.ts";
 import { scalingGroupsSection } from "./sections/scaling-groups.ts";
 import { usersSection } from "./sections/users.ts";
+import { waitStep } from "#shared/elastic/reconciler/group-orders.ts";
+import { awaitedStep } from "#shared/registry/queries/jobs.ts";
+import { groupWaitOf } from "#shared/registry/queries/reconciled-groups.ts";
+import { hasEnded, type Job } from "#shared/registry/records/job.ts";
 
 // Turns a manifest into one job, whose stages hold the same commands and orders that the APIs submit one by one.
 
@@ -54,6 +58,12 @@ export function* planManifest(
 ): Steps<Draft> {
   const draft = new Draft(planning, options);
   for (const section of SECTIONS) yield* section.apply(draft, manifest);
+  const { action, awaitedGroups: groups } = draft;
+  if (groups.size > 0)
+    draft.stages.push({
+      text: `wait for ${formatNameList([...groups.values()])}`,
+      steps: [waitStep(action, [...groups.keys()])],
+    });
   for (const section of SECTIONS.toReversed())
     if (options.prunes && manifest[section.key] !== undefined) yield* section.prune?.(draft, manifest) ?? [];
   guardOtherCluster(draft, manifest);
@@ -74,18 +84,26 @@ function guardOtherCluster(
   losses.set(text, sideEffectLoss(text));
 }
 
-export function applyJobSpec({ action, stages, locks }: Draft): JobSpec {
+export function applyJobSpec({ action, changes, stages, locks }: Draft): JobSpec {
   return {
     ops: [
       {
         name: APPLY_OPERATION,
-        params: { id: action, changes: stages.length, first_change: stages[0]?.text ?? null },
+        params: { id: action, changes: changes.length, first_change: stages[0]?.text ?? null },
         steps: [stageStep(0), { do: "answer", result: null }],
       },
     ],
     stages,
     locks: [...locks].map((object) => ({ object })),
   };
+}
+
+/** Whether a manifest's job may still change something. One that only waits for scaling groups does not. */
+export function isApplying(job: Job): boolean {
+  const steps = job.ops[0]?.steps ?? [];
+  const onlyWaits =
+    groupWaitOf(awaitedStep(job)) !== null && steps.slice(1).every((step) => step.do === "answer");
+  return job.ops[0]?.name === APPLY_OPERATION && !hasEnded(job) && !onlyWaits;
 }
 
 /** Describes a cluster. `notes` name what an empty cluster needs besides the manifest. */

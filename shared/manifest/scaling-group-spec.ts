@@ -11,15 +11,13 @@ import {
 import { checkSizeLimits } from "#shared/elastic/resize-calculation.ts";
 import { SpecValidationError } from "#shared/elastic/spec-property-resolver.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
-import { canonicalJson } from "#shared/lib/canonical-json.ts";
 import { isSecret, withoutSecrets } from "#shared/lib/mask-secrets.ts";
 import { type Environment } from "#shared/model/instance-environment.ts";
 import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
-import { deterministicId } from "#shared/registry/queries/elastic-clusters.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { Profile } from "#shared/registry/records/elastic-profile-and-policy.ts";
 import { invalid } from "./draft.ts";
-import { sortedMap, unmask, type Values } from "./section.ts";
+import { compact, isSame, sortedMap, unmask, type Values } from "./section.ts";
 import {
   describeProfile,
   maskedTemplate,
@@ -30,12 +28,20 @@ import {
   type GroupTemplate,
   type TypedSpec,
 } from "./group-template.ts";
+import { isRecord } from "#shared/lib/json.ts";
+import { pinImage } from "#shared/instances/image-offers.ts";
+import { ownedId } from "#shared/registry/queries/reconciled-groups.ts";
+import { RECONCILED_SINCE, type UpdateSettings } from "#shared/registry/records/desired-state.ts";
+import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
+import { asPolicies, shortened, withPortPolicy } from "./group-shorthand.ts";
 
 // Converts between an elastic cluster with its profile and policies, and its description as a scaling group.
 
 export const SCALING_GROUP_DEFAULTS = { vcpus: 1, min: 0, timeout_s: 3600 };
 
 export type ScalingGroup = GroupTemplate & {
+  readonly health?: string;
+  readonly update?: UpdateSettings;
   readonly size: number;
   readonly min: number;
   readonly max: number | null;
@@ -73,6 +79,7 @@ export function describeScalingGroup(view: ClusterView, cluster: ElasticCluster)
   const profile = view.registry.profiles.get(cluster.profile);
   return {
     ...(profile && describeProfile(view, typedSpecOf(profile))),
+    ...compact({ health: cluster.desiredState?.health, update: cluster.desiredState?.update }),
     size: cluster.desired,
     min: cluster.minSize,
     max: cluster.maxSize < 0 ? null : cluster.maxSize,
@@ -115,12 +122,12 @@ export function maskedScalingGroup({
   };
 }
 
-/** Fills in a description's defaults and validates it. */
+/** Fills in a description's defaults and validates it. Unless the group `reconciles`, policies must express all of it. */
 export function defineScalingGroup(
   view: ClusterView,
   path: DocumentPath,
   given: ScalingGroupSpec,
-  before: ScalingGroup | null,
+  { before, reconciles }: { readonly before: ScalingGroup | null; readonly reconciles: boolean },
 ): ScalingGroup {
   const spec = unmask(path, given, before, before && maskedScalingGroup(before));
   const { image, profile, min = 0, max = null, metadata = {}, config = {} } = spec;
@@ -144,8 +151,9 @@ export function defineScalingGroup(
   );
   requireFieldsFitImage(view, path, typed);
   const timeout_s = spec.timeout_s ?? SCALING_GROUP_DEFAULTS.timeout_s;
-  return {
+  const short = {
     ...describeProfile(view, typed),
+    ...compact({ port: spec.port, health: spec.health, update: spec.update }),
     size,
     min,
     max,
@@ -153,6 +161,47 @@ export function defineScalingGroup(
     metadata,
     config,
     policies: sortedMap(policies),
+  };
+  if (spec.health !== undefined && short.image !== undefined && pinImage(view, short.image).kind === "vm")
+    throw invalid([...path, "health"], "is for programs and containers, since a VM has no port on its host");
+  const group = reconciles ? withPortPolicy(short) : asPolicies(short);
+  if (typeof group !== "string") return withStoredForm(group, before);
+  requireRulesLevel(
+    view.registry,
+    RECONCILED_SINCE,
+    group === "health" ? "health checks without a port" : "update settings",
+  );
+  throw invalid(
+    [...path, group],
+    "needs a policy instead, because the scaling group was created through the Senlin API",
+  );
+}
+
+/** Keeps the stored policies, health check and update settings if the new ones only say the same in another form. */
+function withStoredForm(group: ScalingGroup, before: ScalingGroup | null): ScalingGroup {
+  const essence = (one: ScalingGroup) => {
+    const { port, policies, health, update } = shortened(one);
+    return compact({ port, policies, health, update });
+  };
+  if (before === null || !isSame(essence(group), essence(before))) return group;
+  const { health: _health, update: _update, ...rest } = group;
+  return { ...rest, policies: before.policies, ...compact({ health: before.health, update: before.update }) };
+}
+
+/** Returns the spec of a group in which the given fields are replaced. `update` is merged. */
+export function patchedScalingGroup(current: ScalingGroup, patch: ScalingGroupSpec): object {
+  // Given policies include the load balancer, and with it the health path if they name one.
+  const { size: _size, health, ...base } = patch.policies === undefined ? shortened(current) : current;
+  const hasPath = Object.values(patch.policies ?? {}).some(
+    ({ properties: { health_monitor: monitor } }) => isRecord(monitor) && "url_path" in monitor,
+  );
+  const isPathChanged = hasPath && !isSame(patch.policies, current.policies);
+  const update = { ...base.update, ...patch.update };
+  return {
+    ...base,
+    ...compact({ health: isPathChanged ? undefined : health }),
+    ...patch,
+    ...compact({ update }),
   };
 }
 
@@ -174,15 +223,10 @@ function validated<T extends Parameters<typeof propertiesOf>[0]>(
   }
 }
 
-interface Owner {
+export interface Owner {
   readonly id: string;
   readonly name: string;
   readonly by: string;
-}
-
-/** A profile's or policy's ID follows from its cluster and content. That also proves that the cluster owns it. */
-export function ownedId(cluster: string, { name, spec }: Pick<Profile, "name" | "spec">): string {
-  return deterministicId("spec", canonicalJson([cluster, name, spec]), 0);
 }
 
 export function profileCreation(

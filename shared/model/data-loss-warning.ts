@@ -10,7 +10,7 @@ export const Loss = Type.Object({
   needs_force: Type.Boolean(),
 });
 export type Loss = Readonly<Static<typeof Loss>> & {
-  /** What a confirmation of the loss is bound to, if not to `text`. Never sent. */
+  /** What a confirmation of the loss is bound to, if not to `text`; to nothing if empty. Never sent. */
   readonly identity?: readonly unknown[];
 };
 

@@ -102,6 +102,17 @@ export const InstanceExit = Type.Object({
 });
 export type InstanceExit = Readonly<Static<typeof InstanceExit>>;
 
+/** The result of a scaling group's health check on the instance's current process. */
+const InstanceHealth = Type.Object({
+  /** `starting`: the check has not passed yet. `failing`: it has passed, and then failed several times in a row. */
+  state: Type.Enum(["starting", "passing", "failing"]),
+  /** Identifies the check, so that the result of an earlier one is recognized. */
+  check: Count,
+  /** Why the check failed. Empty if it passes. */
+  why: Type.String({ maxLength: INSTANCE_WHY_CHARS_MAX }),
+});
+export type InstanceHealth = Readonly<Static<typeof InstanceHealth>>;
+
 export const InstanceReport = Type.Object({
   uuid: Text,
   state: InstanceState,
@@ -120,6 +131,8 @@ export const InstanceReport = Type.Object({
   lost: Type.Optional(Type.Array(Text, { maxItems: 64 })),
   /** An unsafe setup that the instance runs with, and its remedy. Absent if there is none. */
   exposure: Type.Optional(Type.String({ maxLength: INSTANCE_WHY_CHARS_MAX })),
+  /** Absent without a health check, and before its first result. */
+  health: Type.Optional(InstanceHealth),
   /** Why the VM's last scheduled backup failed. Absent if it did not. */
   backupError: Type.Optional(Type.String({ maxLength: INSTANCE_WHY_CHARS_MAX })),
 });

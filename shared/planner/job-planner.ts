@@ -31,11 +31,17 @@ import { beginTransaction } from "#shared/registry/state-transaction.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
 import { StageOrder, stagePlan } from "#shared/jobs/stages.ts";
 import { isRecord } from "#shared/lib/json.ts";
+import {
+  GROUP_ORDERS,
+  groupOrderSteps,
+  isGroupOrderDue,
+  type GroupOrder,
+} from "#shared/elastic/reconciler/group-orders.ts";
 
 // An order is a job step that states a goal. When it is due, the leader expands it into concrete steps, because only
 // the leader has an up-to-date view of allocated resources.
 
-type Order = ElasticOrder | InstanceOrder | DatabaseOrder | StageOrder;
+type Order = ElasticOrder | GroupOrder | InstanceOrder | DatabaseOrder | StageOrder;
 export type Plans = Omit<CommandOf<"job.plans">, "type">;
 
 export interface PlanningContext {
@@ -85,8 +91,11 @@ export function plansFor(planning: PlanningContext): Plans | null {
       plans.push(plan);
       chars += JSON.stringify(plan).length;
       const cluster = elasticClusterIdOf(due);
-      if (cluster !== null) expectUnchanged("elasticClusters", cluster);
-      expectUnchanged("instances", "");
+      // A reconciled group changes all the time, and its orders depend on nothing that another change could invalidate.
+      if (!Object.hasOwn(GROUP_ORDERS, (order as Order).what)) {
+        if (cluster !== null) expectUnchanged("elasticClusters", cluster);
+        expectUnchanged("instances", "");
+      }
       // Simulating a plan costs as much as applying it, so skip that when no other order is waiting.
       if (!liveJobs(transaction.state).some((job) => job.id !== id && awaitedStep(job)?.do === "plan")) break;
       ruleOf("job.plans")?.reduce(transaction.state, { plans: [plan], expect: [] }, entry);
@@ -155,6 +164,7 @@ function dueOrderOf(registry: Readonly<RegistryState>, job: Job): unknown {
   const step = awaitedStep(job);
   if (step?.do !== "plan") return null;
   const order = parseOrder(step.order);
+  if (order !== null && isGroupOrder(order)) return isGroupOrderDue(registry, order) ? step.order : null;
   const isQueued = order !== null && (isElastic(order) || order.what === "move_instance");
   const isDue = !isQueued || isElasticDue(registry, isElastic(order) ? order : null, elasticClusterIdOf(job));
   return isDue ? step.order : null;
@@ -183,6 +193,8 @@ function planFor(
 ): Plan {
   if (order.what === "stage") return stagePlan(stages, order);
   if (isDatabaseOrder(order)) return databaseSteps(clusterView, order);
+  if (isGroupOrder(order))
+    return { steps: groupOrderSteps(clusterView, order, { at, isDryRun: action === undefined }), log: [] };
   if (order.what === "move_instance" && action !== undefined)
     return movePlan({ clusterView, action, random }, order);
   if (!isElastic(order)) return instanceSteps(clusterView, order);
@@ -192,7 +204,13 @@ function planFor(
 }
 
 const KINDS = new Map<unknown, TObject>(
-  Object.entries({ ...ELASTIC_ORDERS, ...INSTANCE_ORDERS, ...DATABASE_ORDERS, stage: StageOrder }),
+  Object.entries({
+    ...ELASTIC_ORDERS,
+    ...GROUP_ORDERS,
+    ...INSTANCE_ORDERS,
+    ...DATABASE_ORDERS,
+    stage: StageOrder,
+  }),
 );
 
 /** Parses a job order. Returns null if it is invalid or unknown to this version. */
@@ -211,6 +229,10 @@ function requireValidOrder(order: unknown): void {
 
 function isDatabaseOrder(order: Order): order is DatabaseOrder {
   return Object.hasOwn(DATABASE_ORDERS, order.what);
+}
+
+function isGroupOrder(order: Order): order is GroupOrder {
+  return Object.hasOwn(GROUP_ORDERS, order.what);
 }
 
 function isElastic(order: Order): order is ElasticOrder {

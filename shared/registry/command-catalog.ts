@@ -37,6 +37,8 @@ import { settingRules } from "#shared/registry/reducers/setting.ts";
 import { imageRules } from "#shared/registry/reducers/image.ts";
 import { secretRules } from "#shared/registry/reducers/secret.ts";
 import { shardingRules } from "#shared/registry/reducers/sharding.ts";
+import { scalingGroupRules } from "#shared/registry/reducers/scaling-group.ts";
+import { scalingGroupStepRules } from "#shared/registry/reducers/scaling-group-step.ts";
 
 /**
  * All commands that change the registry. Each carries its own IDs, verifiers and times, because reducers must be
@@ -69,6 +71,8 @@ export const RULES = {
   ...elasticClusterRules,
   ...elasticNodeRules,
   ...pendingNodeRemovalRules,
+  ...scalingGroupRules,
+  ...scalingGroupStepRules,
   ...receiverRules,
   ...jobRules(ruleOf),
   ...loginRules,

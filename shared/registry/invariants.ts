@@ -113,6 +113,9 @@ function checkElasticClusters(state: Readonly<RegistryState>, out: string[]): vo
   const open = [...state.departures.values()].filter(({ waits }) => waits);
   for (const cluster of elasticClusters.values()) {
     const { id, profile, minSize, maxSize, desired } = cluster;
+    const { stable = null } = cluster.desiredState ?? {};
+    if (stable !== null && !profiles.has(stable.profile))
+      out.push(`the scaling group ${id} has the missing stable profile ${stable.profile}`);
     const departing = open.filter(({ action }) => action === cluster.action).length;
     if (departing !== cluster.waiting)
       out.push(`the scaling group ${id} waits for ${cluster.waiting} nodes to go, not for ${departing}`);

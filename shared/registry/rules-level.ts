@@ -11,7 +11,8 @@ import { isOlder } from "#shared/lib/compare-versions.ts";
 // operators, login tokens, the audit and access provenance; the CA.
 // Level 4: rollbacks that skip managed databases; reinstalls that keep data disks; settings, images and secrets; jobs
 // in stages.
-// Level 5: direct writes for `safe` Redis databases from level 3; removed image versions keep their numbers.
+// Level 5: direct writes for `safe` Redis databases from level 3; removed image versions keep their numbers;
+// native scaling groups as a desired state.
 
 /** The muster version that introduced each rules level from 2 on. 0.1.0 supports only level 1. */
 const INTRODUCED_IN = ["0.2.0", "0.3.0", "0.4.0", "0.5.0"] as const;

@@ -17,7 +17,7 @@ test("the manual's manifests pass both the published schema and muster's own che
   const manifests = ["START", "APPLY", "IMAGES"]
     .flatMap((page) => blocksIn(readPage(page), "yaml"))
     .map((text) => parse(text) as unknown);
-  expect(manifests).toHaveLength(4);
+  expect(manifests).toHaveLength(5);
   for (const manifest of manifests) {
     expect(validate(manifest) || validate.errors).toBe(true);
     expect(checkDocument(Manifest, manifest)).toHaveProperty("value");

@@ -1,5 +1,4 @@
-import { policiesWith, type Policies } from "#shared/contract/scaling-group-policies.ts";
-import { errorMessage } from "#shared/lib/error-message.ts";
+import { policiesWith } from "#shared/contract/scaling-group-policies.ts";
 import { callApi } from "#web/data/api-client.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
 import { jobSuccess, Ongoing } from "#web/data/notifications.ts";
@@ -83,40 +82,20 @@ export function CreateScalingGroupButton({ images }: Props) {
         />
       </div>
       <label class="row">
-        <input type="checkbox" name="heal" /> Replace instances that fail
+        <input type="checkbox" name="heal" /> Replace instances that fail, even if that discards their disks
       </label>
     </Action>
   );
 }
 
-/** Policies can be set only on a group that exists, so they follow in a second job. */
 async function createScalingGroup(values: FormValues): Promise<Ongoing> {
-  const policies = policiesOf(values);
-  const body = { name: values("name"), size: Number(values("size")), ...workloadOf(values) };
-  const started = await callApi("POST /elastic-clusters", { body });
-  const finish = async (): Promise<void> => {
-    await jobSuccess(started);
-    if (Object.keys(policies).length === 0) return;
-    try {
-      await jobSuccess(await callApi("PATCH /elastic-clusters/:id", { id: started.id, body: { policies } }));
-    } catch (error) {
-      throw new Error(`${body.name} runs, but without its policies: ${errorMessage(error)}`, {
-        cause: error,
-      });
-    }
+  const body = {
+    name: values("name"),
+    size: Number(values("size")),
+    ...workloadOf(values),
+    port: numberOrNone(values("port")),
+    health: values("health") || undefined,
+    policies: values("heal") === "" ? undefined : policiesWith({}, { heal: true }),
   };
-  return new Ongoing(finish());
-}
-
-/** The policies that `muster scaling-groups create` sets for `--port`, `--health-path` and `--heal`. */
-function policiesOf(values: FormValues): Policies {
-  const port = numberOrNone(values("port"));
-  return policiesWith(
-    {},
-    {
-      ...(port !== undefined && { port }),
-      ...(values("health") !== "" && { healthPath: values("health") }),
-      ...(values("heal") !== "" && { heal: true }),
-    },
-  );
+  return new Ongoing(jobSuccess(await callApi("POST /elastic-clusters", { body })));
 }

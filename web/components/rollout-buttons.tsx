@@ -13,14 +13,15 @@ import {
 
 const nameOf = (image: string | null): string | undefined => image?.split("+")[0];
 
-/** Rolls out a new version of a scaling group, or undoes the last rollout. */
+/** Rolls out a new version of a scaling group, restarts it, or undoes the last rollout. */
 export function RolloutButtons({ group }: { readonly group: ScalingGroupDetail }) {
   const { id, name, image, previous_image: previous, instances, spec } = group;
   const isOwn = (one: string): number => Number(nameOf(one) === nameOf(image));
   // The newest version of the group's own image comes first, and so is preselected.
   const choices = imageChoicesOf(useImages().value).toSorted((a, b) => isOwn(b.id) - isOwn(a.id));
-  const isUnfinished = instances.some((one) => one.image !== null && one.image !== image);
-  const target = isUnfinished ? image : previous;
+  const other = instances.find((one) => one.image !== null && one.image !== image)?.image;
+  // A rollback ends a running rollout, finishes undoing a stopped one, or else returns to the release before.
+  const target = group.status === "updating" ? (other ?? image) : other ? image : previous;
   return (
     <>
       {target !== null && (
@@ -37,6 +38,15 @@ export function RolloutButtons({ group }: { readonly group: ScalingGroupDetail }
           </p>
         </Action>
       )}
+      <Action
+        label="Restart"
+        needs="operator"
+        ask={`Restart ${name}?`}
+        {...withLossPreview(() => nativeRequest("POST /elastic-clusters/:id/restart", { id }))}
+        done={`${name} is restarted`}
+      >
+        <p>The instances restart in batches, with the current secrets and database passwords.</p>
+      </Action>
       {choices.length > 0 && (
         <Action
           label="Roll out"

@@ -48,6 +48,7 @@ export const RISKS: ReadonlyMap<string, Risk> = new Map([
   ["POST /muster/v1/elastic-clusters/:id/rollback", "guarded"],
   ["DELETE /muster/v1/elastic-clusters/:id", "requested"],
   ["POST /muster/v1/elastic-clusters/:id/resize", "requested"],
+  ["POST /muster/v1/elastic-clusters/:id/restart", "requested"],
   ["POST /muster/v1/elastic-clusters/:id/recover", "requested"],
 
   ["POST /v1/bootstrap/recover_cluster", "requested"],

@@ -66,7 +66,7 @@ export function needsReview({ review, acceptedLosses }: Review): boolean {
 
 export function reportOf({ cluster, losses, changes = [] }: Outcome): Losses {
   const confirmed = losses
-    .filter(needsConfirmation)
+    .filter((loss) => needsConfirmation(loss) && loss.identity?.length !== 0)
     .map(({ needs_force, text, identity = text }) => JSON.stringify([needs_force, identity]));
   return {
     losses: losses.map(({ identity: _identity, ...loss }) => loss),

@@ -13,9 +13,9 @@ import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import { runTimeSliced } from "#shared/lib/time-slicing.ts";
 import { invalid, type Draft } from "#shared/manifest/draft.ts";
-import { APPLY_OPERATION, applyJobSpec, planManifest } from "#shared/manifest/manifest.ts";
+import { APPLY_OPERATION, applyJobSpec, isApplying, planManifest } from "#shared/manifest/manifest.ts";
 import { configurationLosses } from "#shared/planner/configuration-losses.ts";
-import { hasEnded, STAGES_SINCE } from "#shared/registry/records/job.ts";
+import { STAGES_SINCE } from "#shared/registry/records/job.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
 import { missingFiles, requireFiles } from "./images.ts";
@@ -31,6 +31,8 @@ interface Input {
   readonly manifest: unknown;
   readonly prune?: boolean;
   readonly skip_unreachable?: boolean;
+  /** Set if the manifest only changes one reconciled scaling group. That needs no other manifest to have ended. */
+  readonly isIndependent?: boolean;
 }
 
 /** Waits for an up-to-date registry, and throws `upgrade_required` unless its rules level has manifests. */
@@ -55,7 +57,11 @@ export async function applyManifest(
   const diff = toDiff(draft, outcome, []);
   await requireFiles(deps.imageFiles, newImagesOf(draft));
   enforceReview(reviewOf(request), outcome);
-  return { ...diff, job: diff.changes.length === 0 ? null : await submit(deps, draft, context) };
+  if (diff.changes.length === 0) return { ...diff, job: null };
+  const job = input.isIndependent
+    ? deps.jobs.submit(applyJobSpec(draft), context)
+    : submit(deps, draft, context);
+  return { ...diff, job: await job };
 }
 
 async function plan(deps: Deps, { by }: WriteContext, input: Input): Promise<Draft> {
@@ -65,7 +71,7 @@ async function plan(deps: Deps, { by }: WriteContext, input: Input): Promise<Dra
   if ("problems" in checked) throw invalid(checked.problems[0]?.path ?? [], checked.problems[0]?.rule ?? "");
   const reports = await fetchHostReports(deps, checked.value.databases ? registry.state.nodes.keys() : []);
   const clusterView = { registry: registry.state, membership: queries.membership };
-  requireNoOtherApply(deps, Infinity);
+  if (input.isIndependent !== true) requireNoOtherApply(deps, Infinity);
   const steps = planManifest({ clusterView, at: clock.now(), random: new Prng(0) }, checked.value, {
     by: by.name,
     prunes: input.prune ?? false,
@@ -101,7 +107,7 @@ async function submit(deps: Deps, draft: Draft, context: WriteContext): Promise<
 function requireNoOtherApply({ registry }: Deps, sinceId: number): void {
   const other = registry.state.jobs
     .values()
-    .find((job) => job.ops[0]?.name === APPLY_OPERATION && (job.id >= sinceId || !hasEnded(job)));
+    .find((job) => isApplying(job) || (job.ops[0]?.name === APPLY_OPERATION && job.id >= sinceId));
   if (other === undefined) return;
   const reason = `job ${other.id} is applying another; try again after \`muster jobs wait ${other.id}\``;
   throw new AppError("change_refused", { what: "apply the manifest", reason });

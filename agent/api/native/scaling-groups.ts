@@ -5,31 +5,28 @@ import type { FastifyContextConfig, FastifyReply, FastifyRequest } from "fastify
 import { writeContext } from "#agent/api/http/caller-context.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import type { ScalingGroupDetail, ScalingGroupSummary } from "#shared/contract/scaling-groups.ts";
-import { clusterSubject, orderJobSpec, type ElasticOrder } from "#shared/elastic/action-job-specs.ts";
+import { clusterSubject, orderJobSpec, type ActionRequest } from "#shared/elastic/action-job-specs.ts";
 import { balancerAddressesOf } from "#shared/elastic/balancer-backends.ts";
 import { profilesColocatedWith } from "#shared/elastic/colocation.ts";
-import { computeResize, exactSize } from "#shared/elastic/resize-calculation.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { instanceViews, isRunning } from "#shared/instances/status-views.ts";
 import { pinImage } from "#shared/instances/image-offers.ts";
 import { isRegistryStale, isResponding } from "#shared/issues/rule-types.ts";
-import type { StepSpec } from "#shared/jobs/job-spec.ts";
+import type { JobSpec } from "#shared/jobs/job-spec.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import {
   defineScalingGroup,
   describeScalingGroup,
   editableMapsOf,
-  groupCreation,
   namedBindings,
-  previousProfileCreation,
+  patchedScalingGroup,
 } from "#shared/manifest/scaling-group-spec.ts";
-import { stepsOf } from "#shared/manifest/section.ts";
 import { requireReferences } from "#shared/manifest/workload-references.ts";
-import { nodesOfCluster, plainReasonOf } from "#shared/registry/queries/elastic-clusters.ts";
+import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
-import { ROLLOUTS_SINCE, type ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import { type ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import { SECRETS_SINCE } from "#shared/registry/records/secret.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
@@ -37,6 +34,10 @@ import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts"
 import { JOB_NOTE } from "./jobs.ts";
 import { applyManifest } from "./manifest-applier.ts";
 import { defineRoutes, OPERATE, READ_CLUSTER, WRITE } from "./route-access.ts";
+import { healthCheckOf } from "#shared/elastic/health-check.ts";
+import { groupReasonOf, nodeReasonOf } from "#shared/elastic/plain-reasons.ts";
+import { creationJob, recoveryJob, resizeJob, restartJob, rollbackJob } from "#shared/manifest/group-jobs.ts";
+import { isLeaving, isReconcilable, isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 
 const READ_GROUPS: FastifyContextConfig = {
   ...READ_CLUSTER,
@@ -47,20 +48,18 @@ const GROUP_PATH = { pathParams: { id: "Name, ID or start of the ID of a scaling
 /** Routes for scaling groups. Each change is a job that the Senlin API shows as an action. */
 export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) => {
   const { queries, jobs } = deps;
+  /** Submits the job of one action on a group. */
   const submit = async (
     request: FastifyRequest,
     reply: Pick<FastifyReply, "code">,
-    group: Pick<ElasticCluster, "id" | "name" | "timeoutS">,
-    order: ElasticOrder,
-    before: readonly StepSpec[] = [],
+    { id }: Pick<ElasticCluster, "id">,
+    specOf: (action: ActionRequest) => JobSpec,
+    inputs = {},
   ) => {
     const action = randomUUID();
-    // The only update that is not applied as a manifest is a rollback. The input gives its job a title.
-    const inputs = order.what === "update" ? { rollback: true } : {};
-    const spec = orderJobSpec({ action, cause: "RPC Request", inputs }, clusterSubject(group), order, before);
-    const job = await jobs.submit(spec, writeContext(request));
+    const job = await jobs.submit(specOf({ action, cause: "RPC Request", inputs }), writeContext(request));
     reply.code(202);
-    return { job, id: group.id, action };
+    return { job, id, action };
   };
 
   route("GET /elastic-clusters", READ_GROUPS)
@@ -86,13 +85,15 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
       const { name, ...spec } = request.body;
       if (queries.registry.elasticClusters.values().some((one) => one.name === name))
         throw new AppError("elastic_refused", { reason: `scaling group ${name} already exists` });
-      const group = defineScalingGroup(queries, [], spec, null);
+      const reconciles = isReconcilable(queries.registry, undefined);
+      const group = defineScalingGroup(queries, [], spec, { before: null, reconciles });
       if (Object.keys(group.env ?? {}).length > 0)
         requireRulesLevel(queries.registry, SECRETS_SINCE, "variables");
       requireReferences(queries, [], group.env);
-      const id = randomUUID();
-      const creation = stepsOf(groupCreation({ id, name, by: writeContext(request).by.name }, group));
-      return submit(request, reply, { id, name, timeoutS: group.timeout_s }, { what: "fill" }, creation);
+      const owner = { id: randomUUID(), name, by: writeContext(request).by.name };
+      return submit(request, reply, owner, (action) =>
+        creationJob({ view: queries, owner, newUuid: randomUUID }, action, group),
+      );
     });
 
   route("PATCH /elastic-clusters/:id", WRITE)
@@ -104,40 +105,28 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
     .about(`A change of the instances' image, size or variables replaces them in batches. ${JOB_NOTE}`)
     .handle((request) => {
       const group = requireGroup(queries, request.params.id);
-      const { size: _size, ...current } = describeScalingGroup(queries, group);
-      return applyManifest(deps, request, {
-        manifest: { scaling_groups: { [group.name]: { ...current, ...request.body } } },
-      });
+      const spec = patchedScalingGroup(describeScalingGroup(queries, group), request.body);
+      const manifest = { scaling_groups: { [group.name]: spec } };
+      return applyManifest(deps, request, { manifest, isIndependent: isReconciled(group) });
     });
 
   route("POST /elastic-clusters/:id/rollback", WRITE)
     .describe("rollBackScalingGroup", "Undo the last update, or an unfinished one", GROUP_PATH)
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
-      const { registry } = queries;
       const group = requireGroup(queries, request.params.id);
-      const update = (profile: string) =>
-        ({ what: "update", changes: { profile }, profileOnly: false, rolling: true }) as const;
-      requireRulesLevel(registry, ROLLOUTS_SINCE, "rollbacks");
-      if (group.action !== null)
-        throw new AppError("elastic_cluster_locked", { cluster: group.name, action: group.actionName });
-      if (nodesOfCluster(registry, group.id).some(({ profile }) => profile !== group.profile))
-        return submit(request, reply, group, update(group.profile));
-      if (group.previous === undefined)
-        throw new AppError("elastic_refused", {
-          reason: `scaling group ${group.name} has no earlier version`,
-        });
-      const creation = previousProfileCreation(
-        { ...group, by: writeContext(request).by.name },
-        group.previous,
-      );
-      return submit(
-        request,
-        reply,
-        group,
-        update(creation.id),
-        stepsOf(registry.profiles.has(creation.id) ? [] : [creation]),
-      );
+      const { name: by } = writeContext(request).by;
+      return submit(request, reply, group, (action) => rollbackJob(queries, action, group, by), {
+        rollback: true,
+      });
+    });
+
+  route("POST /elastic-clusters/:id/restart", OPERATE)
+    .describe("restartScalingGroup", "Restart the instances in batches, with the current secrets", GROUP_PATH)
+    .about(`Instances with disks keep them. ${JOB_NOTE}`)
+    .handle(async (request, reply) => {
+      const group = requireGroup(queries, request.params.id);
+      return submit(request, reply, group, (action) => restartJob(queries, action, group), { restart: true });
     });
 
   route("POST /elastic-clusters/:id/resize", OPERATE)
@@ -145,18 +134,15 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
       const group = requireGroup(queries, request.params.id);
-      const resize = exactSize(request.body.size);
-      const sizes = computeResize(group, group.desired, resize);
-      if (typeof sizes === "string") throw new AppError("elastic_refused", { reason: sizes });
-      return submit(request, reply, group, { what: "resize", wish: resize });
+      return submit(request, reply, group, (action) => resizeJob(queries, action, group, request.body.size));
     });
 
   route("POST /elastic-clusters/:id/recover", OPERATE)
     .describe("recoverScalingGroup", "Replace failed instances and create missing ones", GROUP_PATH)
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
-      const order = { what: "recover", operation: "RECREATE", check: false, capacity: true } as const;
-      return submit(request, reply, requireGroup(queries, request.params.id), order);
+      const group = requireGroup(queries, request.params.id);
+      return submit(request, reply, group, (action) => recoveryJob(action, group));
     });
 
   route("DELETE /elastic-clusters/:id", WRITE)
@@ -170,7 +156,9 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
           what: `the scaling group ${group.name}`,
           by: `the profiles ${profiles.join(", ")}`,
         });
-      const submitted = await submit(request, reply, group, { what: "delete", isForced: false });
+      const submitted = await submit(request, reply, group, (action) =>
+        orderJobSpec(action, clusterSubject(group), { what: "delete", isForced: false }),
+      );
       const { key: _key, ...context } = writeContext(request);
       for (const { id, ops } of liveJobs(queries.registry))
         if (ops[0]?.params["cluster"] === group.id && id !== submitted.job) await jobs.cancel(id, context);
@@ -207,15 +195,17 @@ function currentStatus(queries: Queries, status: string, reason: string) {
         status: "unknown",
         reason: `this host has no quorum or is behind; the last known status is ${status}`,
       }
-    : { status, reason: plainReasonOf({ reason }) };
+    : { status, reason };
 }
 
 function toSummary(
   queries: Queries,
-  { id, name, status, reason, desired, minSize, maxSize }: ElasticCluster,
+  group: ElasticCluster,
   nodes: readonly ElasticNode[],
   running: ReadonlySet<string>,
 ): ScalingGroupSummary {
+  const { id, name, status, desired, minSize, maxSize } = group;
+  const reason = groupReasonOf(group, nodes);
   return {
     id,
     name,
@@ -230,13 +220,15 @@ function toSummary(
 
 function toDetail(queries: Queries, group: ElasticCluster): ScalingGroupDetail {
   const { registry } = queries;
-  const instances = nodesOfCluster(registry, group.id).map(({ name, status, reason, port, ...node }) => {
+  const instances = nodesOfCluster(registry, group.id).map((node) => {
+    const { name, status, port } = node;
     const instance = registry.instances.get(node.instance);
     const host = instance && registry.members.get(assignedHostOf(instance) ?? "");
+    const isDraining = status === "active" && isLeaving(group, node);
     const address = host === undefined || port === null ? null : `${hostInUrl(host.addr)}:${port}`;
     return {
       name,
-      ...currentStatus(queries, status, reason),
+      ...currentStatus(queries, status, isDraining ? "Finishing its requests" : nodeReasonOf(node)),
       instance: instance?.uuid ?? null,
       host: host?.name ?? null,
       image: instance?.system ?? null,
@@ -253,6 +245,7 @@ function toDetail(queries: Queries, group: ElasticCluster): ScalingGroupDetail {
     ...toSummary(queries, group, nodesOfCluster(registry, group.id), runningInstances(queries)),
     image: imageOf(queries, registry.profiles.get(group.profile)),
     previous_image: imageOf(queries, group.previous),
+    health: healthCheckOf(registry, { cluster: group.id, profile: group.profile })?.http?.path ?? null,
     addresses: balancerAddressesOf(queries, group).map(
       ({ address, port }) => `${hostInUrl(address)}:${port}`,
     ),

@@ -8,7 +8,7 @@ import { Loop } from "#agent/lib/wakeable-loop.ts";
 import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import { isKind } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { balancerSpecFor } from "#shared/elastic/balancer-backends.ts";
+import { balancerSpecFor, type Backend } from "#shared/elastic/balancer-backends.ts";
 import { haproxyConfig } from "#shared/elastic/haproxy-config.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
 import { Haproxy } from "./haproxy.ts";
@@ -61,6 +61,10 @@ export class Balancer implements AsyncDisposable {
 
   wake(): void {
     this.#loop.wake();
+  }
+
+  busyBackends(): Promise<readonly Backend[]> {
+    return this.#haproxy.busyBackends();
   }
 
   /** Stops reconciling and leaves HAProxy running. */

@@ -7,7 +7,15 @@ import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
 import { readOutputTail } from "#agent/host/supervision/output-log.ts";
 import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import type { Backend } from "#shared/elastic/balancer-backends.ts";
-import { ADMIN_SOCKET, slotUpdateCommands, parseServerSlots } from "#shared/elastic/haproxy-config.ts";
+import {
+  ADMIN_SOCKET,
+  closedSlotStatCommands,
+  parseBusySlots,
+  parseServerSlots,
+  slotUpdateCommands,
+  type Slot,
+} from "#shared/elastic/haproxy-config.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 
 export const HAPROXY_PROGRAM = "haproxy";
 const CONFIG = "haproxy.cfg";
@@ -37,10 +45,23 @@ export class Haproxy {
   /** Resolves once HAProxy routes to exactly these backends. Rejects if it cannot be configured yet. */
   async serve(config: string, backends: readonly Backend[]): Promise<void> {
     if (config !== this.#config) await this.#run(config);
-    const slots = parseServerSlots(await this.#sendCommand("show servers state nodes"));
-    const changes = slotUpdateCommands(slots, backends);
-    for (let from = 0; from < changes.length; from += COMMANDS_PER_LINE)
-      await this.#sendCommand(changes.slice(from, from + COMMANDS_PER_LINE).join(";"));
+    const slots = await this.#slots();
+    if (slotUpdateCommands(slots, backends).length > 0)
+      await this.#sendCommands(slotUpdateCommands(slots, backends, await this.#busyAmongClosed(slots)));
+  }
+
+  /** Returns the backends that get requests or still have some. A HAProxy that does not run has none. */
+  async busyBackends(): Promise<readonly Backend[]> {
+    try {
+      const slots = await this.#slots();
+      const busy = await this.#busyAmongClosed(slots);
+      return slots.flatMap(({ name, isOpen, address, port }) =>
+        isOpen || busy.has(name) ? { address, port } : [],
+      );
+    } catch (error) {
+      if (errorCode(error) === "ENOENT" || errorCode(error) === "ECONNREFUSED") return [];
+      throw error;
+    }
   }
 
   async stop(): Promise<void> {
@@ -72,6 +93,21 @@ export class Haproxy {
     const isolated = { unit: `balancer-${basename(this.#directory)}`, folders: directories, lowPorts: true };
     supervisor.run({ command, workDir: this.#directory, prepare, isolated }, { started: onStart });
     this.#config = config;
+  }
+
+  async #slots(): Promise<readonly Slot[]> {
+    return parseServerSlots(await this.#sendCommand("show servers state nodes"));
+  }
+
+  async #busyAmongClosed(slots: readonly Slot[]): Promise<ReadonlySet<string>> {
+    return parseBusySlots(await this.#sendCommands(closedSlotStatCommands(slots)));
+  }
+
+  async #sendCommands(commands: readonly string[]): Promise<string> {
+    let output = "";
+    for (let from = 0; from < commands.length; from += COMMANDS_PER_LINE)
+      output += await this.#sendCommand(commands.slice(from, from + COMMANDS_PER_LINE).join(";"));
+    return output;
   }
 
   #sendCommand(line: string): Promise<string> {

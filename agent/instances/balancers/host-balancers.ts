@@ -10,6 +10,7 @@ import { PLAIN_UUID } from "#shared/registry/records/shared-field-schemas.ts";
 import type { Topic } from "#shared/registry/tables.ts";
 import { Balancer, type BalancerDeps, type BalancerOptions } from "./balancer.ts";
 import { HAPROXY_PROGRAM } from "./haproxy.ts";
+import type { OpenRequests } from "./open-requests.ts";
 
 /** Registry topics that determine the balancers' backends. */
 const TOPICS: readonly Topic[] = ["elasticClusters", "elasticNodes", "instances", "members"];
@@ -17,6 +18,7 @@ const TOPICS: readonly Topic[] = ["elasticClusters", "elasticNodes", "instances"
 interface Deps extends Omit<BalancerDeps, "supervisor" | "registry" | "membership"> {
   readonly registry: Registry;
   readonly membership: Membership;
+  readonly openRequests: Pick<OpenRequests, "local">;
 }
 
 /** Reconciles this host's load balancers: one per elastic cluster that has a load-balancing policy. */
@@ -56,6 +58,8 @@ export class Balancers implements AsyncDisposable {
     for (const cluster of await readdir(this.#options.directory).catch(() => []))
       this.#ensureBalancer(cluster);
     reconcile();
+    this.#deps.openRequests.local = async (cluster) =>
+      (await this.#balancers.get(cluster)?.busyBackends()) ?? [];
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

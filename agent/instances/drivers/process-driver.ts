@@ -42,18 +42,13 @@ import { writeStopMarker } from "./stop-marker.ts";
 import { findOverMemoryLimit } from "./process-stats.ts";
 import { InstancePortAllocator } from "./port-allocator.ts";
 import { readOutputLog } from "./output-reader.ts";
-import {
-  resolveProgram,
-  instanceEnvironment,
-  ownVariables,
-  requestedPort,
-  withImagePath,
-} from "./program-environment.ts";
+import { resolveProgram, instanceEnvironment, ownVariables, withImagePath } from "./program-environment.ts";
 import { directorySizeBytes } from "./directory-size.ts";
 import { usageOf } from "./resource-usage.ts";
 import { exists } from "./file-exists.ts";
 import { SECRETS_MOUNT_POINT } from "#agent/ports/privileged.ts";
 import { removeSecretFiles, writeSecretFiles } from "./secret-files.ts";
+import { requestedPortOf } from "#shared/instances/fixed-ports.ts";
 
 const LAUNCH_FILE = fileURLToPath(new URL("./launch.sh", import.meta.url));
 const OUTPUT_SCRIPT = "keep-output.sh";
@@ -164,7 +159,7 @@ export class ProcessDriver implements Runner {
     await this.clearState(uuid);
     await mkdir(join(directory, uuid), { recursive: true, mode: 0o700 });
     const limits = { memory, vcpus };
-    const port = requestedPort(launch) ?? (await this.#ports.allocate(uuid));
+    const port = requestedPortOf(launch) ?? (await this.#ports.allocate(uuid));
     // During a migration another agent on this host may run the same VM, so the cgroup name is per agent.
     const group = launch.program === undefined ? uuid : `${uuid}.${fnv1a52(directory).toString(36)}`;
     const cgroups = groups === null ? [] : await groups.ensure(group, limits);

@@ -60,11 +60,6 @@ export function parameterVariables(params: LaunchSpec["params"]): Record<string,
   );
 }
 
-export function requestedPort({ params }: LaunchSpec): number | null {
-  const port = Number(params["port"] ?? "");
-  return Number.isInteger(port) && port > 0 && port <= 65_535 ? port : null;
-}
-
 /** Returns the environment variables that describe an instance, named as for Ganeti's OS scripts. */
 export function instanceEnvironment(
   { uuid, name, system: os, home, disks, nics, params, program }: LaunchSpec,

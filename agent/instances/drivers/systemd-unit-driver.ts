@@ -27,11 +27,12 @@ import type {
 } from "./driver-interface.ts";
 import { writeStopMarker } from "./stop-marker.ts";
 import type { InstancePortAllocator } from "./port-allocator.ts";
-import { resolveProgram, instanceEnvironment, ownVariables, requestedPort } from "./program-environment.ts";
+import { resolveProgram, instanceEnvironment, ownVariables } from "./program-environment.ts";
 import { UnitTraffic } from "./systemd-network-usage.ts";
 import { usageOf, type UsageTarget } from "./resource-usage.ts";
 import { exists } from "./file-exists.ts";
 import { SECRETS_MOUNT_POINT, UNIT_RESTARTED } from "#agent/ports/privileged.ts";
+import { requestedPortOf } from "#shared/instances/fixed-ports.ts";
 
 const BEGIN_FILE = fileURLToPath(new URL("./begin.sh", import.meta.url));
 const CGROUP_ROOT = "/sys/fs/cgroup";
@@ -117,7 +118,7 @@ export class IsolatedDriver implements Runner {
 
     await this.#drop(uuid);
     await mkdir(join(directory, uuid), { recursive: true, mode: 0o700 });
-    const port = requestedPort(launch) ?? (await ports.allocate(uuid));
+    const port = requestedPortOf(launch) ?? (await ports.allocate(uuid));
     const [files, volumes] = launch.form === "volume" ? [[], disks] : [disks, []];
     const directories = [{ path: own, names: [basename(home), ...files.map(({ path }) => basename(path))] }];
     const isLocal = isUnder(own, local);

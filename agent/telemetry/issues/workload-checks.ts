@@ -6,12 +6,12 @@ import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import { holdsData } from "#shared/databases/ha/replica-set-view.ts";
-import { balancingOf } from "#shared/elastic/effective-policies.ts";
 import type { IssueObservation } from "#shared/issues/issue-tracking.ts";
 import { detectDatabaseIssues, detectInstanceIssues, instanceRunId } from "#shared/issues/local-detection.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
 import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
+import { elasticNodeOf } from "#shared/registry/queries/elastic-clusters.ts";
 
 /** Minimum and maximum intervals for listing manual backups, which only jobs create. */
 const LIST_EVERY_MS = { afterJob: 900, idle: 3_600_000 };
@@ -24,8 +24,6 @@ export interface CheckDeps {
   readonly engines: EngineReports;
   readonly databaseBackups: Pick<DatabaseBackups, "of">;
   readonly instances: Pick<LocalInstances, "reports">;
-  /** Runs the load balancer's health check on a local node of a scaling group. Returns why it fails, or null. */
-  readonly checkBackend: (node: string, port: number) => Promise<string | null>;
 }
 
 /** One poll of some of this host's workloads, or null if it is too early. `reported` is what the host reports now. */
@@ -46,24 +44,18 @@ export function databaseCheck(deps: CheckDeps, options: { readonly backsUp: bool
 export function otherChecks(deps: CheckDeps): WorkloadCheck[] {
   return [
     async () => detectInstanceIssues(deps.registry.state, deps.instances.reports().instances),
-    () => unhealthyBackends(deps),
+    async () => unhealthyInstances(deps),
     (reported) => replicasToResync(deps, reported),
   ];
 }
 
-async function unhealthyBackends(deps: CheckDeps): Promise<IssueObservation[]> {
-  const { registry, self, instances, checkBackend } = deps;
-  const running = instances.reports().instances.filter(({ state }) => state === "up");
-  if (running.length === 0) return [];
-  const ports = new Map(running.map(({ uuid, port }) => [uuid, port]));
-  const checks = [...registry.state.elasticNodes.values()].map(async (node): Promise<IssueObservation[]> => {
-    const [port, instance] = [ports.get(node.instance), registry.state.instances.get(node.instance)];
-    if (port === undefined || instance?.host !== self || node.work !== null) return [];
-    if (balancingOf(registry.state, node.cluster) === null) return [];
-    const why = await checkBackend(node.id, port);
-    return why === null ? [] : [{ kind: "instance_unhealthy", of: instanceRunId(instance), why }];
+function unhealthyInstances({ registry: { state }, self, instances }: CheckDeps): IssueObservation[] {
+  return instances.reports().instances.flatMap(({ uuid, health }) => {
+    const instance = state.instances.get(uuid);
+    if (health === undefined || health.state === "passing" || instance?.host !== self) return [];
+    if (elasticNodeOf(state, uuid)?.work !== null) return [];
+    return [{ kind: "instance_unhealthy", of: instanceRunId(instance), why: health.why }];
   });
-  return (await Promise.all(checks)).flat();
 }
 
 /** Finds the faulty local replicas whose primary confirms right now that it accepts writes. */

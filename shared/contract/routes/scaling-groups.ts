@@ -23,6 +23,7 @@ export const SCALING_GROUP_ROUTES = {
   },
   "POST /elastic-clusters/:id/rollback": { ...started, querystring: ForceQuery },
   "POST /elastic-clusters/:id/resize": { ...started, body: ResizeRequest },
+  "POST /elastic-clusters/:id/restart": started,
   "POST /elastic-clusters/:id/recover": started,
   "DELETE /elastic-clusters/:id": started,
 };

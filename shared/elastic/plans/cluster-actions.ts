@@ -22,6 +22,7 @@ import { STANDALONE_PLACEMENT, growCommand, planNewInstances } from "./new-node-
 import { recreateCommands } from "./recreate-nodes.ts";
 import { rolloutSteps } from "./rollout.ts";
 import { namedRemovalSteps, policyFailure } from "./resize-actions.ts";
+import { countedNodesOf } from "#shared/registry/queries/reconciled-groups.ts";
 
 /** Time limit for updated nodes to be active again before the next batch is updated. */
 const STILL_ACTIVE_MS_MAX = 60_000;
@@ -137,7 +138,7 @@ export function addNodesPlan(
 ): readonly StepSpec[] {
   const name = "CLUSTER_ADD_NODES";
   const { id } = cluster;
-  const desired = nodesOfCluster(context.clusterView.registry, id).length + nodes.length;
+  const desired = countedNodesOf(context.clusterView.registry, cluster).length + nodes.length;
   const begin: ActionStart = { name, status: "resizing", reason: "Adding instances" };
   const join: Command = { type: "elasticcluster.join", id, nodes: [...nodes] };
   const set: Command = { type: "elasticcluster.set", id, desired_capacity: desired };

@@ -4,29 +4,47 @@ import type { Command } from "#shared/registry/command-catalog.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import { commands, pauseSteps, type PlanContext } from "./action-steps.ts";
+import { RECONCILED_SINCE } from "#shared/registry/records/desired-state.ts";
+import { updateTimingOf } from "#shared/elastic/update-timing.ts";
 
-/** Time that load-balanced nodes get to finish in-flight requests before they are stopped. */
-export const DRAIN_S = 2;
+/** Below `RECONCILED_SINCE`, the time that load-balanced nodes get to finish their requests. */
+const DRAIN_S = 2;
+/** The leader ends a drain when its time is up. A job waits this much longer for that. */
+const DRAIN_MARGIN_S = 5;
 /** Time that load balancers get to add a node before another is drained. */
 export const JOIN_S = 1;
 
 export function drainSteps(
+  context: PlanContext,
+  cluster: ElasticCluster,
   nodes: readonly string[],
-  action: string,
   ...before: readonly Command[]
 ): readonly StepSpec[] {
-  return [
-    commands(...before, { type: "elasticnode.drain", nodes: [...nodes], action }),
-    ...pauseSteps(DRAIN_S),
+  const drain: Command = { type: "elasticnode.drain", nodes: [...nodes], action: context.action };
+  return [commands(...before, drain), ...untilDrained(context, cluster)];
+}
+
+/** Waits until the leaving nodes have finished their requests, and for at least `graceS`. */
+export function untilDrained(
+  { clusterView: { registry } }: PlanContext,
+  cluster: ElasticCluster,
+  graceS = 0,
+): readonly StepSpec[] {
+  if (registry.level < RECONCILED_SINCE) return pauseSteps(Math.max(graceS, DRAIN_S));
+  const conditions = [
+    { topic: "elasticClusters", id: cluster.id, is: { field: "draining", in: [0], or_gone: true as const } },
   ];
+  const timeout_ms = (updateTimingOf(registry, cluster).drainS + DRAIN_MARGIN_S) * 1000;
+  return [...pauseSteps(graceS), { do: "until", conditions, timeout_ms, lenient: true }];
 }
 
 /** Inserts a load balancer drain before each step that stops nodes, unless it stops all of the cluster's nodes. */
 export function withDraining(
-  { clusterView, action }: PlanContext,
+  context: PlanContext,
   cluster: ElasticCluster,
   steps: readonly StepSpec[],
 ): readonly StepSpec[] {
+  const { clusterView } = context;
   if (effectivePolicies(clusterView.registry, cluster).balancing === null) return steps;
   const count = nodesOfCluster(clusterView.registry, cluster.id).length;
   return steps.flatMap((step) => {
@@ -35,7 +53,7 @@ export function withDraining(
     if (nodes.length === 0 || nodes.length >= count) return [step];
     const isStop = (command: Command): boolean => stoppedBy(command).length > 0;
     const before = step.commands.filter((command) => !isStop(command));
-    return [...drainSteps(nodes, action, ...before), commands(...step.commands.filter(isStop))];
+    return [...drainSteps(context, cluster, nodes, ...before), commands(...step.commands.filter(isStop))];
   });
 }
 

@@ -3,10 +3,18 @@ import { instanceSteps, type InstanceOrder } from "#shared/instances/leader-plac
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import { elasticNodeOf } from "#shared/registry/queries/elastic-clusters.ts";
-import { ROLLOUTS_SINCE } from "#shared/registry/records/elastic-cluster.ts";
+import { ROLLOUTS_SINCE, type ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import { commands, idleStep, orderStep, pauseSteps, type PlanContext } from "./action-steps.ts";
 import { drainSteps, JOIN_S } from "./load-balancer-drain.ts";
 import { planSpares, spareRemovalSteps } from "./spare-nodes.ts";
+import { healthCheckOf } from "#shared/elastic/health-check.ts";
+import { updateTimingOf } from "#shared/elastic/update-timing.ts";
+import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
+import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import type { Condition } from "#shared/registry/records/job.ts";
+
+/** How long a spare's host may take to fetch its image and start it. */
+const SPARE_START_S = 600;
 
 type MoveOrder = Extract<InstanceOrder, { readonly what: "move_instance" }>;
 type Plan = ReturnType<typeof instanceSteps>;
@@ -24,6 +32,8 @@ export function movePlan(context: PlanContext, order: MoveOrder): Plan {
   const profile = registry.profiles.get(node?.profile ?? "");
   const target = restartHostIn(plain);
   if (!node || !cluster || !profile || target === undefined || registry.level < ROLLOUTS_SINCE) return plain;
+  if (isReconciled(cluster))
+    return reconciledMove(context, { group: cluster, node }, { order, plain, target });
   if (node.status !== "active" || balancingOf(registry, cluster.id) === null) return plain;
   const { id } = cluster;
   if (cluster.action !== null)
@@ -39,13 +49,52 @@ export function movePlan(context: PlanContext, order: MoveOrder): Plan {
   const steps = [
     commands({ type: "elasticcluster.begin", id, action, ...begin }, ...creation),
     ...untilServing,
-    ...drainSteps([node.id], action),
+    ...drainSteps(context, cluster, [node.id]),
     ...plain.steps,
     // The instance already runs. This operation waits for its health check, and records its new port.
     commands({ type: "elasticnode.operate", nodes: [node.id], action, work: "operate", operation: "start" }),
     ...untilServing,
     ...spareRemovalSteps(context, cluster, ids),
     commands({ type: "elasticcluster.end", id, action }),
+  ];
+  return { steps, log: plain.log };
+}
+
+/** The reconciler takes the node out of service when a spare is ready, and removes the spare afterwards. */
+function reconciledMove(
+  { clusterView: { registry }, action }: PlanContext,
+  { group, node }: { readonly group: ElasticCluster; readonly node: ElasticNode },
+  { order, plain, target }: { readonly order: MoveOrder; readonly plain: Plan; readonly target: string },
+): Plan {
+  const { id } = node;
+  const { startS, drainS } = updateTimingOf(registry, group);
+  const timeout_ms = (startS + drainS + SPARE_START_S) * 1000;
+  const until = (is: Condition["is"]): StepSpec => ({
+    do: "until",
+    conditions: [{ topic: "elasticNodes", id, is }],
+    timeout_ms,
+  });
+  // An instance that is already on its way out needs no other host.
+  if (node.work === "delete")
+    return { steps: [until({ gone: true })], log: [`${node.name} is being deleted`] };
+  if (node.status === "error" || node.status === "warning") return plain;
+  const pin = order.where.host === undefined ? {} : { pinned_to: target };
+  const finish = commands({ type: "scalinggroup.finish_move", node: id, action, ...pin });
+  if (healthCheckOf(registry, node) === null && node.leaving !== group.id)
+    return { ...plain, steps: [...plain.steps, finish] };
+  const withoutSpares: Condition = {
+    topic: "elasticClusters",
+    id: group.id,
+    is: { field: "hasSpares", in: [false], or_gone: true },
+  };
+  const steps = [
+    commands({ type: "scalinggroup.request_move", node: id, action, to: target }),
+    until({ field: "isDrained", in: [true], or_gone: true }),
+    ...plain.steps,
+    finish,
+    until({ field: "work", in: [null], or_gone: true }),
+    commands({ type: "elasticnode.conclude", id }),
+    { do: "until", conditions: [withoutSpares], timeout_ms, lenient: true } satisfies StepSpec,
   ];
   return { steps, log: plain.log };
 }

@@ -1,6 +1,6 @@
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
-import { deterministicId, nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
+import { deterministicId } from "#shared/registry/queries/elastic-clusters.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { Profile } from "#shared/registry/records/elastic-profile-and-policy.ts";
@@ -19,6 +19,7 @@ import { checkResultCommand, operateCommand, recoveryCommands } from "./cluster-
 import { recreateCommands } from "./recreate-nodes.ts";
 import { STANDALONE_PLACEMENT, growCommand, planNewInstances } from "./new-node-instances.ts";
 import { namedRemovalSteps, policyFailure } from "./resize-actions.ts";
+import { countedNodesOf } from "#shared/registry/queries/reconciled-groups.ts";
 
 /** The rules level from which the caller may choose the ID of a cluster's new node. */
 const NODES_NAMED_SINCE = 3;
@@ -62,9 +63,9 @@ function derivedNodeIdOf({ id, nextIndex }: ElasticCluster): string {
 /** Returns a cluster's desired size after adding one node, including changes by an action in progress. */
 export function sizeWithOneMore(
   { registry }: Pick<PlanContext["clusterView"], "registry">,
-  { id, action, desired }: ElasticCluster,
+  cluster: ElasticCluster,
 ): number {
-  return (action === null ? nodesOfCluster(registry, id).length : desired) + 1;
+  return (cluster.action === null ? countedNodesOf(registry, cluster).length : cluster.desired) + 1;
 }
 
 /** Plans `NODE_CREATE` in a cluster and raises its desired size by one. Does not wait for other actions. */
@@ -74,7 +75,7 @@ export function createMemberPlan(
   { id, profile, role, metadata }: { readonly profile: Profile } & Pick<NewNode, "id" | "role" | "metadata">,
 ): readonly StepSpec[] {
   const name = "NODE_CREATE";
-  const nodes = nodesOfCluster(context.clusterView.registry, cluster.id);
+  const nodes = countedNodesOf(context.clusterView.registry, cluster);
   const policies = effectivePolicies(context.clusterView.registry, cluster);
   const growth = planNewInstances(context.clusterView, profile, 1, { nodes, policies });
   if (typeof growth === "string") return failureSteps(policyFailure(growth));

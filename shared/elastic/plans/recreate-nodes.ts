@@ -23,6 +23,9 @@ export function recreateCommands(
     if (typeof growth !== "string")
       for (const [id, placement] of assignPlacements(growth, group)) placements.set(id, placement);
   }
+  // No other host may have the fixed port free that a node's old instance holds.
+  const homeless = moving.filter(({ id }) => placements.get(id)?.place.host === null);
+  for (const [id, placement] of planInPlace(clusterView, profile, homeless)) placements.set(id, placement);
   return batches.map((batch) => {
     const placed = batch.flatMap(({ id }) => {
       const placement = placements.get(id);

@@ -1,6 +1,5 @@
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
-import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import {
   effectivePolicies,
@@ -23,15 +22,16 @@ import {
   type ActionStart,
 } from "./action-steps.ts";
 import { deletionHookSteps } from "./deletion-hook.ts";
-import { DRAIN_S } from "./load-balancer-drain.ts";
+import { untilDrained } from "./load-balancer-drain.ts";
 import { growCommand, planNewInstances } from "./new-node-instances.ts";
+import { countedNodesOf } from "#shared/registry/queries/reconciled-groups.ts";
 
 export function resizePlan(
   context: PlanContext,
   cluster: ElasticCluster,
   request: ResizeRequest,
 ): readonly StepSpec[] {
-  const nodes = nodesOfCluster(context.clusterView.registry, cluster.id);
+  const nodes = countedNodesOf(context.clusterView.registry, cluster);
   const sizes = computeResize(cluster, nodes.length, request);
   const begin = { name: "CLUSTER_RESIZE", status: "resizing", reason: "Cluster resize started." } as const;
   if (typeof sizes === "string") return failureSteps(sizes);
@@ -44,7 +44,7 @@ export function scalePlan(
   cluster: ElasticCluster,
   { event, count }: { readonly event: ScalingPolicy["event"]; readonly count: number | null },
 ): readonly StepSpec[] {
-  const nodes = nodesOfCluster(context.clusterView.registry, cluster.id);
+  const nodes = countedNodesOf(context.clusterView.registry, cluster);
   const { scaling } = effectivePolicies(context.clusterView.registry, cluster);
   const grows = event === "CLUSTER_SCALE_OUT";
   const policy = scaling.find((one) => one.event === event) ?? null;
@@ -113,7 +113,7 @@ function resizeSteps(
   const { clusterView, random } = context;
   const { registry } = clusterView;
   const { id, profile } = cluster;
-  const nodes = nodesOfCluster(registry, id);
+  const nodes = countedNodesOf(registry, cluster);
   const set: Command = {
     type: "elasticcluster.set",
     id,
@@ -154,7 +154,7 @@ export function namedRemovalSteps(
 ): readonly StepSpec[] {
   const { registry } = context.clusterView;
   const { deletion } = effectivePolicies(registry, cluster);
-  const desired = Math.max(0, nodesOfCluster(registry, cluster.id).length - removal.victims.length);
+  const desired = Math.max(0, countedNodesOf(registry, cluster).length - removal.victims.length);
   const set: Command = { type: "elasticcluster.set", id: cluster.id, desired_capacity: desired };
   const begin: ActionStart = { name, status: "resizing", reason: "Removing instances" };
   return removalSteps(context, cluster, begin, removal, deletion?.reducesDesired === false ? [] : [set]);
@@ -181,16 +181,16 @@ function removalSteps(
   const drained = isBalanced
     ? [{ type: "elasticnode.drain", nodes: ids, action: context.action } as const]
     : [];
-  const waitS = isBalanced ? Math.max(graceS, DRAIN_S) : graceS;
+  const wait = isBalanced ? untilDrained(context, cluster, graceS) : pauseSteps(graceS);
   const first = [...also, ...drained];
   if (hook !== null && ids.length > 0 && !isForced) {
-    const steps = clusterSteps(context, cluster, begin, [first, []], () => pauseSteps(waitS));
+    const steps = clusterSteps(context, cluster, begin, [first, []], () => wait);
     // The deletion hook's steps replace their placeholder, the node removal's empty second batch of commands.
     const index = steps.findLastIndex((step) => step.do === "commands" && step.commands.length === 0);
     return steps.toSpliced(index, 1, ...deletionHookSteps(context, cluster, { nodes: ids, destroys, hook }));
   }
-  return waitS > 0 && ids.length > 0
-    ? clusterSteps(context, cluster, begin, [first, batch], () => pauseSteps(waitS))
+  return wait.length > 0 && ids.length > 0
+    ? clusterSteps(context, cluster, begin, [first, batch], () => wait)
     : clusterSteps(context, cluster, begin, [[...also, ...batch]]);
 }
 

@@ -159,7 +159,7 @@ function replacementSteps(
   const nodes = recreations.flatMap(placementsOf).flatMap(({ ids }) => ids);
   if (nodes.length === 0) return [];
   return [
-    ...(isBalanced(context, cluster) ? drainSteps(nodes, context.action) : []),
+    ...(isBalanced(context, cluster) ? drainSteps(context, cluster, nodes) : []),
     commands(...recreations),
   ];
 }

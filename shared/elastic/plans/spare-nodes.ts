@@ -33,12 +33,7 @@ export function planSpares<T>(
   const { registry } = clusterView;
   const policies = effectivePolicies(registry, cluster);
   const nodes = nodesOfCluster(registry, cluster.id);
-  const place = (affinity: typeof policies.affinity) =>
-    planNewInstances(clusterView, profile, count, { nodes, policies: { ...policies, affinity } });
-  const first = place(policies.affinity);
-  // Instances with a fixed port cannot share a host.
-  const hasFixedPort = typeof first !== "string" && first.template.params["port"] !== undefined;
-  const growth = hasFixedPort ? place({ zone: null, ...policies.affinity, rule: "anti-affinity" }) : first;
+  const growth = planNewInstances(clusterView, profile, count, { nodes, policies });
   // A spare would serve from empty disks, and whatever clients wrote to them would be deleted with it.
   if (typeof growth === "string" || growth.template.disks.length > 0) return null;
   const placed = growth.nodes.filter((one) => one.place.host !== null);
@@ -60,14 +55,14 @@ export function planSpares<T>(
 
 /** Drains and deletes the spares. They are deleted too if the job fails or is canceled before that. */
 export function spareRemovalSteps(
-  { action }: PlanContext,
+  context: PlanContext,
   cluster: ElasticCluster,
   ids: readonly string[],
 ): readonly StepSpec[] {
   if (ids.length === 0) return [];
-  const deletion: Command = { type: "elasticnode.delete", nodes: [...ids], action };
+  const deletion: Command = { type: "elasticnode.delete", nodes: [...ids], action: context.action };
   return [
-    ...drainSteps(ids, action),
+    ...drainSteps(context, cluster, ids),
     { do: "commands", commands: [deletion], only: "rollback" },
     commands(deletion),
     idleStep(cluster),

@@ -30,26 +30,6 @@ export function idleClusterStatus(
   return { status: "warning", reason: formatReason(`above max_size (${maxSize})`) };
 }
 
-/** The fixed reasons that Senlin's API prescribes, in which "cluster" means scaling group and "node" means instance. */
-const PLAIN_REASONS = new Map([
-  ["Check: Node is ACTIVE.", "Running"],
-  ["Check: Node is not ACTIVE.", "Not known to be running"],
-  ["Node adopted successfully", "Adopted"],
-  ["Cluster resize started.", "Resize in progress"],
-  ["Cluster scale out started.", "Adding instances"],
-  ["Cluster scale in started.", "Removing instances"],
-]);
-
-/** Rewords the reason of a group or node that is recorded in Senlin's terms. Other reasons are unchanged. */
-export function plainReasonOf({ reason }: Pick<ElasticCluster, "reason">): string {
-  const [, relation, bound, count] =
-    /^\w*: number of active nodes is ([a-z ]+) (\w+) \((\d+)\)\.$/.exec(reason) ?? [];
-  if (relation === undefined) return PLAIN_REASONS.get(reason) ?? reason;
-  if (relation === "equal or above") return "all instances are active";
-  if (relation === "above") return `more instances are active than the maximum of ${count}`;
-  return `fewer instances are active than the ${bound === "min_size" ? "minimum of" : "desired"} ${count}`;
-}
-
 /** Returns a unique version 8 UUID (RFC 9562) for a record that a reducer creates; identical on every agent. */
 export function deterministicId(kind: string, of: string, index: number): string {
   // Hash the most variable input first so that ID prefixes, which users type as short IDs, differ.
@@ -68,14 +48,24 @@ const NAME_FORMAT = "node-$8R";
 const LETTERS = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 /** Maximum width of a random or zero-padded part of a node name. */
 const PART_CHARS_MAX = 64;
+/** Leaves room for the index in the name of a node's instance. */
+const GROUP_PART_CHARS_MAX = 180;
 
 /**
  * Generates a node name from the cluster's `node.name.format`: `$nR` is n random characters starting with a letter,
- * `$nr` is the lower-case form, and `$nI` is the node's index padded to n digits.
+ * `$nr` is the lower-case form, and `$nI` is the node's index padded to n digits. A reconciled group's default is
+ * its name and the index, such as `web-3`.
  */
-export function nodeName({ config }: Pick<ElasticCluster, "config">, index: number, id: string): string {
+export function nodeName(
+  { name: group, config, desiredState }: Pick<ElasticCluster, "name" | "config" | "desiredState">,
+  index: number,
+  id: string,
+): string {
   const given = config["node.name.format"];
-  const format = typeof given === "string" && given !== "" ? given : NAME_FORMAT;
+  const hasFormat = typeof given === "string" && given !== "";
+  if (!hasFormat && desiredState !== undefined)
+    return `${group.slice(0, GROUP_PART_CHARS_MAX).toWellFormed()}-${index}`;
+  const format = hasFormat ? given : NAME_FORMAT;
   const prng = new Prng(fnv1a52(id) % 0x1_0000_0000);
   const name = format.replaceAll(/\$(\d*)([RrI])/g, (_part, digits: string, kind: string) => {
     const width = Math.min(digits === "" ? 0 : Number(digits), PART_CHARS_MAX);
@@ -89,13 +79,13 @@ export function nodeName({ config }: Pick<ElasticCluster, "config">, index: numb
   return name.slice(0, ELASTIC_NAME_CHARS_MAX);
 }
 
-/** Whether the elastic node of this instance has been given another instance, by an update or a recovery. */
+/** Whether the elastic node of this instance has been given another instance or a successor, by an update or a recovery. */
 export function isReplaced(
   { elasticNodes }: Pick<RegistryState, "elasticNodes">,
   { uuid, metadata }: Pick<Instance, "uuid" | "metadata">,
 ): boolean {
   const node = elasticNodes.get(metadata["elastic_node"] ?? "");
-  return node !== undefined && node.instance !== uuid;
+  return node !== undefined && (node.instance !== uuid || node.due !== undefined);
 }
 
 /** Returns the node that an instance was created for, while it still backs that node. */

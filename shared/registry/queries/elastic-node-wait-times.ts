@@ -6,6 +6,7 @@ import { nameOf } from "./members.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { JobStep, JobTime } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { groupWaitOf } from "./reconciled-groups.ts";
 
 type State = Readonly<Pick<RegistryState, "elasticClusters" | "elasticNodes" | "instances" | "members">>;
 
@@ -20,9 +21,7 @@ export function nodeWaitsOf(
   step: JobStep,
   { since, at }: { readonly since: number; readonly at: EpochMs },
 ): readonly NodeWait[] {
-  if (step.do !== "until") return [];
-  return step.conditions
-    .flatMap(({ topic, id }) => nodesAt(state, topic, id))
+  return awaitedNodes(state, step)
     .map((node): NodeWait & { readonly id: string } => {
       const { id, name, work, status, reason, updatedAt, initAt } = node;
       const isHealthy = work === null && status !== "error";
@@ -49,6 +48,14 @@ export function nodeWaitsOf(
     )
     .slice(0, JOB_PARTS_MAX)
     .map(({ id: _id, ...part }) => part);
+}
+
+function awaitedNodes(state: State, step: JobStep): readonly ElasticNode[] {
+  if (step.do === "until") return step.conditions.flatMap(({ topic, id }) => nodesAt(state, topic, id));
+  const order = groupWaitOf(step);
+  return order === null
+    ? []
+    : [...state.elasticNodes.values()].filter(({ action }) => action === order.action);
 }
 
 function nodesAt(

@@ -3,6 +3,7 @@ import { Type, type Static } from "typebox";
 import { Address, Timestamp, Count, Id } from "./shared-field-schemas.ts";
 import { FreeForm } from "./elastic-profile-and-policy.ts";
 import { Nullable } from "#shared/model/nullable.ts";
+import { DesiredState } from "./desired-state.ts";
 
 /** The first rules level at which updates wait for health checks and can be rolled back. */
 export const ROLLOUTS_SINCE = 4;
@@ -63,6 +64,14 @@ export const ElasticCluster = Type.Object({
   working: Count,
   /** Number of nodes whose removal by the current action awaits a deletion hook (see `Departure`). */
   waiting: Count,
+  /** Number of leaving nodes that may still have requests. Since level 5. */
+  draining: Type.Optional(Count),
+  /** Whether a node that stood in for a move has yet to be removed. Since level 5. */
+  hasSpares: Type.Optional(Type.Boolean()),
+  /** Set for a native scaling group from rules level 5 on. */
+  desiredState: Type.Optional(DesiredState),
+  /** Set for a cluster from the Senlin API whose profile the native API has replaced. It is never reconciled. */
+  isScripted: Type.Optional(Type.Literal(true)),
   by: Id,
   initAt: Timestamp,
   /** When the elastic cluster first became active. */

@@ -7,6 +7,10 @@ import { Nullable } from "#shared/model/nullable.ts";
 export const NodeWork = Type.Enum(["create", "delete", "update", "recover", "operate"]);
 export type NodeWork = Static<typeof NodeWork>;
 
+/** What a reconciled group owes a node. `spread` is a replacement that is given up if no other host fits. */
+export const NodeDue = Type.Enum(["replace", "restart", "rebuild", "spread"]);
+export type NodeDue = Static<typeof NodeDue>;
+
 const IN_PROGRESS = ["creating", "deleting", "updating", "recovering", "operating"] as const;
 
 /** Status of an elastic node (Senlin clusters API). The `IN_PROGRESS` values apply during an operation. */
@@ -32,8 +36,21 @@ export const ElasticNode = Type.Object({
   zone: Nullable(Id),
   /** Host port on which the node's instance listens; null until known. */
   port: Nullable(Count),
-  /** The action about to remove this elastic node. While it locks the cluster, the node gets no new requests. */
+  /** The action about to stop this node, or its group's ID if the reconciler is. See `isLeaving`. */
   leaving: Nullable(Id),
+  /** Log index at which the node last began to leave. Since level 5, like the other optional fields. */
+  leavingAt: Type.Optional(Count),
+  /** Set once a leaving node's requests have ended, or its time for them has. */
+  isDrained: Type.Optional(Type.Literal(true)),
+  /** Set if the node is in error because its last work failed, rather than because it failed later. */
+  hasFailedWork: Type.Optional(Type.Literal(true)),
+  due: Type.Optional(NodeDue),
+  /** The job's action that waits to move the node's instance, and the destination. */
+  move: Type.Optional(Type.Object({ action: Id, to: Id })),
+  /** Set if the node was created to stand in for one that moves. */
+  isSpare: Type.Optional(Type.Literal(true)),
+  /** While the instance is on this host, it is not moved to spread its group. */
+  pinnedTo: Type.Optional(Id),
   status: ElasticNodeStatus,
   reason: Type.String(),
   /** The operation in progress on the node's instance; null if idle. */

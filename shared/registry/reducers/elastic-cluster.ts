@@ -30,6 +30,9 @@ import { newSince, ruleSince } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { NodeTemplate } from "#shared/registry/records/instance-template.ts";
 import { createNodeInstance } from "./elastic-node-instance.ts";
+import { countedNodesOf, isReconciled, ownsProfile } from "#shared/registry/queries/reconciled-groups.ts";
+import { RECONCILED_SINCE } from "#shared/registry/records/desired-state.ts";
+import { withStableRelease, withState } from "./desired-state-updates.ts";
 
 const MaxSize = Type.Integer({ minimum: -1, maximum: ELASTIC_CLUSTER_NODES_MAX });
 const TimeoutS = Type.Integer({ minimum: 0, maximum: ELASTIC_TIMEOUT_S_MAX });
@@ -111,7 +114,8 @@ const begin = ruleSince(
 const end = ruleSince(2, { id: Uuid, action: Uuid }, (state, { id, action }, { at }) => {
   const existing = state.elasticClusters.get(id);
   if (existing?.action !== action) return done([]);
-  const touched = putCluster(state, { ...existing, action: null, working: 0, waiting: 0, updatedAt: at });
+  const unlocked = { ...existing, action: null, working: 0, waiting: 0, updatedAt: at };
+  const touched = putCluster(state, afterScript(state, unlocked));
   return done([touched, ...refreshClusterStatus(state, id, at)]);
 });
 
@@ -155,7 +159,9 @@ const set = ruleSince(
       updatedAt: at,
     };
     const error = checkFreeFormSize({ metadata, config }) ?? validateSizes(next);
-    return error ?? done([putCluster(state, next), ...refreshClusterStatus(state, id, at)]);
+    if (error !== null) return error;
+    const stored = isUpdate ? withProfileFromScript(state, existing, next) : next;
+    return done([putCluster(state, stored), ...refreshClusterStatus(state, id, at)]);
   },
 );
 
@@ -321,16 +327,36 @@ export const elasticClusterRules = {
   "elasticcluster.set_policy": setPolicy,
 };
 
-function clusterNotFound(id: string): Refused {
+/** The nodes that a canceled or failed script leaves behind stay: their removal may need a hook or discard disks. */
+function afterScript(state: RegistryState, cluster: ElasticCluster): ElasticCluster {
+  if (!isReconciled(cluster)) return cluster;
+  const desired = Math.max(cluster.desired, countedNodesOf(state, cluster).length);
+  const maxSize = cluster.maxSize < 0 ? -1 : Math.max(cluster.maxSize, desired);
+  return withState({ ...cluster, desired, maxSize }, { revision: cluster.desiredState.revision + 1 });
+}
+
+/** A script sets a profile once that has proven to work. A cluster from the Senlin API stays one, whatever its profile. */
+function withProfileFromScript(
+  state: RegistryState,
+  before: ElasticCluster,
+  after: ElasticCluster,
+): ElasticCluster {
+  if (isReconciled(after)) return withStableRelease(state, after);
+  const isForeign =
+    state.level >= RECONCILED_SINCE && !ownsProfile(state, before) && ownsProfile(state, after);
+  return isForeign ? { ...after, isScripted: true } : after;
+}
+
+export function clusterNotFound(id: string): Refused {
   return refuse("not_found", { what: `the cluster ${id}` });
 }
 
-function stalePlan(id: string): Refused {
+export function stalePlan(id: string): Refused {
   return refuse("precondition_failed", { what: `the cluster ${id}` });
 }
 
 /** Validates the desired capacity, with the error messages of the Senlin clusters API. */
-function validateSizes({ minSize, maxSize, desired }: ElasticCluster): Refused | null {
+export function validateSizes({ minSize, maxSize, desired }: ElasticCluster): Refused | null {
   const target = `The target capacity (${desired}) is`;
   const reject = (reason: string): Refused => refuse("elastic_refused", { reason });
   if (desired > ELASTIC_CLUSTER_NODES_MAX)

@@ -4,7 +4,7 @@ import { ELASTIC_CLUSTER_NODES_MAX, ELASTIC_NODES_MAX } from "#shared/registry/l
 import { deterministicId } from "#shared/registry/queries/elastic-clusters.ts";
 import { ElasticNodeStatus, NodeWork, type ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import { ROLLOUTS_SINCE } from "#shared/registry/records/elastic-cluster.ts";
-import { UserName, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
+import { Count, UserName, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { FreeForm } from "#shared/registry/records/elastic-profile-and-policy.ts";
 import {
   startedWork,
@@ -15,6 +15,7 @@ import {
   refreshClusterStatus,
   WORK_LABELS,
   existingNodes,
+  voidPlannedSteps,
 } from "./elastic-state-updates.ts";
 import { done, refuse, recordDeleted, type Touched } from "./result-types.ts";
 import { ElasticName, checkFreeFormSize } from "./elastic-profile-and-policy.ts";
@@ -22,6 +23,7 @@ import { ruleSince, type EntryContext } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { NodeTemplate } from "#shared/registry/records/instance-template.ts";
 import { createNodeInstance } from "./elastic-node-instance.ts";
+import { RECONCILED_SINCE } from "#shared/registry/records/desired-state.ts";
 
 const Role = Type.String({ maxLength: 255 });
 const ReasonText = Type.String({ maxLength: 1024 });
@@ -108,8 +110,28 @@ const set = ruleSince(
 );
 
 /** Stops routing new requests to these elastic nodes until the action removes them or ends. */
-const drain = ruleSince(2, { nodes: Nodes, action: Uuid }, (state, { nodes, action }) =>
-  done(existingNodes(state, nodes).map((node) => putNode(state, { ...node, leaving: action }))),
+const drain = ruleSince(2, { nodes: Nodes, action: Uuid }, (state, { nodes, action }, entry) => {
+  const existing = existingNodes(state, nodes);
+  if (state.level < RECONCILED_SINCE)
+    return done(existing.map((node) => putNode(state, { ...node, leaving: action })));
+  const touched = existing.map(({ isDrained: _earlier, ...node }) =>
+    putNode(state, { ...node, leaving: action, leavingAt: entry.index }),
+  );
+  return done([...touched, ...refreshClusters(state, existing, entry)]);
+});
+
+/** Submitted by the leader for leaving nodes whose requests have ended. A node that has begun to leave again since is skipped. */
+const drained = ruleSince(
+  RECONCILED_SINCE,
+  { nodes: Type.Array(Type.Object({ id: Uuid, since: Count }), { maxItems: ELASTIC_CLUSTER_NODES_MAX }) },
+  (state, { nodes }, entry) => {
+    const existing = nodes.flatMap(({ id, since }) => {
+      const node = state.elasticNodes.get(id);
+      return node !== undefined && node.leaving !== null && (node.leavingAt ?? 0) === since ? [node] : [];
+    });
+    const touched = existing.map((node) => putNode(state, { ...node, isDrained: true }));
+    return done([...touched, ...refreshClusters(state, existing, entry)]);
+  },
 );
 
 /**
@@ -259,7 +281,11 @@ const recordHealth = ruleSince(
       const hasChanged = node.status !== status || node.reason !== reason || node.port !== port;
       return hasChanged ? [{ ...node, status, reason, port }] : [];
     });
-    const touched = changed.map((node) => putNode(state, node));
+    const groups = [...new Set(changed.map(({ cluster }) => cluster))];
+    const touched = [
+      ...changed.map((node) => putNode(state, node)),
+      ...groups.flatMap((id) => voidPlannedSteps(state, id)),
+    ];
     return done([...touched, ...refreshClusters(state, changed, entry)]);
   },
 );
@@ -275,6 +301,7 @@ export const elasticNodeRules = {
   "elasticnode.adopt": adopt,
   "elasticnode.set": set,
   "elasticnode.drain": drain,
+  "elasticnode.drained": drained,
   "elasticnode.delete": drop,
   "elasticnode.operate": operate,
   "elasticnode.recreate": recreate,
@@ -307,7 +334,7 @@ function validateNewNode(
 }
 
 /** Shutdown grace period before a node's instance is deleted. */
-const GRACE_S = 20;
+export const STOP_GRACE_S = 20;
 
 function deleteInstance(
   state: RegistryState,
@@ -316,12 +343,12 @@ function deleteInstance(
   force = false,
 ): readonly Touched[] {
   return [
-    ...runInstanceCommand(state, "instance.stop", { uuid, grace_s: GRACE_S }, entry),
+    ...runInstanceCommand(state, "instance.stop", { uuid, grace_s: STOP_GRACE_S }, entry),
     ...runInstanceCommand(state, "instance.delete", { uuid, force }, entry),
   ];
 }
 
-function removeNode(state: RegistryState, { id }: ElasticNode): Touched {
+export function removeNode(state: RegistryState, { id }: ElasticNode): Touched {
   state.elasticNodes.delete(id);
   return recordDeleted("elasticNodes", id);
 }

@@ -57,7 +57,8 @@ const updateProfile = ruleSince(
 
 const deleteProfile = ruleSince(2, { id: Uuid }, ({ profiles, elasticClusters, elasticNodes }, { id }) => {
   const users = [...elasticClusters.values(), ...elasticNodes.values()];
-  if (users.some(({ profile }) => profile === id))
+  const isStable = elasticClusters.values().some(({ desiredState }) => desiredState?.stable?.profile === id);
+  if (isStable || users.some(({ profile }) => profile === id))
     return refuse("elastic_in_use", { what: `the profile ${id}`, by: "some clusters and/or nodes" });
   if (!profiles.delete(id)) return refuse("not_found", { what: `the profile ${id}` });
   return done([recordDeleted("profiles", id)]);

@@ -9,6 +9,8 @@ import { instanceRules } from "./instance.ts";
 import { recordSet, type Outcome, type Touched } from "./result-types.ts";
 import type { EntryContext } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { isLeaving, isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
+import { RECONCILED_SINCE } from "#shared/registry/records/desired-state.ts";
 
 /** Node status and messages for each kind of work (Senlin clusters API). */
 export const WORK_LABELS: Readonly<
@@ -40,7 +42,13 @@ export function startedWork(
 
 /** Marks a node as failed, along with the action working on it. The node's later state does not affect the action. */
 export function putFailed(state: RegistryState, node: ElasticNode, reason: string): readonly Touched[] {
-  const touched = putNode(state, { ...node, work: null, status: "error", reason });
+  const touched = putNode(state, {
+    ...node,
+    work: null,
+    status: "error",
+    reason,
+    ...(state.level >= RECONCILED_SINCE && { hasFailedWork: true }),
+  });
   const cluster = node.cluster === null ? undefined : state.elasticClusters.get(node.cluster);
   if (cluster?.action !== node.action || cluster.failure !== null) return [touched];
   return [touched, putCluster(state, { ...cluster, failure: failureMessageOf(cluster) })];
@@ -65,13 +73,26 @@ export function existingNodes({ elasticNodes }: RegistryState, ids: readonly str
 }
 
 export function putNode(state: RegistryState, node: ElasticNode): Touched {
-  state.elasticNodes.set(node.id, node);
+  const { hasFailedWork: _over, ...recovered } = node;
+  state.elasticNodes.set(node.id, node.status === "error" ? node : recovered);
   return recordSet("elasticNodes", node.id);
 }
 
 export function putCluster(state: RegistryState, cluster: ElasticCluster): Touched {
   state.elasticClusters.set(cluster.id, cluster);
   return recordSet("elasticClusters", cluster.id);
+}
+
+/** Has the reconciler plan a group's next step again, because something that it depends on has changed. */
+export function voidPlannedSteps(state: RegistryState, id: string | null): readonly Touched[] {
+  const group = state.elasticClusters.get(id ?? "");
+  if (!isReconciled(group)) return [];
+  return [
+    putCluster(state, {
+      ...group,
+      desiredState: { ...group.desiredState, revision: group.desiredState.revision + 1 },
+    }),
+  ];
 }
 
 /** Recomputes an elastic cluster's status and count of busy nodes after its nodes change. */
@@ -85,15 +106,28 @@ export function refreshClusterStatus(
   const { action } = existing;
   let active = 0;
   let working = 0;
+  let draining = 0;
+  let count = 0;
+  let spares = 0;
   for (const node of state.elasticNodes.values()) {
     if (node.cluster !== id) continue;
     if (node.status === "active") active += 1;
     if (action !== null && node.action === action && node.work !== null) working += 1;
+    if (isLeaving(existing, node) && !node.isDrained) draining += 1;
+    if (node.isSpare) spares += 1;
+    count += 1;
   }
   const { status, reason } = action === null ? idleClusterStatus(existing, active) : existing;
   const createdAt = existing.createdAt ?? (status === "active" ? at : null);
-  const next = { ...existing, working, status, reason, createdAt };
-  const fields = ["working", "status", "reason"] as const;
+  const next = {
+    ...existing,
+    working,
+    status,
+    reason,
+    createdAt,
+    ...(state.level >= RECONCILED_SINCE && { draining, hasSpares: spares > 0 && count > existing.desired }),
+  };
+  const fields = ["working", "status", "reason", "draining", "hasSpares"] as const;
   return fields.every((field) => next[field] === existing[field]) ? [] : [putCluster(state, next)];
 }
 

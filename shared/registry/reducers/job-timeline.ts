@@ -7,6 +7,7 @@ import { isConditionMet } from "#shared/registry/queries/jobs.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { HostsStep, Job, JobStep, JobTime, TaskOutcome } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { groupWaitOf } from "#shared/registry/queries/reconciled-groups.ts";
 
 // Maintains job timelines. Jobs submitted before rules level 3 have no `times` and never get any.
 
@@ -77,6 +78,8 @@ export function recordTakeover(state: Readonly<RegistryState>, job: Job, from: M
 /** Describes a step for its job's timeline; null for steps that do no work. */
 export function phaseOfStep(state: Readonly<RegistryState>, step: JobStep, index: number): PhaseInfo | null {
   const op = index === 0 ? {} : { op: index };
+  const [group] = groupWaitOf(step)?.groups ?? [];
+  if (group !== undefined) return { do: "until", on: `elasticClusters/${group}`, field: "working", ...op };
   switch (step.do) {
     case "answer":
     case "fail":

@@ -17,6 +17,7 @@ import {
   JOB_STEPS_MAX,
   JOBS_LIVE_MAX,
   MEMBERS_MAX,
+  PROFILE_SPEC_CHARS_MAX,
 } from "#shared/registry/limits.ts";
 import { Expectation } from "#shared/registry/command-envelope.ts";
 import {
@@ -69,6 +70,7 @@ import {
 import { newSince, ruleSince, type EntryContext } from "./define-command.ts";
 import { versionKey, type ResultValue, type RegistryState } from "#shared/registry/state.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
+import { RECONCILED_SINCE } from "#shared/registry/records/desired-state.ts";
 
 const NewStep = Type.Union([CommandsStep, UntilStep, HostsStep, PauseStep, PlanStep, ResultStep, FailStep]);
 const NewSteps = Type.Array(NewStep, { maxItems: JOB_STEPS_MAX });
@@ -128,9 +130,8 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
     if (refused !== null) return refused;
     const job = newJob(state, command, entry);
     const { id } = job;
-    const isLarge = JSON.stringify(job).length > JOB_CHARS_MAX;
-    if (isLarge && !finishesOnSubmit(state, job))
-      return refuse("too_large", { what: "a job that has to wait", limit_bytes: JOB_CHARS_MAX });
+    const tooLarge = checkJobSize(state, job);
+    if (tooLarge !== null && !finishesOnSubmit(state, job)) return tooLarge;
     if (jobIndex(state.jobs).live.size >= JOBS_LIVE_MAX)
       return refuse("overloaded", { what: "the queue of jobs" });
     const context: JobContext = { state, entry, ruleOf, touched: [], budget: JOB_COMMANDS_MAX };
@@ -230,7 +231,7 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
       const job = state.jobs.get(id);
       const step = job?.turn === turn ? awaitedStep(job) : null;
       if (job === undefined || step?.do !== "plan") return done([]);
-      const refused = checkPlannedSteps(steps);
+      const refused = checkPlannedSteps(state, steps);
       if (refused !== null) return refused;
       return updateJob(state, entry, withoutStep(endPhase(job, entry.at), steps.map(stepOf)));
     },
@@ -252,10 +253,11 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
       return withJobContext(state, entry, (context) => {
         for (const { id, turn, steps, log = [] } of all) {
           const job = state.jobs.get(id);
-          if (job?.turn !== turn || awaitedStep(job)?.do !== "plan") continue;
+          const step = job?.turn === turn ? awaitedStep(job) : null;
+          if (job === undefined || step?.do !== "plan") continue;
           const opIndex = currentOpIndex(job);
-          const updated = appendJobLog(job, opIndex, log, entry.at);
-          const error = checkPlannedSteps(steps);
+          const updated = appendJobLog(recordNodeWaits(state, job, step, entry.at), opIndex, log, entry.at);
+          const error = checkPlannedSteps(state, steps);
           putJob(
             context,
             error === null
@@ -337,10 +339,22 @@ function checkJobLimits(ops: readonly NewOp[]): Refused | null {
   return refuse("too_large", { what: "the parameters of a job", limit_bytes: JOB_PARAMS_CHARS_MAX });
 }
 
-function checkPlannedSteps(steps: Static<typeof NewSteps>): Refused | null {
-  const refused = checkJobLimits([{ name: "", params: {}, steps }]);
-  if (refused !== null || JSON.stringify(steps).length <= JOB_CHARS_MAX) return refused;
-  return refuse("too_large", { what: "a job that has to wait", limit_bytes: JOB_CHARS_MAX });
+/** A job may hold a scaling group's profile besides its steps. */
+function jobCharsMax({ level }: RegistryState, json: string): number {
+  const hasProfile = level >= RECONCILED_SINCE && json.includes('"type":"scalinggroup.define"');
+  return JOB_CHARS_MAX + (hasProfile ? PROFILE_SPEC_CHARS_MAX : 0);
+}
+
+function checkJobSize(state: RegistryState, value: object): Refused | null {
+  const json = JSON.stringify(value);
+  const limit = json.length <= JOB_CHARS_MAX ? JOB_CHARS_MAX : jobCharsMax(state, json);
+  return json.length <= limit
+    ? null
+    : refuse("too_large", { what: "a job that has to wait", limit_bytes: limit });
+}
+
+function checkPlannedSteps(state: RegistryState, steps: Static<typeof NewSteps>): Refused | null {
+  return checkJobLimits([{ name: "", params: {}, steps }]) ?? checkJobSize(state, steps);
 }
 
 function handleTimeout(context: JobContext, initial: Job, step: JobStep): Job {

@@ -16,6 +16,7 @@ import { nextJobTransition } from "#shared/registry/queries/jobs.ts";
 import { FakeInstanceHost } from "#test/support/instances/fake-instance-host.ts";
 import { startPlanner } from "#test/support/fakes/start-planner.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
+import { startGroupController } from "#test/support/fakes/start-group-controller.ts";
 
 /** A request to a real three-node Ganeti 3.0.2 and its response. `<…>` matches any value of that type. */
 export interface Recording {
@@ -122,6 +123,7 @@ export class GanetiCluster implements AsyncDisposable {
     }
     // Emulate the leader by planning and advancing jobs.
     startPlanner(api);
+    startGroupController(api);
     registry.onChange(() => {
       if (nextJobTransition(registry.state) !== null)
         void registry.submit({ type: "job.advance" }, { by: "agent" });

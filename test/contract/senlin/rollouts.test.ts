@@ -47,7 +47,7 @@ beforeEach(async () => {
   }
   fewestServing = SIZE;
   api.registry.onChange(() => {
-    const [cluster = { action: null }] = api.registry.state.elasticClusters.values();
+    const [cluster = { id: "", action: null }] = api.registry.state.elasticClusters.values();
     fewestServing = Math.min(fewestServing, nodes().filter((node) => acceptsRequests(cluster, node)).length);
   });
 });

@@ -1,4 +1,4 @@
-import { get } from "node:http";
+import { request as httpRequest } from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
@@ -6,6 +6,7 @@ import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import type { ScalingGroupDetail } from "#shared/contract/scaling-groups.ts";
 import { MusterCommand } from "#test/support/clients/muster-command.ts";
 import {
+  AUTH,
   formCluster,
   TestFleet,
   untilSupportedLevel,
@@ -16,21 +17,29 @@ import { runShellOn } from "#test/support/host-shell.ts";
 import { printed } from "#test/support/manual/doc-commands.ts";
 import { IS_EXTENDED } from "#test/support/extended.ts";
 
-// Sends requests through a real HAProxy while a scaling group is updated, rolled back and moved. None may fail.
+// Sends requests through a real HAProxy while a scaling group is resized, updated, rolled back and moved. None may fail.
 
 const LONG = { timeout: 60_000, interval: 200 };
-const CLIENTS = 4;
-/** Responds with its release, but with 500 during its first second. The release `broken` never recovers. */
+const CLIENTS = 8;
+/**
+ * Responds with its release and key, but with 500 during its first second. The release `broken` never recovers. A POST
+ * takes 3 s, and no load balancer would repeat it. The server exits at SIGTERM without finishing any request.
+ */
 const SERVER = `
-import os, time, http.server as web
-release, start = os.environ.get("OSP_RELEASE", "first"), time.time()
+import os, threading, time, http.server as web
+release, start = os.environ.get("OSP_RELEASE", "first") + os.environ.get("OSP_KEY", ""), time.time()
 assert release != "crashing"
+if release == "short-lived":
+    threading.Timer(4, os._exit, [3]).start()
 class Answer(web.BaseHTTPRequestHandler):
     def do_GET(self):
         time.sleep(0.02)
         self.send_response(500 if release == "broken" or time.time() - start < 1 else 200)
         self.end_headers()
         self.wfile.write(release.encode())
+    def do_POST(self):
+        time.sleep(3)
+        self.do_GET()
     def log_message(self, *all):
         pass
 web.ThreadingHTTPServer(("", int(os.environ["PORT"])), Answer).serve_forever()
@@ -45,13 +54,15 @@ const group = async () =>
   (await balancer.get("/muster/v1/elastic-clusters/farm")).json as unknown as ScalingGroupDetail;
 const hosts = async () => (await group()).instances.map(({ host }) => host);
 
-function request(): Promise<string> {
+function request(method = "GET"): Promise<string> {
   return new Promise((resolve) => {
-    get({ host: balancer.address, port: 8080, agent: false, timeout: 20_000 }, (response) => {
+    httpRequest({ method, host: balancer.address, port: 8080, agent: false, timeout: 20_000 }, (response) => {
       let body = "";
       response.on("data", (chunk: Buffer) => (body += String(chunk)));
       response.on("close", () => resolve(response.statusCode === 200 ? body : `HTTP ${response.statusCode}`));
-    }).on("error", (error) => resolve(error.message));
+    })
+      .on("error", (error) => resolve(error.message))
+      .end();
   });
 }
 
@@ -59,9 +70,9 @@ function request(): Promise<string> {
 async function responsesDuring(work: () => Promise<unknown>): Promise<string[]> {
   const responses = new Set([await request()]);
   const done = new AbortController();
-  const client = async (): Promise<void> => {
+  const client = async (_: unknown, index: number): Promise<void> => {
     while (!done.signal.aborted) {
-      responses.add(await request());
+      responses.add(await request(index % 2 === 0 ? "GET" : "POST"));
       await sleep(10);
     }
   };
@@ -75,6 +86,15 @@ const update = (release: string, ...more: string[]) =>
   cli.run("scaling-groups", "update", "farm", "--env", `OSP_RELEASE=${release}`, ...more);
 const succeeds = async (command: ReturnType<typeof update>) =>
   expect(await command).toMatchObject({ code: 0 });
+
+async function change(fields: object): Promise<void> {
+  const { json } = await balancer.call("/muster/v1/elastic-clusters/farm", {
+    method: "PATCH",
+    body: fields,
+    auth: AUTH,
+  });
+  await succeeds(cli.run("jobs", "wait", String(json.job)));
+}
 
 beforeAll(async () => {
   const images = [{ name: "web", command: ["/usr/bin/python3", "-c", SERVER] }];
@@ -93,6 +113,7 @@ beforeAll(async () => {
     balancer,
     `${printed("INSTANCES", "muster scaling-groups update farm --port")} --start-timeout 8`,
   );
+  await change({ update: { min_healthy_s: IS_EXTENDED ? 6 : 1 } });
   await vi.waitFor(async () => expect([await request(), await request()]).toEqual(["first", "first"]), LONG);
 });
 afterAll(() => stack.disposeAsync());
@@ -103,19 +124,18 @@ test("`scaling-groups show` prints the load balancer's address", async () => {
 });
 
 test("an update and its rollback drop no request, and keep the instances on different hosts", async () => {
-  const before = await hosts();
-  expect(new Set(before).size).toBe(2);
   expect(await responsesDuring(() => succeeds(update("second")))).toEqual(["first", "second"]);
   // The image is unchanged, so the manual's update does nothing.
   const rollback = () =>
     runShellOn(balancer, printed("INSTANCES", "muster scaling-groups update farm --image"));
   expect(await responsesDuring(rollback)).toEqual(["second", "first"]);
-  expect([await request(), await request(), await hosts()]).toEqual(["first", "first", before]);
+  expect([await request(), await request(), new Set(await hosts()).size]).toEqual(["first", "first", 2]);
 });
 
 test.runIf(IS_EXTENDED).each([
   ["broken", "The health check did not pass within 8 s: HTTP 500"],
   ["crashing", "AssertionError"],
+  ["short-lived", "exited with code 3"],
 ])("a %s release gets no request, and no instance is stopped for it", async (release, reason) => {
   const { instances } = await group();
   const fails = async () => {
@@ -124,6 +144,36 @@ test.runIf(IS_EXTENDED).each([
   };
   expect(await responsesDuring(fails)).toEqual(["first"]);
   expect(await group()).toMatchObject({ status: "active", instances });
+});
+
+test.runIf(IS_EXTENDED)("scaling out and in drops no request", async () => {
+  const resize = async () => {
+    for (const size of ["5", "2"]) await succeeds(cli.run("scaling-groups", "resize", "farm", size));
+  };
+  expect(await responsesDuring(resize)).toEqual(["first"]);
+});
+
+test.runIf(IS_EXTENDED)("a rollback halfway through a rollout drops no request", async () => {
+  const rollBackHalfway = async () => {
+    const rollout = update("second");
+    await vi.waitFor(async () => expect(await request()).toBe("second"), LONG);
+    await succeeds(cli.run("scaling-groups", "rollback", "farm"));
+    expect(await rollout).toMatchObject({ code: 1, err: expect.stringContaining("superseded") });
+  };
+  expect(await responsesDuring(rollBackHalfway)).toEqual(["first", "second"]);
+  expect([await request(), await request()]).toEqual(["first", "first"]);
+});
+
+test.runIf(IS_EXTENDED)("a restart delivers a rotated secret, and drops no request", async () => {
+  const setKey = (secret: string) =>
+    balancer.call("/muster/v1/secrets/key", { method: "PUT", body: { secret }, auth: AUTH });
+  await setKey("-a");
+  await change({ env: { OSP_KEY: { secret: "key" } } });
+  await setKey("-b");
+  const restart = () => runShellOn(balancer, printed("INSTANCES", "muster scaling-groups restart"));
+  expect(await responsesDuring(restart)).toEqual(["first-a", "first-b"]);
+  expect([await request(), await request()]).toEqual(["first-b", "first-b"]);
+  await change({ env: {} });
 });
 
 test.runIf(IS_EXTENDED)("a drain drops no request, even of a group's only instance", async () => {

@@ -22,6 +22,7 @@ import { makeHostView } from "#test/support/instances/instance-builders.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
+import type { BusyBackends } from "#agent/instances/balancers/open-requests.ts";
 
 // Tests that a real HAProxy routes to the registry's nodes despite agent, HAProxy and node failures.
 
@@ -36,6 +37,7 @@ const BINDING = {
   address: "127.0.0.1",
 } as const;
 
+const openRequests: { local: BusyBackends | null } = { local: null };
 let directory: string;
 let port: number;
 let registry: LocalRegistry;
@@ -98,7 +100,7 @@ afterEach(async () => {
 });
 
 async function start(): Promise<void> {
-  const deps = { registry, membership, clock: new NoResyncClock(), log, self: SELF };
+  const deps = { registry, membership, clock: new NoResyncClock(), log, self: SELF, openRequests };
   const opened = await Balancers.open(deps, { listen: "127.0.0.1", directory });
   if (opened === null) throw new Error("there is no haproxy");
   balancers = opened;

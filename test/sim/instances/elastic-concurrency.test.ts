@@ -25,6 +25,7 @@ import { applyEntry } from "#shared/registry/apply-entry.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import { makeHostView, clusterViewOf, withHosts } from "#test/support/instances/instance-builders.ts";
 import { selectSeeds } from "#test/sim/seeds.ts";
+import type { NodeObservation } from "#shared/elastic/node-observations.ts";
 
 // Goal: under concurrent requests and stale plans, each elastic cluster stays within its limits, no node is lost or has
 // two owners, each message is processed once, and all agents agree regardless of snapshot timing.
@@ -71,7 +72,7 @@ test.each(seeds)("concurrent requests preserve size limits and node ownership (S
     return clusterViewOf(log, hosts);
   };
   const broken = new Set<string>();
-  const seen = new Map<string, { readonly what: string; readonly sinceMs: number }>();
+  const seen = new Map<string, NodeObservation>();
   let nowMs = 0;
 
   const planning = () => ({ clusterView: clusterView(), random: prng, at: epochMs(nowMs) });

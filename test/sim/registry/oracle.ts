@@ -1831,8 +1831,9 @@ const equalsIgnoreCase = (one: string, other: string): boolean => one.toUpperCas
 /** Returns the minimum memory or flash of a replacement host, which may have 1/32 less than the original. */
 const atLeast = (bytes: number): number => Math.floor((bytes * 31) / 32);
 
-type ElasticType = `${"elasticcluster" | "elasticnode" | "profile" | "policy" | "receiver"}.${string}`;
+type ElasticType =
+  `${"elasticcluster" | "elasticnode" | "scalinggroup" | "profile" | "policy" | "receiver"}.${string}`;
 
 function isElastic(command: Command): command is Extract<Command, { readonly type: ElasticType }> {
-  return /^(?:elastic(?:cluster|node)|profile|policy|receiver)\./.test(command.type);
+  return /^(?:elastic(?:cluster|node)|scalinggroup|profile|policy|receiver)\./.test(command.type);
 }

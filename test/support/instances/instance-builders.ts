@@ -39,10 +39,13 @@ export function forAllKinds(driver: Driver): Drivers {
 /** Builds a registry with `count` members, at a rules level that supports instances. */
 export function withHosts(
   count: number,
-  { level = 2 }: { readonly level?: 2 | 3 | 4 | 5 } = {},
+  {
+    level = 2,
+    software: supported = level,
+  }: { readonly level?: 2 | 3 | 4 | 5; readonly software?: number } = {},
 ): RegistryLog {
   const log = new RegistryLog();
-  const software = { software_version: versionOfLevel(level) };
+  const software = { software_version: versionOfLevel(supported) };
   log.must(makeCluster(makeMember(1, software)));
   for (let n = 2; n <= count; n += 1) log.must({ type: "member.add", member: makeMember(n, software) });
   for (let n = 2; n <= count; n += 1) log.must({ type: "member.activate", peer: `peer-${n}` });

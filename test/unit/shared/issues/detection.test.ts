@@ -14,11 +14,12 @@ import {
 import { epochMs } from "#shared/lib/time.ts";
 import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
-import { idleClusterStatus, plainReasonOf } from "#shared/registry/queries/elastic-clusters.ts";
+import { idleClusterStatus } from "#shared/registry/queries/elastic-clusters.ts";
 import type { ConfigVersion } from "#shared/registry/records/database-config.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { FakeApi, SEED_TIME, seedFacts } from "#test/support/fakes/fake-api.ts";
 import { addDatabase, changeDatabase, PEERS } from "#test/support/fakes/three-host-database.ts";
+import { groupReasonOf } from "#shared/elastic/plain-reasons.ts";
 
 const NOW = epochMs(SEED_TIME + 3_600_000);
 const { a: A, b: B, c: C } = PEERS;
@@ -490,5 +491,11 @@ test.each([
   [5, "more instances are active than the maximum of 4"],
 ])("a scaling group with %i active instances has a reason without Senlin's terms", (active, reason) => {
   const group = { minSize: 2, desired: 3, maxSize: 4, actionName: "CLUSTER_RESIZE" };
-  expect(plainReasonOf(idleClusterStatus(group as never, active))).toBe(reason);
+  const idle = { ...group, action: null, ...idleClusterStatus(group as never, active) };
+  expect(
+    groupReasonOf(
+      idle as never,
+      Array.from({ length: active }, () => ({ status: "active" })),
+    ),
+  ).toBe(reason);
 });

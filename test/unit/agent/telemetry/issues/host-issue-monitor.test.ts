@@ -45,7 +45,6 @@ beforeEach(async () => {
         reports: () =>
           ({ instances: [{ uuid: "web", state: instanceState, why: "", end: {} }] }) as HostInstances,
       },
-      checkBackend: async () => null,
       logins: PLAINTEXT_LOGINS,
       backups: { failure: null },
       certificate: () => null,

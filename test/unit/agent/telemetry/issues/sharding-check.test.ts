@@ -195,7 +195,6 @@ test.each<[string, number, Reports]>([
       inventory: api.inventory,
       databaseBackups: { of: async () => [] },
       instances: { reports: () => ({ systems: [], shared: null, limits: "rlimit", used: 0, instances: [] }) },
-      checkBackend: async () => null,
       logins: PLAINTEXT_LOGINS,
       backups: { failure: null },
       certificate: () => null,

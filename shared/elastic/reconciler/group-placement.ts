@@ -1,0 +1,173 @@
+import { effectivePolicies, type EffectivePolicies } from "#shared/elastic/effective-policies.ts";
+import { planNewInstances } from "#shared/elastic/plans/new-node-instances.ts";
+import { selectNodesToRemove } from "#shared/elastic/scale-in-selection.ts";
+import { allocationRequestOf } from "#shared/elastic/template-allocation-request.ts";
+import type { ClusterView } from "#shared/instances/cluster-view.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { Prng } from "#shared/lib/prng.ts";
+import { assignedHostOf } from "#shared/registry/queries/instances.ts";
+import type { ReconciledGroup } from "#shared/registry/queries/reconciled-groups.ts";
+import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import type { Spot } from "#shared/registry/reducers/scaling-group-step.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { beginTransaction } from "#shared/registry/state-transaction.ts";
+import type { Member, Placement } from "./reconcile-group.ts";
+
+type Context = Parameters<typeof planNewInstances>[3];
+
+/** Answers the reconciler's questions about hosts, by the same placement as Senlin's actions. */
+export class GroupPlacement implements Placement {
+  readonly #view: ClusterView;
+  readonly #group: ReconciledGroup;
+  readonly #nodes: readonly ElasticNode[];
+  readonly #policies: EffectivePolicies;
+  readonly #spreadsTo: ReadonlySet<MemberId>;
+
+  /** `spreadsTo` holds the hosts that may take instances only to spread the group. */
+  constructor(
+    view: ClusterView,
+    group: ReconciledGroup,
+    nodes: readonly ElasticNode[],
+    spreadsTo: ReadonlySet<MemberId>,
+  ) {
+    this.#view = view;
+    this.#group = group;
+    this.#nodes = nodes;
+    this.#policies = effectivePolicies(view.registry, group);
+    this.#spreadsTo = spreadsTo;
+  }
+
+  place(count: number, staying: readonly Member[]): readonly Spot[] | string {
+    const isApart = this.#policies.affinity?.rule === "anti-affinity";
+    const ids = new Set(staying.map(({ id }) => id));
+    const nodes = this.#nodes.filter(({ id, move }) => isApart || ids.has(id) || move !== undefined);
+    return this.#trying((view, { instances }) => {
+      // An instance that is about to move needs capacity on both hosts.
+      for (const { instance: uuid, move } of this.#nodes) {
+        const instance = instances.get(uuid);
+        if (instance && move) instances.set(uuid, { ...instance, migration: { to: move.to, index: 0 } });
+      }
+      const planned = this.#plan(view, count, { nodes, policies: this.#policies });
+      return typeof planned === "string" ? planned : planned.spots;
+    });
+  }
+
+  placeInstead(members: readonly Member[]): readonly (Spot | string)[] {
+    const freed = new Map<MemberId | null, number>();
+    const policies = { ...this.#policies, regions: null, zones: null };
+    return this.#trying((view, { instances }) =>
+      this.#nodesOf(members).map((node) => {
+        const old = instances.get(node.instance);
+        const host = old === undefined ? null : assignedHostOf(old);
+        instances.delete(node.instance);
+        freed.set(host, (freed.get(host) ?? 0) + (old?.memory.max ?? 0));
+        const anywhere = { nodes: this.#nodes.filter((one) => one !== node), policies };
+        const near = { ...anywhere, spot: node };
+        let planned = host === null ? "" : this.#plan(view, 1, { ...near, host });
+        for (const context of [near, anywhere])
+          if (typeof planned === "string") planned = this.#plan(view, 1, context);
+        const [spot] = typeof planned === "string" ? [] : planned.spots;
+        if (typeof planned === "string" || !spot?.place.host) {
+          if (old !== undefined) instances.set(old.uuid, old);
+          return typeof planned === "string" ? planned : "";
+        }
+        const { host: chosen, memory_room: room } = spot.place;
+        const next = { ...allocationRequestOf(planned.template, 0), uuid: node.instance, host: chosen };
+        if (old !== undefined) instances.set(old.uuid, { ...old, ...next });
+        // The registry counts a stopped instance until its host has deleted it.
+        return { ...spot, place: { host: chosen, memory_room: room + (freed.get(chosen) ?? 0) } };
+      }),
+    );
+  }
+
+  removalOrder(members: readonly Member[], count: number): readonly Member[] {
+    const { deletion, regions, zones } = this.#policies;
+    const nodes = this.#nodesOf(members);
+    const options = {
+      criteria: deletion?.criteria ?? "YOUNGEST_FIRST",
+      policies: this.#policies,
+      random: new Prng(this.#group.nextIndex),
+    };
+    const first =
+      (deletion ?? regions ?? zones) ? selectNodesToRemove(this.#view.registry, nodes, count, options) : [];
+    const order = [...new Set([...first, ...this.#byCrowding(nodes).map(({ node }) => node)])];
+    const ranks = new Map(order.map(({ id }, rank) => [id, rank]));
+    return members.toSorted((a, b) => (ranks.get(a.id) ?? 0) - (ranks.get(b.id) ?? 0));
+  }
+
+  crowded(members: readonly Member[], countMax: number): readonly Member[] {
+    const { rule } = this.#policies.affinity ?? {};
+    if (this.#spreadsTo.size === 0 || rule === "affinity" || rule === "soft-affinity") return [];
+    const hosts = this.#nodesOf(members).map((node) => this.#hostOf(node));
+    const byHost = Map.groupBy(hosts, (host) => host);
+    const counts = [...this.#spreadsTo].map((host) => byHost.get(host)?.length ?? 0);
+    const movable = this.#byCrowding(this.#nodesOf(members)).filter(({ node, host }) => {
+      // A drain moves the instances of a host that is out of service.
+      return (
+        node.pinnedTo !== host && this.#view.registry.members.get(host ?? "")?.outOfService === undefined
+      );
+    });
+    const leaving = movable.slice(0, countMax).filter(({ crowd }) => {
+      const fewest = Math.min(...counts);
+      counts[counts.indexOf(fewest)] = fewest + 1;
+      return crowd >= fewest + 2;
+    });
+    for (const tried of leaving.length > 1 ? [leaving, leaving.slice(0, 1)] : [leaving]) {
+      const ids = new Set(tried.map(({ node }) => node.id));
+      const staying = members.filter(({ id }) => !ids.has(id));
+      const spots = ids.size === 0 ? "" : this.place(ids.size, staying);
+      const targets = typeof spots === "string" ? [] : spots.map(({ place }) => place.host);
+      if (targets.length < ids.size || !targets.every((host) => this.#spreadsTo.has(host ?? ""))) continue;
+      const after = [...this.#nodesOf(staying).map((node) => this.#hostOf(node)), ...targets];
+      if (unevenness(after) < unevenness(hosts)) return members.filter(({ id }) => ids.has(id));
+    }
+    return [];
+  }
+
+  /** Orders nodes by how many of them share a host, if the earlier ones are gone. Then the newest comes first. */
+  #byCrowding(nodes: readonly ElasticNode[]) {
+    return [...Map.groupBy(nodes, (node) => this.#hostOf(node))]
+      .flatMap(([host, own]) =>
+        own
+          .toSorted((a, b) => Number(b.pinnedTo === host) - Number(a.pinnedTo === host) || a.index - b.index)
+          .map((node, i) => ({ node, host, crowd: i + 1 })),
+      )
+      .toSorted((a, b) => b.crowd - a.crowd || b.node.index - a.node.index);
+  }
+
+  #plan(view: ClusterView, count: number, context: Context) {
+    const profile = view.registry.profiles.get(this.#group.profile);
+    if (profile === undefined) return `The profile ${this.#group.profile} could not be found.`;
+    const growth = planNewInstances(view, profile, count, context);
+    if (typeof growth === "string") return growth;
+    const all = growth.nodes.flatMap(({ count: same, ...spot }) => Array.from({ length: same }, () => spot));
+    const spots = all.filter(({ place }) => place.host !== null);
+    const [first] = all;
+    return spots.length === 0 && first?.place.host === null
+      ? first.place.failure
+      : { template: growth.template, spots };
+  }
+
+  #nodesOf(members: readonly Member[]): readonly ElasticNode[] {
+    return members.flatMap(({ id }) => this.#view.registry.elasticNodes.get(id) ?? []);
+  }
+
+  #hostOf({ instance }: ElasticNode): MemberId | null {
+    const known = this.#view.registry.instances.get(instance);
+    return known === undefined ? null : assignedHostOf(known);
+  }
+
+  #trying<T>(work: (view: ClusterView, state: RegistryState) => T): T {
+    const transaction = beginTransaction(this.#view.registry);
+    try {
+      return work({ ...this.#view, registry: transaction.state }, transaction.state);
+    } finally {
+      transaction.rollback();
+    }
+  }
+}
+
+/** Falls whenever instances move from a host to one that then has fewer. */
+function unevenness(hosts: readonly (MemberId | null)[]): number {
+  return [...Map.groupBy(hosts, (host) => host).values()].reduce((sum, { length }) => sum + length ** 2, 0);
+}

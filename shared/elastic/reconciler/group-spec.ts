@@ -1,0 +1,51 @@
+import { effectivePolicies } from "#shared/elastic/effective-policies.ts";
+import { fixedPortOf } from "#shared/instances/fixed-ports.ts";
+import { allocationRequestOf } from "#shared/elastic/template-allocation-request.ts";
+import { batchSizeOf } from "#shared/elastic/update-batches.ts";
+import { backoffMs } from "#shared/lib/backoff.ts";
+import {
+  isSameRelease,
+  releaseOf,
+  type ReconciledGroup,
+} from "#shared/registry/queries/reconciled-groups.ts";
+import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import type { NodeTemplate } from "#shared/registry/records/instance-template.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import type { GroupSpec } from "./reconcile-group.ts";
+
+/** By default, a rollout has this many batches. */
+const BATCHES = 4;
+/** A failed instance is healed after the first time, which doubles with each attempt until all are healthy. */
+const HEAL_AFTER_MS = { first: 5000, max: 600_000 };
+const RECOVERIES = { RECREATE: "replace", REBOOT: "restart", REBUILD: "rebuild" } as const;
+
+/** Folds a group's settings, its policies and their defaults into one spec. `template` is null if it is not known now. */
+export function groupSpecOf(
+  registry: Readonly<RegistryState>,
+  group: ReconciledGroup,
+  { template, nodes }: { readonly template: NodeTemplate | null; readonly nodes: readonly ElasticNode[] },
+): GroupSpec {
+  const { desired: size, desiredState } = group;
+  const { update, rollout, stable, retries, waiting } = desiredState;
+  const { balancing, batches, health } = effectivePolicies(registry, group);
+  const hasDisks =
+    (template?.disks.length ?? 0) > 0 ||
+    nodes.some(({ instance }) => registry.instances.get(instance)?.disks.length);
+  // Without a load balancer, a single instance may rely on being the only one, and clients rely on a fixed port's host.
+  const hasFixedPort = template !== null && fixedPortOf(allocationRequestOf(template, 0)) !== null;
+  const mayOverlap = balancing !== null || (size > 1 && !hasFixedPort);
+  const isReturning = isSameRelease(releaseOf(group), stable);
+  const backoff = backoffMs(retries, HEAL_AFTER_MS.first, HEAL_AFTER_MS.max);
+  return {
+    size,
+    batch:
+      update.batch ??
+      (batches === null ? Math.max(1, Math.ceil(size / BATCHES)) : batchSizeOf(size, batches)),
+    // A second instance would serve from empty disks, and what clients wrote to the first would be deleted with it.
+    surges: !hasDisks && (update.surge ?? mayOverlap),
+    recovery: health && RECOVERIES[health.recovery],
+    healAfterMs: waiting.length > 0 ? HEAL_AFTER_MS.first : backoff,
+    gracePeriodMs: (health?.gracePeriodS ?? 0) * 1000,
+    rollout: rollout && (isReturning ? "rolling_back" : "rolling_out"),
+  };
+}

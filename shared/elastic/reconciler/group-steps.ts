@@ -1,0 +1,155 @@
+import type { NodeCondition } from "#shared/elastic/node-status.ts";
+import { whyUnschedulable, type ClusterView } from "#shared/instances/cluster-view.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { ruleOf, type Command } from "#shared/registry/command-catalog.ts";
+import {
+  isAdoptable,
+  isReconciled,
+  isRunningScript,
+  type ReconciledGroup,
+} from "#shared/registry/queries/reconciled-groups.ts";
+import { beginTransaction } from "#shared/registry/state-transaction.ts";
+import type { EpochMs } from "#shared/lib/time.ts";
+import { observedMember } from "./group-members.ts";
+import { emptyStep, nextStep, type StepCommand } from "./next-step.ts";
+
+// Runs the reconciler for all groups, and decides when time alone has changed something.
+
+/** Bounds the time that one round takes. The other groups follow in the next. */
+const STEPS_MAX = 16;
+/** A change fails once no host has fitted for this long. A new leader may lack some hosts' reports for a moment. */
+const NO_CAPACITY_MS = 3000;
+const NO_CAPACITY_RETRY_MS = 1000;
+/** A host gets instances only to spread a group once it has been in service for this long. */
+const STEADY_HOST_MS = 15_000;
+const SPREAD_EVERY_MS = 5000;
+
+/** What a leader remembers between rounds. Times are monotonic. */
+export class ReconcilerMemory {
+  readonly blocked = new Map<
+    string,
+    { readonly sinceMs: number; readonly retryMs: number; readonly revision: number }
+  >();
+  readonly inServiceSinceMs = new Map<MemberId, number>();
+  nextSpreadMs = 0;
+}
+
+interface Round {
+  readonly nowMs: number;
+  readonly at: EpochMs;
+  /** IDs of the actions in progress. */
+  readonly live: ReadonlySet<string>;
+  readonly conditions: Iterable<NodeCondition>;
+  /** The groups whose nodes' statuses are about to be recorded. They wait for the next round. */
+  readonly skipped: ReadonlySet<string | null>;
+}
+
+/** Returns the next step of each group that has one. Each is planned on top of the earlier ones. */
+export function groupSteps(view: ClusterView, memory: ReconcilerMemory, round: Round): readonly Command[] {
+  const { registry } = view;
+  const { nowMs, at, skipped } = round;
+  const byGroup = Map.groupBy(round.conditions, ({ node }) => node.cluster);
+  const spreadsTo = steadyHosts(view, memory, nowMs);
+  const commands: Command[] = [];
+  for (const id of memory.blocked.keys()) if (!registry.elasticClusters.has(id)) memory.blocked.delete(id);
+  const transaction = beginTransaction(registry);
+  try {
+    for (const group of registry.elasticClusters.values()) {
+      if (commands.length === STEPS_MAX) break;
+      if (skipped.has(group.id) || isRunningScript(group)) continue;
+      if (!isReconciled(group)) {
+        if (isAdoptable(registry, group)) commands.push({ type: "scalinggroup.adopt", id: group.id });
+        continue;
+      }
+      const conditions = (byGroup.get(group.id) ?? []).toSorted((a, b) => a.node.index - b.node.index);
+      const step = stepOf({ ...view, registry: transaction.state }, memory, group, {
+        ...round,
+        conditions,
+        spreadsTo,
+      });
+      if (step === null) continue;
+      commands.push(step);
+      ruleOf(step.type)?.reduce(transaction.state, step, { index: registry.index + 1, at, by: "agent" });
+    }
+  } finally {
+    transaction.rollback();
+  }
+  return commands;
+}
+
+function stepOf(
+  view: ClusterView,
+  { blocked }: ReconcilerMemory,
+  group: ReconciledGroup,
+  round: Omit<Round, "conditions"> & {
+    conditions: readonly NodeCondition[];
+    spreadsTo: ReadonlySet<MemberId>;
+  },
+): StepCommand | null {
+  const { nowMs, at, live, conditions } = round;
+  const { waiting, revision } = group.desiredState;
+  const abandoned = waiting.map(({ action }) => action).filter((action) => !live.has(action));
+  if (abandoned.length > 0) return { ...emptyStep(group), abandoned };
+  const unwanted = conditions.filter(({ node }) => node.move !== undefined && !live.has(node.move.action));
+  if (unwanted.length > 0)
+    return { ...emptyStep(group), commands: unwanted.map(({ node }) => ({ do: "keep", node: node.id })) };
+  const spreadsTo = waiting.length === 0 ? round.spreadsTo : new Set<MemberId>();
+  const earlier = blocked.get(group.id);
+  if (
+    earlier?.revision === revision
+      ? nowMs < earlier.retryMs
+      : spreadsTo.size === 0 && isAtRest(group, conditions)
+  )
+    return null;
+  const byNode = new Map(conditions.map((one) => [one.node, one]));
+  const step = nextStep(view, group, {
+    nodes: [...byNode.keys()],
+    describe: (node, spec) =>
+      observedMember(view.registry, group, byNode.get(node) as NodeCondition, { spec, nowMs, at }),
+    spreadsTo,
+  });
+  if (step.reason !== "no_capacity") {
+    blocked.delete(group.id);
+    return changesSomething(group, step) ? step : null;
+  }
+  const { sinceMs = nowMs } = earlier?.revision === revision ? earlier : {};
+  blocked.set(group.id, { sinceMs, retryMs: nowMs + NO_CAPACITY_RETRY_MS, revision });
+  if (waiting.length > 0 && nowMs - sinceMs >= NO_CAPACITY_MS) return { ...step, failure: step.detail ?? "" };
+  return changesSomething(group, step) ? step : null;
+}
+
+/** Whether the reconciler has certainly nothing to do for a group, except perhaps to spread it. */
+export function isSettled({ desiredState: { reason, waiting } }: ReconciledGroup): boolean {
+  return reason === "settled" && waiting.length === 0;
+}
+
+function isAtRest(group: ReconciledGroup, conditions: readonly NodeCondition[]): boolean {
+  const isFine = ({ node }: NodeCondition) =>
+    node.status === "active" && node.leaving !== group.id && !node.due && !node.move;
+  return (
+    isSettled(group) &&
+    group.desiredState.stable !== null &&
+    conditions.length === group.desired &&
+    conditions.every(isFine)
+  );
+}
+
+function changesSomething(group: ReconciledGroup, step: StepCommand): boolean {
+  const { reason, stable, waiting } = group.desiredState;
+  if (step.commands.length > 0 || step.failure !== undefined || step.reason !== reason) return true;
+  return step.reason === "settled" && (waiting.length > 0 || (stable === null && group.status === "active"));
+}
+
+/** Returns the hosts that groups may spread to, or none if it is too early to look again. */
+function steadyHosts(view: ClusterView, memory: ReconcilerMemory, nowMs: number): ReadonlySet<MemberId> {
+  const { inServiceSinceMs: sinceMs } = memory;
+  const members = [...view.registry.members.values()];
+  const inService = new Set(
+    members.filter((one) => whyUnschedulable(view, one) === null).map(({ peer }) => peer),
+  );
+  for (const peer of sinceMs.keys()) if (!inService.has(peer)) sinceMs.delete(peer);
+  for (const peer of inService) if (!sinceMs.has(peer)) sinceMs.set(peer, nowMs);
+  if (nowMs < memory.nextSpreadMs) return new Set();
+  memory.nextSpreadMs = nowMs + SPREAD_EVERY_MS;
+  return new Set([...sinceMs].flatMap(([peer, ms]) => (nowMs - ms >= STEADY_HOST_MS ? [peer] : [])));
+}

@@ -1,0 +1,117 @@
+import {
+  actionJobSpec,
+  clusterSubject,
+  orderJobSpec,
+  type ActionRequest,
+} from "#shared/elastic/action-job-specs.ts";
+import { changeStep, waitStep, type GroupChange } from "#shared/elastic/reconciler/group-orders.ts";
+import { computeResize, exactSize } from "#shared/elastic/resize-calculation.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import type { ClusterView } from "#shared/instances/cluster-view.ts";
+import type { JobSpec } from "#shared/jobs/job-spec.ts";
+import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
+import { isReconcilable, isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
+import { RECONCILED_SINCE } from "#shared/registry/records/desired-state.ts";
+import { ROLLOUTS_SINCE, type ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import { STAGES_SINCE } from "#shared/registry/records/job.ts";
+import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
+import { definitionSteps, shrinksByScript, type GroupRequest } from "./reconciled-group-steps.ts";
+import { groupCreation, previousProfileCreation, type ScalingGroup } from "./scaling-group-spec.ts";
+import { ScriptedGroupPlan } from "./scripted-group-steps.ts";
+import { stepsOf } from "./section.ts";
+
+// The jobs of the native API's operations on one scaling group. The Senlin API shows each as an action. For a
+// reconciled group, a job records a change and waits. For any other, it runs Senlin's action.
+
+const refused = (reason: string): AppError => new AppError("elastic_refused", { reason });
+
+export function creationJob(
+  context: Pick<GroupRequest, "view" | "owner" | "newUuid">,
+  action: ActionRequest,
+  group: ScalingGroup,
+): JobSpec {
+  const { view, owner } = context;
+  const request = { ...context, path: [], action: action.action };
+  const subject = clusterSubject({ ...owner, timeoutS: group.timeout_s });
+  if (isReconcilable(view.registry, undefined)) {
+    const steps = [...definitionSteps(request, group), waitStep(action.action, [owner.id])];
+    return actionJobSpec(action, "CLUSTER_CREATE", subject, steps);
+  }
+  if (Object.keys(group.policies).length === 0)
+    return orderJobSpec(action, subject, { what: "fill" }, stepsOf(groupCreation(owner, group)));
+  requireRulesLevel(view.registry, STAGES_SINCE, "new scaling groups with policies");
+  return actionJobSpec(action, "CLUSTER_CREATE", subject, new ScriptedGroupPlan(request, group).creation());
+}
+
+export function resizeJob(
+  view: ClusterView,
+  action: ActionRequest,
+  group: ElasticCluster,
+  size: number,
+): JobSpec {
+  const sizes = computeResize(group, group.desired, exactSize(size));
+  if (typeof sizes === "string") throw refused(sizes);
+  return isReconciled(group) && !shrinksByScript(view, group, size)
+    ? changeJob(action, "CLUSTER_RESIZE", group, { type: "scalinggroup.resize", size })
+    : orderJobSpec(action, clusterSubject(group), { what: "resize", wish: exactSize(size) });
+}
+
+export function recoveryJob(action: ActionRequest, group: ElasticCluster): JobSpec {
+  return isReconciled(group)
+    ? changeJob(action, "CLUSTER_RECOVER", group, { type: "scalinggroup.recover" })
+    : orderJobSpec(action, clusterSubject(group), {
+        what: "recover",
+        operation: "RECREATE",
+        check: false,
+        capacity: true,
+      });
+}
+
+export function restartJob({ registry }: ClusterView, action: ActionRequest, group: ElasticCluster): JobSpec {
+  requireRulesLevel(registry, RECONCILED_SINCE, "restarts of scaling groups");
+  if (!isReconciled(group))
+    throw refused(
+      `scaling group ${group.name} is managed by Senlin's actions; restart its instances with \`muster instances restart\``,
+    );
+  return changeJob(action, "CLUSTER_UPDATE", group, { type: "scalinggroup.restart" });
+}
+
+export function rollbackJob(
+  { registry }: ClusterView,
+  action: ActionRequest,
+  group: ElasticCluster,
+  by: string,
+): JobSpec {
+  requireRulesLevel(registry, ROLLOUTS_SINCE, "rollbacks");
+  const { desiredState, previous } = group;
+  if (desiredState === undefined && group.action !== null)
+    throw new AppError("elastic_cluster_locked", { cluster: group.name, action: group.actionName });
+  const isMixed = nodesOfCluster(registry, group.id).some(({ profile }) => profile !== group.profile);
+  if (previous === undefined && !isMixed && !(desiredState?.rollout && desiredState.stable))
+    throw refused(`scaling group ${group.name} has no earlier version`);
+  if (desiredState !== undefined)
+    return changeJob(action, "CLUSTER_UPDATE", group, { type: "scalinggroup.roll_back", by });
+  const creation =
+    isMixed || previous === undefined ? null : previousProfileCreation({ ...group, by }, previous);
+  const changes = { profile: creation?.id ?? group.profile };
+  const before = stepsOf(creation === null || registry.profiles.has(creation.id) ? [] : [creation]);
+  return orderJobSpec(
+    action,
+    clusterSubject(group),
+    { what: "update", changes, profileOnly: false, rolling: true },
+    before,
+  );
+}
+
+type Request<C> = C extends unknown ? Omit<C, "id" | "action"> : never;
+
+function changeJob(
+  request: ActionRequest,
+  name: string,
+  group: ElasticCluster,
+  change: Request<GroupChange>,
+): JobSpec {
+  const [{ id, timeoutS }, { action }] = [group, request];
+  const steps = [changeStep({ ...change, id, action }, timeoutS), waitStep(action, [id])];
+  return actionJobSpec(request, name, clusterSubject(group), steps);
+}

@@ -1,0 +1,127 @@
+import type { DocumentPath } from "#shared/contract/check-document.ts";
+import { clusterOrderStep } from "#shared/elastic/action-job-specs.ts";
+import { resolveVipAddress } from "#shared/elastic/balancer-backends.ts";
+import { effectivePolicies } from "#shared/elastic/effective-policies.ts";
+import { changeStep } from "#shared/elastic/reconciler/group-orders.ts";
+import { exactSize } from "#shared/elastic/resize-calculation.ts";
+import type { ClusterView } from "#shared/instances/cluster-view.ts";
+import type { StepSpec } from "#shared/jobs/job-spec.ts";
+import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
+import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import { invalid } from "./draft.ts";
+import { shortened } from "./group-shorthand.ts";
+import { profileSpecOf } from "./group-template.ts";
+import {
+  describeScalingGroup,
+  namedBindings,
+  policyCreation,
+  profileCreation,
+  type Owner,
+  type ScalingGroup,
+} from "./scaling-group-spec.ts";
+import { isSame } from "./section.ts";
+
+export interface GroupRequest {
+  readonly view: ClusterView;
+  readonly path: DocumentPath;
+  readonly owner: Owner;
+  readonly action: string;
+  readonly newUuid: () => string;
+}
+
+/** Returns the steps that give a new or reconciled group this spec. `isUnfinished` resumes an earlier rollout. */
+export function definitionSteps(
+  request: GroupRequest,
+  desired: ScalingGroup,
+  { isUnfinished = false } = {},
+): readonly StepSpec[] {
+  const { view, owner, action } = request;
+  const existing = view.registry.elasticClusters.get(owner.id);
+  const { size, min, max, timeout_s, metadata, config, health = null, update = {} } = desired;
+  const { type: _type, ...creation } = profileCreation(owner, desired);
+  const known = existing === undefined ? undefined : profileLike(view, existing, desired);
+  const bindings = bindingsOf(request, desired, existing);
+  // A policy that is replaced takes its health path with it, and a rollback needs that path.
+  const formerHealth = existing && shortened(describeScalingGroup(view, existing)).health;
+  const movesHealth =
+    health !== null && formerHealth !== undefined && existing?.desiredState?.health === null;
+  const definition = changeStep(
+    {
+      type: "scalinggroup.define",
+      ...owner,
+      action,
+      profile: known ?? creation.id,
+      min_size: min,
+      max_size: max ?? -1,
+      desired_capacity: size,
+      timeout_s,
+      metadata,
+      config,
+      health,
+      ...(movesHealth && { former_health: formerHealth }),
+      update,
+      policies: bindings.map(({ binding }) => binding),
+      specs: {
+        profiles: (known ?? creation.id) === creation.id ? [creation] : [],
+        policies: bindings.flatMap(({ creation: policy }) => policy ?? []),
+      },
+      rolls_out: isUnfinished,
+    },
+    timeout_s,
+  );
+  if (existing === undefined || !shrinksByScript(view, existing, size)) return [definition];
+  const wish = { ...exactSize(size), minSize: min, maxSize: max ?? -1 };
+  return [clusterOrderStep(existing, { what: "resize", wish }), definition];
+}
+
+/** Whether a smaller size needs Senlin's script, for a deletion policy's hook, grace period or detaching. */
+export function shrinksByScript({ registry }: ClusterView, group: ElasticCluster, size: number): boolean {
+  const { deletion } = effectivePolicies(registry, group);
+  return (
+    size < group.desired &&
+    deletion !== null &&
+    (deletion.hook !== null || deletion.graceS > 0 || !deletion.destroys)
+  );
+}
+
+/** Finds the group's desired or stable profile, if it describes these instances. Using it replaces none needlessly. */
+function profileLike(view: ClusterView, group: ElasticCluster, desired: ScalingGroup): string | undefined {
+  const stable = isReconciled(group) ? (group.desiredState.stable?.profile ?? []) : [];
+  return [group.profile, stable]
+    .flat()
+    .find((profile) =>
+      isSame(profileSpecOf(describeScalingGroup(view, { ...group, profile })), profileSpecOf(desired)),
+    );
+}
+
+/** Keeps the bindings of unchanged policies, and makes new ones for the others. */
+function bindingsOf(
+  { view, path, owner, newUuid }: GroupRequest,
+  { policies }: ScalingGroup,
+  existing?: ElasticCluster,
+) {
+  const before = existing === undefined ? {} : describeScalingGroup(view, existing).policies;
+  const bound = existing === undefined ? undefined : namedBindings(view, existing);
+  const types = new Map<string, string>();
+  return Object.entries(policies).map(([name, spec]) => {
+    const { type: _type, ...creation } = policyCreation(owner, name, spec);
+    const other = types.get(creation.kind);
+    if (other !== undefined && spec.type !== "senlin.policy.scaling")
+      throw invalid(
+        path,
+        `Only one policy of type ${creation.kind} can be attached to a scaling group; remove ${other} or ${name}.`,
+      );
+    types.set(creation.kind, name);
+    const kept = existing?.policies.find(({ policy }) => policy === bound?.get(name)?.policy.id);
+    if (kept !== undefined && isSame(before[name], spec)) {
+      const { lastOp: _lastOp, ...binding } = kept;
+      return { binding, creation: binding.policy === creation.id ? creation : undefined };
+    }
+    const vip = resolveVipAddress(view, owner, { type: creation.kind, spec: creation.spec });
+    if (typeof vip === "string") throw invalid(path, vip);
+    return {
+      binding: { id: newUuid(), policy: creation.id, enabled: spec.enabled ?? true, ...vip },
+      creation,
+    };
+  });
+}

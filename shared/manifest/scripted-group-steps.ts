@@ -1,0 +1,88 @@
+import { clusterOrderStep, type ElasticOrder } from "#shared/elastic/action-job-specs.ts";
+import { exactSize } from "#shared/elastic/resize-calculation.ts";
+import type { StepSpec } from "#shared/jobs/job-spec.ts";
+import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import { profileSpecOf } from "./group-template.ts";
+import type { GroupRequest } from "./reconciled-group-steps.ts";
+import {
+  groupCreation,
+  namedBindings,
+  policyCreation,
+  profileCreation,
+  type ScalingGroup,
+} from "./scaling-group-spec.ts";
+import { isSame, stepsOf } from "./section.ts";
+
+/** Changes a group by a sequence of Senlin's actions: a cluster from the Senlin API, or any below rules level 5. */
+export class ScriptedGroupPlan {
+  readonly #request: GroupRequest;
+  readonly #desired: ScalingGroup;
+
+  constructor(request: GroupRequest, desired: ScalingGroup) {
+    this.#request = request;
+    this.#desired = desired;
+  }
+
+  /** The cluster starts empty, so that its policies govern the placement of its first instances. */
+  creation(): readonly StepSpec[] {
+    const empty = groupCreation(this.#request.owner, { ...this.#desired, size: 0, min: 0 });
+    const policies = Object.keys(this.#desired.policies).flatMap((name) => this.#attach(name));
+    return [...stepsOf(empty), this.#order({ what: "fill" }), ...policies, this.#resize()];
+  }
+
+  /** Shrinks before an update and grows after it, so that no instance is replaced needlessly. */
+  change(existing: ElasticCluster, before: ScalingGroup, hasOutdated: boolean): readonly StepSpec[] {
+    const desired = this.#desired;
+    const { metadata, config, timeout_s, size, min, max } = desired;
+    const { id } = existing;
+    const isNewProfile = !isSame(profileSpecOf(before), profileSpecOf(desired));
+    const creation = profileCreation(this.#request.owner, desired);
+    const profile = isNewProfile ? creation.id : existing.profile;
+    const update = [
+      ...stepsOf(this.#request.view.registry.profiles.has(profile) ? [] : [creation]),
+      this.#order({ what: "update", changes: { profile }, profileOnly: false, rolling: true }),
+    ];
+    const resize = isSame([before.size, before.min, before.max], [size, min, max]) ? [] : [this.#resize()];
+    const bound = namedBindings(this.#request.view, existing);
+    const changed = Object.keys({ ...before.policies, ...desired.policies }).filter(
+      (name) => !isSame(before.policies[name], desired.policies[name]),
+    );
+    const detachments = changed.flatMap((name) => {
+      const policy = bound.get(name)?.policy.id;
+      return policy === undefined ? [] : [this.#order({ what: "detach_policy", policy })];
+    });
+    return [
+      ...stepsOf([{ type: "elasticcluster.set", id, metadata, config, timeout_s }]),
+      ...detachments,
+      ...changed.flatMap((name) => this.#attach(name)),
+      ...(size < before.size ? resize : []),
+      ...(isNewProfile || hasOutdated ? update : []),
+      ...(size < before.size ? [] : resize),
+    ];
+  }
+
+  #attach(name: string): readonly StepSpec[] {
+    const spec = this.#desired.policies[name];
+    if (spec === undefined) return [];
+    const { view, newUuid } = this.#request;
+    const creation = policyCreation(this.#request.owner, name, spec);
+    return [
+      ...stepsOf(view.registry.policies.has(creation.id) ? [] : [creation]),
+      this.#order({
+        what: "attach_policy",
+        policy: creation.id,
+        binding: newUuid(),
+        enabled: spec.enabled ?? true,
+      }),
+    ];
+  }
+
+  #resize(): StepSpec {
+    const { size, min, max } = this.#desired;
+    return this.#order({ what: "resize", wish: { ...exactSize(size), minSize: min, maxSize: max ?? -1 } });
+  }
+
+  #order(order: ElasticOrder): StepSpec {
+    return clusterOrderStep({ id: this.#request.owner.id, timeoutS: this.#desired.timeout_s }, order);
+  }
+}

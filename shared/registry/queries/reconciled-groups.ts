@@ -1,0 +1,108 @@
+import { Type, type Static } from "typebox";
+import { Value } from "typebox/value";
+
+import { canonicalJson } from "#shared/lib/canonical-json.ts";
+import { RECONCILED_SINCE, type DesiredState, type Release } from "#shared/registry/records/desired-state.ts";
+import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import type { Profile } from "#shared/registry/records/elastic-profile-and-policy.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { deterministicId, elasticNodeOf, nodesOfCluster } from "./elastic-clusters.ts";
+import type { JobStep } from "#shared/registry/records/job.ts";
+import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
+
+/** A scaling group that the leader reconciles with its desired state. Other groups change only by Senlin's actions. */
+export type ReconciledGroup = ElasticCluster & { readonly desiredState: DesiredState };
+
+export function isReconciled(cluster: ElasticCluster | undefined): cluster is ReconciledGroup {
+  return cluster?.desiredState !== undefined;
+}
+
+/** Whether a change of this group, or the creation of a new one, is left to the reconciler. */
+export function isReconcilable(
+  { level }: Pick<RegistryState, "level">,
+  cluster: ElasticCluster | undefined,
+): boolean {
+  return cluster === undefined ? level >= RECONCILED_SINCE : isReconciled(cluster);
+}
+
+export function isInReconciledGroup(state: Readonly<RegistryState>, instance: string): boolean {
+  return isReconciled(state.elasticClusters.get(elasticNodeOf(state, instance)?.cluster ?? ""));
+}
+
+export function releaseOf({ profile, desiredState: { health, since } }: ReconciledGroup): Release {
+  return { profile, health, since };
+}
+
+export function isSameRelease(a: Release, b: Release | null): boolean {
+  return a.profile === b?.profile && a.health === b.health && a.since === b.since;
+}
+
+export function isAwaitedBy({ desiredState }: ElasticCluster, action: string | null): boolean {
+  return desiredState?.waiting.some((one) => one.action === action) === true;
+}
+
+/** Whether an action with a script of its own holds the group's lock. The reconciler pauses meanwhile. */
+export function isRunningScript(cluster: ElasticCluster): boolean {
+  return cluster.action !== null && !isAwaitedBy(cluster, cluster.action);
+}
+
+/** Whether a node is being taken out of service, by the action that locks its group or by the reconciler. */
+export function isLeaving({ id, action }: Pick<ElasticCluster, "id" | "action">, { leaving }: ElasticNode) {
+  return leaving !== null && (leaving === action || leaving === id);
+}
+
+/** Returns the nodes that count toward a group's size: all, except those that the reconciler has in addition. */
+export function countedNodesOf(state: Pick<RegistryState, "elasticNodes">, cluster: ElasticCluster) {
+  const nodes = nodesOfCluster(state, cluster.id);
+  if (!isReconciled(cluster)) return nodes;
+  const present = nodes.filter(({ work }) => work !== "delete");
+  const extra = present.filter((node) => node.leaving === cluster.id || node.due || node.isSpare);
+  const dropped = extra.slice(0, Math.max(0, present.length - cluster.desired));
+  return present.filter((node) => !dropped.includes(node));
+}
+
+/** A profile's or policy's ID follows from its cluster and content. That also proves that the cluster owns it. */
+export function ownedId(cluster: string, { name, spec }: Pick<Profile, "name" | "spec">): string {
+  return deterministicId("spec", canonicalJson([cluster, name, spec]), 0);
+}
+
+/** Returns the IDs of the profiles and policies that were made for a group and that nothing uses any more. */
+export function unusedSpecsOf(state: Readonly<RegistryState>, group: string) {
+  const clusters = [...state.elasticClusters.values()];
+  const used = new Set([
+    ...[...clusters, ...state.elasticNodes.values()].map(({ profile }) => profile),
+    ...clusters.map(({ desiredState }) => desiredState?.stable?.profile),
+    ...clusters.flatMap(({ policies }) => policies.map(({ policy }) => policy)),
+  ]);
+  const unused = (all: RegistryState["policies"]) =>
+    [...all.values()]
+      .flatMap((one) => (!used.has(one.id) && one.id === ownedId(group, one) ? one.id : []))
+      .toSorted();
+  return { profiles: unused(state.profiles), policies: unused(state.policies) };
+}
+
+export function ownsProfile({ profiles }: Pick<RegistryState, "profiles">, cluster: ElasticCluster): boolean {
+  const profile = profiles.get(cluster.profile);
+  return profile !== undefined && profile.id === ownedId(cluster.id, profile);
+}
+
+/** Whether the native API made this group before `RECONCILED_SINCE`, and the reconciler would delete none of its nodes. */
+export function isAdoptable(state: Readonly<RegistryState>, cluster: ElasticCluster): boolean {
+  if (state.level < RECONCILED_SINCE || isReconciled(cluster) || cluster.isScripted) return false;
+  if (cluster.action !== null || !ownsProfile(state, cluster)) return false;
+  const nodes = nodesOfCluster(state, cluster.id);
+  return nodes.length <= cluster.desired && nodes.every(({ work }) => work === null);
+}
+
+/** The order with which a job waits until scaling groups have carried out, or given up, what its action asked for. */
+export const GroupWait = Type.Object({
+  what: Type.Literal("await_groups"),
+  action: Uuid,
+  groups: Type.Array(Uuid, { minItems: 1 }),
+});
+export type GroupWait = Static<typeof GroupWait>;
+
+export function groupWaitOf(step: JobStep | null): GroupWait | null {
+  return step?.do === "plan" && Value.Check(GroupWait, step.order) ? step.order : null;
+}

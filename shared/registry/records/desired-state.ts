@@ -1,0 +1,95 @@
+import { Type, type Static } from "typebox";
+
+import { Nullable } from "#shared/model/nullable.ts";
+import { ELASTIC_CLUSTER_NODES_MAX } from "#shared/registry/limits.ts";
+import { Count, Id } from "./shared-field-schemas.ts";
+
+/** The first rules level at which hosts report health checks, and native scaling groups are reconciled. */
+export const RECONCILED_SINCE = 5;
+
+/** Excludes characters that would end a token in HAProxy's configuration. */
+export const HealthPath = Type.String({ pattern: "^/[!-&(-~]{0,1023}$" });
+
+const seconds = (minimum: number, description: string) =>
+  Type.Optional(Type.Integer({ minimum, maximum: 86_400, description }));
+
+/** How a scaling group replaces its instances. shared/elastic/reconciler/group-spec.ts has the defaults. */
+export const UpdateSettings = Type.Object(
+  {
+    batch: Type.Optional(
+      Type.Integer({
+        minimum: 1,
+        maximum: ELASTIC_CLUSTER_NODES_MAX,
+        description: "How many instances are replaced at a time. Default: a quarter.",
+      }),
+    ),
+    surge: Type.Optional(
+      Type.Boolean({
+        description:
+          "Whether a new instance starts before the old one stops; never with disks. Default: true, except for a single instance or a fixed port without a load balancer.",
+      }),
+    ),
+    min_healthy_s: seconds(0, "How long the first instances of a release must stay healthy. Default: 10."),
+    start_timeout_s: seconds(1, "How long a started instance may take to become healthy. Default: 60."),
+    drain_timeout_s: seconds(0, "How long an instance's requests may take before it stops. Default: 60."),
+  },
+  { additionalProperties: false },
+);
+export type UpdateSettings = Readonly<Static<typeof UpdateSettings>>;
+
+/** What a scaling group's instances run, and how they are checked. */
+const Release = Type.Object({
+  profile: Id,
+  health: Nullable(HealthPath),
+  /** Log index of the last restart request. An instance that started earlier is outdated. */
+  since: Count,
+});
+export type Release = Readonly<Static<typeof Release>>;
+
+/** What the reconciler of a scaling group did last, or why it cannot go on. */
+export const GroupReason = Type.Enum([
+  "settled",
+  "scaling",
+  "rolling_out",
+  "rolling_back",
+  "healing",
+  "moving",
+  "spreading",
+  "no_capacity",
+]);
+export type GroupReason = Static<typeof GroupReason>;
+
+/**
+ * The part of a native scaling group that Senlin's model lacks. The desired release consists of the group's `profile`,
+ * and `health` and `since` here.
+ */
+export const DesiredState = Type.Object({
+  /** Counts changes and steps, so that a step planned from an older state is refused. */
+  revision: Count,
+  health: Release.properties.health,
+  since: Release.properties.since,
+  update: UpdateSettings,
+  /** The last release that all instances ran while healthy; null if there has been none. */
+  stable: Nullable(Release),
+  /** The health check that belongs to the group's `previous` profile. */
+  previousHealth: Release.properties.health,
+  /** Set while instances of other releases are replaced. Otherwise they are left alone. */
+  rollout: Nullable(
+    Type.Object({
+      /** Whether the releases in use may have different health checks. */
+      hasMixedChecks: Type.Boolean(),
+      /** Why the rollout is returning to the stable release by itself; null if it is not. */
+      failure: Nullable(Type.String()),
+    }),
+  ),
+  /** The actions of the jobs that wait for the group. The last one holds the group's lock. */
+  waiting: Type.Array(Type.Object({ action: Id, wantsRelease: Type.Boolean() })),
+  /** The latest actions that did not get their result, for their jobs to report. */
+  failures: Type.Array(Type.Object({ action: Id, reason: Type.String() })),
+  /** How often failed instances were replaced or restarted since all were healthy. */
+  retries: Count,
+  reason: GroupReason,
+  /** With `no_capacity`: why no host fits. */
+  detail: Type.String(),
+});
+export type DesiredState = Readonly<Static<typeof DesiredState>>;

@@ -1,0 +1,268 @@
+import { Type } from "typebox";
+
+import { ELASTIC_BINDINGS_MAX } from "#shared/registry/limits.ts";
+import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
+import { assignedHostOf } from "#shared/registry/queries/instances.ts";
+import {
+  isAdoptable,
+  isReconciled,
+  isRunningScript,
+  isSameRelease,
+  ownedId,
+  releaseOf,
+  type ReconciledGroup,
+} from "#shared/registry/queries/reconciled-groups.ts";
+import {
+  HealthPath,
+  RECONCILED_SINCE,
+  UpdateSettings,
+  type Release,
+} from "#shared/registry/records/desired-state.ts";
+import { Address, Count, UserName, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { beginTransaction } from "#shared/registry/state-transaction.ts";
+import { Nullable } from "#shared/model/nullable.ts";
+import { ruleSince, type EntryContext } from "./define-command.ts";
+import {
+  putGroup,
+  removeUnusedSpecs,
+  withDesiredState,
+  withoutWaiters,
+  withRelease,
+  withState,
+} from "./desired-state-updates.ts";
+import { clusterNotFound, elasticClusterRules, validateSizes } from "./elastic-cluster.ts";
+import { checkFreeFormSize, profileRules } from "./elastic-profile-and-policy.ts";
+import { putNode, runInstanceCommand } from "./elastic-state-updates.ts";
+import { done, refuse, type Outcome, type Refused, type Touched } from "./result-types.ts";
+
+// Users' changes of a native scaling group. Each only records the desired state, and that a job waits for it.
+// ./scaling-group-step.ts applies what the reconciler does about it.
+
+const Change = { id: Uuid, action: Uuid };
+const { "profile.create": createProfile, "policy.create": createPolicy } = profileRules;
+const createCluster = elasticClusterRules["elasticcluster.create"];
+
+/** How each kind of change appears in the Senlin API. */
+const ACTIONS = {
+  create: { actionName: "CLUSTER_CREATE", status: "creating", reason: "Creation in progress" },
+  update: { actionName: "CLUSTER_UPDATE", status: "updating", reason: "Update in progress" },
+  resize: { actionName: "CLUSTER_RESIZE", status: "resizing", reason: "Cluster resize started." },
+  recover: { actionName: "CLUSTER_RECOVER", status: "recovering", reason: "Recovery in progress" },
+} as const;
+
+/** Creates a group or replaces its whole spec. The profiles and policies in `specs` are created unless they exist. */
+const define = ruleSince(
+  RECONCILED_SINCE,
+  {
+    ...createCluster.body.properties,
+    action: Uuid,
+    health: Nullable(HealthPath),
+    /** The health check that the group has had so far through its load-balancing policy. */
+    former_health: Type.Optional(HealthPath),
+    update: UpdateSettings,
+    policies: Type.Array(
+      Type.Object({ id: Uuid, policy: Uuid, enabled: Type.Boolean(), address: Type.Optional(Address) }),
+      { maxItems: ELASTIC_BINDINGS_MAX },
+    ),
+    specs: Type.Object({
+      profiles: Type.Array(createProfile.body, { maxItems: 1 }),
+      policies: Type.Array(createPolicy.body, { maxItems: ELASTIC_BINDINGS_MAX }),
+    }),
+    /** Whether instances of other releases are replaced even if the desired release stays the same. */
+    rolls_out: Type.Boolean(),
+  },
+  (outer, command, entry) =>
+    atomically(outer, (state) => {
+      const { id, action, profile, health, update, metadata, config, specs } = command;
+      const isNew = !state.elasticClusters.has(id);
+      const creations = [
+        ...specs.profiles.flatMap((one) =>
+          state.profiles.has(one.id) ? [] : createProfile.reduce(state, one, entry),
+        ),
+        ...specs.policies.flatMap((one) =>
+          state.policies.has(one.id) ? [] : createPolicy.reduce(state, one, entry),
+        ),
+        ...(isNew ? [createCluster.reduce(state, command, entry)] : []),
+      ];
+      const refusal = creations.find((one) => !one.ok);
+      if (refusal !== undefined) return refusal;
+      const stored = state.elasticClusters.get(id);
+      const before =
+        isNew && stored ? withDesiredState(stored, { isStable: false }) : changeableGroup(state, id);
+      if ("ok" in before) return before;
+      if (!state.profiles.has(profile)) return refuse("not_found", { what: `the profile ${profile}` });
+      const missing = command.policies.find(({ policy }) => !state.policies.has(policy));
+      if (missing !== undefined) return refuse("not_found", { what: `the policy ${missing.policy}` });
+      const { stable } = before.desiredState;
+      const { former_health: formerHealth } = command;
+      const group = withState(
+        {
+          ...before,
+          minSize: command.min_size,
+          maxSize: command.max_size,
+          desired: command.desired_capacity,
+          timeoutS: command.timeout_s,
+          metadata,
+          config,
+          policies: command.policies.map((one) => ({
+            ...one,
+            lastOp: before.policies.find((bound) => bound.id === one.id)?.lastOp ?? null,
+          })),
+        },
+        {
+          update,
+          ...(formerHealth && {
+            health: formerHealth,
+            stable: stable && { ...stable, health: formerHealth },
+          }),
+        },
+      );
+      const error = checkFreeFormSize({ metadata, config }) ?? validateSizes(group);
+      if (error !== null) return error;
+      const release = { ...releaseOf(group), profile, health };
+      const rollsOut = isNew || command.rolls_out || !isSameRelease(release, releaseOf(group));
+      const kind = isNew ? "create" : rollsOut || group.desired === before.desired ? "update" : "resize";
+      return done([
+        ...creations.flatMap((one) => (one.ok ? one.touched : [])),
+        ...request(state, group, { action, kind, ...(rollsOut && { release }) }, entry),
+        ...removeUnusedSpecs(state, id),
+      ]);
+    }),
+);
+
+const resize = ruleSince(
+  RECONCILED_SINCE,
+  { ...Change, size: Count },
+  (state, { id, action, size }, entry) => {
+    const before = changeableGroup(state, id);
+    if ("ok" in before) return before;
+    const group = { ...before, desired: size };
+    return validateSizes(group) ?? done(request(state, group, { action, kind: "resize" }, entry));
+  },
+);
+
+/** Rolls out the desired release once more, so that all instances get the current secrets. */
+const restart = ruleSince(RECONCILED_SINCE, Change, (state, { id, action }, entry) => {
+  const group = changeableGroup(state, id);
+  if ("ok" in group) return group;
+  const release = { ...releaseOf(group), since: entry.index };
+  return done(request(state, group, { action, kind: "update", release }, entry));
+});
+
+/** Returns to the stable release if a rollout is unfinished, and else to the release before it. */
+const rollBack = ruleSince(
+  RECONCILED_SINCE,
+  { ...Change, by: UserName },
+  (state, { id, action, by }, entry) => {
+    const group = changeableGroup(state, id);
+    if ("ok" in group) return group;
+    const { name, previous, desiredState } = group;
+    const { stable, rollout, previousHealth: health } = desiredState;
+    const rollOut = (release: Release) => request(state, group, { action, kind: "update", release }, entry);
+    const isMixed = nodesOfCluster(state, id).some(
+      (one) => one.work !== "delete" && one.profile !== group.profile,
+    );
+    if (stable !== null && (rollout !== null || isMixed)) return done(rollOut(stable));
+    if (previous === undefined)
+      return refuse("elastic_refused", { reason: `scaling group ${name} has no earlier version` });
+    const { type: kind, spec } = previous;
+    const profile = ownedId(id, { name, spec });
+    const creation = state.profiles.has(profile)
+      ? done([])
+      : createProfile.reduce(state, { id: profile, name, kind, spec, metadata: {}, by }, entry);
+    return creation.ok
+      ? done([...creation.touched, ...rollOut({ ...releaseOf(group), profile, health })])
+      : creation;
+  },
+);
+
+/** Has the failed and stopped instances replaced, even if that discards their disks. */
+const recover = ruleSince(RECONCILED_SINCE, Change, (state, { id, action }, entry) => {
+  const group = changeableGroup(state, id);
+  if ("ok" in group) return group;
+  const marked = nodesOfCluster(state, id)
+    .filter(({ status }) => status === "error" || status === "warning")
+    .map((node) => putNode(state, { ...node, due: "replace" }));
+  return done([...marked, ...request(state, group, { action, kind: "recover" }, entry)]);
+});
+
+/** Submitted by the leader for a group from before `RECONCILED_SINCE`. Its running instances stay as and where they are. */
+const adopt = ruleSince(RECONCILED_SINCE, { id: Uuid }, (state, { id }, entry) => {
+  const cluster = state.elasticClusters.get(id);
+  if (cluster === undefined || !isAdoptable(state, cluster)) return done([]);
+  const nodes = nodesOfCluster(state, id).flatMap((node) => {
+    const instance = state.instances.get(node.instance);
+    const pinnedTo = instance && assignedHostOf(instance);
+    if (instance === undefined || !pinnedTo) return [];
+    // An instance that has exited cleanly stays down until it is started.
+    const mayHaveExited = node.status === "error" && instance.wanted === "up";
+    const started = mayHaveExited
+      ? runInstanceCommand(state, "instance.start", { uuid: instance.uuid }, entry)
+      : [];
+    return [...started, putNode(state, { ...node, pinnedTo })];
+  });
+  return done([...nodes, ...putGroup(state, withDesiredState(cluster, { isStable: true }), entry)]);
+});
+
+export const scalingGroupRules = {
+  "scalinggroup.define": define,
+  "scalinggroup.resize": resize,
+  "scalinggroup.restart": restart,
+  "scalinggroup.roll_back": rollBack,
+  "scalinggroup.recover": recover,
+  "scalinggroup.adopt": adopt,
+};
+
+export function changeableGroup({ elasticClusters }: RegistryState, id: string): ReconciledGroup | Refused {
+  const group = elasticClusters.get(id);
+  if (!isReconciled(group)) return clusterNotFound(id);
+  return isRunningScript(group)
+    ? refuse("elastic_cluster_locked", { cluster: group.name, action: group.actionName })
+    : group;
+}
+
+interface Request {
+  readonly action: string;
+  readonly kind: keyof typeof ACTIONS;
+  /** The release to roll out. It supersedes a running rollout of another. */
+  readonly release?: Release;
+}
+
+/** Stores a changed group, and lets the action's job wait for it. */
+function request(
+  state: RegistryState,
+  changed: ReconciledGroup,
+  { action, kind, release }: Request,
+  entry: EntryContext,
+): readonly Touched[] {
+  const group = release === undefined ? changed : withRollout(changed, release);
+  const { waiting, rollout } = group.desiredState;
+  // A change of size leaves the status of a running rollout as it is.
+  const shown = rollout !== null && release === undefined ? {} : ACTIONS[kind];
+  const waiter = { action, wantsRelease: release !== undefined };
+  return putGroup(
+    state,
+    withState({ ...group, ...shown }, { waiting: [...waiting, waiter], retries: 0 }),
+    entry,
+  );
+}
+
+function withRollout(group: ReconciledGroup, release: Release): ReconciledGroup {
+  const { health, rollout, stable } = group.desiredState;
+  const failure = rollout?.failure ?? null;
+  const isJoined = failure === null && isSameRelease(release, releaseOf(group));
+  const reason = failure ?? `A newer change of scaling group ${group.name} has superseded this one.`;
+  const freed = isJoined ? group : withoutWaiters(group, reason, ({ wantsRelease }) => wantsRelease);
+  const hasMixedChecks = stable !== null && (rollout?.hasMixedChecks === true || health !== release.health);
+  return withState(withRelease(freed, release), { rollout: { hasMixedChecks, failure: null } });
+}
+
+/** Runs a reducer that consists of several others, and undoes all of them if it refuses. */
+function atomically(state: RegistryState, reduce: (state: RegistryState) => Outcome): Outcome {
+  const transaction = beginTransaction(state);
+  const outcome = reduce(transaction.state);
+  if (outcome.ok) transaction.commit();
+  else transaction.rollback();
+  return outcome;
+}

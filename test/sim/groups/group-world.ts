@@ -1,0 +1,345 @@
+import { ElasticClusterController } from "#agent/controllers/elastic-status-and-recovery.ts";
+import { InstanceFailoverController } from "#agent/controllers/instance-failover.ts";
+import { JobController } from "#agent/controllers/job-conditions-and-timeouts.ts";
+import { Planner } from "#agent/controllers/job-planner.ts";
+import { PlacementLock } from "#agent/controllers/placement-lock.ts";
+import type { Controller } from "#agent/ports/controllers.ts";
+import type { Membership } from "#agent/ports/membership.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import { healthCheckOf } from "#shared/elastic/health-check.ts";
+import { jobCommand, type JobSpec } from "#shared/jobs/job-spec.ts";
+import { SETTLE_TASK } from "#shared/instances/job-steps.ts";
+import { Prng } from "#shared/lib/prng.ts";
+import { epochMs } from "#shared/lib/time.ts";
+import { applyJobSpec, planManifest } from "#shared/manifest/manifest.ts";
+import type { InstanceExit, InstanceReport } from "#shared/model/instance-reports.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
+import { elasticNodeOf, nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
+import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
+import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import { hasEnded } from "#shared/registry/records/job.ts";
+import { RecordingLog } from "#test/support/fakes/recording-log.ts";
+import { makeHostView, withHosts } from "#test/support/instances/instance-builders.ts";
+
+// The leader's real controllers, planner and reducers over models of hosts, in virtual time. An instance's parameter
+// `release` decides how it behaves: `crash…` exits 4 s after each start, `deaf…` never passes a health check, and
+// `brief…` exits cleanly after 3 s.
+
+const STEP_MS = 250;
+const DETECTION_MS = 3000;
+
+interface Process {
+  readonly host: string;
+  readonly run: number;
+  readonly upMs: number;
+  readonly healthyMs: number;
+  exits: number;
+  end?: InstanceExit;
+  isHung?: true;
+  stopMs?: number;
+}
+
+interface Options {
+  readonly hosts?: number;
+  readonly level?: 4 | 5;
+  /** Each host's memory for instances, in MiB. */
+  readonly memory?: number;
+  /** The longest request. */
+  readonly requestMs?: number;
+}
+
+export class GroupWorld {
+  readonly prng: Prng;
+  readonly log;
+  nowMs = 1000;
+  /** When each host that is down went down. */
+  readonly down = new Map<string, number>();
+  readonly processes = new Map<string, Process>();
+  /** When the last request of each instance ends, once it gets no new ones. */
+  readonly requestsEndMs = new Map<string, number>();
+  /** Called around each command of the leader, with the result's continuation. */
+  watch: (command: Command) => () => void = () => () => undefined;
+  readonly #options: Required<Options>;
+  readonly #reports = new Map<string, ReturnType<typeof makeHostView>>();
+  #controllers: readonly Controller[] = [];
+  /** Commands that a deposed leader had sent, and that may still be committed. */
+  #late: Command[] = [];
+  #losesLeadership = false;
+  #ids = 0;
+
+  constructor(seed: number, options: Options = {}) {
+    this.#options = { hosts: 4, level: 5, memory: 8192, requestMs: 8000, ...options };
+    this.prng = new Prng(seed);
+    this.log = withHosts(this.#options.hosts, { level: this.#options.level, software: 5 });
+    for (const peer of this.peers) this.#report(peer);
+    this.#elect();
+  }
+
+  get state() {
+    return this.log.state;
+  }
+
+  get peers(): string[] {
+    return [...this.state.members.keys()];
+  }
+
+  get view() {
+    const view = (peer: string) =>
+      (this.#appearsAlive(peer) && this.#reports.get(peer)) || { liveness: "dead" as const, report: null };
+    return { registry: this.state, membership: { view } };
+  }
+
+  newId = (): string => `id-${(this.#ids += 1)}`;
+
+  group(name = "web"): ElasticCluster {
+    const found = this.state.elasticClusters.values().find((one) => one.name === name);
+    if (found === undefined) throw new Error(`there is no group ${name}`);
+    return found;
+  }
+
+  instances(name = "web"): Instance[] {
+    return nodesOfCluster(this.state, this.group(name).id).flatMap(
+      ({ instance }) => this.state.instances.get(instance) ?? [],
+    );
+  }
+
+  /** Submits the job for a manifest of these groups. Returns its ID, or null if nothing changes. */
+  apply(groups: Record<string, object>): number | null {
+    const planning = { clusterView: this.view, at: epochMs(this.nowMs), random: new Prng(0) };
+    const options = { by: "a", prunes: false, newUuid: this.newId } as Parameters<typeof planManifest>[2];
+    const steps = planManifest(planning, { scaling_groups: groups }, options);
+    let next = steps.next();
+    while (next.done !== true) next = steps.next();
+    return next.value.changes.length === 0 ? null : this.submit(applyJobSpec(next.value));
+  }
+
+  /** Submits the job that `specOf` builds for a new action. */
+  act(
+    specOf: (action: { action: string; cause: "RPC Request"; inputs: Record<string, never> }) => JobSpec,
+  ): number {
+    return this.submit(specOf({ action: this.newId(), cause: "RPC Request", inputs: {} }));
+  }
+
+  submit(spec: JobSpec): number {
+    this.log.must(jobCommand(spec, { name: "a" }));
+    return this.state.nextJobId - 1;
+  }
+
+  /** Runs until a job ends. Returns its status, or its error's text. */
+  async outcomeOf(id: number | null): Promise<string> {
+    await this.until(() => hasEnded(this.state.jobs.get(id ?? -1) ?? { status: "success" }));
+    const { status = "unchanged", ops = [] } = this.state.jobs.get(id ?? -1) ?? {};
+    const { facts } = ops[0]?.error ?? {};
+    return facts === undefined ? status : "reason" in facts ? facts.reason : JSON.stringify(facts);
+  }
+
+  async until(isDone: () => boolean, withinMs = 1_800_000): Promise<void> {
+    for (const endMs = this.nowMs + withinMs; !isDone(); await this.tick())
+      if (this.nowMs > endMs) throw new Error(`not done in time: ${this.describe()}`);
+  }
+
+  async run(ms: number): Promise<void> {
+    const endMs = this.nowMs + ms;
+    await this.until(() => this.nowMs >= endMs);
+  }
+
+  /** The leader loses its memory. Its last commands are committed only after its successor has begun. */
+  changeLeader(): void {
+    this.#losesLeadership = true;
+  }
+
+  /** Describes a group, or all, for a failed test. */
+  describe(only?: string): string {
+    const groups = [...this.state.elasticClusters.values()].filter(({ name }) => name === (only ?? name));
+    const lines = groups.flatMap(({ id, name, desired, desiredState: { reason, rollout, waiting } = {} }) => [
+      `${name} of ${desired}: ${JSON.stringify({ reason, rollout, waiting })}`,
+      ...nodesOfCluster(this.state, id).map((node) => {
+        const { host, params, wanted } = this.state.instances.get(node.instance) ?? {};
+        const { status, work, leaving, isDrained, due, move, isSpare } = node;
+        const flags = Object.entries({ work, leaving, isDrained, due, move: move?.to, isSpare }).filter(
+          ([, value]) => value,
+        );
+        return [
+          node.name,
+          host,
+          params?.["release"],
+          wanted,
+          status,
+          ...flags.map((flag) => flag.join("=")),
+        ].join(" ");
+      }),
+    ]);
+    const jobs = liveJobs(this.state).map((job) => `job ${job.id}: ${JSON.stringify(awaitedStep(job))}`);
+    return [`at ${this.nowMs}, down: ${[...this.down.keys()].join()}`, ...lines, ...jobs].join("\n");
+  }
+
+  async tick(): Promise<void> {
+    this.nowMs += STEP_MS;
+    for (const [uuid, { host }] of this.processes)
+      if (this.nowMs - (this.down.get(host) ?? Infinity) >= 0) this.processes.delete(uuid);
+    for (const peer of this.peers) if (!this.down.has(peer)) this.#runHost(peer);
+    const late = this.#losesLeadership ? [] : this.#late.splice(0);
+    const alive = new Set(this.peers.filter((peer) => this.#appearsAlive(peer)));
+    const lastBarrierMs = (peer: string): number => this.down.get(peer) ?? this.nowMs;
+    for (const controller of this.#controllers) {
+      controller.run({
+        state: this.state,
+        alive,
+        nowMs: this.nowMs,
+        term: 1,
+        lastBarrierMs,
+        runAgain: () => undefined,
+      });
+      for (let turn = 0; turn < 60; turn += 1) await Promise.resolve();
+    }
+    for (const command of late) this.#commit(command);
+    if (this.#losesLeadership) this.#elect();
+  }
+
+  #appearsAlive(peer: string): boolean {
+    return this.nowMs < (this.down.get(peer) ?? Infinity) + DETECTION_MS;
+  }
+
+  #commit(command: Command) {
+    const done = this.watch(command);
+    const { result } = this.log.apply(command);
+    done();
+    return result;
+  }
+
+  #elect(): void {
+    this.#losesLeadership = false;
+    const onChange = () => ({ [Symbol.dispose]: () => undefined });
+    const submit = async (command: Command) => {
+      if (!this.#losesLeadership || command.type !== "scalinggroup.step")
+        return { index: this.state.index + 1, result: this.#commit(command) };
+      this.#late.push(command);
+      throw new Error("no longer the leader");
+    };
+    const deps = {
+      registry: {
+        state: this.state,
+        submit,
+        onChange,
+        status: () => ({ quorum: true }),
+      } as unknown as Registry,
+      membership: {
+        view: (peer: string) => this.view.membership.view(peer),
+        self: () => ({ score: 0, loopDelayMs: 0 }),
+        // Reports change in every step.
+        onChange: (listener: () => void) => ((this.#onReports = listener), onChange()),
+      } as unknown as Membership,
+      clock: { now: () => epochMs(1_800_000_000_000 + this.nowMs) },
+      log: new RecordingLog(),
+      placing: new PlacementLock(),
+    };
+    const hasRequests = (cluster: ElasticCluster, { instance }: { instance: string }): boolean => {
+      if (!this.requestsEndMs.has(instance) || (this.requestsEndMs.get(instance) ?? 0) < this.nowMs - 1000)
+        this.requestsEndMs.set(instance, this.nowMs + this.prng.below(this.#options.requestMs + 1));
+      if (!this.processes.has(instance)) this.requestsEndMs.delete(instance);
+      return cluster.policies.length > 0 && this.nowMs < (this.requestsEndMs.get(instance) ?? 0);
+    };
+    this.#controllers = [
+      new JobController(deps),
+      new ElasticClusterController({ ...deps, hasRequests }),
+      new InstanceFailoverController(deps),
+      new Planner(deps),
+    ];
+  }
+
+  #onReports: () => void = () => undefined;
+
+  #runHost(peer: string): void {
+    for (const instance of this.state.instances.values()) {
+      const { uuid, host, former, released, term, deleting, wanted } = instance;
+      const isReleasing = host === null && former === peer && !released;
+      if (host !== peer && !isReleasing) continue;
+      const process = this.processes.get(uuid);
+      const shouldRun = host === peer && wanted === "up";
+      if (process !== undefined && (!shouldRun || process.run < instance.restarted)) {
+        process.stopMs ??= this.nowMs + this.prng.below(1000);
+        if (this.nowMs < process.stopMs) continue;
+        this.processes.delete(uuid);
+      }
+      if (deleting) this.log.apply({ type: "instance.deleted", uuid, term });
+      else if (isReleasing) this.log.apply({ type: "instance.released", uuid, term });
+      else if (instance.source !== null) this.log.apply({ type: "instance.arrived", uuid, term });
+      else if (shouldRun) this.#keepRunning(instance, peer);
+    }
+    for (const job of liveJobs(this.state)) {
+      const step = awaitedStep(job);
+      if (step?.do === "hosts" && step.work === SETTLE_TASK && step.tasks[0]?.peer === peer)
+        this.log.apply({
+          type: "job.report",
+          id: job.id,
+          turn: job.turn,
+          task: 0,
+          outcome: { ok: true, result: null },
+        });
+    }
+    // Gossip lags.
+    if (this.prng.chance(0.7)) this.#report(peer);
+  }
+
+  #keepRunning({ uuid, started, restarted, params }: Instance, host: string): void {
+    const known = this.processes.get(uuid);
+    const release = params["release"] ?? "";
+    const lifeMs = release.startsWith("crash") ? 4000 : release.startsWith("brief") ? 3000 : Infinity;
+    if (known !== undefined && this.nowMs < known.upMs + lifeMs) return;
+    const isCrash = known !== undefined && release.startsWith("crash");
+    const exits = isCrash ? known.exits + 1 : 0;
+    const upMs =
+      this.nowMs +
+      (known === undefined ? this.prng.below(2000) : Math.min(60_000, 250 * 2 ** Math.max(1, exits)));
+    const end = known && {
+      why: `exited with code ${Number(isCrash)}`,
+      code: Number(isCrash),
+      at: this.nowMs,
+      said: "",
+    };
+    const healthyMs = release.startsWith("deaf") ? Infinity : upMs + this.prng.below(3000);
+    this.processes.set(uuid, {
+      host,
+      run: Math.max(started, restarted),
+      upMs,
+      healthyMs,
+      exits,
+      ...(end && { end }),
+    });
+  }
+
+  #report(peer: string): void {
+    const instances = [...this.state.instances.values()].flatMap(
+      ({ uuid, host, wanted }): InstanceReport[] => {
+        const process = this.processes.get(uuid);
+        if ((process?.host ?? host) !== peer) return [];
+        const common = { uuid, memory: 0, vcpus: 1, why: "", ...(process?.end && { end: process.end }) };
+        if (process === undefined) return [{ ...common, state: wanted === "up" ? "starting" : "down" }];
+        if (process.stopMs !== undefined) return [{ ...common, state: "stopping" }];
+        if (this.nowMs < process.upMs)
+          return [
+            process.exits > 0
+              ? { ...common, state: "failed", why: "exited with code 1" }
+              : { ...common, state: "starting" },
+          ];
+        const node = elasticNodeOf(this.state, uuid);
+        const check = node === undefined ? null : healthCheckOf(this.state, node);
+        const isFound = check?.http?.path !== "/wrong";
+        const state = process.isHung
+          ? "failing"
+          : this.nowMs >= process.healthyMs && isFound
+            ? "passing"
+            : "starting";
+        const health =
+          check && ({ state, check: check.id, why: state === "passing" ? "" : "timed out" } as const);
+        return [{ ...common, state: "up", port: 15_000, ...(health && { health }) }];
+      },
+    );
+    const view = makeHostView({ instances, balancer: "0.0.0.0" }, { memory: this.#options.memory });
+    const { facts } = view.report ?? {};
+    if (facts) Object.assign(facts.static.cpu, { cores: 1024 });
+    this.#reports.set(peer, view);
+    this.#onReports();
+  }
+}
