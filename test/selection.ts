@@ -90,6 +90,7 @@ export const AREAS = {
     files(
       [
         "{sim,e2e}/instances/*",
+        "sim/groups/*",
         ...INSTANCE_DRIVERS,
         "integration/programs/*",
         "{faults/netns,package/systemd}/{instance,workload}*",

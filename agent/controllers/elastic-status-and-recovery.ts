@@ -19,6 +19,7 @@ import type { NodeObservation } from "#shared/elastic/node-observations.ts";
 import { groupSteps, isSettled, ReconcilerMemory } from "#shared/elastic/reconciler/group-steps.ts";
 import { isReconciled, isRunningScript } from "#shared/registry/queries/reconciled-groups.ts";
 import { PlacementLock } from "./placement-lock.ts";
+import { formatNameList } from "#shared/lib/human-readable-format.ts";
 
 /** Minimum interval between checks of scaling group instances while no node operation is in progress. */
 const IDLE_INTERVAL_MS = 1000;
@@ -119,6 +120,7 @@ export class ElasticClusterController implements Controller {
     const skipped = new Set(changing.map(({ id }) => state.elasticNodes.get(id)?.cluster ?? null));
     const round = { nowMs, at: clock.now(), live, conditions: all.conditions.values(), skipped };
     const steps = mayPlace ? groupSteps(clusterView, this.#memory, round) : [];
+    for (const step of steps) this.#logStep(state, step);
     const hasRecords = nodeUpdates.length + endedActions.length > 0;
     if (hasRecords) return [...steps, ...nodeUpdates, ...endedActions, { type: "job.advance" }];
     if (steps.length > 0) return steps;
@@ -126,6 +128,23 @@ export class ElasticClusterController implements Controller {
       ({ node }) => !all.conditions.get(node.id)?.awaitsAgent,
     );
     return failed.slice(0, RECOVERIES_MAX).map((failedNode) => this.#recoveryCommand(state, failedNode));
+  }
+
+  #logStep({ elasticClusters, elasticNodes }: Readonly<RegistryState>, step: Command): void {
+    if (step.type !== "scalinggroup.step") return;
+    const { id, reason, detail, failure } = step;
+    const commands = step.commands.map((one) =>
+      "node" in one ? `${one.do} ${elasticNodes.get(one.node)?.name}` : one.do,
+    );
+    const isFault =
+      failure !== undefined || reason === "no_capacity" || (reason === "healing" && commands.length > 0);
+    const fields = {
+      group: elasticClusters.get(id)?.name,
+      reason,
+      commands: formatNameList(commands),
+      detail: failure ?? detail,
+    };
+    this.#deps.log[isFault ? "warn" : "info"](fields, "reconciling a scaling group");
   }
 
   #recoveryCommand(

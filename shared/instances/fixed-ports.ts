@@ -28,7 +28,7 @@ export function portUsersOf(
   const users = [...instances.values()].filter(
     (one) => one.uuid !== uuid && one.wanted !== "offline" && fixedPortOf(one) === port,
   );
-  const running = users.filter(({ wanted }) => wanted === "up").map(assignedHostOf);
+  const running = users.filter((one) => one.wanted === "up").map(assignedHostOf);
   return {
     hosts: new Set(users.flatMap((one) => [assignedHostOf(one), one.migration?.to])),
     isShared: new Set(running).size < running.length,

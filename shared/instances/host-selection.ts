@@ -186,10 +186,11 @@ function choose(
   const candidates: Candidate[] = [];
   const reasons = new Map<string, string[]>();
   const violations = new Set<string>();
+  const counted = { ...specs, near: countByLocation(view, specs.spreadFrom ?? []) };
   for (const host of membersByUid(view.registry)) {
     if (specs.among?.has(host.peer) === false) continue;
     const load = loads.get(host.peer) ?? NO_LOAD;
-    const evaluation = specs.whyNot?.(host.peer) ?? evaluateHost(view, guest, host, load, specs);
+    const evaluation = specs.whyNot?.(host.peer) ?? evaluateHost(view, guest, host, load, counted);
     if (typeof evaluation === "string")
       reasons.set(evaluation, [...(reasons.get(evaluation) ?? []), host.name]);
     else if ("violations" in evaluation)
@@ -224,7 +225,7 @@ function evaluateHost(
   guest: AllocationRequest,
   host: Member,
   load: HostLoad,
-  specs: HostChoice,
+  specs: HostChoice & { readonly near: ReturnType<typeof countByLocation> },
 ): Candidate | PolicyRejection | string {
   if (specs.without?.has(host.peer) === true) return "is excluded from this placement";
   const unfit = whyUnschedulable(view, host);
@@ -260,13 +261,12 @@ function evaluateHost(
   const short = exhaustedResource(capacity, after, policy);
   if (short !== null) return `does not have enough ${short}`;
   const full = utilization(capacity, after, policy["vcpu-ratio"]);
-  const near = (specs.spreadFrom ?? []).flatMap((peer) => view.registry.members.get(peer) ?? []);
   const score = [
     Number(specs.hasPortInUse?.(host.peer) ?? false),
     Number(offered.emulated === true && kvm !== "disabled"),
     group?.allocPolicy === "last_resort" ? 1 : 0,
-    near.filter((one) => zoneOf(view, one) === zoneOf(view, host)).length,
-    near.filter(({ peer }) => peer === host.peer).length,
+    specs.near.byZone.get(zoneOf(view, host)) ?? 0,
+    specs.near.byHost.get(host.peer) ?? 0,
     full,
     host.uid,
   ];
@@ -323,6 +323,18 @@ function policyViolations(
     }),
   );
   return byRange.sort((a, b) => a.length - b.length)[0] ?? [];
+}
+
+/** Counts how often each host and each zone occurs among `peers`. */
+function countByLocation(view: ClusterView, peers: readonly MemberId[]) {
+  const [byHost, byZone] = [new Map<MemberId, number>(), new Map<string | null, number>()];
+  for (const peer of peers) byHost.set(peer, (byHost.get(peer) ?? 0) + 1);
+  for (const [peer, count] of byHost) {
+    const member = view.registry.members.get(peer);
+    if (member !== undefined)
+      byZone.set(zoneOf(view, member), (byZone.get(zoneOf(view, member)) ?? 0) + count);
+  }
+  return { byHost, byZone };
 }
 
 /** Returns a host's failure domain: its registered zone, else its rack, else null. */

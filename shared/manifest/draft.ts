@@ -14,6 +14,7 @@ import type { SettingChange } from "#shared/registry/queries/settings.ts";
 import type { Stage } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { cloneState } from "#shared/registry/state-transaction.ts";
+import { isChangeStep } from "#shared/elastic/reconciler/group-orders.ts";
 
 export interface ApplyOptions {
   /** The user who applies the manifest. */
@@ -77,9 +78,11 @@ export class Draft {
   add({ path, steps, untriedSteps = [], locks = [], needsForce = false, ...change }: PlannedChange): void {
     for (const step of steps) {
       const job = { ops: [{ name: "APPLY", params: { id: this.action }, steps: [step] }] };
-      for (const loss of forecastWorkloads(this.#planning, { job }, this.options.reports).losses)
-        this.losses.set(loss.text, needsForce && loss.of === "data" ? { ...loss, needs_force: true } : loss);
       const planned = step.do === "plan" ? simulateJob(this.#planning, job, (_, expanded) => expanded) : job;
+      // Running the reconciler ahead is costly, and its losses follow from its commands alone.
+      const intent = { job: isChangeStep(step) ? planned : job };
+      for (const loss of forecastWorkloads(this.#planning, intent, this.options.reports).losses)
+        this.losses.set(loss.text, needsForce && loss.of === "data" ? { ...loss, needs_force: true } : loss);
       const refusal = this.#run(planned.ops.flatMap((op) => op.steps));
       if (refusal !== null) throw invalid(path, this.#explain(refusal));
     }

@@ -70,8 +70,8 @@ export function definitionSteps(
     timeout_s,
   );
   if (existing === undefined || !shrinksByScript(view, existing, size)) return [definition];
-  const wish = { ...exactSize(size), minSize: min, maxSize: max ?? -1 };
-  return [clusterOrderStep(existing, { what: "resize", wish }), definition];
+  const sizes = { ...exactSize(size), minSize: min, maxSize: max ?? -1 };
+  return [clusterOrderStep(existing, { what: "resize", wish: sizes }), definition];
 }
 
 /** Whether a smaller size needs Senlin's script, for a deletion policy's hook, grace period or detaching. */

@@ -33,7 +33,7 @@ interface Deps {
   readonly clock: Pick<Clock, "monotonicMs">;
 }
 
-/** A host's last answer for one cluster. */
+/** A host's last response for one cluster. */
 interface Poll {
   index: number;
   busy: ReadonlySet<string>;
@@ -53,7 +53,7 @@ export class OpenRequests {
 
   constructor(deps: Deps) {
     this.#deps = deps;
-    BUSY_BACKENDS.handle(deps.transport, ({ cluster }) => this.#answer(cluster));
+    BUSY_BACKENDS.handle(deps.transport, ({ cluster }) => this.#respond(cluster));
   }
 
   readonly hasRequests: HasRequests = (cluster, node) => {
@@ -85,16 +85,16 @@ export class OpenRequests {
     poll.dueMs = Infinity;
     const response =
       peer === transport.self
-        ? this.#answer(cluster)
+        ? this.#respond(cluster)
         : BUSY_BACKENDS.call(transport, peer, { cluster }, { timeoutMs: REQUEST_TIMEOUT_MS });
     void response
       .then(({ index, backends }) => Object.assign(poll, { index, busy: new Set(backends.map(keyOf)) }))
-      // A host that does not answer counts as busy, until it is known to be down or the drain's time is up.
+      // A host that does not respond counts as busy, until it is known to be down or the drain's time is up.
       .catch(() => undefined)
       .finally(() => (poll.dueMs = clock.monotonicMs() + POLL_EVERY_MS));
   }
 
-  async #answer(cluster: string) {
+  async #respond(cluster: string) {
     const { index } = this.#deps.registry.state;
     return this.local === null ? { index: -1, backends: [] } : { index, backends: await this.local(cluster) };
   }

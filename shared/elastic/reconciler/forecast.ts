@@ -37,7 +37,7 @@ export function forecastChange(
       const group = state.elasticClusters.get(change.id);
       if (!isReconciled(group)) break;
       const step = nextStep({ ...view, registry: state }, group, {
-        // The records of deleted nodes stay, since they tell a replacement from a deletion.
+        // The records of deleted nodes stay, since they distinguish a replacement from a deletion.
         nodes: nodesOfCluster(state, group.id).filter(({ work }) => work !== "delete"),
         describe: ({ move: _move, ...node }, { surges }) => recordedMember(state, group, node, surges),
         overrides: { batch: Math.max(1, group.desired) },

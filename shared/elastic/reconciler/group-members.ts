@@ -25,7 +25,7 @@ const FAILOVER_MS_MAX = 60_000;
 
 /** Returns why a node does not run its group's desired release, or null if it does. */
 export function outdatedBy(group: ReconciledGroup, node: ElasticNode, instance: Instance | undefined) {
-  if (node.profile !== group.profile) return "update";
+  if (node.profile !== group.profile && group.desiredState.rollout?.keepsProfiles !== true) return "update";
   const startedAt = instance === undefined ? Infinity : Math.max(instance.installed, instance.restarted);
   return startedAt < group.desiredState.since ? "restart" : null;
 }

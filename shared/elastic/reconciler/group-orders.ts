@@ -9,6 +9,7 @@ import { JOB_STEP_MS_MAX } from "#shared/registry/limits.ts";
 import { GroupWait, isAwaitedBy, isRunningScript } from "#shared/registry/queries/reconciled-groups.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { forecastChange } from "./forecast.ts";
+import { isRecord } from "#shared/lib/json.ts";
 
 // A job's part in changing a reconciled group: it records the change, and waits.
 
@@ -31,6 +32,10 @@ export type GroupOrder = Static<typeof GroupChangeOrder> | GroupWait;
 /** The step that records a change as soon as no Senlin action holds the group's lock. */
 export function changeStep(change: GroupChange, timeoutS: number): StepSpec {
   return { do: "plan", order: { what: "change_group", change }, timeout_ms: Math.max(1, timeoutS * 1000) };
+}
+
+export function isChangeStep(step: StepSpec): boolean {
+  return step.do === "plan" && isRecord(step.order) && step.order["what"] === "change_group";
 }
 
 /** The step that waits for an action's changes. The reconciler has a deadline for each instance, so it needs none. */

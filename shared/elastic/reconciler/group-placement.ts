@@ -12,10 +12,11 @@ import type { Spot } from "#shared/registry/reducers/scaling-group-step.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { beginTransaction } from "#shared/registry/state-transaction.ts";
 import type { Member, Placement } from "./reconcile-group.ts";
+import { ELASTIC_CLUSTER_NODES_MAX, ELASTIC_NODES_MAX, INSTANCES_MAX } from "#shared/registry/limits.ts";
 
 type Context = Parameters<typeof planNewInstances>[3];
 
-/** Answers the reconciler's questions about hosts, by the same placement as Senlin's actions. */
+/** Makes the reconciler's decisions about hosts, by the same placement as Senlin's actions. */
 export class GroupPlacement implements Placement {
   readonly #view: ClusterView;
   readonly #group: ReconciledGroup;
@@ -38,16 +39,24 @@ export class GroupPlacement implements Placement {
   }
 
   place(count: number, staying: readonly Member[]): readonly Spot[] | string {
-    const isApart = this.#policies.affinity?.rule === "anti-affinity";
+    const { elasticNodes, instances: all } = this.#view.registry;
+    const allowed = Math.min(
+      ELASTIC_CLUSTER_NODES_MAX - this.#nodes.length,
+      ELASTIC_NODES_MAX - elasticNodes.size,
+      INSTANCES_MAX - all.size,
+    );
+    if (allowed <= 0)
+      return `A scaling group may have ${ELASTIC_CLUSTER_NODES_MAX} instances, and the cluster ${INSTANCES_MAX}.`;
+    const needsOwnHosts = this.#policies.affinity?.rule === "anti-affinity";
     const ids = new Set(staying.map(({ id }) => id));
-    const nodes = this.#nodes.filter(({ id, move }) => isApart || ids.has(id) || move !== undefined);
+    const nodes = this.#nodes.filter(({ id, move }) => needsOwnHosts || ids.has(id) || move !== undefined);
     return this.#trying((view, { instances }) => {
       // An instance that is about to move needs capacity on both hosts.
       for (const { instance: uuid, move } of this.#nodes) {
         const instance = instances.get(uuid);
         if (instance && move) instances.set(uuid, { ...instance, migration: { to: move.to, index: 0 } });
       }
-      const planned = this.#plan(view, count, { nodes, policies: this.#policies });
+      const planned = this.#plan(view, Math.min(count, allowed), { nodes, policies: this.#policies });
       return typeof planned === "string" ? planned : planned.spots;
     });
   }

@@ -90,9 +90,9 @@ function stepOf(
   const { waiting, revision } = group.desiredState;
   const abandoned = waiting.map(({ action }) => action).filter((action) => !live.has(action));
   if (abandoned.length > 0) return { ...emptyStep(group), abandoned };
-  const unwanted = conditions.filter(({ node }) => node.move !== undefined && !live.has(node.move.action));
-  if (unwanted.length > 0)
-    return { ...emptyStep(group), commands: unwanted.map(({ node }) => ({ do: "keep", node: node.id })) };
+  const canceled = conditions.filter(({ node }) => node.move !== undefined && !live.has(node.move.action));
+  if (canceled.length > 0)
+    return { ...emptyStep(group), commands: canceled.map(({ node }) => ({ do: "keep", node: node.id })) };
   const spreadsTo = waiting.length === 0 ? round.spreadsTo : new Set<MemberId>();
   const earlier = blocked.get(group.id);
   if (

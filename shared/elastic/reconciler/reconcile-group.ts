@@ -56,7 +56,7 @@ export interface Member {
 
 /** The decisions that depend on hosts. A string says why no host fits. */
 export interface Placement {
-  /** Finds hosts for at least one of `count` new instances, apart from the members that stay. */
+  /** Finds hosts for at least one of `count` new instances, spread from the members that stay. */
   place(count: number, staying: readonly Member[]): readonly Spot[] | string;
   /** Finds a host for each member's next instance, given the capacity that the member frees. Prefers its own host. */
   placeInstead(members: readonly Member[]): readonly (Spot | string)[];

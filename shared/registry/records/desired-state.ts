@@ -78,6 +78,8 @@ export const DesiredState = Type.Object({
     Type.Object({
       /** Whether the releases in use may have different health checks. */
       hasMixedChecks: Type.Boolean(),
+      /** Set for a mere restart, which discards no disk even if an instance has another profile. */
+      keepsProfiles: Type.Boolean(),
       /** Why the rollout is returning to the stable release by itself; null if it is not. */
       failure: Nullable(Type.String()),
     }),

@@ -253,7 +253,7 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
       return withJobContext(state, entry, (context) => {
         for (const { id, turn, steps, log = [] } of all) {
           const job = state.jobs.get(id);
-          const step = job?.turn === turn ? awaitedStep(job) : null;
+          const step = job?.turn === turn ? awaitedStep(job) : undefined;
           if (job === undefined || step?.do !== "plan") continue;
           const opIndex = currentOpIndex(job);
           const updated = appendJobLog(recordNodeWaits(state, job, step, entry.at), opIndex, log, entry.at);

@@ -249,13 +249,16 @@ function request(
 }
 
 function withRollout(group: ReconciledGroup, release: Release): ReconciledGroup {
-  const { health, rollout, stable } = group.desiredState;
+  const { health, since, rollout, stable } = group.desiredState;
   const failure = rollout?.failure ?? null;
   const isJoined = failure === null && isSameRelease(release, releaseOf(group));
   const reason = failure ?? `A newer change of scaling group ${group.name} has superseded this one.`;
   const freed = isJoined ? group : withoutWaiters(group, reason, ({ wantsRelease }) => wantsRelease);
+  const keepsProfiles = release.since > since && (rollout?.keepsProfiles ?? true);
   const hasMixedChecks = stable !== null && (rollout?.hasMixedChecks === true || health !== release.health);
-  return withState(withRelease(freed, release), { rollout: { hasMixedChecks, failure: null } });
+  return withState(withRelease(freed, release), {
+    rollout: { hasMixedChecks, keepsProfiles, failure: null },
+  });
 }
 
 /** Runs a reducer that consists of several others, and undoes all of them if it refuses. */

@@ -249,7 +249,7 @@ describe("a dry run", () => {
       const end = await muster.run(...words, ...own, "--dry-run").catch((error: unknown) => error);
       if (!(end instanceof DryRunExit)) refused.push(words.join(" "));
     }
-    // These commands fail because the test cluster has no login, source, backup, second host, mirrored disks, earlier release or shard.
+    // These commands fail because the test cluster has no login, source, backup, second host, mirrored disks, earlier release, native group or shard.
     expect(refused).toEqual([
       "databases logins rotate",
       "databases logins remove",
@@ -261,6 +261,7 @@ describe("a dry run", () => {
       "instances restore",
       "instances delete-backup",
       "scaling-groups rollback",
+      "scaling-groups restart",
       "sharding drain",
     ]);
     expect([api.registry.state.index, api.removals, api.leaves]).toEqual([index, [], []]);

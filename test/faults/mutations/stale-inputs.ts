@@ -93,8 +93,8 @@ export const STALE_INPUTS: MutationGroup = {
       edits: [
         {
           file: "shared/registry/reducers/job.ts",
-          find: "job?.turn !== turn || awaitedStep",
-          put: "job === undefined || awaitedStep",
+          find: "job?.turn === turn ? awaitedStep(job) : undefined",
+          put: "job && awaitedStep(job)",
         },
       ],
     },

@@ -152,24 +152,26 @@ export class GroupWorld {
   /** Describes a group, or all, for a failed test. */
   describe(only?: string): string {
     const groups = [...this.state.elasticClusters.values()].filter(({ name }) => name === (only ?? name));
-    const lines = groups.flatMap(({ id, name, desired, desiredState: { reason, rollout, waiting } = {} }) => [
-      `${name} of ${desired}: ${JSON.stringify({ reason, rollout, waiting })}`,
-      ...nodesOfCluster(this.state, id).map((node) => {
-        const { host, params, wanted } = this.state.instances.get(node.instance) ?? {};
-        const { status, work, leaving, isDrained, due, move, isSpare } = node;
-        const flags = Object.entries({ work, leaving, isDrained, due, move: move?.to, isSpare }).filter(
-          ([, value]) => value,
-        );
-        return [
-          node.name,
-          host,
-          params?.["release"],
-          wanted,
-          status,
-          ...flags.map((flag) => flag.join("=")),
-        ].join(" ");
-      }),
-    ]);
+    const lines = groups.flatMap(
+      ({ id, name, desired: size, desiredState: { reason, rollout, waiting } = {} }) => [
+        `${name} of ${size}: ${JSON.stringify({ reason, rollout, waiting })}`,
+        ...nodesOfCluster(this.state, id).map((node) => {
+          const { host, params, wanted: desired } = this.state.instances.get(node.instance) ?? {};
+          const { status, work, leaving, isDrained, due, move, isSpare } = node;
+          const flags = Object.entries({ work, leaving, isDrained, due, move: move?.to, isSpare }).filter(
+            ([, value]) => value,
+          );
+          return [
+            node.name,
+            host,
+            params?.["release"],
+            desired,
+            status,
+            ...flags.map((flag) => flag.join("=")),
+          ].join(" ");
+        }),
+      ],
+    );
     const jobs = liveJobs(this.state).map((job) => `job ${job.id}: ${JSON.stringify(awaitedStep(job))}`);
     return [`at ${this.nowMs}, down: ${[...this.down.keys()].join()}`, ...lines, ...jobs].join("\n");
   }
@@ -252,11 +254,11 @@ export class GroupWorld {
 
   #runHost(peer: string): void {
     for (const instance of this.state.instances.values()) {
-      const { uuid, host, former, released, term, deleting, wanted } = instance;
+      const { uuid, host, former, released, term, deleting, wanted: desired } = instance;
       const isReleasing = host === null && former === peer && !released;
       if (host !== peer && !isReleasing) continue;
       const process = this.processes.get(uuid);
-      const shouldRun = host === peer && wanted === "up";
+      const shouldRun = host === peer && desired === "up";
       if (process !== undefined && (!shouldRun || process.run < instance.restarted)) {
         process.stopMs ??= this.nowMs + this.prng.below(1000);
         if (this.nowMs < process.stopMs) continue;
@@ -311,11 +313,11 @@ export class GroupWorld {
 
   #report(peer: string): void {
     const instances = [...this.state.instances.values()].flatMap(
-      ({ uuid, host, wanted }): InstanceReport[] => {
+      ({ uuid, host, wanted: desired }): InstanceReport[] => {
         const process = this.processes.get(uuid);
         if ((process?.host ?? host) !== peer) return [];
         const common = { uuid, memory: 0, vcpus: 1, why: "", ...(process?.end && { end: process.end }) };
-        if (process === undefined) return [{ ...common, state: wanted === "up" ? "starting" : "down" }];
+        if (process === undefined) return [{ ...common, state: desired === "up" ? "starting" : "down" }];
         if (process.stopMs !== undefined) return [{ ...common, state: "stopping" }];
         if (this.nowMs < process.upMs)
           return [

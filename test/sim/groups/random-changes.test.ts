@@ -11,7 +11,7 @@ import { selectSeeds } from "#test/sim/seeds.ts";
 import { GroupWorld } from "./group-world.ts";
 
 // Goal: the reconciler keeps its guarantees under host losses, hung instances, leader changes and overlapping changes.
-// Method: an oracle that reads only records judges each command of the leader, and the final state.
+// Method: an oracle that reads only records validates each command of the leader, and the final state.
 // SIM_SEEDS=n runs n seeds, and SIM_SEED=k replays one.
 
 const KINDS = {
@@ -27,8 +27,8 @@ const nodesOf = (world: GroupWorld, id: string) =>
   [...world.state.elasticNodes.values()].filter(({ cluster }) => cluster === id);
 const isServing = ({ status, leaving }: ElasticNode): boolean => status === "active" && leaving === null;
 
-/** Returns a function that judges what a command has done. */
-function judge(world: GroupWorld, command: Command, violations: string[]): () => void {
+/** Returns a function that validates what a command has done. */
+function validate(world: GroupWorld, command: Command, violations: string[]): () => void {
   const { state } = world;
   const [nodes, instances] = [new Map(state.elasticNodes), new Map(state.instances)];
   return () => {
@@ -63,8 +63,8 @@ function judge(world: GroupWorld, command: Command, violations: string[]): () =>
         if (isStopped && name === "web" && hasRequests) violates(`${node.name} was stopped during a request`);
         const isDiscarded =
           was !== undefined && was.disks.length > 0 && !was.deleting && (is?.deleting ?? !is);
-        const hasConsent = node.profile !== profile || before.length > desired || node.due === "replace";
-        if (isDiscarded && !hasConsent) violates(`the disk of ${node.name} was discarded`);
+        const isRequested = node.profile !== profile || before.length > desired || node.due === "replace";
+        if (isDiscarded && !isRequested) violates(`the disk of ${node.name} was discarded`);
       }
       const stable = JSON.stringify(state.profiles.get(desiredState?.stable?.profile ?? "")?.spec ?? "");
       if (stable.includes("crash") || (stable.includes("deaf") && name !== "worker"))
@@ -116,7 +116,7 @@ test.each(selectSeeds(400, 8))("groups keep their guarantees and converge (SIM_S
   const violations: string[] = [];
   const asksRecovery = new Set<string>();
   world.watch = (command) => {
-    const done = judge(world, command, violations);
+    const done = validate(world, command, violations);
     return () => {
       done();
       const marked = [...state.elasticNodes.values()].find(

@@ -6,6 +6,8 @@ import { recoveryJob, resizeJob, restartJob, rollbackJob } from "#shared/manifes
 import { isApplying } from "#shared/manifest/manifest.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 import { GroupWorld } from "./group-world.ts";
+import { ELASTIC_CLUSTER_NODES_MAX } from "#shared/registry/limits.ts";
+import { IS_EXTENDED } from "#test/support/extended.ts";
 
 // What a user sees of a native scaling group, case by case.
 
@@ -148,7 +150,7 @@ test("an instance stops at its drain timeout, however long its requests take", a
   const world = await started({ ...WEB, update: { drain_timeout_s: 5 } }, { requestMs: 1e9 });
   world.act((action) => resizeJob(world.view, action, world.group(), 2));
   await world.run(4000);
-  expect(world.instances().filter(({ wanted }) => wanted === "up")).toHaveLength(3);
+  expect(world.instances().filter((one) => one.wanted === "up")).toHaveLength(3);
   await world.until(() => world.instances().length === 2, 5000);
 });
 
@@ -170,7 +172,7 @@ test("a stopped instance stays stopped until `recover`, and a deleted one is rep
   world.log.must({ type: "instance.stop", uuid: stopped });
   world.log.must({ type: "instance.delete", uuid: deleted });
   await world.run(120_000);
-  expect(world.instances().map(({ name, wanted }) => `${name} ${wanted}`)).toEqual([
+  expect(world.instances().map((one) => `${one.name} ${one.wanted}`)).toEqual([
     "web-1 down",
     "web-3 up",
     "web-4 up",
@@ -286,3 +288,27 @@ test("a group from rules level 4 is taken over without a restart, even if it is 
   expect(await world.outcomeOf(world.apply({ web: spec("two", WEB) }))).toBe("success");
   expect(world.instances().map(({ name }) => name)).toEqual(["web-4", "web-5", "web-6"]);
 });
+
+test("a restart discards no disk of an instance that a canceled rollout has left on another release", async () => {
+  const world = await started(STORE);
+  const job = world.apply({ web: spec("two", STORE) });
+  await world.until(() => releasesOf(world).includes("two"));
+  world.log.must({ type: "job.cancel", id: job ?? -1 });
+  await world.run(30_000);
+  const before = uuidsOf(world);
+  expect(await world.outcomeOf(world.act((action) => restartJob(world.view, action, world.group())))).toBe(
+    "success",
+  );
+  expect(uuidsOf(world)).toEqual(before);
+});
+
+test.runIf(IS_EXTENDED)(
+  "a group of the largest size is created and updated",
+  async () => {
+    const large = { size: ELASTIC_CLUSTER_NODES_MAX, memory: "1M" };
+    const world = await started(large, { hosts: 10 });
+    expect(await world.outcomeOf(world.apply({ web: spec("two", large) }))).toBe("success");
+    expect(releasesOf(world)).toEqual(Array(large.size).fill("two"));
+  },
+  600_000,
+);
