@@ -57,7 +57,7 @@ export function secretCommands(program: Command): void {
       const note =
         stored.used_by.length === 0
           ? ""
-          : `; the instances of ${formatNameList(stored.used_by)} get it at their next start`;
+          : `; the instances of ${formatNameList(stored.used_by)} get it at their next start; restart them with \`muster scaling-groups restart\` or \`muster instances restart\``;
       print(options, stored, () => escapeControls(`set secret ${name}${note}`));
     });
 

@@ -10,7 +10,10 @@ import {
   secretsIn,
   type Environment,
 } from "#shared/model/instance-environment.ts";
+import { OUTDATED_NAMES_MAX, type OutdatedSecrets } from "#shared/model/instance-reports.ts";
+import { versionOf } from "#shared/registry/record-versions.ts";
 import { secretContext } from "#shared/registry/records/secret.ts";
+import { deliveryOf, gotAnother, type Delivery, type SecretValue } from "./drivers/delivered-secrets.ts";
 import type { Provisions } from "./drivers/driver-interface.ts";
 
 const DELIVERED_MAX = 1024;
@@ -23,6 +26,15 @@ interface Deps {
   readonly proxyAddress: () => string;
 }
 
+type Reference = Omit<SecretValue, "value">;
+
+export function referencesIn(env: Environment | undefined): readonly Reference[] {
+  return [
+    ...[...new Set(secretsIn(env))].map((name) => ({ kind: "secret", name }) as const),
+    ...[...new Set(databasesIn(env))].map((name) => ({ kind: "database", name }) as const),
+  ];
+}
+
 /** Replaces the references in an instance's variables with secrets and database URLs. Errors never quote a value. */
 export class EnvironmentResolver {
   readonly #deps: Deps;
@@ -33,7 +45,7 @@ export class EnvironmentResolver {
     this.#deps = deps;
   }
 
-  resolve(env: Environment = {}): Pick<Provisions, "environment" | "secretFiles"> {
+  resolve(env: Environment = {}): Pick<Provisions, "environment" | "secretFiles" | "delivery"> {
     const variables: [string, string][] = [];
     const files: [string, string][] = [];
     for (const [name, value] of Object.entries(env)) {
@@ -50,7 +62,40 @@ export class EnvironmentResolver {
     }
     for (const oldest of this.#delivered)
       if (this.#delivered.size > DELIVERED_MAX) this.#delivered.delete(oldest);
-    return { environment: Object.fromEntries(variables), secretFiles: Object.fromEntries(files) };
+    const values = referencesIn(env).map((one) => this.#valueOf(one));
+    return {
+      environment: Object.fromEntries(variables),
+      secretFiles: Object.fromEntries(files),
+      delivery: deliveryOf(values, this.#deps.registry.state.index),
+    };
+  }
+
+  /** Returns which of a process's values have been replaced, or null if none is known to be. */
+  outdatedIn(env: Environment | undefined, delivery: Delivery): OutdatedSecrets | null {
+    // After an agent's restart, the local registry may have older values than the process.
+    if (this.#deps.registry.state.index < delivery.index) return null;
+    const replaced = referencesIn(env).filter((one) => {
+      try {
+        return gotAnother(delivery, this.#valueOf(one));
+      } catch {
+        return false; // This host cannot read the value now.
+      }
+    });
+    const namesOf = (kind: Reference["kind"]): string[] =>
+      replaced.flatMap((one) => (one.kind === kind ? one.name : [])).slice(0, OUTDATED_NAMES_MAX);
+    return replaced.length === 0 ? null : { secrets: namesOf("secret"), databases: namesOf("database") };
+  }
+
+  /**
+   * Returns what a process without a record must have got: the values that have not changed since log index `run`
+   * requested its start. Whether it has any other is unknown, since it may have crashed and restarted at any time.
+   * Needs an up-to-date registry, and throws if a value cannot be read.
+   */
+  inferDelivery(env: Environment | undefined, run: number): Delivery {
+    const values = referencesIn(env).flatMap((one) =>
+      this.#versionOf(one) <= run ? this.#valueOf(one) : [],
+    );
+    return deliveryOf(values, this.#deps.registry.state.index);
   }
 
   /** Masks an instance's secrets in its output, line by line, because viewers and job logs see the end of it. */
@@ -61,6 +106,20 @@ export class EnvironmentResolver {
     } catch {
       return ""; // The output may hold a secret that this host cannot read now.
     }
+  }
+
+  #valueOf({ kind, name }: Reference): SecretValue {
+    return { kind, name, value: kind === "secret" ? this.#secret(name) : this.#database(name).password };
+  }
+
+  /** Returns the log index of the last change to any record that a value is read from. */
+  #versionOf({ kind, name }: Reference): number {
+    const { state } = this.#deps.registry;
+    if (kind === "secret") return versionOf(state, "secrets", name);
+    const set = state.replicaSets.values().find((one) => one.name === name);
+    if (set === undefined) return Infinity;
+    const ofNodes = set.nodes.map(({ uuid }) => versionOf(state, "nodes", uuid));
+    return Math.max(versionOf(state, "replicaSets", set.uuid), ...ofNodes);
   }
 
   #secretValuesIn(env: Environment): readonly string[] {

@@ -281,6 +281,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
         else for (const { id } of changes) this.#wake(id);
       }),
     );
+    this.#stack.use(registry.watch(["secrets", "nodes"], () => this.#wakeAll()));
     this.#stack.use(
       registry.watch(["cluster"], () => {
         if (this.#offersImages) this.#changes.schedule();

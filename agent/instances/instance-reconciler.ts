@@ -157,7 +157,8 @@ export class InstanceReconciler implements AsyncDisposable {
     return outcome.waitMs;
   }
 
-  #updateReport({ state, why = "", limits, port, isHeld, exposure, lost = [] }: ReconcileOutcome): void {
+  #updateReport(outcome: ReconcileOutcome): void {
+    const { state, why = "", limits, port, isHeld, exposure, outdated, lost = [] } = outcome;
     const before = JSON.stringify(this.#report);
     const instance = this.#instance;
     const { memory, vcpus } = limits ?? { memory: instance?.memory.max ?? 0, vcpus: instance?.vcpus ?? 0 };
@@ -168,6 +169,7 @@ export class InstanceReconciler implements AsyncDisposable {
       ...(lost.length === 0 ? {} : { lost: [...lost] }),
       ...(isHeld && { isHeld }),
       ...(exposure && { exposure: exposure.slice(0, INSTANCE_WHY_CHARS_MAX) }),
+      ...(outdated && { outdated }),
     };
     this.#report = state === null ? null : { uuid: this.#uuid, state, memory, vcpus, why: text, ...more };
     if (JSON.stringify(this.#report) !== before) this.#deps.onChange();

@@ -20,6 +20,7 @@ import { parseOrBadRequest, PlainUuid, requireInstance } from "./path-component-
 import type { InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
 import { defineRpc } from "#agent/lib/rpc.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
+import { Delivery, deliveryOf } from "./drivers/delivered-secrets.ts";
 import { desiredInstanceOf } from "./desired-instance.ts";
 import type { Provide } from "./drivers/driver-interface.ts";
 
@@ -39,6 +40,8 @@ const PrepareRequest = Type.Object({
   ...MigrationRef.properties,
   machine: VmHardware,
   key: Type.String({ pattern: "^[0-9a-f]{64}$" }),
+  /** What the guest got when it booted. Absent if that is unknown. */
+  delivery: Type.Optional(Delivery),
 });
 
 const PREPARE = defineRpc("instances.await", "bulk", {
@@ -117,7 +120,7 @@ export class Migrations {
       const desired = desiredInstanceOf(registry.state, transport.self, instance);
       const machine = await driver.machineOf(desired, disks);
       const key = randomBytes(32).toString("hex");
-      const request = { uuid, index, machine, key };
+      const request = { uuid, index, machine, key, ...(status.delivery && { delivery: status.delivery }) };
       const timeoutMs = PREPARE_TIMEOUT_MS + volumeGroupUsageOf(instance) * ZEROING_MS_PER_MIB;
       const endpoint = await PREPARE.call(transport, to, request, { timeoutMs, signal });
       // From now on, the target VM receives the writes to the disk replica.
@@ -207,7 +210,7 @@ export class Migrations {
 
   async #startTargetVm(
     instance: Instance,
-    { uuid, index, machine, key }: Static<typeof PrepareRequest>,
+    { uuid, index, machine, key, delivery = deliveryOf([], index) }: Static<typeof PrepareRequest>,
   ): Promise<MigrationEndpoint> {
     const { registry, transport, driver, storage, uptimeMs } = this.#deps;
     await driver.kill(uuid);
@@ -219,6 +222,8 @@ export class Migrations {
       ...desiredInstanceOf(registry.state, transport.self, instance),
       ...paths,
       ...provisions,
+      // The guest has read its credentials on another host, and does not read them again.
+      delivery,
       untilMs,
     };
     const part = { side: "destination", index, term: instance.term } as const;

@@ -1,28 +1,36 @@
 import { IMAGES_OPT_IN_FILE } from "#shared/model/images.ts";
 import { hasUnprefixedVariables } from "#shared/model/instance-environment.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { Provide } from "./drivers/driver-interface.ts";
-import type { EnvironmentResolver } from "./environment-resolver.ts";
+import type { OutdatedSecrets } from "#shared/model/instance-reports.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import type { Provide, Runner, RunningStatus } from "./drivers/driver-interface.ts";
+import { referencesIn, type EnvironmentResolver } from "./environment-resolver.ts";
 import type { HostDrivers } from "./host-drivers.ts";
 import type { RegistryImages } from "./images/registry-images.ts";
 
+const QUORUM_TIMEOUT_MS = 1000;
+
 interface Deps {
-  readonly registry: Pick<Registry, "state">;
+  readonly registry: Pick<Registry, "state" | "readBarrier">;
   readonly images?: Pick<RegistryImages, "directoryFor">;
   readonly environment?: EnvironmentResolver;
+}
+
+interface Host extends Pick<HostDrivers, "systems" | "registryImages" | "exposureOf"> {
+  /** The driver of programs also keeps the start records of VMs and containers. */
+  readonly drivers: { readonly process: Pick<Runner, "recordDelivery"> };
 }
 
 export interface Provisioning {
   readonly provide: Provide;
   readonly redact: EnvironmentResolver["redact"];
   readonly exposureOf: HostDrivers["exposureOf"];
+  /** Returns which of a running instance's secrets are known to be outdated. Never rejects. */
+  readonly outdatedIn: (instance: Instance, status: RunningStatus) => Promise<OutdatedSecrets | null>;
 }
 
 /** Collects what an instance gets from the registry at its start. Root's opt-in is enforced here, on the host. */
-export function provisioningOf(
-  { registry, images, environment }: Deps,
-  host: Pick<HostDrivers, "systems" | "registryImages" | "exposureOf">,
-): Provisioning {
+export function provisioningOf({ registry, images, environment }: Deps, host: Host): Provisioning {
   return {
     async provide({ uuid, system, kind, env, command = [] }, signal) {
       const isOwn = host.systems.some((one) => one.name === system && one.kind === kind);
@@ -41,6 +49,17 @@ export function provisioningOf(
       return { ...resolved, needsIsolation, ...(imageDirectory !== undefined && { imageDirectory }) };
     },
     exposureOf: host.exposureOf,
+    async outdatedIn({ uuid, env }, { run, delivery }) {
+      if (environment === undefined || referencesIn(env).length === 0) return null;
+      if (delivery !== undefined) return environment.outdatedIn(env, delivery);
+      try {
+        await registry.readBarrier({ timeoutMs: QUORUM_TIMEOUT_MS });
+        await host.drivers.process.recordDelivery(uuid, environment.inferDelivery(env, run));
+      } catch {
+        // The quorum or a key is missing, or the disk is full. The next reconcile iteration tries again.
+      }
+      return null;
+    },
     redact: (env, output) => environment?.redact(env, output) ?? output,
   };
 }

@@ -4,6 +4,7 @@ import {
   INSTANCE_OUTPUT_CHARS_MAX,
   type InstanceExit,
   type InstanceReport,
+  type OutdatedSecrets,
 } from "#shared/model/instance-reports.ts";
 import type { Limits, RunningStatus } from "./drivers/driver-interface.ts";
 
@@ -21,6 +22,7 @@ export interface ReconcileOutcome {
   readonly why?: string;
   /** See `InstanceReport`. */
   readonly exposure?: string;
+  readonly outdated?: OutdatedSecrets;
   /** Uuids of disks that are lost. */
   readonly lost?: readonly string[];
   /** True if the instance matches the registry, or reconciling it has failed. */

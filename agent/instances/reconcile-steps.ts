@@ -287,10 +287,12 @@ export class ReconcileSteps {
     const isApplied = isSame || (await driver.setLimits(this.#uuid, limits));
     const desired = desiredInstanceOf(registry.state, self, instance);
     const exposure = await this.#deps.provisioning?.exposureOf(instance, desired);
+    const outdated = await this.#deps.provisioning?.outdatedIn(instance, status);
     const outcome = {
       ...runningOutcome(status),
       ...(!isApplied && { limits: status }),
       ...(exposure && { exposure }),
+      ...(outdated && { outdated }),
     };
     try {
       // An instance adopted from a previous agent run needs a new lease, but is up until the old one expires.

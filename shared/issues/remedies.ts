@@ -24,6 +24,7 @@ function remedy(command: string, text: ActionText, ...calls: RemedyCall[]): Reme
 const cliName = ({ name, uuid }: Named): string => cliNameOrId(name, uuid);
 const setPath = ({ uuid }: Named): string => `${NATIVE}/databases/sets/${encodeURIComponent(uuid)}`;
 const instancePath = ({ uuid }: Named): string => `${NATIVE}/instances/${encodeURIComponent(uuid)}`;
+const groupPath = ({ uuid }: Named): string => `${NATIVE}/elastic-clusters/${encodeURIComponent(uuid)}`;
 
 /** Resolves a cluster split by dissolving the side of the agent that receives the request. */
 export function yieldTo(other: string): Remedy {
@@ -168,6 +169,14 @@ export function catchUp(instance: Named): Remedy {
   );
 }
 
+export function restartGroup(group: Named): Remedy {
+  return remedy(
+    `scaling-groups restart ${cliName(group)}`,
+    { label: "Restart in batches", done: `${group.name} was restarted` },
+    { method: "POST", path: `${groupPath(group)}/restart` },
+  );
+}
+
 export function recoverNodes(cluster: Named): Remedy {
   return remedy(
     `scaling-groups recover ${cliName(cluster)}`,
@@ -176,7 +185,7 @@ export function recoverNodes(cluster: Named): Remedy {
       done: `${cluster.name} is being recovered`,
       warning: `Failed instances of ${cluster.name} may be replaced by new ones. The data on a replaced instance's disks is lost.`,
     },
-    { method: "POST", path: `${NATIVE}/elastic-clusters/${encodeURIComponent(cluster.uuid)}/recover` },
+    { method: "POST", path: `${groupPath(cluster)}/recover` },
   );
 }
 

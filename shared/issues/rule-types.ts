@@ -45,6 +45,7 @@ export const ISSUE_KINDS = {
   instance_unmirrored: "warning",
   instance_backup_failed: "warning",
   instance_exposed: "warning",
+  instance_secret_outdated: "warning",
   elastic_degraded: "warning",
   service_failing: "warning",
   host_behind: "warning",

@@ -15,6 +15,7 @@ import {
 } from "./rule-types.ts";
 import { catchUp, enableServices, moveToReplica, recreateDisks, restart } from "./remedies.ts";
 import { failureCauseOf, instanceRunId } from "./local-detection.ts";
+import { outdatedSecretIssues } from "./outdated-secrets.ts";
 
 /** Returns the issues of instances, elastic clusters and services. */
 export function workloadIssues(context: IssueContext): DetectedIssue[] {
@@ -29,6 +30,7 @@ export function workloadIssues(context: IssueContext): DetectedIssue[] {
       ...serviceIssues(context, member),
     ]),
     ...unmirroredIssues(context),
+    ...outdatedSecretIssues(context),
     ...availabilityIssues(context),
     ...disabledServices(context),
   ];

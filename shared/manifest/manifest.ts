@@ -10,6 +10,7 @@ import type { Steps } from "#shared/lib/time-slicing.ts";
 import { sideEffectLoss } from "#shared/model/data-loss-warning.ts";
 import type { PlanningContext } from "#shared/planner/job-planner.ts";
 import { Draft, type ApplyOptions } from "./draft.ts";
+import { outdatedSecretNotes } from "./outdated-secret-notes.ts";
 import { compact, type ExportContext, type Section, type Values } from "./section.ts";
 import {
   clusterSection,
@@ -67,6 +68,7 @@ export function* planManifest(
   for (const section of SECTIONS.toReversed())
     if (options.prunes && manifest[section.key] !== undefined) yield* section.prune?.(draft, manifest) ?? [];
   guardOtherCluster(draft, manifest);
+  draft.notes.push(...outdatedSecretNotes(draft));
   if (draft.locks.size <= LOCKS_MAX) return draft;
   const reason = `it changes more than ${LOCKS_MAX} existing objects; apply it in parts`;
   throw new AppError("change_refused", { what: "apply the manifest", reason });

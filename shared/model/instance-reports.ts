@@ -11,6 +11,8 @@ export const INSTANCE_WHY_CHARS_MAX = 200;
 export const INSTANCE_OUTPUT_CHARS_MAX = 400;
 /** Maximum instances per host whose last output is reported. Mass failures tend to have identical output. */
 export const INSTANCES_WITH_OUTPUT_MAX = 64;
+/** How many outdated secrets, and how many databases, are named per instance. One restart renews them all. */
+export const OUTDATED_NAMES_MAX = 4;
 
 /** How an instance runs: as a host process, in QEMU, in a container, or not at all (`fake`, for testing). */
 export const InstanceKind = Type.Enum(["process", "vm", "container", "fake"]);
@@ -113,6 +115,11 @@ const InstanceHealth = Type.Object({
 });
 export type InstanceHealth = Readonly<Static<typeof InstanceHealth>>;
 
+const OutdatedNames = Type.Array(Text, { maxItems: OUTDATED_NAMES_MAX });
+/** The secrets whose values, and the databases whose passwords, differ from those that a process got at its start. */
+const OutdatedSecrets = Type.Object({ secrets: OutdatedNames, databases: OutdatedNames });
+export type OutdatedSecrets = Readonly<Static<typeof OutdatedSecrets>>;
+
 export const InstanceReport = Type.Object({
   uuid: Text,
   state: InstanceState,
@@ -131,6 +138,8 @@ export const InstanceReport = Type.Object({
   lost: Type.Optional(Type.Array(Text, { maxItems: 64 })),
   /** An unsafe setup that the instance runs with, and its remedy. Absent if there is none. */
   exposure: Type.Optional(Type.String({ maxLength: INSTANCE_WHY_CHARS_MAX })),
+  /** Absent unless the running instance is known to have an outdated value. */
+  outdated: Type.Optional(OutdatedSecrets),
   /** Absent without a health check, and before its first result. */
   health: Type.Optional(InstanceHealth),
   /** Why the VM's last scheduled backup failed. Absent if it did not. */

@@ -4,6 +4,7 @@ import type { ResolvedNic } from "#shared/instances/nics.ts";
 import type { MigrationRole } from "#shared/instances/migration-outcome.ts";
 import type { DiskForm, InstanceKind } from "#shared/model/instance-reports.ts";
 import type { Instance, InstanceOptions } from "#shared/registry/records/instance.ts";
+import type { Delivery } from "./delivered-secrets.ts";
 
 /** Prefix of agent-owned temporary directories of an instance. The guest's user cannot plant files there. */
 export const SCRATCH_PREFIX = "scratch-";
@@ -52,6 +53,8 @@ export interface Provisions {
   readonly environment: Readonly<Record<string, string>>;
   /** File contents in base64, by the variable that gets the file's path. */
   readonly secretFiles: Readonly<Record<string, string>>;
+  /** Kept with the process, and returned in its `RunningStatus`. */
+  readonly delivery?: Delivery;
   /** The directory to mount as /run/image. */
   readonly imageDirectory?: string;
   /** Set if API users chose code that the instance runs, so it must never run as the agent's or a configured user. */
@@ -75,6 +78,8 @@ export interface RunningStatus extends Limits {
   readonly run: number;
   /** The port assigned to the instance to listen on, if any. */
   readonly port?: number;
+  /** Absent if an agent before 0.5.0 started the process. */
+  readonly delivery?: Delivery;
   /** Set if the VM is or was the source or target of a migration, in which case it may be paused. */
   readonly migration?: MigrationRole;
   /** Set if the process runs no guest and only receives writes for the disk replica of this epoch. */
@@ -159,6 +164,8 @@ export interface Runner extends Driver {
   ownerOf(of: Pick<LaunchSpec, "uuid" | "home">, user: string | null): Promise<Owner>;
   /** Reads an instance's output after a cursor from an earlier call or, given null, from shortly before its end. */
   readOutput(uuid: string, after: string | null): Promise<OutputChunk>;
+  /** Adds a `Delivery` to a process that was started without one. The next start discards it. */
+  recordDelivery(uuid: string, delivery: Delivery): Promise<void>;
 }
 
 export type Drivers = Readonly<Record<InstanceKind, Driver>>;

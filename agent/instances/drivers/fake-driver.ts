@@ -25,10 +25,10 @@ export class FakeDriver implements Driver {
   }
 
   /** Delays the start by `simulated_wait_time` seconds, the parameter that OpenStack's tests use for fake servers. */
-  async start({ uuid, run, memory, vcpus, params }: LaunchSpec): Promise<RunningStatus> {
+  async start({ uuid, run, memory, vcpus, params, delivery }: LaunchSpec): Promise<RunningStatus> {
     const waitMs = 1000 * Number(params["simulated_wait_time"] ?? 0);
     if (waitMs > 0) await sleep(Math.min(waitMs, START_MS_MAX), undefined, { ref: false });
-    const up = { state: "up", run, memory, vcpus } as const;
+    const up = { state: "up", run, memory, vcpus, ...(delivery && { delivery }) } as const;
     this.#runs.set(uuid, up);
     return up;
   }

@@ -11,6 +11,7 @@ import { fileURLToPath } from "node:url";
 import { Type, type Static } from "typebox";
 import { Value } from "typebox/value";
 
+import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
 import type { Log } from "#agent/ports/log.ts";
 import { HOST_RESTARTED } from "#shared/model/instance-reports.ts";
 import type { InstanceUsage, SystemSetting } from "#agent/ports/instances.ts";
@@ -49,6 +50,7 @@ import { exists } from "./file-exists.ts";
 import { SECRETS_MOUNT_POINT } from "#agent/ports/privileged.ts";
 import { removeSecretFiles, writeSecretFiles } from "./secret-files.ts";
 import { requestedPortOf } from "#shared/instances/fixed-ports.ts";
+import { Delivery } from "./delivered-secrets.ts";
 
 const LAUNCH_FILE = fileURLToPath(new URL("./launch.sh", import.meta.url));
 const OUTPUT_SCRIPT = "keep-output.sh";
@@ -75,6 +77,7 @@ const StartRecord = Type.Object({
   groups: Type.Array(Type.String()),
   /** ID of the host boot in which the process started. Not recorded by agents before 0.3.0. */
   boot: Type.Optional(Type.String()),
+  delivery: Type.Optional(Delivery),
 });
 type StartRecord = Readonly<Static<typeof StartRecord>>;
 
@@ -127,8 +130,9 @@ export class ProcessDriver implements Runner {
   async inspect(uuid: string): Promise<DriverStatus> {
     const tracked = await this.#find(uuid);
     if (tracked === null) return { state: "absent" };
-    const { run, memory, vcpus, port, boot = tracked.identity.bootId } = tracked.started;
-    if (isAlive(tracked.identity)) return { state: "up", run, memory, vcpus, port };
+    const { run, memory, vcpus, port, delivery, boot = tracked.identity.bootId } = tracked.started;
+    if (isAlive(tracked.identity))
+      return { state: "up", run, memory, vcpus, port, ...(delivery && { delivery }) };
     // Ignore the exit code after a reboot: a host shutdown stops all programs, and most then exit with 0.
     if (!isThisBoot(boot)) return { state: "ended", run, well: false, why: HOST_RESTARTED };
     const code = (await readFile(this.#path(uuid, "exit"), "utf8").catch(() => "")).trim();
@@ -199,6 +203,7 @@ export class ProcessDriver implements Runner {
       port,
       groups: [...cgroups],
       boot: currentBoot(),
+      ...(launch.delivery && { delivery: launch.delivery }),
     };
     try {
       await joinGroups(cgroups, identity.pid);
@@ -261,10 +266,12 @@ export class ProcessDriver implements Runner {
     const [group] = tracked?.started.groups ?? [];
     if (tracked === null || groups === null || group === undefined) return false;
     await groups.ensure(basename(group), { memory, vcpus });
-    const started = { ...tracked.started, memory, vcpus };
-    writeFileSync(this.#path(uuid, "started.json"), JSON.stringify(started), { mode: 0o600 });
-    this.#tracked.set(uuid, { ...tracked, started });
+    await this.#amendRecord(uuid, { memory, vcpus });
     return true;
+  }
+
+  recordDelivery(uuid: string, delivery: Delivery): Promise<void> {
+    return this.#amendRecord(uuid, { delivery });
   }
 
   async usage(): Promise<readonly InstanceUsage[]> {
@@ -297,6 +304,14 @@ export class ProcessDriver implements Runner {
   async [Symbol.asyncDispose](): Promise<void> {
     // Instances keep running when the agent stops.
     if (this.#memoryTimer !== null) clearInterval(this.#memoryTimer);
+  }
+
+  async #amendRecord(uuid: string, changes: Partial<StartRecord>): Promise<void> {
+    const tracked = await this.#find(uuid);
+    if (tracked === null) return;
+    const started = { ...tracked.started, ...changes };
+    await writeFileAtomic(this.#path(uuid, "started.json"), JSON.stringify(started), 0o600);
+    this.#tracked.set(uuid, { ...tracked, started });
   }
 
   #monitorMemory({ groups }: StartRecord): void {

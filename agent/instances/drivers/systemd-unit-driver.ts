@@ -33,6 +33,7 @@ import { usageOf, type UsageTarget } from "./resource-usage.ts";
 import { exists } from "./file-exists.ts";
 import { SECRETS_MOUNT_POINT, UNIT_RESTARTED } from "#agent/ports/privileged.ts";
 import { requestedPortOf } from "#shared/instances/fixed-ports.ts";
+import { Delivery } from "./delivered-secrets.ts";
 
 const BEGIN_FILE = fileURLToPath(new URL("./begin.sh", import.meta.url));
 const CGROUP_ROOT = "/sys/fs/cgroup";
@@ -51,6 +52,7 @@ const StartRecord = Type.Object({
   bootId: Type.String(),
   boot: Type.String(),
   folders: Type.Array(Type.Object({ path: Type.String(), names: Type.Array(Type.String()) })),
+  delivery: Type.Optional(Delivery),
 });
 type StartRecord = Readonly<Static<typeof StartRecord>>;
 
@@ -98,8 +100,8 @@ export class IsolatedDriver implements Runner {
   async inspect(uuid: string): Promise<DriverStatus> {
     const record = await this.#loadRecord(uuid);
     if (record === null) return this.#deps.unisolated.inspect(uuid);
-    const { run, memory, vcpus, port } = record;
-    if (isAlive(record)) return { state: "up", run, memory, vcpus, port };
+    const { run, memory, vcpus, port, delivery } = record;
+    if (isAlive(record)) return { state: "up", run, memory, vcpus, port, ...(delivery && { delivery }) };
     const known = this.#ended.get(uuid);
     if (known !== undefined) return known;
     const ended: ExitedStatus = { state: "ended", run, ...(await this.#exitStatusOf(uuid, record)) };
@@ -146,7 +148,7 @@ export class IsolatedDriver implements Runner {
     const identity = identify(pid) ?? { pid, startTicks: "", bootId: boot };
     // Never reclaim shared directories: by then the instance may be running on another host as the same user.
     const record = { run, memory, vcpus, port, ...identity, boot, folders: isLocal ? directories : [] };
-    await this.#saveRecord(uuid, record);
+    await this.#saveRecord(uuid, { ...record, ...(launch.delivery && { delivery: launch.delivery }) });
     this.#watch(uuid, record);
     return { state: "up", run, memory, vcpus, port };
   }
@@ -228,6 +230,12 @@ export class IsolatedDriver implements Runner {
     await this.#deps.privileged({ do: "limit", unit: unitOf(uuid), limits: { memory, vcpus } });
     await this.#saveRecord(uuid, { ...record, memory, vcpus });
     return true;
+  }
+
+  async recordDelivery(uuid: string, delivery: Delivery): Promise<void> {
+    const record = await this.#loadRecord(uuid);
+    if (record === null) return this.#deps.unisolated.recordDelivery(uuid, delivery);
+    await this.#saveRecord(uuid, { ...record, delivery });
   }
 
   async usage(): Promise<readonly InstanceUsage[]> {

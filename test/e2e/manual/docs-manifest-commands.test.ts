@@ -138,3 +138,38 @@ test("without systemd, a host's own image gets secrets only as parameters, and t
   await run("muster instances delete app");
   expect(existsSync(file)).toBe(false);
 });
+
+test("status and apply name instances with an outdated secret or password, until they restart", async () => {
+  const env = { OSP_FILE: { secret_file: "api-key" } };
+  const manifest = {
+    databases: { shop: { replicas: 1 } },
+    instances: { app: { image: "reporter", env: { ...env, OSP_URL: { database: "shop" } } } },
+    scaling_groups: { web: { image: "reporter", size: 2, env, update: { min_healthy_s: 0 } } },
+  };
+  await save("app.yaml", JSON.stringify(manifest));
+  await run("muster apply -f app.yaml");
+  const untilApplyPrints = (...notes: readonly string[]) =>
+    vi.waitFor(async () => {
+      const lines = (await run("muster apply -f app.yaml")).split("\n").filter((line) => line !== "");
+      expect(lines).toEqual([...notes, "nothing to change"]);
+    }, LONG);
+  const app =
+    "Instance app runs with an outdated value of secret api-key and an outdated password of database shop; run `muster instances restart app`.";
+  const web =
+    "Instances web-1, web-2 of scaling group web run with an outdated value of secret api-key; run `muster scaling-groups restart web`.";
+
+  await run("echo changed | muster secrets set api-key; muster databases logins rotate shop");
+  await untilApplyPrints(app, web);
+  for (const agent of agents) {
+    await agent.stop();
+    await agent.start();
+    await untilSettled(agents);
+  }
+  await untilApplyPrints(app, web);
+  expect(await run("muster status || true")).toContain("muster scaling-groups restart web");
+
+  await run(`${mentioned("muster scaling-groups restart")} web`);
+  await untilApplyPrints(app);
+  await run(`${mentioned("muster instances restart")} app`);
+  await untilApplyPrints();
+});

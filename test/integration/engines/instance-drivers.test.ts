@@ -11,7 +11,8 @@ import { describe, expect, test, vi } from "vitest";
 import { IsolatedDriver } from "#agent/instances/drivers/systemd-unit-driver.ts";
 import { ControlGroups } from "#agent/instances/drivers/control-groups.ts";
 import { delegateControllers } from "#agent/instances/drivers/cgroup-delegation.ts";
-import type { Driver, LaunchSpec } from "#agent/instances/drivers/driver-interface.ts";
+import { deliveryOf } from "#agent/instances/drivers/delivered-secrets.ts";
+import type { LaunchSpec, Runner } from "#agent/instances/drivers/driver-interface.ts";
 import { FakeDriver } from "#agent/instances/drivers/fake-driver.ts";
 import { InstancePortAllocator } from "#agent/instances/drivers/port-allocator.ts";
 import { readOutputLog } from "#agent/instances/drivers/output-reader.ts";
@@ -55,7 +56,7 @@ function launchOf(uuid: string, home: string): LaunchSpec {
 
 interface ProcessHarness extends DriverHarness {
   readonly directory: string;
-  open(user?: string): Driver;
+  open(user?: string): Runner;
 }
 
 async function createProcessHarness(
@@ -66,7 +67,7 @@ async function createProcessHarness(
   execFileSync("chmod", ["755", root]);
   const directory = join(root, "run");
   const uuids = new Set<string>();
-  const open = (user: string | null = null): Driver => {
+  const open = (user: string | null = null): Runner => {
     const systems = Object.entries(PROGRAMS).map(
       ([name, command]) => ({ name, kind: "process", command, user }) as const,
     );
@@ -169,6 +170,23 @@ describe("isolated process", () => {
     return { ...harness, [Symbol.asyncDispose]: dispose };
   });
 });
+
+test.each([false, true])(
+  "a delivery lasts exactly as long as its process (isolated: %s)",
+  async (isIsolated) => {
+    using units = new FakeSystemdUnits();
+    await using harness = await createProcessHarness(null, isIsolated ? units : undefined);
+    const [launch, driver] = [await harness.launch(1), harness.open()];
+    const delivery = deliveryOf([{ kind: "secret", name: "key", value: "hunter2" }], 7);
+    await driver.start({ ...launch, delivery });
+    expect(await harness.reopen().inspect(launch.uuid)).toMatchObject({ state: "up", delivery });
+    await driver.kill(launch.uuid);
+    await driver.start(launch);
+    expect(await harness.reopen().inspect(launch.uuid)).not.toHaveProperty("delivery");
+    await driver.recordDelivery(launch.uuid, delivery);
+    expect(await harness.reopen().inspect(launch.uuid)).toMatchObject({ state: "up", delivery });
+  },
+);
 
 test.each(["started.json", "apart.json"])(
   "a program from before a reboot counts as failed even if it exited with 0 (%s)",

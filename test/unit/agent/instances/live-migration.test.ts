@@ -1,5 +1,6 @@
 import { describe, expect, test, vi } from "vitest";
 
+import { deliveryOf } from "#agent/instances/drivers/delivered-secrets.ts";
 import { Migrations } from "#agent/instances/live-migration.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
@@ -26,6 +27,7 @@ function setUp(self = "peer-2") {
   const old = log.state.index;
   log.must({ type: "instance.stays", uuid, migration: old });
   log.must({ type: "instance.migrate", uuid, to: "peer-2" });
+  const current = log.state.index;
   const clock = new FakeClock();
   const registry = new LocalRegistry({ clock });
   registry.replace(log.state);
@@ -34,17 +36,22 @@ function setUp(self = "peer-2") {
   const driverCalls: string[] = [];
   const record = (name: string) => vi.fn().mockImplementation(async () => void driverCalls.push(name));
   const acquireLock = vi.fn();
+  const receive = record("receive");
   const migrations = new Migrations({
     registry,
     clock,
     uptimeMs: () => 0,
+    provide: async () => {
+      const delivery = deliveryOf([{ kind: "secret", name: "key", value: "current" }], current);
+      return { environment: {}, secretFiles: {}, needsIsolation: false, delivery };
+    },
     transport: { self, request: vi.fn(), onRequest: (method, handler) => void handlers.set(method, handler) },
     driver: {
       machineOf: vi.fn(),
       send: vi.fn(),
       inspect: vi.fn(),
       kill: record("kill"),
-      receive: record("receive"),
+      receive,
       waitForIncomingMigration: record("wait"),
     },
     storage: { prepareForMigration: vi.fn() },
@@ -56,8 +63,8 @@ function setUp(self = "peer-2") {
     }),
   });
   /** Resolves with "accepted" or with the error. */
-  const request = async (method: string, from: string, index: number) => {
-    const body = { uuid, index, machine: MACHINE, key: "0".repeat(64) };
+  const request = async (method: string, from: string, index: number, more = {}) => {
+    const body = { uuid, index, machine: MACHINE, key: "0".repeat(64), ...more };
     return handlers
       .get(method)?.(from, body, new AbortController().signal)
       .then(
@@ -65,7 +72,7 @@ function setUp(self = "peer-2") {
         (error: unknown) => error,
       );
   };
-  return { migrations, registry, request, driverCalls, acquireLock, old, current: log.state.index };
+  return { migrations, registry, request, driverCalls, acquireLock, receive, old, current };
 }
 
 describe.each([
@@ -87,6 +94,16 @@ describe.each([
     expect(await request(method, from, index)).toMatchObject({ kind: "change_refused" });
     expect(driverCalls).toEqual([]);
   });
+});
+
+test("a migrated VM has the secrets that it booted with, not those of its new host", async () => {
+  const { request, receive, current } = setUp();
+  const delivery = deliveryOf([{ kind: "secret", name: "key", value: "former" }], 1);
+  for (const more of [{ delivery }, {}]) await request("instances.await", "peer-1", current, more);
+  expect(receive.mock.calls.map(([launch]) => launch)).toMatchObject([
+    { delivery },
+    { delivery: { digests: [] } },
+  ]);
 });
 
 test("a request is refused if its migration ends while it waits for the instance's lock", async () => {

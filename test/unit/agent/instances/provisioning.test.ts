@@ -9,7 +9,8 @@ import type { RegistryState } from "#shared/registry/state.ts";
 
 const VALUES = { text: "line one\nline two", binary: "\0\u00FF", large: "x".repeat(50_000) };
 const secrets = new Map(Object.entries(VALUES).map(([name, value]) => [name, { ciphertext: btoa(value) }]));
-const registry = { state: { secrets, images: new Map([["web+1", {}]]) } as unknown as RegistryState };
+const state = { secrets, images: new Map([["web+1", {}]]) } as unknown as RegistryState;
+const registry = { state, readBarrier: () => expect.unreachable() };
 const environment = new EnvironmentResolver({
   registry,
   secrets: { open: (ciphertext) => ciphertext },
@@ -20,6 +21,7 @@ const environment = new EnvironmentResolver({
 function provide(system: string, env: Environment, isAllowed: boolean, command: string[] = []) {
   const host = {
     exposureOf: async () => null,
+    drivers: { process: { recordDelivery: () => expect.unreachable() } },
     systems: [{ name: "own", kind: "process" as const }],
     registryImages: isAllowed ? [] : undefined,
   };
@@ -48,6 +50,7 @@ test("a host's own image gets secrets under the parameter prefix without an opt-
   ).toEqual({
     environment: { OSP_A: VALUES.text },
     secretFiles: { OSP_B: btoa(VALUES.binary) },
+    delivery: expect.anything(),
     needsIsolation: false,
   });
 });
