@@ -10,14 +10,16 @@ import { COMPILE_CACHE_ENV, MUSTER, type AgentProcess } from "#test/support/flee
 /** Runs the `muster` CLI as a child process against an agent's Unix socket. */
 export class MusterCommand {
   readonly #agent: AgentProcess;
+  readonly #program: string;
 
-  constructor(agent: AgentProcess) {
+  constructor(agent: AgentProcess, program = MUSTER) {
     this.#agent = agent;
+    this.#program = program;
   }
 
   async run(...argv: readonly string[]) {
     const at = ["--url", `unix:${this.#agent.socketPath}`];
-    const child = spawn(process.execPath, [MUSTER, ...argv, ...at], {
+    const child = spawn(process.execPath, [this.#program, ...argv, ...at], {
       stdio: ["ignore", "pipe", "pipe"],
       env: { ...process.env, ...COMPILE_CACHE_ENV },
     });

@@ -31,6 +31,11 @@ export class ReleasedAgent implements AsyncDisposable {
     return join(this.dir, "main.js");
   }
 
+  /** Path of the `muster` CLI. */
+  get cli(): string {
+    return join(this.dir, "muster.js");
+  }
+
   async [Symbol.asyncDispose](): Promise<void> {
     await rm(this.dir, { recursive: true, force: true });
   }
