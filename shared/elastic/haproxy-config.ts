@@ -1,15 +1,29 @@
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
+import { fnv1a64 } from "#shared/registry/fnv-hash.ts";
 import { ELASTIC_CLUSTER_NODES_MAX } from "#shared/registry/limits.ts";
 import type { Backend } from "./balancer-backends.ts";
 import type { BalancerSettings } from "./balancer-policy-settings.ts";
 
-// HAProxy's configuration file defines only how requests are balanced. Backends are set at runtime (Management Guide,
-// 9.3), so connections survive when nodes come and go.
+// Backends are set at runtime (Management Guide, 9.3), so connections survive when nodes come and go. Other changes
+// need a new worker process, which takes the listening socket from the old one and starts with the same backends.
 
 /** HAProxy may run as another user. An open socket mode is safe: only it and the agent can enter the directory. */
-const SOCKET_MODE = "mode 666";
+const SOCKET_MODE = "666";
 
 export const ADMIN_SOCKET = "admin";
+export const MASTER_SOCKET = "master";
+export const CONFIG_FILE = "haproxy.cfg";
+/** The backends' health, which a new worker takes over. */
+export const STATE_FILE = "servers.state";
+/** Runs HAProxy in master-worker mode, in the foreground. */
+export const HAPROXY_ARGUMENTS = [
+  "-W",
+  "-db",
+  "-S",
+  `unix@${MASTER_SOCKET},mode,${SOCKET_MODE}`,
+  "-f",
+  CONFIG_FILE,
+];
 /** HAProxy's default connection limit. Its service may open 65,536 files, and each connection takes two. */
 const CONNECTIONS_MAX = 8000;
 
@@ -18,11 +32,27 @@ const UNUSED_PORT = 1;
 
 const TUNNEL_IDLE_TIMEOUT_MS = 3_600_000;
 
-/** Builds HAProxy's configuration. `key` must be equal on all hosts, so that their persistence cookies match. */
-export function haproxyConfig(
-  { port, connectionsMax, clientMs, nodeMs, isHttp, method, cookie, monitor }: BalancerSettings,
-  { listen, key }: { readonly listen: string; readonly key: string },
-): string {
+export interface HaproxySpec {
+  readonly balancing: BalancerSettings;
+  readonly listen: string;
+  /** Equal on all hosts, so that their persistence cookies match. */
+  readonly key: string;
+}
+
+/** Returns the text by which a worker tells which spec it runs: the port and a hash. */
+export function descriptionOf(spec: HaproxySpec): string {
+  return `${spec.balancing.port} ${fnv1a64(haproxyConfig(spec, null))}`;
+}
+
+/**
+ * Builds HAProxy's configuration.
+ * @param servers The backend of each server slot. Null gives the file of a standalone HAProxy, exactly as 0.4 wrote it.
+ */
+export function haproxyConfig(spec: HaproxySpec, servers: readonly (Backend | null)[] | null): string {
+  const { listen, key, balancing } = spec;
+  const { port, connectionsMax, clientMs, nodeMs, isHttp, method, cookie, monitor } = balancing;
+  const tunnelMs = Math.max(TUNNEL_IDLE_TIMEOUT_MS, nodeMs);
+  const unused = `127.0.0.1:${UNUSED_PORT} disabled`;
   const maxConnections = connectionsMax > 0 ? connectionsMax : CONNECTIONS_MAX;
   const isDualStack = listen === "::";
   const check =
@@ -31,20 +61,29 @@ export function haproxyConfig(
       : ` check inter ${monitor.everyS}s fastinter 1s downinter 1s fall ${monitor.fall} rise 1${monitor.isTls ? " check-ssl verify none" : ""}`;
   return sections({
     global: [
-      `stats socket unix@${ADMIN_SOCKET} ${SOCKET_MODE} level admin`,
+      `stats socket unix@${ADMIN_SOCKET} mode ${SOCKET_MODE} level admin${servers === null ? "" : " expose-fd listeners"}`,
       `maxconn ${maxConnections}`,
       "no strict-limits",
+      ...(servers === null
+        ? []
+        : [
+            `description ${descriptionOf(spec)}`,
+            `hard-stop-after ${tunnelMs}ms`,
+            `server-state-file ${STATE_FILE}`,
+          ]),
     ],
     defaults: [
       `mode ${isHttp ? "http" : "tcp"}`,
       "timeout connect 3s",
       `timeout client ${clientMs}ms`,
       `timeout server ${nodeMs}ms`,
-      `timeout tunnel ${Math.max(TUNNEL_IDLE_TIMEOUT_MS, nodeMs)}ms`,
+      `timeout tunnel ${tunnelMs}ms`,
       // Retry on another node if one does not respond.
       "retries 3",
       "option redispatch 1",
       ...(isHttp ? ["option forwardfor", "timeout http-request 10s"] : []),
+      // An old worker that closed an idle connection could cross with the client's next request.
+      ...(isHttp && servers !== null ? ["option idle-close-on-response"] : []),
     ],
     "frontend clients": [
       `bind ${hostInUrl(listen)}:${port}${isDualStack ? " v4v6" : ""}`,
@@ -74,7 +113,17 @@ export function haproxyConfig(
             `http-check send meth ${monitor.http.method} uri '${monitor.http.path}'`,
             `http-check expect status ${monitor.http.codes}`,
           ]),
-      `server-template n ${ELASTIC_CLUSTER_NODES_MAX} 127.0.0.1:${UNUSED_PORT} disabled${check}`,
+      ...(servers === null
+        ? [`server-template n ${ELASTIC_CLUSTER_NODES_MAX} ${unused}${check}`]
+        : [
+            // Without checks, a backend that started as down would stay down.
+            ...(monitor === null ? [] : ["load-server-state-from-file global"]),
+            ...Array.from({ length: ELASTIC_CLUSTER_NODES_MAX }, (_, index) => {
+              const server = servers[index] ?? null;
+              const target = server === null ? unused : `${hostInUrl(server.address)}:${server.port}`;
+              return `server n${index + 1} ${target}${check}`;
+            }),
+          ]),
     ],
   });
 }
@@ -90,6 +139,8 @@ export interface Slot extends Backend {
   readonly name: string;
   /** Whether the HAProxy server slot is enabled, and so receives requests while healthy. */
   readonly isOpen: boolean;
+  /** The slot's line for `STATE_FILE`. */
+  readonly state: string;
 }
 
 /** The `srv_admin_state` bit for maintenance. A different bit marks servers disabled in the configuration. */
@@ -116,9 +167,30 @@ export function parseServerSlots(output: string): readonly Slot[] {
         address: fields[address] ?? "",
         port: Number(fields[port]),
         isOpen: (Number(fields[state]) & FORCED_MAINTENANCE) === 0,
+        state: line,
       },
     ];
   });
+}
+
+/** Returns the content of `STATE_FILE`, which begins with the version of its format. */
+export function serverStateFile(slots: readonly Slot[]): string {
+  return `${["1", ...slots.flatMap(({ isOpen, state }) => (isOpen ? state : []))].join("\n")}\n`;
+}
+
+/** Returns the workers' pids from the master's `show proc`, which lists the current worker first. */
+export function parseWorkerPids(output: string): readonly string[] {
+  return [...output.matchAll(/^(\d+) +worker /gm)].map(([, pid = ""]) => pid);
+}
+
+/** Returns the master's number of attempted reloads from its `show proc`. */
+export function parseReloads(output: string): number {
+  return Number(/^\d+ +master +(\d+)/m.exec(output)?.[1]);
+}
+
+/** Returns a worker's `descriptionOf` from its `show info`, or null for a standalone HAProxy. */
+export function parseDescription(output: string): string | null {
+  return /^description: (.+)$/m.exec(output)?.[1] ?? null;
 }
 
 /** Returns the commands that print the statistics of the closed slots that may still have requests. */

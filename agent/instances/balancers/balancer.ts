@@ -9,15 +9,13 @@ import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import { isKind } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { balancerSpecFor, type Backend } from "#shared/elastic/balancer-backends.ts";
-import { haproxyConfig } from "#shared/elastic/haproxy-config.ts";
-import { backoffMs } from "#shared/lib/backoff.ts";
 import { Haproxy } from "./haproxy.ts";
 
 const RECONCILE_INTERVAL_MS = 10_000;
-/** Initial retry delay after a failure to reconcile a load balancer; doubles up to `RECONCILE_INTERVAL_MS`. */
+/** Initial retry delay after a failure to reconcile a load balancer; grows up to `RECONCILE_INTERVAL_MS`. */
 const RETRY_MS = 50;
-/** Consecutive failures before a warning is logged. A few are normal while HAProxy starts. */
-const FAILURES_BEFORE_WARNING = 5;
+/** How long failures last before a warning is logged. They are normal while HAProxy starts. */
+const WARN_AFTER_MS = 1500;
 const READ_BARRIER_TIMEOUT_MS = 2500;
 
 export interface BalancerDeps {
@@ -45,7 +43,7 @@ export class Balancer implements AsyncDisposable {
   readonly #haproxy: Haproxy;
   readonly #loop: Loop;
   #hasCaughtUp = false;
-  #failures = 0;
+  #failing: { readonly sinceMs: number; hasWarned: boolean } | null = null;
 
   constructor(deps: Deps, { directory, listen }: BalancerOptions, cluster: string) {
     this.#deps = { ...deps, log: deps.log.child({ cluster }) };
@@ -78,26 +76,29 @@ export class Balancer implements AsyncDisposable {
       if (!this.#hasCaughtUp) await this.#catchUp().catch(() => undefined);
       this.#hasCaughtUp = true;
       await this.#applySpec();
-      this.#failures = 0;
+      this.#failing = null;
       return RECONCILE_INTERVAL_MS;
     } catch (error) {
-      this.#failures += 1;
-      if (this.#failures === FAILURES_BEFORE_WARNING) {
+      const nowMs = this.#deps.clock.monotonicMs();
+      this.#failing ??= { sinceMs: nowMs, hasWarned: false };
+      const failingMs = nowMs - this.#failing.sinceMs;
+      if (failingMs >= WARN_AFTER_MS && !this.#failing.hasWarned) {
+        this.#failing.hasWarned = true;
         const outputTail = await this.#haproxy.outputTail();
         this.#deps.log.warn(
           { err: error, said: outputTail },
           "failed to configure the load balancer of a scaling group; retrying",
         );
       }
-      return backoffMs(this.#failures, RETRY_MS, RECONCILE_INTERVAL_MS);
+      return Math.min(Math.max(failingMs / 2, RETRY_MS), RECONCILE_INTERVAL_MS);
     }
   }
 
   async #applySpec(): Promise<void> {
     const spec = this.#spec();
     if (spec !== null) {
-      const config = haproxyConfig(spec.balancing, { listen: this.#listen, key: this.#cluster });
-      await this.#haproxy.serve(config, spec.backends);
+      const { balancing, backends } = spec;
+      await this.#haproxy.serve({ balancing, listen: this.#listen, key: this.#cluster }, backends);
       return;
     }
     await this.#catchUp();

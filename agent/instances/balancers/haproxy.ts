@@ -1,71 +1,94 @@
-import { connect } from "node:net";
 import { basename, join } from "node:path";
 
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
-import { makeDirectory } from "#agent/lib/files/make-directory.ts";
-import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
+import { conflictingListener, listenersOn } from "#agent/host/supervision/listening-sockets.ts";
 import { readOutputTail } from "#agent/host/supervision/output-log.ts";
+import { readPidFile } from "#agent/host/supervision/pid-file.ts";
+import { portBindError } from "#agent/host/supervision/port-bind-check.ts";
 import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
+import type { Clock } from "#agent/ports/clock.ts";
 import type { Backend } from "#shared/elastic/balancer-backends.ts";
 import {
-  ADMIN_SOCKET,
-  closedSlotStatCommands,
-  parseBusySlots,
-  parseServerSlots,
+  CONFIG_FILE,
+  descriptionOf,
+  HAPROXY_ARGUMENTS,
+  haproxyConfig,
+  parseReloads,
+  serverStateFile,
   slotUpdateCommands,
+  STATE_FILE,
+  type HaproxySpec,
   type Slot,
 } from "#shared/elastic/haproxy-config.ts";
-import { errorCode } from "#shared/lib/system-error-code.ts";
+import { askMaster, findWorkers, type Worker } from "./haproxy-sockets.ts";
 
 export const HAPROXY_PROGRAM = "haproxy";
-const CONFIG = "haproxy.cfg";
 const STOP_TIMEOUT_MS = 2000;
-const COMMAND_TIMEOUT_MS = 2000;
-/** HAProxy reads at most 16 kB per command line. */
-const COMMANDS_PER_LINE = 100;
+const RELOAD_TIMEOUT_MS = 10_000;
+const RELOAD_POLL_MS = 20;
 const OUTPUT_TAIL_CHARS = 500;
 
 interface Deps {
   readonly supervisor: Pick<Supervisor, "run" | "end">;
-  /** Called when HAProxy starts or restarts, at which point it has no backends. */
+  readonly clock: Clock;
+  /** Called when HAProxy starts or restarts, at which point its backends may be outdated. */
   readonly onStart: () => void;
 }
 
-/** One HAProxy process in its own directory. It outlives the agent, which adopts it after a restart. */
+/** One HAProxy in its own directory. It outlives the agent, which adopts it after a restart. */
 export class Haproxy {
   readonly #deps: Deps;
   readonly #directory: string;
-  #config: string | null = null;
+  /** The description of the spec that `serve` was last given. */
+  #description: string | null = null;
+  /** The spec and the backends that the files hold, as JSON. */
+  #written: string | null = null;
 
   constructor(deps: Deps, options: { readonly directory: string }) {
     this.#deps = deps;
     this.#directory = options.directory;
   }
 
-  /** Resolves once HAProxy routes to exactly these backends. Rejects if it cannot be configured yet. */
-  async serve(config: string, backends: readonly Backend[]): Promise<void> {
-    if (config !== this.#config) await this.#run(config);
-    const slots = await this.#slots();
-    if (slotUpdateCommands(slots, backends).length > 0)
-      await this.#sendCommands(slotUpdateCommands(slots, backends, await this.#busyAmongClosed(slots)));
+  /**
+   * Resolves once HAProxy runs this spec and routes to exactly these backends. Rejects if it cannot be configured yet;
+   * a running HAProxy then keeps its former spec, with these backends.
+   */
+  async serve(spec: HaproxySpec, backends: readonly Backend[]): Promise<void> {
+    const description = descriptionOf(spec);
+    const hasChanged = description !== (this.#description ?? description);
+    this.#description = description;
+    this.#supervise(spec, backends);
+    const [worker] = await findWorkers(this.#directory);
+    if (worker === undefined) {
+      // A changed spec may be the remedy for a failing start, so it does not wait for the restart delay.
+      if (hasChanged) await this.#restart(spec, backends);
+      throw new Error("HAProxy is not running");
+    }
+    const slots = await route(worker, backends);
+    if (worker.pid === null) return this.#replaceIfOutdated(spec, backends);
+    const running = await worker.description();
+    if (running !== description) await this.#reload(spec, slots, Number(running?.split(" ")[0]));
+    // systemd may restart the unit with these files, which must not name former backends.
+    await this.#writeFiles(spec, serversOf(slots));
   }
 
-  /** Returns the backends that get requests or still have some. A HAProxy that does not run has none. */
+  /**
+   * Returns the backends that get requests or still have some. An old worker's backends cannot be changed, so all of
+   * them count until it has exited. An HAProxy that does not run has none.
+   */
   async busyBackends(): Promise<readonly Backend[]> {
-    try {
-      const slots = await this.#slots();
-      const busy = await this.#busyAmongClosed(slots);
-      return slots.flatMap(({ name, isOpen, address, port }) =>
-        isOpen || busy.has(name) ? { address, port } : [],
-      );
-    } catch (error) {
-      if (errorCode(error) === "ENOENT" || errorCode(error) === "ECONNREFUSED") return [];
-      throw error;
+    const found: Backend[] = [];
+    for (const worker of await findWorkers(this.#directory)) {
+      const slots = await worker.slots();
+      const busy = await worker.busyAmongClosed(slots);
+      for (const { name, isOpen, address, port } of slots)
+        if (isOpen || busy.has(name)) found.push({ address, port });
     }
+    return found;
   }
 
   async stop(): Promise<void> {
-    this.#config = null;
+    this.#description = null;
     await this.#deps.supervisor.end(this.#directory, { timeoutMs: STOP_TIMEOUT_MS });
     await WorkloadPath.entry(this.#directory).remove();
   }
@@ -74,51 +97,97 @@ export class Haproxy {
     return (await readOutputTail(this.#directory)).trim().slice(-OUTPUT_TAIL_CHARS);
   }
 
-  async #run(config: string): Promise<void> {
+  /** Adopts or starts HAProxy, and sets what it starts with next time. */
+  #supervise(spec: HaproxySpec, backends: readonly Backend[]): void {
     const { supervisor, onStart } = this.#deps;
-    const path = join(this.#directory, CONFIG);
-    const written = await WorkloadPath.entry(path)
-      .readText()
-      .catch(() => null);
-    if (written !== config) {
-      await supervisor.end(this.#directory, { timeoutMs: STOP_TIMEOUT_MS });
-      await makeDirectory(this.#directory, 0o700);
-    }
-    const command = [HAPROXY_PROGRAM, "-db", "-f", CONFIG] as const;
+    const command = [HAPROXY_PROGRAM, ...HAPROXY_ARGUMENTS] as const;
     const prepare = async (): Promise<readonly string[]> => {
-      await writeFileAtomic(path, config, 0o600);
+      this.#written = null;
+      await this.#writeFiles(spec, backends);
       return [];
     };
     const directories = [{ path: this.#directory }];
     const isolated = { unit: `balancer-${basename(this.#directory)}`, folders: directories, lowPorts: true };
     supervisor.run({ command, workDir: this.#directory, prepare, isolated }, { started: onStart });
-    this.#config = config;
   }
 
-  async #slots(): Promise<readonly Slot[]> {
-    return parseServerSlots(await this.#sendCommand("show servers state nodes"));
+  async #restart(spec: HaproxySpec, backends: readonly Backend[]): Promise<void> {
+    await this.#deps.supervisor.end(this.#directory, { timeoutMs: STOP_TIMEOUT_MS });
+    this.#supervise(spec, backends);
   }
 
-  async #busyAmongClosed(slots: readonly Slot[]): Promise<ReadonlySet<string>> {
-    return parseBusySlots(await this.#sendCommands(closedSlotStatCommands(slots)));
+  /** A standalone HAProxy can neither reload nor pass on its listening socket, so a change restarts it. */
+  async #replaceIfOutdated(spec: HaproxySpec, backends: readonly Backend[]): Promise<void> {
+    const config = await this.#file(CONFIG_FILE).readText();
+    if (config === haproxyConfig(spec, null)) return;
+    await this.#requireBindable(spec, Number(/^ +bind \S+:(\d+)/m.exec(config)?.[1]));
+    await this.#restart(spec, backends);
   }
 
-  async #sendCommands(commands: readonly string[]): Promise<string> {
-    let output = "";
-    for (let from = 0; from < commands.length; from += COMMANDS_PER_LINE)
-      output += await this.#sendCommand(commands.slice(from, from + COMMANDS_PER_LINE).join(";"));
-    return output;
+  /** Starts a new worker. The old one finishes its connections and exits. */
+  async #reload(spec: HaproxySpec, slots: readonly Slot[], runningPort: number): Promise<void> {
+    const { clock } = this.#deps;
+    await this.#requireBindable(spec, runningPort);
+    await this.#writeFiles(spec, serversOf(slots), slots);
+    const reloads = async (): Promise<number> => parseReloads(await askMaster(this.#directory, "show proc"));
+    const before = await reloads();
+    // The master may close the connection without a reply, and refuses others until it has finished.
+    await askMaster(this.#directory, "reload").catch(() => undefined);
+    const deadlineMs = clock.monotonicMs() + RELOAD_TIMEOUT_MS;
+    while (!((await reloads().catch(() => before)) > before) && clock.monotonicMs() < deadlineMs)
+      await clock.sleep(RELOAD_POLL_MS);
+    const [worker] = await findWorkers(this.#directory);
+    if ((await worker?.description()) !== descriptionOf(spec))
+      throw new Error("HAProxy did not load its new configuration");
   }
 
-  #sendCommand(line: string): Promise<string> {
-    return new Promise((resolve, reject) => {
-      const chunks: Buffer[] = [];
-      const socket = connect(join(this.#directory, ADMIN_SOCKET));
-      socket.setTimeout(COMMAND_TIMEOUT_MS, () => socket.destroy(new Error("HAProxy is not responding")));
-      socket.on("data", (chunk) => chunks.push(chunk));
-      socket.once("error", reject);
-      socket.once("end", () => resolve(Buffer.concat(chunks).toString("utf8")));
-      socket.write(`${line}\n`);
-    });
+  /** Rejects if HAProxy could not listen. It would pause the old worker's listener for seconds while it retries. */
+  async #requireBindable({ listen, balancing: { port } }: HaproxySpec, runningPort: number): Promise<void> {
+    let error = await portBindError(port === runningPort ? 0 : port, listen);
+    // Unlike the agent, an isolated HAProxy may bind ports below 1024.
+    if (error === "EACCES" && (await readPidFile(this.#directory))?.unit !== undefined)
+      error = conflictingListener(await listenersOn(port), listen) === null ? null : "EADDRINUSE";
+    if (error !== null)
+      throw new Error(
+        `cannot listen on port ${port} of ${listen} (${error}); the former settings stay in use`,
+      );
   }
+
+  async #writeFiles(
+    spec: HaproxySpec,
+    servers: readonly (Backend | null)[],
+    health: readonly Slot[] = [],
+  ): Promise<void> {
+    const state = serverStateFile(health);
+    const content = JSON.stringify([spec, servers, state]);
+    if (content === this.#written) return;
+    this.#written = null;
+    await this.#writeReadable(STATE_FILE, state);
+    await this.#writeReadable(CONFIG_FILE, haproxyConfig(spec, servers));
+    this.#written = content;
+  }
+
+  /** Writes a file that HAProxy can read as another user. No third user can enter the directory. */
+  async #writeReadable(name: string, content: string): Promise<void> {
+    await this.#file(name).write(content);
+    await using file = await this.#file(name).open();
+    await file.chmod(0o644);
+  }
+
+  #file(name: string): WorkloadPath {
+    return WorkloadPath.entry(join(this.#directory, name));
+  }
+}
+
+/** Makes a worker route to exactly these backends, and returns its slots. */
+async function route(worker: Worker, backends: readonly Backend[]): Promise<readonly Slot[]> {
+  const slots = await worker.slots();
+  if (slotUpdateCommands(slots, backends).length === 0) return slots;
+  await worker.send(slotUpdateCommands(slots, backends, await worker.busyAmongClosed(slots)));
+  return worker.slots();
+}
+
+/** Backends keep their slots in a new worker, because hashing by source depends on the slot. */
+function serversOf(slots: readonly Slot[]): readonly (Backend | null)[] {
+  return slots.map(({ isOpen, address, port }) => (isOpen ? { address, port } : null));
 }

@@ -1,9 +1,10 @@
-import { mkdtemp, rm } from "node:fs/promises";
-import { createServer, type Server } from "node:http";
+import { mkdir, mkdtemp, rm, writeFile } from "node:fs/promises";
+import { Agent, createServer, get, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
 import { once } from "node:events";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { text } from "node:stream/consumers";
 import { setImmediate } from "node:timers/promises";
 
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
@@ -11,6 +12,7 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { Balancers } from "#agent/instances/balancers/host-balancers.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { readPidFile } from "#agent/host/supervision/pid-file.ts";
+import { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import type { InstanceReport } from "#shared/model/instance-reports.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
@@ -46,6 +48,10 @@ let membership: FakeMembership;
 let balancers: Balancers;
 /** Fake backend nodes, each responding with its index. */
 let servers: Server[];
+/** The responses to `/slow`, which the test ends. */
+let held: ServerResponse[];
+/** The nodes that fail health checks of `/health`. */
+let unhealthy: Set<number>;
 
 /** A clock that suppresses the periodic resync, so changes must be picked up through events. */
 class NoResyncClock extends SystemClock {
@@ -62,8 +68,13 @@ beforeEach(async () => {
   membership = new FakeMembership(SELF);
   const member = makeMember(1, { peer: SELF, addr: "127.0.0.1", software_version: "0.2.0" });
   await submit(makeCluster(member), { type: "level.raise", to: 2 });
+  [held, unhealthy] = [[], new Set()];
   servers = [0, 1, 2].map((n) =>
-    createServer((_, response) => response.end(String(n))).listen(0, "127.0.0.1"),
+    createServer(({ url }, response) => {
+      if (url === "/health" && unhealthy.has(n)) response.statusCode = 500;
+      if (url === "/slow") held.push(response);
+      else response.end(String(n));
+    }).listen(0, "127.0.0.1"),
   );
   await Promise.all(servers.map((server) => once(server, "listening")));
   const own = { metadata: {}, by: "a" };
@@ -92,7 +103,7 @@ beforeEach(async () => {
 });
 
 afterEach(async () => {
-  await submit({ type: "elasticcluster.detach", id: "farm", policy: "lb" });
+  await submit({ type: "elasticcluster.detach", id: "farm", policy: attachedPolicy() });
   await vi.waitFor(async () => expect(await pid()).toBeUndefined(), LONG);
   await balancers[Symbol.asyncDispose]();
   for (const server of servers) server.close();
@@ -114,10 +125,23 @@ async function submit(...all: readonly Command[]): Promise<void> {
   }
 }
 
-async function attach(): Promise<void> {
-  const spec = { type: "", version: "", properties: { vip: { protocol_port: port } } };
-  const policy = { id: "lb", name: "lb", kind: "senlin.policy.loadbalance-1.0", spec, by: "a" };
-  await submit({ type: "policy.create", ...policy }, BINDING);
+function policyCreation(id: string, properties: object): Command {
+  const spec = { type: "", version: "", properties: { vip: { protocol_port: port }, ...properties } };
+  return { type: "policy.create", id, name: id, kind: "senlin.policy.loadbalance-1.0", spec, by: "a" };
+}
+
+const attach = (properties = {}): Promise<void> => submit(policyCreation("lb", properties), BINDING);
+const attachedPolicy = (): string => registry.state.elasticClusters.get("farm")?.policies[0]?.policy ?? "lb";
+
+/** Replaces the policy in one step, as a change of a native scaling group does. */
+async function change(properties: object): Promise<void> {
+  const policy = `lb${registry.state.index}`;
+  const detach = { type: "elasticcluster.detach", id: "farm", policy: attachedPolicy() } as const;
+  await Promise.all([
+    submit(policyCreation(policy, properties)),
+    submit(detach),
+    submit({ ...BINDING, policy }),
+  ]);
 }
 
 /** Injects a host report with the given instance states, in node order. */
@@ -209,4 +233,165 @@ test("logs a port conflict, and listens once the port is free", async () => {
   );
   other.close();
   await untilServedBy("0", "1", "2");
+});
+
+const COOKIE = { pool: { session_persistence: { type: "HTTP_COOKIE" } } };
+const CHECKED = { health_monitor: { type: "HTTP", url_path: "/health", delay: 1, max_retries: 1 } };
+
+function request(path: string, agent: Agent | false = false): Promise<IncomingMessage> {
+  return new Promise((resolve, reject) => {
+    get({ host: "127.0.0.1", port, path, agent }, resolve).on("error", reject);
+  });
+}
+
+/** Waits until new connections reach a worker that does or does not set a cookie. */
+async function untilCookie(isSet: boolean): Promise<void> {
+  const hasCookie = async (): Promise<boolean> => "set-cookie" in (await request("/")).resume().headers;
+  await vi.waitFor(async () => expect(await hasCookie()).toBe(isSet), LONG);
+}
+
+async function startSlowRequest(): Promise<{ readonly body: Promise<string> }> {
+  const body = request("/slow").then(text);
+  await vi.waitFor(() => expect(held).toHaveLength(1), LONG);
+  return { body };
+}
+
+/** Sends requests over new and kept connections. The returned function stops that, and gives the distinct outcomes. */
+function startLoad(): () => Promise<readonly string[]> {
+  const stop = new AbortController();
+  const outcomes = new Set<string>();
+  const kept = new Agent({ keepAlive: true });
+  const clients = ([false, false, kept, kept] as const).map(async (agent) => {
+    while (!stop.signal.aborted)
+      outcomes.add(
+        await request("/", agent).then(async (one) => `${one.statusCode} ${await text(one)}`, String),
+      );
+  });
+  return async () => {
+    stop.abort();
+    await Promise.all(clients);
+    kept.destroy();
+    return [...outcomes].toSorted();
+  };
+}
+
+test("changed settings drop no request and keep the backends' health, also after a restart of the agent", async () => {
+  unhealthy.add(2);
+  await attach(CHECKED);
+  await untilServedBy("0", "1");
+  const before = await pid();
+  const slow = await startSlowRequest();
+  const stopLoad = startLoad();
+  for (const hasCookie of [true, false, true, false]) {
+    if (!hasCookie) await balancers[Symbol.asyncDispose]();
+    await change({ ...CHECKED, ...(hasCookie && COOKIE) });
+    if (!hasCookie) await start();
+    await untilCookie(hasCookie);
+  }
+  expect(await stopLoad()).toEqual(["200 0", "200 1"]);
+  held[0]?.end("finished");
+  expect(await slow.body).toBe("finished");
+  expect(await pid()).toBe(before);
+
+  await change({ health_monitor: { admin_state_up: false } });
+  await untilServedBy("0", "1", "2");
+});
+
+test("a removed backend is busy while an old worker may send it a request", async () => {
+  await attach();
+  await untilServedBy("0", "1", "2");
+  const idle = new Agent({ keepAlive: true });
+  const first = await request("/", idle);
+  const { localPort } = first.socket;
+  await text(first);
+  const slow = await startSlowRequest();
+  await change(COOKIE);
+  await untilCookie(true);
+  reportStates("up", "failed", "failed");
+  await untilServedBy("0");
+  const busyCount = async (): Promise<number> =>
+    new Set((await openRequests.local?.("farm"))?.map((backend) => backend.port)).size;
+  expect(await busyCount()).toBe(3);
+
+  const last = await request("/", idle);
+  expect([last.socket.localPort, last.headers.connection]).toEqual([localPort, "close"]);
+  await text(last);
+  held[0]?.end("finished");
+  expect(await slow.body).toBe("finished");
+  await vi.waitFor(async () => expect(await busyCount()).toBe(1), LONG);
+});
+
+test("the old port serves until the new one is free, and then finishes its requests", async () => {
+  await attach();
+  await untilServedBy("0", "1", "2");
+  const slow = await startSlowRequest();
+  const stopLoad = startLoad();
+  const next = await freePort();
+  const other = createServer().listen(next, "127.0.0.1");
+  await once(other, "listening");
+  await change({ vip: { protocol_port: next } });
+  await vi.waitFor(() => expect(log.matching("failed to configure the load balancer")).toHaveLength(1), LONG);
+  expect(await stopLoad()).toEqual(["200 0", "200 1", "200 2"]);
+  reportStates("up", "failed");
+  await untilServedBy("0", "2");
+
+  other.close();
+  const former = port;
+  port = next;
+  await untilServedBy("0", "2");
+  await vi.waitFor(() => expect(call(`http://127.0.0.1:${former}/`)).rejects.toThrow("ECONNREFUSED"), LONG);
+  held[0]?.end("finished");
+  expect(await slow.body).toBe("finished");
+});
+
+/** What 0.4.0 writes for a policy with only a port. */
+const releasedConfig = (): string => `# Made by muster, which makes it anew.
+global
+  stats socket unix@admin mode 666 level admin
+  maxconn 8000
+  no strict-limits
+defaults
+  mode http
+  timeout connect 3s
+  timeout client 50000ms
+  timeout server 600000ms
+  timeout tunnel 3600000ms
+  retries 3
+  option redispatch 1
+  option forwardfor
+  timeout http-request 10s
+frontend clients
+  bind 127.0.0.1:${port}
+  maxconn 8000
+  default_backend nodes
+backend nodes
+  balance roundrobin
+  retry-on conn-failure empty-response
+  http-request disable-l7-retry unless { method GET HEAD OPTIONS }
+  timeout check 5s
+  server-template n 1000 127.0.0.1:1 disabled check inter 10s fastinter 1s downinter 1s fall 3 rise 1
+`;
+
+test("an HAProxy that 0.4.0 started keeps running until its settings change", async () => {
+  await balancers[Symbol.asyncDispose]();
+  const workDir = join(directory, "farm");
+  await mkdir(workDir);
+  await writeFile(join(workDir, "haproxy.cfg"), releasedConfig());
+  {
+    await using supervisor = new Supervisor({ clock: new SystemClock(), log });
+    supervisor.run({ command: ["haproxy", "-db", "-f", "haproxy.cfg"], workDir });
+    await vi.waitFor(async () => expect((await request("/")).resume().statusCode).toBe(503), LONG);
+  }
+  const before = await pid();
+  await attach();
+  await start();
+  await untilServedBy("0", "1", "2");
+  reportStates("up", "failed");
+  await untilServedBy("0", "2");
+  expect(await openRequests.local?.("farm")).toHaveLength(2);
+  expect(await pid()).toBe(before);
+
+  await change(COOKIE);
+  await untilCookie(true);
+  await untilServedBy("0", "2");
 });

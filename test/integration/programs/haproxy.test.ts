@@ -41,7 +41,10 @@ test.each([
   const { fault, balancing } = parseBalancingPolicy(properties);
   expect(fault).toBeNull();
   if (balancing === null) throw new Error("nothing to balance");
-  const config = haproxyConfig(balancing, { listen: "::", key: "farm" });
+  const config = haproxyConfig({ balancing, listen: "::", key: "farm" }, [
+    null,
+    { address: "::1", port: 15_000 },
+  ]);
   expect(config).toContain(line);
   writeFileSync(join(directory, "haproxy.cfg"), config);
   execFileSync("haproxy", ["-c", "-q", "-f", join(directory, "haproxy.cfg")]);
