@@ -4,6 +4,7 @@ import { basename, dirname, join, normalize } from "node:path";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 
+import { BALANCERS_OFF } from "#shared/elastic/balancer-hosts.ts";
 import type { Command } from "commander";
 
 import { isSafeUnitPath } from "#shared/lib/file-path-checks.ts";
@@ -198,7 +199,8 @@ function unitRequirementsOf(settings: Settings): UnitRequirements {
     ...engines.flatMap((engine) => REDIS_FILES.map((key) => engine[key])),
     ...API_FILES.map((name) => symlinkTarget(String(settings["data_dir"]), name)),
   ];
-  const hasBalancer = settings.balancer_listen !== undefined;
+  // Without the setting, a service runs load balancers only as isolated units, which need nothing from its own unit.
+  const hasBalancer = ![undefined, BALANCERS_OFF].includes(settings.balancer_listen);
   return {
     directories: [...paths, ...engines.map(({ work_dir }) => work_dir)]
       .filter((path) => typeof path === "string")

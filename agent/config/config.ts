@@ -45,7 +45,7 @@ export interface Config {
     readonly shared: string | null;
     readonly volumeGroup: string | null;
   };
-  /** Listen address of the load balancer for elastic clusters; null disables it. */
+  /** Listen address of the load balancers for elastic clusters, `BALANCERS_OFF`, or null for the default. */
   readonly balancer: string | null;
   /** Sentinel-protocol listeners where Redis clients discover the primary; an empty list disables them. */
   readonly sentinel: { readonly listen: readonly SocketAddress[]; readonly passwordFile: string | null };

@@ -1,6 +1,7 @@
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import { isIP } from "node:net";
 
+import { BALANCERS_OFF } from "#shared/elastic/balancer-hosts.ts";
 import type { SocketAddress } from "#agent/ports/listen-address.ts";
 
 import { listenersCollide } from "./address-parsers.ts";
@@ -66,8 +67,8 @@ export function* findConflicts(config: Config): Generator<readonly [SettingKey, 
   if (config.instances.isTrial && !addresses.every((address) => address.startsWith("127.")))
     yield ["trial", "a trial agent may listen only on addresses in 127.0.0.0/8"];
   for (const rule of findSystemConflicts(config.instances.systems)) yield ["images", rule];
-  if (config.balancer !== null && isIP(config.balancer) === 0)
-    yield ["balancer_listen", `${config.balancer} is not an IP address`];
+  if (config.balancer !== null && config.balancer !== BALANCERS_OFF && isIP(config.balancer) === 0)
+    yield ["balancer_listen", `${config.balancer} is not an IP address or "${BALANCERS_OFF}"`];
   const directories: readonly (readonly [SettingKey, string | null])[] = [
     ["data_dir", config.dataDir],
     ["persistent_path", paths.persistent],

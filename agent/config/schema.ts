@@ -186,7 +186,7 @@ const TABLE = {
     Type.String({ pattern: String.raw`^[\w+][\w+.-]{0,63}$` }),
   ),
   balancer_listen: optionalText(
-    "IP address on which this host's load balancer for scaling groups listens, or 0.0.0.0 for all addresses; see docs/INSTANCES.md",
+    "IP address on which this host's load balancer for scaling groups listens, 0.0.0.0 for all addresses, or off; by default, a host that allows images uses an address of api_listen; see docs/INSTANCES.md",
     Type.String({ minLength: 1, maxLength: 45 }),
   ),
   service_down_s: integer(

@@ -60,6 +60,8 @@ import { errorCode } from "#shared/lib/system-error-code.ts";
 import { LeftoverCleaner } from "./leftover-cleaner.ts";
 import { usageOnHost, type NamedUsage } from "./usage-sampling.ts";
 import type { EnvironmentResolver } from "./environment-resolver.ts";
+import { HaproxyInstallation } from "./balancers/haproxy-installation.ts";
+import { BALANCERS_OFF, balancerOfferOf, type BalancerOffer } from "#shared/elastic/balancer-hosts.ts";
 import { watchOptIns } from "./images/image-opt-in.ts";
 import type { RegistryImages } from "./images/registry-images.ts";
 import { provisioningOf, type Provisioning } from "./provisioning.ts";
@@ -111,13 +113,13 @@ interface Options {
   readonly volumeGroup?: string | null;
   /** File with the secret shared by clusters that transfer instances to each other, if any. */
   readonly secretPath: string | null;
-  /** Listen address for elastic cluster load balancers. Omitted if this host runs none. */
-  readonly balancer?: string;
+  /** The settings that decide where this host runs load balancers. If omitted, it runs none. */
+  readonly balancers?: { readonly setting: string | null; readonly apiAddresses: readonly string[] };
   readonly backups: BackupStoreSetting;
 }
 
 /** The part of a host's instance report that is constant while the agent runs. */
-type HostCapabilities = Pick<HostInstances, "systems" | "shared" | "limits" | "balancer">;
+type HostCapabilities = Pick<HostInstances, "systems" | "shared" | "limits">;
 
 /** Reconciles every instance that the registry assigns to this host. */
 export class InstanceManager implements LocalInstances, AsyncDisposable {
@@ -140,6 +142,8 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
   readonly #receiver: RemoteReceiver;
   readonly #outputDirectory: string;
   readonly #capabilities: HostCapabilities;
+  readonly #balancers: NonNullable<Options["balancers"]>;
+  readonly #haproxy = new HaproxyInstallation();
   readonly #reconcilers = new Map<string, InstanceReconciler>();
   readonly #listeners = new Set<() => void>();
   readonly #stack = new AsyncDisposableStack();
@@ -168,6 +172,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     };
     this.#changes = new Debouncer(deps, notify, { afterMs: NOTIFY_DELAY_MS, everyMs: NOTIFY_INTERVAL_MS });
     this.#capabilities = capabilities;
+    this.#balancers = options.balancers ?? { setting: BALANCERS_OFF, apiAddresses: [] };
     const { signal: stopped } = this.#stopped;
     this.#volumes = openVolumes({ ...deps, stopped }, options.volumeGroup ?? null);
     this.#storage = new InstanceStorage({ local, shared, volumes: this.#volumes, stopped });
@@ -237,7 +242,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
 
   /** Probes this host's capabilities without starting or changing any instance. */
   static async open(deps: Deps, options: Options): Promise<InstanceManager> {
-    const { dataDir, systems, directory, shared, balancer, homeMb = 0, trialAddress } = options;
+    const { dataDir, systems, directory, shared, homeMb = 0, trialAddress } = options;
     await mkdir(join(dataDir, "instances"), { recursive: true, mode: 0o711 });
     if (systems.length > 0) await makeDirectory(directory, 0o711);
     let opened: InstanceManager | null = null;
@@ -264,7 +269,6 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       systems: hostDrivers.systems,
       shared: name,
       limits: hostDrivers.limits,
-      ...(balancer === undefined ? {} : { balancer }),
     };
     opened = new InstanceManager(deps, options, capabilities, hostDrivers);
     return opened;
@@ -287,11 +291,22 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
         if (this.#offersImages) this.#changes.schedule();
       }),
     );
+    // The balancers' default address depends on this host's member record.
+    let offered = this.balancerOffer.defaultBalancer;
+    this.#stack.use(
+      registry.watch(["members"], () => {
+        if (offered !== this.balancerOffer.defaultBalancer) this.#changes.schedule();
+        offered = this.balancerOffer.defaultBalancer;
+      }),
+    );
     this.#stack.use(
       watchOptIns(() => {
         this.#probing = this.#probing.then(() => this.#applyOptIns());
       }),
     );
+    this.#stack.use(await this.#haproxy.watch(() => this.#changes.schedule()));
+    if (!this.#haproxy.isFound && ![null, BALANCERS_OFF].includes(this.#balancers.setting))
+      this.#deps.log.warn({}, "load balancing is disabled on this host until haproxy is installed");
     await this.#cleaner.scan();
     const known = await Promise.all(
       [...Object.values(this.#drivers), this.#storage].map((one) => one.list()),
@@ -313,6 +328,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     const registryImages = this.#hostDrivers.registryImages?.filter(({ kind }) => this.#mayOffer(kind));
     return {
       ...this.#capabilities,
+      ...this.balancerOffer,
       ...(registryImages && { registryImages }),
       systems: this.#capabilities.systems.filter(({ kind }) => this.#mayOffer(kind)),
       used: Math.round(this.#usage.reduce((sum, { memory = 0 }) => sum + memory, 0) / 2 ** 20),
@@ -326,6 +342,16 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
         return backupError === undefined ? report : { ...report, backupError };
       }),
     };
+  }
+
+  get balancerOffer(): BalancerOffer {
+    const { registry, transport } = this.#deps;
+    return balancerOfferOf({
+      ...this.#balancers,
+      hasHaproxy: this.#haproxy.isFound,
+      allowsImages: this.#hostDrivers.registryImages !== undefined,
+      address: registry.state.members.get(transport.self)?.addr,
+    });
   }
 
   get usage(): readonly NamedUsage[] {

@@ -109,8 +109,8 @@ async function build(settings: LiveSettings, options: StartOptions, from?: Hando
   const cluster = await startClusterComponents(base, host);
   let isRestartingInProcess = false;
   const willRestart = async () => isRestartingInProcess || isRestarting();
-  const balancers = await openBalancers(base, cluster);
-  const { instances, reports, imageFiles } = await openInstances(base, cluster, balancers);
+  const { instances, reports, imageFiles } = await openInstances(base, cluster);
+  const balancers = await openBalancers(base, cluster, instances);
   const databases = await openDatabases(base, cluster, { willRestart, files: imageFiles });
   const services = await openServices(base, host, cluster, databases);
   const proxy = openProxy(base, cluster);
@@ -235,7 +235,7 @@ async function startWorkloads(
   }: {
     readonly databases: Databases;
     readonly instances: InstanceManager;
-    readonly balancers: Balancers | null;
+    readonly balancers: Balancers;
     readonly restart: { readonly handler: TaskHandler };
     readonly taskHandlers?: BuildTaskHandlers;
   },
@@ -243,7 +243,7 @@ async function startWorkloads(
   stack.use(databases);
   await databases.start();
   await stack.use(instances).start();
-  await stack.use(balancers)?.start();
+  await stack.use(balancers).start();
   const parts = { registry: replica, clock, log: part("jobs") };
   const deletionHook = deletionHookHandler(
     parts,

@@ -73,8 +73,10 @@ export async function openServices(
 export function openBalancers(
   { config, clock, part }: WiringContext,
   { replica, membership, mesh, openRequests }: ClusterComponents,
-): Promise<Balancers | null> {
+  host: InstanceManager,
+): Promise<Balancers> {
   const deps = {
+    host,
     registry: replica,
     membership,
     openRequests,
@@ -82,14 +84,13 @@ export function openBalancers(
     log: part("balancers"),
     self: mesh.self,
   };
-  return Balancers.open(deps, { listen: config.balancer, directory: join(config.dataDir, "balancers") });
+  return Balancers.open(deps, { directory: join(config.dataDir, "balancers") });
 }
 
 /** Opens this host's instance subsystem without starting or touching any instance. */
 export async function openInstances(
   { config, settings, clock, part, timings }: WiringContext,
   { replica, leaseManager, membership, mesh, logins }: ClusterComponents,
-  balancers: Balancers | null,
 ) {
   const common = { registry: replica, clock, log: part("instances"), transport: mesh };
   const listen = settings.options(({ database }) => ({ addresses: database.portListen }));
@@ -110,7 +111,7 @@ export async function openInstances(
       proxyAddress,
     }),
   };
-  const balancer = balancers === null ? {} : { balancer: balancers.listen };
+  const apiAddresses = config.api.listen.flatMap((at) => (at.type === "tcp" ? at.address : []));
   const options = settings.options(({ dataDir, instances, ganeti, database, mesh: { listen } }) => ({
     dataDir,
     backups: database.backups,
@@ -118,7 +119,7 @@ export async function openInstances(
     trialAddress: instances.isTrial ? listen[0]?.address : undefined,
     exportRefusal: instances.exportRefusal ?? null,
     secretPath: ganeti.domainSecret,
-    ...balancer,
+    balancers: { setting: config.balancer, apiAddresses },
   }));
   const opened = await InstanceManager.open(deps, options);
   settings.watch(

@@ -2,15 +2,23 @@ import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.t
 import type { MemberId } from "#shared/lib/ids.ts";
 import { groupOf } from "#shared/registry/queries/host-groups.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
-import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import {
+  DEFAULT_HOSTS_SINCE,
+  type Binding,
+  type ElasticCluster,
+} from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { Policy } from "#shared/registry/records/elastic-profile-and-policy.ts";
+import { IMAGES_OPT_IN_FILE } from "#shared/model/images.ts";
+import { balancerBindingOf, listenAddressOf } from "./balancer-hosts.ts";
 import { effectivePolicies } from "./effective-policies.ts";
 import { parseBalancerSettings, type BalancerSettings } from "./balancer-policy-settings.ts";
 import { isFailureUnseen } from "./node-status.ts";
 import { policyType, propertiesOf } from "./profile-policy-validation.ts";
 import { isLeaving } from "#shared/registry/queries/reconciled-groups.ts";
 import { balancerOf } from "./health-check.ts";
+
+type Hosts = Pick<Binding, "usesDefaultHosts">;
 
 export interface Backend {
   readonly address: string;
@@ -76,12 +84,12 @@ function backendsOf(view: ClusterView, cluster: ElasticCluster): readonly Backen
   return (routable.length > 0 ? routable : [...justStarted, ...unconfirmed]).map(({ backend }) => backend);
 }
 
-/** Returns a load-balancing policy's client-facing address or an error message; null for other policies. */
+/** Returns a load-balancing policy's client-facing address and hosts, or an error message; null for other policies. */
 export function resolveVipAddress(
   view: ClusterView,
   cluster: Pick<ElasticCluster, "id">,
   { type, spec }: Pick<Policy, "type" | "spec">,
-): { readonly address: string } | string | null {
+): (Hosts & { readonly address: string }) | string | null {
   const known = policyType(type);
   const balancing =
     known?.name === "senlin.policy.loadbalance" ? parseBalancerSettings(propertiesOf(known, spec)) : null;
@@ -92,34 +100,42 @@ export function resolveVipAddress(
     if (effectivePolicies(registry, other).balancing?.port === balancing.port)
       return `Port ${balancing.port} is already used by scaling group ${other.name}; choose another 'protocol_port' for 'vip'.`;
   }
-  const [address] = listenAddressesOf(view, balancing);
-  if (address === undefined)
-    return `No host ${balancing.zone === null ? "" : `in host group ${balancing.zone} `}has a load balancer; install haproxy and set balancer_listen.`;
-  return { address: balancing.address ?? address };
+  // A changed load balancer stays on the hosts that it has.
+  const former = balancerBindingOf(registry.elasticClusters.get(cluster.id));
+  const isDefault = former === undefined ? registry.level >= DEFAULT_HOSTS_SINCE : former.usesDefaultHosts;
+  const hosts: Hosts = isDefault === true ? { usesDefaultHosts: true } : {};
+  const [first] = listenersOf(view, balancing, hosts);
+  if (first !== undefined) return { address: balancing.address ?? first.address, ...hosts };
+  const remedy =
+    isDefault === true
+      ? `install haproxy on a host that allows images (${IMAGES_OPT_IN_FILE}) or sets balancer_listen to an address`
+      : "install haproxy and set balancer_listen";
+  return `No host ${balancing.zone === null ? "" : `in host group ${balancing.zone} `}has a load balancer; ${remedy}.`;
 }
 
 /** Returns where clients reach a scaling group's load balancers: at its floating address, or on each host that runs one. */
 export function balancerAddressesOf(view: ClusterView, cluster: ElasticCluster): readonly Backend[] {
   const { balancing } = effectivePolicies(view.registry, cluster);
   if (balancing === null) return [];
-  const addresses = balancing.address === null ? listenAddressesOf(view, balancing) : [balancing.address];
+  const addresses =
+    balancing.address === null
+      ? listenersOf(view, balancing, balancerBindingOf(cluster)).map(({ address }) => address)
+      : [balancing.address];
   return addresses.map((address) => ({ address, port: balancing.port }));
 }
 
 /** Returns the responsive hosts that run a load balancer for a cluster. */
 export function balancerHostsOf(view: ClusterView, cluster: ElasticCluster): readonly MemberId[] {
   const { balancing } = effectivePolicies(view.registry, cluster);
-  return balancing === null ? [] : listenersOf(view, balancing).map(({ peer }) => peer);
+  return balancing === null
+    ? []
+    : listenersOf(view, balancing, balancerBindingOf(cluster)).map(({ peer }) => peer);
 }
 
-function listenAddressesOf(view: ClusterView, balancing: BalancerSettings): readonly string[] {
-  return listenersOf(view, balancing).map(({ address }) => address);
-}
-
-function listenersOf(view: ClusterView, { zone }: BalancerSettings) {
+function listenersOf(view: ClusterView, { zone }: BalancerSettings, hosts: Hosts | undefined) {
   return [...view.registry.members.values()].flatMap(({ peer, addr }) => {
-    const listenAddress = liveReportOf(view, peer)?.instances?.balancer;
-    if (listenAddress === undefined || !isInZone(view, peer, zone)) return [];
+    const listenAddress = listenAddressOf(liveReportOf(view, peer)?.instances, hosts);
+    if (listenAddress === null || !isInZone(view, peer, zone)) return [];
     return [{ peer, address: listenAddress === "0.0.0.0" || listenAddress === "::" ? addr : listenAddress }];
   });
 }

@@ -1,3 +1,4 @@
+import { balancerBindingOf, BALANCERS_OFF } from "#shared/elastic/balancer-hosts.ts";
 import { balancingOf } from "#shared/elastic/effective-policies.ts";
 import { canonicalJson } from "#shared/lib/canonical-json.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
@@ -22,7 +23,7 @@ interface Change {
 interface Rule {
   /** Whether any workload depends on the setting. */
   readonly matters: (state: State) => boolean;
-  readonly lossOf: (change: Change) => Loss | false;
+  readonly lossOf: (change: Change, state: State) => Loss | false;
 }
 
 const hasDatabases = ({ replicaSets }: State): boolean => replicaSets.size > 0;
@@ -96,10 +97,19 @@ const RULES: Readonly<Record<string, Rule>> = {
       to !== undefined &&
       requestedLoss("writes", `Sentinel on ${hosts} refuses clients without the password in ${String(to)}.`),
   },
-  // By default, a host has no load balancer.
   balancer_listen: {
     ...BALANCERS,
-    lossOf: ({ from = [], to = [], hosts }) => BALANCERS.lossOf({ from, to, hosts }),
+    lossOf({ from, to, hosts }, state) {
+      const byDefault = [...state.elasticClusters.values()].flatMap((cluster) => {
+        const binding = balancerBindingOf(cluster);
+        return binding === undefined ? [] : [binding.usesDefaultHosts === true];
+      });
+      // Without the setting, a host runs only the load balancers that use default hosts.
+      const before = from ?? (byDefault.includes(true) ? undefined : BALANCERS_OFF);
+      const after = to ?? (byDefault.includes(false) ? BALANCERS_OFF : undefined);
+      if (before === BALANCERS_OFF) return false;
+      return BALANCERS.lossOf({ from: before, to: after === BALANCERS_OFF ? [] : after, hosts }, state);
+    },
   },
 };
 
@@ -116,11 +126,11 @@ export function settingLosses(before: State, after: State, isOverridden: IsOverr
       .filter(({ from = null, to = null }) => canonicalJson(from) !== canonicalJson(to));
     if (changed.length === 0 || !matters(before)) return [];
     const affected = changed.filter(
-      (one) => lossOf({ ...one, hosts: "" }) && !isOverridden(one.member.peer, key),
+      (one) => lossOf({ ...one, hosts: "" }, before) && !isOverridden(one.member.peer, key),
     );
     return [...Map.groupBy(affected, ({ to = null }) => canonicalJson(to)).values()].flatMap((all) => {
       const names = all.map(({ member }) => member.name);
-      const loss = lossOf({ from: all[0]?.from, to: all[0]?.to, hosts: formatNameList(names) });
+      const loss = lossOf({ from: all[0]?.from, to: all[0]?.to, hosts: formatNameList(names) }, before);
       return loss ? identifiedBy(loss, loss.text, names) : [];
     });
   });

@@ -35,7 +35,8 @@ export class DevAgentProcesses {
       env: {
         ...process.env,
         NOTIFY_SOCKET: undefined,
-        PATH: `${process.env["PATH"] ?? "/usr/bin:/bin"}:${dirname(process.execPath)}`,
+        // HAProxy is in /usr/sbin, which an ordinary user's PATH may lack.
+        PATH: `${process.env["PATH"] ?? "/usr/bin:/bin"}:${dirname(process.execPath)}:/usr/sbin`,
       },
     });
     const ended = once(child, "exit").then(async ([code, signal]) => {

@@ -9,13 +9,15 @@ import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import { isKind } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { balancerSpecFor, type Backend } from "#shared/elastic/balancer-backends.ts";
+import { balancerBindingOf, listenAddressOf, type BalancerOffer } from "#shared/elastic/balancer-hosts.ts";
+import type { HaproxySpec } from "#shared/elastic/haproxy-config.ts";
 import { Haproxy } from "./haproxy.ts";
 
 const RECONCILE_INTERVAL_MS = 10_000;
 /** Initial retry delay after a failure to reconcile a load balancer; grows up to `RECONCILE_INTERVAL_MS`. */
 const RETRY_MS = 50;
 /** How long failures last before a warning is logged. They are normal while HAProxy starts. */
-const WARN_AFTER_MS = 1500;
+const WARN_AFTER_MS = 3000;
 const READ_BARRIER_TIMEOUT_MS = 2500;
 
 export interface BalancerDeps {
@@ -25,6 +27,7 @@ export interface BalancerDeps {
   readonly log: Log;
   readonly supervisor: Supervisor;
   readonly self: MemberId;
+  readonly host: { readonly balancerOffer: BalancerOffer };
 }
 
 type Deps = BalancerDeps & { readonly onGone: () => void };
@@ -32,22 +35,31 @@ type Deps = BalancerDeps & { readonly onGone: () => void };
 export interface BalancerOptions {
   /** The load balancers' directory, with one subdirectory per elastic cluster. */
   readonly directory: string;
-  readonly listen: string;
+}
+
+/** Returns the load balancer that this host must run for an elastic cluster, or null if none. */
+export function desiredBalancer(
+  { registry, membership, self, host }: BalancerDeps,
+  id: string,
+): { readonly spec: HaproxySpec; readonly backends: readonly Backend[] } | null {
+  const cluster = registry.state.elasticClusters.get(id);
+  const listen = listenAddressOf(host.balancerOffer, balancerBindingOf(cluster));
+  if (listen === null) return null;
+  const found = balancerSpecFor({ registry: registry.state, membership }, self, cluster);
+  return found && { spec: { balancing: found.balancing, listen, key: id }, backends: found.backends };
 }
 
 /** Runs the load balancer of one elastic cluster on this host for as long as a policy requires it. */
 export class Balancer implements AsyncDisposable {
   readonly #deps: Deps;
-  readonly #listen: string;
   readonly #cluster: string;
   readonly #haproxy: Haproxy;
   readonly #loop: Loop;
   #hasCaughtUp = false;
   #failing: { readonly sinceMs: number; hasWarned: boolean } | null = null;
 
-  constructor(deps: Deps, { directory, listen }: BalancerOptions, cluster: string) {
+  constructor(deps: Deps, { directory }: BalancerOptions, cluster: string) {
     this.#deps = { ...deps, log: deps.log.child({ cluster }) };
-    this.#listen = listen;
     this.#cluster = cluster;
     this.#loop = new Loop(deps, () => this.#reconcile());
     this.#haproxy = new Haproxy(
@@ -95,24 +107,18 @@ export class Balancer implements AsyncDisposable {
   }
 
   async #applySpec(): Promise<void> {
-    const spec = this.#spec();
-    if (spec !== null) {
-      const { balancing, backends } = spec;
-      await this.#haproxy.serve({ balancing, listen: this.#listen, key: this.#cluster }, backends);
-      return;
-    }
+    const desired = this.#desired();
+    if (desired !== null) return this.#haproxy.serve(desired.spec, desired.backends);
     await this.#catchUp();
-    if (this.#spec() !== null) return this.#applySpec();
+    if (this.#desired() !== null) return this.#applySpec();
     await this.#haproxy.stop();
     // The balancer may have been requested again while HAProxy was stopping.
-    if (this.#spec() !== null) return this.#applySpec();
+    if (this.#desired() !== null) return this.#applySpec();
     this.#deps.onGone();
   }
 
-  #spec(): ReturnType<typeof balancerSpecFor> {
-    const { registry, membership, self } = this.#deps;
-    const view = { registry: registry.state, membership };
-    return balancerSpecFor(view, self, registry.state.elasticClusters.get(this.#cluster));
+  #desired(): ReturnType<typeof desiredBalancer> {
+    return desiredBalancer(this.#deps, this.#cluster);
   }
 
   /** Waits until the local registry is current. Rejects without quorum, unless the host has left its cluster. */

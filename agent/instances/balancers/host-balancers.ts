@@ -3,13 +3,10 @@ import { readdir } from "node:fs/promises";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { findPrivileged, type Privileged } from "#agent/host/supervision/root-helper-client.ts";
-import { hasProgram } from "#agent/host/programs/find-program.ts";
 import { Supervisor } from "#agent/host/supervision/supervisor.ts";
-import { balancerSpecFor } from "#shared/elastic/balancer-backends.ts";
 import { PLAIN_UUID } from "#shared/registry/records/shared-field-schemas.ts";
 import type { Topic } from "#shared/registry/tables.ts";
-import { Balancer, type BalancerDeps, type BalancerOptions } from "./balancer.ts";
-import { HAPROXY_PROGRAM } from "./haproxy.ts";
+import { Balancer, desiredBalancer, type BalancerDeps, type BalancerOptions } from "./balancer.ts";
 import type { OpenRequests } from "./open-requests.ts";
 
 /** Registry topics that determine the balancers' backends. */
@@ -18,6 +15,7 @@ const TOPICS: readonly Topic[] = ["elasticClusters", "elasticNodes", "instances"
 interface Deps extends Omit<BalancerDeps, "supervisor" | "registry" | "membership"> {
   readonly registry: Registry;
   readonly membership: Membership;
+  readonly host: BalancerDeps["host"] & { onChange(listener: () => void): Disposable };
   readonly openRequests: Pick<OpenRequests, "local">;
 }
 
@@ -33,27 +31,23 @@ export class Balancers implements AsyncDisposable {
     this.#options = options;
   }
 
-  /** Returns null if no listen address is configured or HAProxy is not installed. */
-  static async open(
-    deps: Deps,
-    { listen, directory }: { readonly listen: string | null; readonly directory: string },
-  ): Promise<Balancers | null> {
-    if (listen === null) return null;
-    if (await hasProgram(HAPROXY_PROGRAM))
-      return new Balancers({ ...deps, privileged: await findPrivileged() }, { listen, directory });
-    deps.log.warn({}, "load balancing is disabled on this host: install haproxy, and restart the agent");
-    return null;
-  }
-
-  get listen(): string {
-    return this.#options.listen;
+  static async open(deps: Deps, options: BalancerOptions): Promise<Balancers> {
+    return new Balancers({ ...deps, privileged: await findPrivileged() }, options);
   }
 
   async start(): Promise<void> {
-    const { registry, membership } = this.#deps;
+    const { registry, membership, host } = this.#deps;
     const reconcile = (): void => this.#reconcile();
     this.#stack.use(registry.watch(TOPICS, reconcile));
     this.#stack.use(membership.onChange(() => this.#wake()));
+    let offer = JSON.stringify(host.balancerOffer);
+    this.#stack.use(
+      host.onChange(() => {
+        const former = offer;
+        offer = JSON.stringify(host.balancerOffer);
+        if (offer !== former) reconcile();
+      }),
+    );
     // Adopt the balancers of the previous agent run, including those that are no longer needed.
     for (const cluster of await readdir(this.#options.directory).catch(() => []))
       this.#ensureBalancer(cluster);
@@ -68,11 +62,8 @@ export class Balancers implements AsyncDisposable {
   }
 
   #reconcile(): void {
-    const { registry, membership, self } = this.#deps;
-    const view = { registry: registry.state, membership };
-    for (const cluster of registry.state.elasticClusters.values())
-      if (!this.#balancers.has(cluster.id) && balancerSpecFor(view, self, cluster) !== null)
-        this.#ensureBalancer(cluster.id);
+    for (const id of this.#deps.registry.state.elasticClusters.keys())
+      if (!this.#balancers.has(id) && desiredBalancer(this.#deps, id) !== null) this.#ensureBalancer(id);
     this.#wake();
   }
 

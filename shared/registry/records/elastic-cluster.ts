@@ -22,6 +22,9 @@ const IN_PROGRESS = [
 export const ElasticClusterStatus = Type.Enum([...IN_PROGRESS, "init", "active", "warning", "error"]);
 export type ElasticClusterStatus = Static<typeof ElasticClusterStatus>;
 
+/** The rules level from which a new load balancer also runs on hosts without `balancer_listen`. */
+export const DEFAULT_HOSTS_SINCE = 5;
+
 /** A policy that is attached to an elastic cluster. */
 export const Binding = Type.Object({
   id: Id,
@@ -31,6 +34,8 @@ export const Binding = Type.Object({
   lastOp: Nullable(Timestamp),
   /** The load balancer's address, for a load balancing policy. */
   address: Type.Optional(Address),
+  /** Set if hosts without `balancer_listen` run the load balancer too. Older ones lack it, so an upgrade opens no port. */
+  usesDefaultHosts: Type.Optional(Type.Literal(true)),
 });
 export type Binding = Readonly<Static<typeof Binding>>;
 

@@ -9,6 +9,7 @@ import {
 } from "#shared/registry/limits.ts";
 import { deterministicId, nodeName } from "#shared/registry/queries/elastic-clusters.ts";
 import {
+  DEFAULT_HOSTS_SINCE,
   ElasticClusterStatus,
   ROLLOUTS_SINCE,
   type ElasticCluster,
@@ -275,8 +276,15 @@ const remove = ruleSince(2, { id: Uuid }, (state, { id }) => {
 
 const attach = ruleSince(
   2,
-  { id: Uuid, binding: Uuid, policy: Uuid, enabled: Type.Boolean(), address: Type.Optional(Address) },
-  (state, { id, binding, policy, enabled, address }, { at }) => {
+  {
+    id: Uuid,
+    binding: Uuid,
+    policy: Uuid,
+    enabled: Type.Boolean(),
+    address: Type.Optional(Address),
+    usesDefaultHosts: newSince(DEFAULT_HOSTS_SINCE, Type.Optional(Type.Literal(true))),
+  },
+  (state, { id, binding, policy, enabled, address, usesDefaultHosts }, { at }) => {
     const existing = state.elasticClusters.get(id);
     if (existing === undefined) return clusterNotFound(id);
     if (!state.policies.has(policy)) return refuse("not_found", { what: `the policy ${policy}` });
@@ -284,7 +292,14 @@ const attach = ruleSince(
     if (policies.some((one) => one.policy === policy)) return done([]);
     if (policies.length >= ELASTIC_BINDINGS_MAX)
       return refuse("limit_reached", { what: "policies of one cluster", limit: ELASTIC_BINDINGS_MAX });
-    const added = { id: binding, policy, enabled, lastOp: null, ...(address !== undefined && { address }) };
+    const added = {
+      id: binding,
+      policy,
+      enabled,
+      lastOp: null,
+      ...(address !== undefined && { address }),
+      ...(usesDefaultHosts && { usesDefaultHosts }),
+    };
     return done([putCluster(state, { ...existing, policies: [...policies, added], updatedAt: at })]);
   },
 );

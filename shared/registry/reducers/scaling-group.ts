@@ -62,7 +62,13 @@ const define = ruleSince(
     former_health: Type.Optional(HealthPath),
     update: UpdateSettings,
     policies: Type.Array(
-      Type.Object({ id: Uuid, policy: Uuid, enabled: Type.Boolean(), address: Type.Optional(Address) }),
+      Type.Object({
+        id: Uuid,
+        policy: Uuid,
+        enabled: Type.Boolean(),
+        address: Type.Optional(Address),
+        usesDefaultHosts: Type.Optional(Type.Literal(true)),
+      }),
       { maxItems: ELASTIC_BINDINGS_MAX },
     ),
     specs: Type.Object({

@@ -7,6 +7,7 @@ import { promisify } from "node:util";
 
 import { expect, onTestFinished, test, vi } from "vitest";
 
+import { listenersOn } from "#agent/host/supervision/listening-sockets.ts";
 import { killProcessesUnder, MAIN, processesUnder } from "#test/support/fleet/agent-processes.ts";
 import { freePorts } from "#test/support/fleet/free-port.ts";
 import { blocksIn, mentioned, readPage } from "#test/support/manual/doc-commands.ts";
@@ -44,17 +45,22 @@ async function startTrial(subdirectory: string, agents: number) {
 
 test("START's manifest applies unchanged and survives the first host; Ctrl-C leaves no process", async () => {
   const { cwd, dev, muster, processes } = await startTrial("my checkout", 3);
+  // Only the port differs, since this machine may use it.
+  const port = String(await freePorts("127.0.0.1", 1));
   for (const [file, language] of Object.entries({ "app.py": "python", "cluster.yaml": "yaml" }))
-    await writeFile(join(cwd, file), `${blocksIn(readPage("START"), language)[0]}\n`);
+    await writeFile(join(cwd, file), `${blocksIn(readPage("START"), language)[0]?.replace("8080", port)}\n`);
   const { stdout, stderr } = await muster("apply", "-f", "cluster.yaml");
   expect(stdout).toContain("applied 4 changes");
   expect(stderr).toContain(`muster: using the trial cluster in ${cwd}/.muster-dev\n`);
 
   const visit = async (name: string): Promise<string> => {
     const shown = await muster("scaling-groups", "show", "web");
-    return (await fetch(`http://${new RegExp(`${name} +(127\\S+)`).exec(shown.stdout)?.[1]}`)).text();
+    const address = new RegExp(`${name} +(127[.\\d]+):`).exec(shown.stdout)?.[1];
+    return (await fetch(`http://${address}:${port}`)).text();
   };
   for (const n of [1, 2, 3]) expect(await vi.waitFor(() => visit(`muster-${n}`), LONG)).toBe(`visit ${n}\n`);
+  const listening = (await listenersOn(Number(port))).map(({ address }) => address);
+  expect(listening.toSorted()).toEqual(["127.0.0.1", "127.0.0.2", "127.0.0.3"]);
 
   const { agents } = JSON.parse(await readFile(join(cwd, ".muster-dev/running.json"), "utf8")) as {
     agents: [number];

@@ -1,4 +1,4 @@
-import { mkdir, mkdtemp, rm, writeFile } from "node:fs/promises";
+import { mkdir, mkdtemp, readdir, rm, writeFile } from "node:fs/promises";
 import { Agent, createServer, get, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
 import { once } from "node:events";
@@ -13,6 +13,7 @@ import { Balancers } from "#agent/instances/balancers/host-balancers.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { readPidFile } from "#agent/host/supervision/pid-file.ts";
 import { Supervisor } from "#agent/host/supervision/supervisor.ts";
+import type { BalancerOffer } from "#shared/elastic/balancer-hosts.ts";
 import type { InstanceReport } from "#shared/model/instance-reports.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
@@ -40,6 +41,14 @@ const BINDING = {
 } as const;
 
 const openRequests: { local: BusyBackends | null } = { local: null };
+const host = {
+  balancerOffer: {} as BalancerOffer,
+  notify: (): void => {},
+  onChange(listener: () => void): Disposable {
+    host.notify = listener;
+    return new DisposableStack();
+  },
+};
 let directory: string;
 let port: number;
 let registry: LocalRegistry;
@@ -63,6 +72,7 @@ class NoResyncClock extends SystemClock {
 beforeEach(async () => {
   directory = await mkdtemp(join(tmpdir(), "muster-balancers-"));
   port = await freePort();
+  host.balancerOffer = { balancer: "127.0.0.1" };
   registry = new LocalRegistry();
   log = new RecordingLog();
   membership = new FakeMembership(SELF);
@@ -112,9 +122,7 @@ afterEach(async () => {
 
 async function start(): Promise<void> {
   const deps = { registry, membership, clock: new NoResyncClock(), log, self: SELF, openRequests };
-  const opened = await Balancers.open(deps, { listen: "127.0.0.1", directory });
-  if (opened === null) throw new Error("there is no haproxy");
-  balancers = opened;
+  balancers = await Balancers.open({ ...deps, host }, { directory });
   await balancers.start();
 }
 
@@ -221,6 +229,19 @@ test("a reattached policy resumes balancing, and one detached while the agent wa
   expect(await pid()).toBeDefined();
   await start();
   await vi.waitFor(async () => expect(await pid()).toBeUndefined(), LONG);
+});
+
+test("follows the host's offer without a restart", async () => {
+  const offer = host.balancerOffer;
+  await attach();
+  await untilServedBy("0", "1", "2");
+  // This binding does not use default hosts.
+  host.balancerOffer = { defaultBalancer: "127.0.0.1" };
+  host.notify();
+  await vi.waitFor(async () => expect(await readdir(directory)).toEqual([]), LONG);
+  host.balancerOffer = offer;
+  host.notify();
+  await untilServedBy("0", "1", "2");
 });
 
 test("logs a port conflict, and listens once the port is free", async () => {

@@ -3,6 +3,7 @@ import { basename } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
 import { blocksIn, mentioned, printed, readPage } from "#test/support/manual/doc-commands.ts";
+import { IS_EXTENDED } from "#test/support/extended.ts";
 
 import { REDIS_PIDS, SystemdHosts } from "./hosts.ts";
 import { NAMES, untilAlive } from "./wait-for-members.ts";
@@ -24,6 +25,29 @@ const WRITE = `
     return 1
   }`;
 
+/** Requests each host's load balancer over new and kept connections, and records the statuses. */
+const LOAD = `while [ ! -e /srv/stop ]; do
+  curl -s -m 20 -w '\\nstatus %{http_code}\\n' http://h{1,2,3}:8080/{health,health} || echo status failed
+  sleep 0.05
+done | grep ^status | sort -u`;
+const NEWEST_HAPROXY = "pgrep --newest --exact haproxy";
+
+/** A program that needs no database. Every path is healthy. */
+const PLAIN_APP = `#!/usr/bin/python3
+import http.server, os, sys, time
+if sys.argv[1:] == ["work"]: time.sleep(1e6)
+class Page(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        time.sleep(0.2)
+        self.send_response(200)
+        self.end_headers()
+http.server.ThreadingHTTPServer(("", int(os.environ["PORT"])), Page).serve_forever()`;
+const WEB_AND_WORKER = `images:
+  web: { file: app }
+scaling_groups:
+  web: { image: web, size: 3, port: 8080, health: /health }
+  worker: { image: web, size: 2, command: [/run/image/app, work] }`;
+
 describe.skipIf(deb === "")("the getting started guide", () => {
   let hosts: SystemdHosts;
   let adminPassword = "";
@@ -44,13 +68,56 @@ describe.skipIf(deb === "")("the getting started guide", () => {
   const visit = (address: string | null) =>
     hosts.run(
       "h1",
-      `${printed("START", "curl", { "10.0.0.1:41237": address ?? "" })} -sS --retry 30 --retry-delay 1 --retry-all-errors`,
+      `${printed("START", "curl", { "10.0.0.1:8080": address ?? "" })} -sS --retry 30 --retry-delay 1 --retry-all-errors`,
     );
 
   async function webInstances(): Promise<ScalingGroupDetail["instances"]> {
     const curl =
       "curl -sf --unix-socket /run/muster/muster.sock http://localhost/muster/v1/elastic-clusters/web";
     return (JSON.parse(await hosts.run("h2", curl)) as ScalingGroupDetail).instances;
+  }
+
+  /** Applies a change under load, and waits until each load balancer has a new worker. No request may fail. */
+  async function reloadUnderLoad(script: string): Promise<void> {
+    const before = await onAll(NEWEST_HAPROXY);
+    await hosts.run("h1", "rm -f /srv/stop");
+    const statuses = hosts.run("h1", LOAD);
+    try {
+      await hosts.run("h2", `cd /srv; ${script}`);
+      for (const [index, name] of NAMES.entries()) {
+        const isReplaced = `! kill -0 ${before[index]?.trim()} 2>/dev/null`;
+        await hosts.run(name, `timeout 60 sh -c 'until ${isReplaced}; do sleep 0.1; done'`);
+      }
+    } finally {
+      await hosts.run("h1", "touch /srv/stop");
+    }
+    expect(await statuses).toBe("status 200\n");
+  }
+
+  async function changeBalancer(): Promise<void> {
+    const properties = "{ vip: { protocol_port: 8080 }, pool: { lb_method: LEAST_CONNECTIONS } }";
+    const policy = `policies: { balance: { type: senlin.policy.loadbalance, version: "1.3", properties: ${properties} } }`;
+    await reloadUnderLoad(`sed -i 's/port: 8080/${policy}/' cluster.yaml; muster apply -f cluster.yaml`);
+  }
+
+  /** Root allows images, and installs HAProxy on one host, only while the agents run. */
+  async function applyWebAndWorker(): Promise<void> {
+    await hosts.run("h1", "muster cluster set --failed-after-ms 60000");
+    await hosts.run("h4", "mv /usr/sbin/haproxy /srv; systemctl restart muster");
+    await onAll("rm /etc/muster/allow-images");
+    await untilAlive(hosts, 4);
+    for (const [file, text] of Object.entries({ app: PLAIN_APP, "plain.yaml": WEB_AND_WORKER }))
+      await hosts.run("h2", `cat >/srv/${file} <<'END'\n${text}\nEND`);
+    const applying = "cd /srv; muster apply -f plain.yaml";
+    await expect(hosts.run("h2", applying)).rejects.toThrow(/install haproxy on a host that allows images/);
+    await hosts.run("h2", `touch /etc/muster/allow-images; ${applying}`);
+    expect(await hosts.run("h1", "muster scaling-groups show worker")).toMatch(/(ACTIVE[^]*){2}/);
+    await onAll("touch /etc/muster/allow-images");
+    await hosts.run("h4", "mv /srv/haproxy /usr/sbin");
+    for (const name of [...NAMES, "h4"]) await visit(`${name}:8080`);
+    await hosts.run("h3", "systemctl restart muster");
+    await untilAlive(hosts, 4);
+    await reloadUnderLoad(`sed -i 's|/health|/ready|' plain.yaml; ${applying}`);
   }
 
   async function formAndApply(): Promise<void> {
@@ -66,8 +133,8 @@ describe.skipIf(deb === "")("the getting started guide", () => {
     expect(await apply()).toContain("applied 4 changes");
     const instances = await webInstances();
     expect(new Set(instances.map(({ host }) => host))).toEqual(new Set(NAMES));
-    for (const [index, { address }] of instances.entries())
-      expect(await visit(address)).toBe(`visit ${index + 1}\n`);
+    for (const [index, name] of NAMES.entries())
+      expect(await visit(`${name}:8080`)).toBe(`visit ${index + 1}\n`);
     expect(await onAll(untouched), "no agent restarted, and no file was edited").toEqual(before);
     expect(await apply()).toContain("nothing to change");
     expect(await hosts.run("h3", "muster export | muster apply -f - --prune")).toContain("nothing to change");
@@ -77,7 +144,7 @@ describe.skipIf(deb === "")("the getting started guide", () => {
     const visible =
       "ps -eww -o args=; journalctl --no-pager; muster jobs show 1 --json; systemctl show 'muster-instance-*'";
     for (const text of await onAll(visible)) expect(text).not.toContain(password);
-    for (const users of await onAll(`ps -o user= -C app.py -p "$(${REDIS_PIDS} | xargs)"`))
+    for (const users of await onAll(`ps -o user= -C app.py,haproxy -p "$(${REDIS_PIDS} | xargs)"`))
       expect(users).toMatch(/^(?:(?!root\n|muster\n).+\n){2,}$/);
     await hosts.run(
       "h1",
@@ -92,7 +159,7 @@ describe.skipIf(deb === "")("the getting started guide", () => {
     await hosts.run("h1", printed("START", "muster scaling-groups resize"));
     const added = (await webInstances()).at(-1);
     expect(added?.host).toBe("h4");
-    expect(await visit(added?.address ?? null)).toBe("visit 4\n");
+    expect(await visit("h4:8080")).toBe("visit 4\n");
 
     await hosts.run("h2", "sed -i 's/visit %d/visitor %d/' /srv/app.py");
     expect(await apply()).toContain("image: web+1 -> web+2");
@@ -158,9 +225,11 @@ describe.skipIf(deb === "")("the getting started guide", () => {
 
   test("gives a database and an application that survive a reboot and a host replacement", async () => {
     await formAndApply();
+    await changeBalancer();
     await addHostAndRelease();
     await writeThroughReboot();
     await wipeAndRejoinHost();
     await deleteDatabase();
+    if (IS_EXTENDED) await applyWebAndWorker();
   });
 });

@@ -256,7 +256,12 @@ describe("validation names the setting and its source", () => {
     ],
     ["bad seed address", ["--mesh-seeds", "10.0.0.256:9444"], {}, /^--mesh-seeds: 10.0.0.256:9444 is not /],
     ["seed at port 0", ["--mesh-seeds", "10.0.0.2:0"], {}, /^--mesh-seeds: /],
-    ["balancer by name", ["--balancer-listen", "www"], {}, /^--balancer-listen: www is not an IP address$/],
+    [
+      "balancer by name",
+      ["--balancer-listen", "www"],
+      {},
+      /^--balancer-listen: www is not an IP address or "off"$/,
+    ],
     [
       "beacon neither on nor off",
       ["--mesh-beacon", "yes"],
