@@ -4,7 +4,6 @@ import { basename, dirname, join, normalize } from "node:path";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 
-import { BALANCERS_OFF } from "#shared/elastic/balancer-hosts.ts";
 import type { Command } from "commander";
 
 import { isSafeUnitPath } from "#shared/lib/file-path-checks.ts";
@@ -200,7 +199,7 @@ function unitRequirementsOf(settings: Settings): UnitRequirements {
     ...API_FILES.map((name) => symlinkTarget(String(settings["data_dir"]), name)),
   ];
   // Without the setting, a service runs load balancers only as isolated units, which need nothing from its own unit.
-  const hasBalancer = ![undefined, BALANCERS_OFF].includes(settings.balancer_listen);
+  const hasBalancer = ![undefined, "off"].includes(settings.balancer_listen);
   return {
     directories: [...paths, ...engines.map(({ work_dir }) => work_dir)]
       .filter((path) => typeof path === "string")

@@ -39,7 +39,7 @@ export interface HaproxySpec {
   readonly key: string;
 }
 
-/** Returns the text by which a worker tells which spec it runs: the port and a hash. */
+/** Returns the text by which a worker reports which spec it runs: the port and a hash. */
 export function descriptionOf(spec: HaproxySpec): string {
   return `${spec.balancing.port} ${fnv1a64(haproxyConfig(spec, null))}`;
 }

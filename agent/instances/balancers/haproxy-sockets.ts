@@ -66,7 +66,7 @@ export async function findWorkers(directory: string): Promise<readonly Worker[]>
   const info = await sendLine(directory, ADMIN_SOCKET, "show info").catch(ifNotListening);
   if (info === null) return [];
   if (info.startsWith("Name:") && parseDescription(info) === null) return [new Worker(directory, null)];
-  throw new Error("HAProxy's master process is not responding");
+  throw new Error("HAProxy is reloading or not responding");
 }
 
 export function askMaster(directory: string, command: "show proc" | "reload"): Promise<string> {
