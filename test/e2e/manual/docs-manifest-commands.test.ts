@@ -14,12 +14,16 @@ import {
 } from "#test/support/fleet/agent-processes.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
 import { blocksIn, commandsOf, mentioned, printed, readPage } from "#test/support/manual/doc-commands.ts";
+import { policiesWith } from "#shared/contract/scaling-group-policies.ts";
 
 // Runs docs/APPLY.md on real agents. Without systemd no image from the registry can start, so the images here are fake
 // ones with a file. test/package/systemd/ starts real ones.
 
 const LONG = { timeout: 90_000, interval: 200 };
-const [SECTIONS = "", POLICIES = ""] = blocksIn(readPage("APPLY"), "yaml");
+const [SECTIONS = ""] = blocksIn(readPage("APPLY"), "yaml");
+const WITH_HEALTH_POLICY = JSON.stringify({
+  scaling_groups: { web: { image: "web", policies: policiesWith({}, { heal: true }) } },
+});
 const REPORTER = {
   name: "reporter",
   command: ["sh", "-c", "echo got:$OSP_KEY:$(cat $OSP_FILE):$OSP_FILE; exec sleep 999"],
@@ -61,7 +65,7 @@ test("the example applies, changes, exports, and rebuilds another cluster", asyn
     "nothing to change\n",
   );
 
-  await save("part.yaml", POLICIES.slice(0, POLICIES.indexOf("      balance:")));
+  await save("part.yaml", WITH_HEALTH_POLICY);
   await run("muster apply -f part.yaml");
   expect(await group()).toMatchObject({ size: 2, policies: [{ name: "heal" }] });
   expect((await one.get("/clustering/v1/profiles")).json.profiles, "the former profile is gone").toHaveLength(

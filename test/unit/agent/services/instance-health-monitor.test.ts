@@ -1,0 +1,59 @@
+import { once } from "node:events";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { expect, test, vi } from "vitest";
+
+import { InstanceHealthMonitor } from "#agent/services/instance-health-monitor.ts";
+import type { HostInstances, InstanceReport } from "#shared/model/instance-reports.ts";
+import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
+import { withScalingGroup } from "#test/support/instances/scaling-group.ts";
+
+const NO_CHANGES = { [Symbol.dispose]: () => undefined };
+
+test("an instance is starting until it passes, failing after three failures, and starting again after a crash", async () => {
+  const statuses = [503, 200, 503, 503, 200, 503, 503, 503];
+  const seen: (string | undefined)[] = [];
+  await using server = createServer((_request, response) => {
+    // The monitor has recorded each result by the time that it sends the next request.
+    seen.push(healthOf()?.state);
+    response.writeHead(statuses.shift() ?? 500).end();
+  }).listen(0, "127.0.0.1");
+  await once(server, "listening");
+  const { state } = withScalingGroup("senlin.policy.loadbalance-1.3", {
+    health_monitor: { type: "HTTP", url_path: "/up" },
+  });
+  Object.assign(state.members.get("peer-2") ?? {}, { addr: "127.0.0.1" });
+  const { port } = server.address() as AddressInfo;
+  let report: InstanceReport = {
+    uuid: nodesOfCluster(state, "farm")[0]?.instance ?? "",
+    state: "up",
+    port,
+    memory: 0,
+    vcpus: 1,
+    why: "",
+  };
+  let onChange = (): void => undefined;
+  using monitor = new InstanceHealthMonitor({
+    registry: { state, watch: () => NO_CHANGES },
+    instances: {
+      reports: () => ({ instances: [report] }) as HostInstances,
+      onChange: (listener) => ((onChange = listener), NO_CHANGES),
+    },
+    clock: { sleep: (_ms, signal) => sleep(0, undefined, { signal }) },
+    self: "peer-2",
+  });
+  const healthOf = () => monitor.reports().instances[0]?.health;
+  monitor.start();
+  onChange();
+
+  await vi.waitFor(() => expect(seen.length).toBeGreaterThan(8));
+  expect(seen.slice(0, 9)).toEqual([undefined, "starting", ...Array<string>(6).fill("passing"), "failing"]);
+  report = { ...report, end: { why: "killed", at: 1, said: "" } };
+  expect(healthOf(), "the former process's result").toBeUndefined();
+  onChange();
+  await vi.waitFor(() =>
+    expect(healthOf()).toMatchObject({ state: "starting", why: expect.stringContaining("HTTP 500") }),
+  );
+});
