@@ -79,7 +79,8 @@ export class ElasticClusterController implements Controller {
     if (!hasBusyNodes(state) && nowMs - this.#lastCheck.ms < IDLE_INTERVAL_MS) return;
     const topics = ["elasticClusters", "elasticNodes", "instances", "jobs"] as const;
     const at = topics.map((topic) => topicVersions[topic]).join(" ");
-    const isSpreadDue = nowMs >= this.#memory.nextSpreadMs && elasticClusters.values().some(isReconciled);
+    const isSpreadDue =
+      nowMs >= this.#memory.spreading.nextRoundMs && elasticClusters.values().some(isReconciled);
     if (!this.#isDue && !this.#hasPendingTimeout && !isSpreadDue && at === this.#lastCheck.at) return;
     this.#isDue = false;
     this.#lastCheck = { at, ms: nowMs };

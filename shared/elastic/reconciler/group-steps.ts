@@ -1,17 +1,20 @@
 import type { NodeCondition } from "#shared/elastic/node-status.ts";
-import { whyUnschedulable, type ClusterView } from "#shared/instances/cluster-view.ts";
+import { type ClusterView } from "#shared/instances/cluster-view.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { ruleOf, type Command } from "#shared/registry/command-catalog.ts";
 import {
   isAdoptable,
   isReconciled,
   isRunningScript,
+  ownsProfile,
   type ReconciledGroup,
 } from "#shared/registry/queries/reconciled-groups.ts";
 import { beginTransaction } from "#shared/registry/state-transaction.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import { observedMember } from "./group-members.ts";
 import { emptyStep, nextStep, type StepCommand } from "./next-step.ts";
+import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import { SpreadSchedule } from "./spread-schedule.ts";
 
 // Runs the reconciler for all groups, and decides when time alone has changed something.
 
@@ -20,9 +23,6 @@ const STEPS_MAX = 16;
 /** A change fails once no host has fitted for this long. A new leader may lack some hosts' reports for a moment. */
 const NO_CAPACITY_MS = 3000;
 const NO_CAPACITY_RETRY_MS = 1000;
-/** A host gets instances only to spread a group once it has been in service for this long. */
-const STEADY_HOST_MS = 15_000;
-const SPREAD_EVERY_MS = 5000;
 
 /** What a leader remembers between rounds. Times are monotonic. */
 export class ReconcilerMemory {
@@ -30,8 +30,9 @@ export class ReconcilerMemory {
     string,
     { readonly sinceMs: number; readonly retryMs: number; readonly revision: number }
   >();
-  readonly inServiceSinceMs = new Map<MemberId, number>();
-  nextSpreadMs = 0;
+  readonly spreading = new SpreadSchedule();
+  /** The records of clusters that are known not to own their profile, which takes a hash to find out. */
+  readonly foreign = new WeakSet<ElasticCluster>();
 }
 
 interface Round {
@@ -49,7 +50,7 @@ export function groupSteps(view: ClusterView, memory: ReconcilerMemory, round: R
   const { registry } = view;
   const { nowMs, at, skipped } = round;
   const byGroup = Map.groupBy(round.conditions, ({ node }) => node.cluster);
-  const spreadsTo = steadyHosts(view, memory, nowMs);
+  memory.spreading.update(view, nowMs);
   const commands: Command[] = [];
   for (const id of memory.blocked.keys()) if (!registry.elasticClusters.has(id)) memory.blocked.delete(id);
   const transaction = beginTransaction(registry);
@@ -58,14 +59,15 @@ export function groupSteps(view: ClusterView, memory: ReconcilerMemory, round: R
       if (commands.length === STEPS_MAX) break;
       if (skipped.has(group.id) || isRunningScript(group)) continue;
       if (!isReconciled(group)) {
-        if (isAdoptable(registry, group)) commands.push({ type: "scalinggroup.adopt", id: group.id });
+        if (!memory.foreign.has(group) && !ownsProfile(registry, group)) memory.foreign.add(group);
+        if (!memory.foreign.has(group) && isAdoptable(registry, group))
+          commands.push({ type: "scalinggroup.adopt", id: group.id });
         continue;
       }
       const conditions = (byGroup.get(group.id) ?? []).toSorted((a, b) => a.node.index - b.node.index);
       const step = stepOf({ ...view, registry: transaction.state }, memory, group, {
         ...round,
         conditions,
-        spreadsTo,
       });
       if (step === null) continue;
       commands.push(step);
@@ -79,11 +81,10 @@ export function groupSteps(view: ClusterView, memory: ReconcilerMemory, round: R
 
 function stepOf(
   view: ClusterView,
-  { blocked }: ReconcilerMemory,
+  { blocked, spreading }: ReconcilerMemory,
   group: ReconciledGroup,
   round: Omit<Round, "conditions"> & {
     conditions: readonly NodeCondition[];
-    spreadsTo: ReadonlySet<MemberId>;
   },
 ): StepCommand | null {
   const { nowMs, at, live, conditions } = round;
@@ -93,13 +94,10 @@ function stepOf(
   const canceled = conditions.filter(({ node }) => node.move !== undefined && !live.has(node.move.action));
   if (canceled.length > 0)
     return { ...emptyStep(group), commands: canceled.map(({ node }) => ({ do: "keep", node: node.id })) };
-  const spreadsTo = waiting.length === 0 ? round.spreadsTo : new Set<MemberId>();
+  const isIdle = isAtRest(group, conditions);
+  const spreadsTo = isIdle ? spreading.hostsFor(group, nowMs) : new Set<MemberId>();
   const earlier = blocked.get(group.id);
-  if (
-    earlier?.revision === revision
-      ? nowMs < earlier.retryMs
-      : spreadsTo.size === 0 && isAtRest(group, conditions)
-  )
+  if ((isIdle && spreadsTo.size === 0) || (earlier?.revision === revision && nowMs < earlier.retryMs))
     return null;
   const byNode = new Map(conditions.map((one) => [one.node, one]));
   const step = nextStep(view, group, {
@@ -138,18 +136,4 @@ function changesSomething(group: ReconciledGroup, step: StepCommand): boolean {
   const { reason, stable, waiting } = group.desiredState;
   if (step.commands.length > 0 || step.failure !== undefined || step.reason !== reason) return true;
   return step.reason === "settled" && (waiting.length > 0 || (stable === null && group.status === "active"));
-}
-
-/** Returns the hosts that groups may spread to, or none if it is too early to look again. */
-function steadyHosts(view: ClusterView, memory: ReconcilerMemory, nowMs: number): ReadonlySet<MemberId> {
-  const { inServiceSinceMs: sinceMs } = memory;
-  const members = [...view.registry.members.values()];
-  const inService = new Set(
-    members.filter((one) => whyUnschedulable(view, one) === null).map(({ peer }) => peer),
-  );
-  for (const peer of sinceMs.keys()) if (!inService.has(peer)) sinceMs.delete(peer);
-  for (const peer of inService) if (!sinceMs.has(peer)) sinceMs.set(peer, nowMs);
-  if (nowMs < memory.nextSpreadMs) return new Set();
-  memory.nextSpreadMs = nowMs + SPREAD_EVERY_MS;
-  return new Set([...sinceMs].flatMap(([peer, ms]) => (nowMs - ms >= STEADY_HOST_MS ? [peer] : [])));
 }

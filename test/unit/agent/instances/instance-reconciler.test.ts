@@ -69,6 +69,7 @@ async function startReconciler({ leases = {}, storage = {}, fields = {}, runs = 
   reconciler.start();
   return {
     reconciler,
+    registry,
     driver,
     reports,
     uuid,
@@ -143,4 +144,27 @@ describe("disks that no job has recorded", () => {
     await submit({ type: "instance.reinstall", uuid });
     expect([await settled(), isMade()]).toEqual(["down", false]);
   });
+});
+
+test.each([
+  ["a native scaling group restarts after a clean exit", { desiredState: {} }, { code: 0 }, "up"],
+  [
+    "a native scaling group stays down if muster has stopped it on purpose",
+    { desiredState: {} },
+    {},
+    "ended",
+  ],
+  ["a cluster from the Senlin API stays down after a clean exit", {}, { code: 0 }, "ended"],
+])("an instance of %s", async (_name, cluster, exit, state) => {
+  const runs: FakeRuns = new Map();
+  const { registry, reconciler, settled, uuid } = await startReconciler({
+    runs,
+    fields: { metadata: { elastic_node: "n" } },
+  });
+  registry.state.elasticNodes.set("n", { instance: uuid, cluster: "c" } as never);
+  registry.state.elasticClusters.set("c", cluster as never);
+  expect(await settled()).toBe("up");
+  runs.set(uuid, { state: "ended", run: 99, well: true, why: "exited", ...exit });
+  await settled();
+  await vi.waitFor(() => expect(reconciler.report).toMatchObject({ state, end: { why: "exited" } }));
 });
