@@ -58,7 +58,7 @@ export class GroupWorld {
   readonly processes = new Map<string, Process>();
   /** When the last request of each instance ends, once it gets no new ones. */
   readonly requestsEndMs = new Map<string, number>();
-  /** Called around each command of the leader, with the result's continuation. */
+  /** Called before each command of the leader. What it returns is called afterwards. */
   watch: (command: Command) => () => void = () => () => undefined;
   readonly #options: Required<Options>;
   readonly #reports = new Map<string, ReturnType<typeof makeHostView>>();
@@ -206,6 +206,9 @@ export class GroupWorld {
   #commit(command: Command) {
     const done = this.watch(command);
     const { result } = this.log.apply(command);
+    for (const { instance, leavingAt } of this.state.elasticNodes.values())
+      if (leavingAt === this.state.index && this.processes.has(instance))
+        this.requestsEndMs.set(instance, this.nowMs + this.prng.below(this.#options.requestMs + 1));
     done();
     return result;
   }
@@ -236,12 +239,8 @@ export class GroupWorld {
       log: new RecordingLog(),
       placing: new PlacementLock(),
     };
-    const hasRequests = (cluster: ElasticCluster, { instance }: { instance: string }): boolean => {
-      if (!this.requestsEndMs.has(instance) || (this.requestsEndMs.get(instance) ?? 0) < this.nowMs - 1000)
-        this.requestsEndMs.set(instance, this.nowMs + this.prng.below(this.#options.requestMs + 1));
-      if (!this.processes.has(instance)) this.requestsEndMs.delete(instance);
-      return cluster.policies.length > 0 && this.nowMs < (this.requestsEndMs.get(instance) ?? 0);
-    };
+    const hasRequests = (cluster: ElasticCluster, { instance }: { instance: string }): boolean =>
+      cluster.policies.length > 0 && this.nowMs < (this.requestsEndMs.get(instance) ?? 0);
     this.#controllers = [
       new JobController(deps),
       new ElasticClusterController({ ...deps, hasRequests }),
