@@ -1,7 +1,7 @@
 import { DEFAULT_START_TIMEOUT_S, policiesWith } from "#shared/contract/scaling-group-policies.ts";
 import { isRecord } from "#shared/lib/json.ts";
 import type { ScalingGroup } from "./scaling-group-spec.ts";
-import { compact, isSame } from "./section.ts";
+import { compact, isSame, sortedMap } from "./section.ts";
 
 // A scaling group's `port` stands for a load-balancing policy. So do `health` and `update.start_timeout_s` in a group
 // that is not reconciled, or that dates from 0.4.0. Groups are compared and exported in the short form.
@@ -26,7 +26,9 @@ export function shortened(group: ScalingGroup): ShortGroup {
 
 /** Replaces `port` with its policy. */
 export function withPortPolicy({ port, ...group }: ShortGroup): ScalingGroup {
-  return port === undefined ? group : { ...group, policies: policiesWith(group.policies, { port }) };
+  return port === undefined
+    ? group
+    : { ...group, policies: sortedMap(Object.entries(policiesWith(group.policies, { port }))) };
 }
 
 /** Describes a group by policies alone, as 0.4.0 does. Returns the field that no policy can express, if there is one. */
