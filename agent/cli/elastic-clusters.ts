@@ -79,7 +79,7 @@ function withGroupOptions(command: Command): Command {
       "seconds that an instance's requests may take before it stops (default: 60)",
       wholeNumber(0, 86_400),
     )
-    .option("--heal", "also replace failed instances that have disks, with empty ones")
+    .option("--heal", "also replace crashed instances that have disks, with empty ones")
     .option("--memory <size>", "memory per instance, such as 512M")
     .option("--vcpus <n>", "vCPUs per instance", wholeNumber(1, 4096))
     .option("--env <name=value>", "environment variable; repeatable", readAssignment);

@@ -7,7 +7,7 @@ import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { jobCommand } from "#shared/jobs/job-spec.ts";
 import { Prng } from "#shared/lib/prng.ts";
-import { nodesToRecover, type RecoveryCandidate } from "#shared/elastic/auto-recovery.ts";
+import { mayRecover, nodesToRecover, type RecoveryCandidate } from "#shared/elastic/auto-recovery.ts";
 import { actionIdOf, nodeSubject, orderJobSpec } from "#shared/elastic/action-job-specs.ts";
 import { evaluateNodes, type HasRequests, type ProbeBackend } from "#shared/elastic/node-status.ts";
 import { prepareJob } from "#shared/planner/job-planner.ts";
@@ -125,8 +125,8 @@ export class ElasticClusterController implements Controller {
     const hasRecords = nodeUpdates.length + endedActions.length > 0;
     if (hasRecords) return [...steps, ...nodeUpdates, ...endedActions, { type: "job.advance" }];
     if (steps.length > 0) return steps;
-    const failed = nodesToRecover(state, clock.now()).filter(
-      ({ node }) => !all.conditions.get(node.id)?.awaitsAgent,
+    const failed = nodesToRecover(state, clock.now()).filter(({ node }) =>
+      mayRecover(all.conditions.get(node.id)),
     );
     return failed.slice(0, RECOVERIES_MAX).map((failedNode) => this.#recoveryCommand(state, failedNode));
   }

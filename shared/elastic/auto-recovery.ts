@@ -2,6 +2,7 @@ import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { effectivePolicies, type HealthPolicy } from "./effective-policies.ts";
 import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
+import type { NodeCondition } from "./node-status.ts";
 
 const RECOVERY_INTERVAL_S_MIN = 5;
 
@@ -28,4 +29,10 @@ export function nodesToRecover(state: Readonly<RegistryState>, nowMs: number): r
       ? []
       : [{ node, recovery: health.recovery }];
   });
+}
+
+/** Spares an instance that probably runs, and the disks of one that only fails its health check. */
+export function mayRecover(condition: NodeCondition | undefined): boolean {
+  const hasDisks = (condition?.view?.instance.disks.length ?? 0) > 0;
+  return !condition?.awaitsAgent && !(hasDisks && condition?.seen.state === "unready");
 }

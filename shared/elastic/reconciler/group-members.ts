@@ -44,6 +44,8 @@ export function recordedMember(
   // A restart leaves alone what a user has stopped.
   const isExempt = outdated === "restart" && phase === "serving" && instance?.wanted !== "up";
   const renewal = outdated === null || isExempt ? null : surges ? "update" : outdated;
+  // `recover` spares an instance that has recovered by itself before its turn.
+  const owed = node.due === "replace" && status === "active" && phase === "serving" ? undefined : node.due;
   return {
     id,
     name,
@@ -52,11 +54,7 @@ export function recordedMember(
     failure: nodeReasonOf(node),
     isRunning: instance?.wanted === "up",
     phase,
-    due: node.move
-      ? "move"
-      : renewal === "update" && node.due !== "replace"
-        ? renewal
-        : (node.due ?? renewal),
+    due: node.move ? "move" : renewal === "update" && owed !== "replace" ? renewal : (owed ?? renewal),
     hasDisks: instance !== undefined && !instance.deleting && instance.disks.length > 0,
     isSpare,
     isAwaited: isAwaitedBy(group, node.action),

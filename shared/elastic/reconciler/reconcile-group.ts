@@ -137,10 +137,10 @@ const isReplaced = ({ due }: Member): boolean => due === "update" || due === "re
 /** Returns how a failed member is healed, or null if it is not. Its host already restarts one that has crashed. */
 function remedyFor({ recovery }: GroupSpec, member: Member): GroupSpec["recovery"] {
   if (member.health !== "failed" && !isHostDown(member)) return null;
-  if (recovery !== null) return isHostDown(member) && recovery !== "replace" ? null : recovery;
-  if (isHostDown(member)) return null;
-  if (!member.hasDisks) return "replace";
-  return member.isRunning ? "restart" : null;
+  if (isHostDown(member)) return recovery === "replace" ? recovery : null;
+  // A health check can fail for a reason outside the instance, which must not cost it its disks.
+  if (member.hasDisks && member.isRunning) return "restart";
+  return recovery ?? (member.hasDisks ? null : "replace");
 }
 
 /** Starts to heal one batch at a time, since the cause may be outside the group. The longest failed come first. */
@@ -219,16 +219,13 @@ function retire({ live, surplus, minReady, mustFit }: Retirement, placement: Pla
   const spots = needingHost.length === 0 ? [] : placement.placeInstead(needingHost);
   const commands = chosen
     .filter((one) => typeof spots[needingHost.indexOf(one)] !== "string")
-    .map((one) => {
-      const { id, due } = one;
-      return on(
-        "drain",
-        id,
-        isSurplus.has(one) || due === "update" || due === "move" ? undefined : (due ?? undefined),
-      );
-    });
+    .map((one) => on("drain", one.id, isSurplus.has(one) ? undefined : recordedDue(one)));
   return { commands, obstacle: spots.find((spot) => typeof spot === "string") ?? null };
 }
+
+/** An update or a move follows from other records, and ends with them. */
+const recordedDue = ({ due }: Member) =>
+  due === null || due === "update" || due === "move" ? undefined : due;
 
 /** Takes each member that is out of service one step further, or back into service if it is needed after all. */
 function advance({ kept, outgoing, surplus }: Division, placement: Placement): readonly GroupCommand[] {

@@ -1,7 +1,7 @@
 import { Type, type Static } from "typebox";
 
 import { ELASTIC_CLUSTER_NODES_MAX, JOBS_LIVE_MAX } from "#shared/registry/limits.ts";
-import { deterministicId, nodeName } from "#shared/registry/queries/elastic-clusters.ts";
+import { deterministicId, nodeName, nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 import {
   isReconciled,
   isSameRelease,
@@ -79,7 +79,11 @@ const step = ruleSince(
     if ("ok" in before) return before;
     if (before.desiredState.revision !== revision) return stalePlan(id);
     const isRetry = reason === "healing" && commands.some((one) => one.do === "drain");
-    const touched = commands.flatMap((one) => apply({ state, id, template, entry }, one));
+    const endsWait = abandoned !== undefined || failure !== undefined || reason === "settled";
+    const touched = [
+      ...commands.flatMap((one) => apply({ state, id, template, entry }, one)),
+      ...(endsWait ? withdrawRecovery(state, id) : []),
+    ];
     const stored = state.elasticClusters.get(id);
     if (!isReconciled(stored)) return done(touched);
     const group = withState(stored, {
@@ -133,6 +137,13 @@ export const scalingGroupStepRules = {
   "scalinggroup.request_move": requestMove,
   "scalinggroup.finish_move": finishMove,
 };
+
+/** What `recover` has allowed ends with its job, so that no disk is discarded long after the request. */
+function withdrawRecovery(state: RegistryState, id: string): readonly Touched[] {
+  return nodesOfCluster(state, id).flatMap(({ due, ...node }) =>
+    due === "replace" && node.leaving !== id ? [putNode(state, node)] : [],
+  );
+}
 
 function settle(state: RegistryState, group: ReconciledGroup): ReconciledGroup {
   const failure = group.desiredState.rollout?.failure ?? null;

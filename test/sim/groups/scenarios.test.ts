@@ -312,3 +312,16 @@ test.runIf(IS_EXTENDED)(
   },
   600_000,
 );
+
+test("a `recover` that has failed discards no disk when the host returns", async () => {
+  const world = await started({ ...STORE, memory: "600M" }, { memory: 1000 });
+  const before = uuidsOf(world);
+  world.down.set("peer-3", world.nowMs);
+  await world.until(() => world.group().status === "warning");
+  expect(await world.outcomeOf(world.act((action) => recoveryJob(action, world.group())))).toMatch(
+    /enough memory/,
+  );
+  world.down.clear();
+  await world.run(60_000);
+  expect([uuidsOf(world), world.group().status]).toEqual([before, "active"]);
+});

@@ -143,14 +143,20 @@ test.each<[string, string, string, Partial<GroupSpec>?, Partial<Placement>?]>([
   ],
 
   ["gives a failed instance time", "ok, hung recent", "healing: "],
-  ["replaces a hung instance", "ok, hung", "healing: create, drain b"],
-  ["heals one batch at a time", "hung, hung", "healing: create, drain a"],
-  ["restarts a hung instance with disks", "ok, hung disks", "healing: drain b", IN_PLACE],
+  ["replaces a hung instance", "ok, hung", "healing: create, drain b to replace"],
+  ["heals one batch at a time", "hung, hung", "healing: create, drain a to replace"],
+  ["restarts a hung instance with disks", "ok, hung disks", "healing: drain b to restart", IN_PLACE],
   ["leaves a crashing one with disks to its host", "ok, crashed disks", "settled: ", IN_PLACE],
   [
     "unless a health policy says otherwise",
     "ok, crashed disks",
-    "healing: drain b",
+    "healing: drain b to replace",
+    { ...IN_PLACE, recovery: "replace" },
+  ],
+  [
+    "which discards no disk for a failing check",
+    "ok, hung disks",
+    "healing: drain b to restart",
     { ...IN_PLACE, recovery: "replace" },
   ],
   ["leaves a lost host to the failover", "ok, lost", "healing: "],
@@ -164,7 +170,7 @@ test.each<[string, string, string, Partial<GroupSpec>?, Partial<Placement>?]>([
   [
     "spreads a crowded group",
     "ok, ok",
-    "spreading: mark a",
+    "spreading: mark a to spread",
     {},
     { crowded: (members) => members.slice(0, 1) },
   ],
@@ -172,6 +178,8 @@ test.each<[string, string, string, Partial<GroupSpec>?, Partial<Placement>?]>([
 ])("%s: [%s] → %s", (_name, members, expected, spec, placement) => {
   const all = members === "" ? [] : members.split(", ").map(memberOf);
   const { commands, reason, failure } = reconcileGroup({ ...SPEC, ...spec }, all, { ...HOSTS, ...placement });
-  const texts = commands.map((one) => ("node" in one ? `${one.do} ${one.node}` : one.do));
+  const texts = commands.map((one) =>
+    "node" in one ? [one.do, one.node, ...("due" in one ? ["to", one.due] : [])].join(" ") : one.do,
+  );
   expect(failure === undefined ? `${reason}: ${texts.join(", ")}` : `failure ${failure}`).toBe(expected);
 });
