@@ -351,7 +351,7 @@ describe.skipIf(CHROMIUM === null)("in the dashboard", () => {
   });
 
   test.each([
-    ["operator", ["Back up now", "Drain", "Resize"]],
+    ["operator", ["Back up now", "Drain", "Resize", "Restart"]],
     ["viewer", []],
   ])("the role %s gets only the buttons that it may use", async (role, allowed) => {
     const user = { username: role, password: "a long password" };

@@ -26,13 +26,15 @@ const CLIENTS = 8;
  * takes 3 s, and no load balancer would repeat it. The server exits at SIGTERM without finishing any request.
  */
 const SERVER = `
-import os, threading, time, http.server as web
+import os, signal, threading, time, http.server as web
 release, start = os.environ.get("OSP_RELEASE", "first") + os.environ.get("OSP_KEY", ""), time.time()
 assert release != "crashing"
 if release == "short-lived":
     threading.Timer(4, os._exit, [3]).start()
 class Answer(web.BaseHTTPRequestHandler):
     def do_GET(self):
+        if self.path == "/hang":
+            os.kill(os.getpid(), signal.SIGSTOP)
         time.sleep(0.02)
         self.send_response(500 if release == "broken" or time.time() - start < 1 else 200)
         self.end_headers()
@@ -174,6 +176,34 @@ test.runIf(IS_EXTENDED)("a restart delivers a rotated secret, and drops no reque
   expect(await responsesDuring(restart)).toEqual(["first-a", "first-b"]);
   expect([await request(), await request()]).toEqual(["first-b", "first-b"]);
   await change({ env: {} });
+});
+
+test.runIf(IS_EXTENDED)("a group spreads to a host that returns, and drops no request", async () => {
+  await succeeds(cli.run("scaling-groups", "resize", "farm", "3"));
+  const drainAndReturn = async () => {
+    await succeeds(cli.run("drain", "host-3"));
+    expect(await hosts()).not.toContain("host-3");
+    await succeeds(cli.run("undrain", "host-3"));
+    await vi.waitFor(
+      async () => expect((await hosts()).toSorted()).toEqual(["host-1", "host-2", "host-3"]),
+      LONG,
+    );
+  };
+  expect(await responsesDuring(drainAndReturn)).toEqual(["first"]);
+});
+
+test.runIf(IS_EXTENDED)("a hung instance is replaced, without a load balancer", async () => {
+  await succeeds(cli.run("scaling-groups", "create", "lone", "--image", "web", "--health-path", "/"));
+  const instances = async () =>
+    ((await balancer.get("/muster/v1/elastic-clusters/lone")).json as unknown as ScalingGroupDetail)
+      .instances;
+  const [{ address } = {}] = await instances();
+  await fetch(`http://${address}/hang`, { signal: AbortSignal.timeout(1000) }).catch(() => null);
+  await vi.waitFor(
+    async () => expect(await instances()).toMatchObject([{ name: "lone-2", status: "active" }]),
+    { ...LONG, timeout: 90_000 },
+  );
+  await succeeds(cli.run("scaling-groups", "delete", "lone", "--force"));
 });
 
 test.runIf(IS_EXTENDED)("a drain drops no request, even of a group's only instance", async () => {
