@@ -34,7 +34,7 @@ import {
 import { clusterNotFound, elasticClusterRules, validateSizes } from "./elastic-cluster.ts";
 import { checkFreeFormSize, profileRules } from "./elastic-profile-and-policy.ts";
 import { putNode, runInstanceCommand } from "./elastic-state-updates.ts";
-import { done, refuse, type Outcome, type Refused, type Touched } from "./result-types.ts";
+import { done, refuse, type Done, type Refused, type Touched } from "./result-types.ts";
 
 // Users' changes of a native scaling group. Each only records the desired state, and that a job waits for it.
 // ./scaling-group-step.ts applies what the reconciler does about it.
@@ -268,7 +268,7 @@ function withRollout(group: ReconciledGroup, release: Release): ReconciledGroup 
 }
 
 /** Runs a reducer that consists of several others, and undoes all of them if it refuses. */
-function atomically(state: RegistryState, reduce: (state: RegistryState) => Outcome): Outcome {
+function atomically(state: RegistryState, reduce: (state: RegistryState) => Done | Refused): Done | Refused {
   const transaction = beginTransaction(state);
   const outcome = reduce(transaction.state);
   if (outcome.ok) transaction.commit();

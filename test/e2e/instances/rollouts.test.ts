@@ -185,7 +185,7 @@ test.runIf(IS_EXTENDED)("a group spreads to a host that returns, and drops no re
     expect(await hosts()).not.toContain("host-3");
     await succeeds(cli.run("undrain", "host-3"));
     await vi.waitFor(
-      async () => expect((await hosts()).toSorted()).toEqual(["host-1", "host-2", "host-3"]),
+      async () => expect((await hosts()).map(String).toSorted()).toEqual(["host-1", "host-2", "host-3"]),
       LONG,
     );
   };
