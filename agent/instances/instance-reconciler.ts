@@ -1,8 +1,8 @@
 import { Loop } from "#agent/lib/wakeable-loop.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { INSTANCE_WHY_CHARS_MAX, type InstanceReport } from "#shared/model/instance-reports.ts";
+import { exitReasonOf, INSTANCE_WHY_CHARS_MAX, type InstanceReport } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { RECONCILE_AGAIN, reasonOf, RETRY_MS, type ReconcileOutcome } from "./reconcile-outcome.ts";
+import { RECONCILE_AGAIN, RETRY_MS, type ReconcileOutcome } from "./reconcile-outcome.ts";
 import type { StartTimings } from "./start-timings.ts";
 import { DisksLostError } from "#agent/instances/storage/instance-storage.ts";
 import { raceAbort } from "#agent/lib/timeouts.ts";
@@ -90,7 +90,7 @@ export class InstanceReconciler implements AsyncDisposable {
     while (this.#report?.state === "up" && clock.monotonicMs() < deadlineMs)
       await clock.sleep(EARLY_EXIT_POLL_MS, signal);
     const { state, end } = this.#report ?? {};
-    return end !== undefined && (state === "failed" || state === "ended") ? reasonOf(end) : null;
+    return end !== undefined && (state === "failed" || state === "ended") ? exitReasonOf(end) : null;
   }
 
   /**

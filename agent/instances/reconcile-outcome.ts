@@ -2,7 +2,6 @@ import { stripVTControlCharacters } from "node:util";
 
 import {
   INSTANCE_OUTPUT_CHARS_MAX,
-  type InstanceExit,
   type InstanceReport,
   type OutdatedSecrets,
 } from "#shared/model/instance-reports.ts";
@@ -47,12 +46,6 @@ export function trimOutputTail(output: string): string {
     .trim();
   const end = lines.slice(-INSTANCE_OUTPUT_CHARS_MAX);
   return (end.length < lines.length ? end.slice(end.indexOf("\n") + 1) : end).toWellFormed();
-}
-
-/** Returns the exit reason followed by the last output line, which usually explains it best. */
-export function reasonOf({ why, said: outputTail }: InstanceExit): string {
-  const last = outputTail.split("\n").at(-1) ?? "";
-  return last === "" ? why : `${why}: ${last}`;
 }
 
 export function runningOutcome({ port }: RunningStatus): ReconcileOutcome {

@@ -7,6 +7,7 @@ import { consecutiveExits, restartDelayMs } from "#agent/host/supervision/restar
 import { isKind } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import {
+  exitReasonOf,
   DISK_TEMPLATES,
   INSTANCE_KINDS,
   type InstanceExit,
@@ -33,7 +34,6 @@ import {
   GONE,
   IDLE_MS,
   trimOutputTail,
-  reasonOf,
   runningOutcome,
   SERVING_REPLICA,
   STANDING_BY,
@@ -223,7 +223,7 @@ export class ReconcileSteps {
         );
       }
       const waitMs = this.#retryMs - nowMs;
-      const why = reasonOf(this.lastExit ?? this.#toExitReport(status));
+      const why = exitReasonOf(this.lastExit ?? this.#toExitReport(status));
       if (waitMs > 0 && this.#crashCount === 0) return { ...RECONCILE_AGAIN, waitMs };
       if (waitMs > 0) return { state: "failed", why, hasRun: true, settled: true, waitMs };
     }

@@ -1,5 +1,5 @@
 import { isRunning, type InstanceView } from "#shared/instances/status-views.ts";
-import { HOST_RESTARTED } from "#shared/model/instance-reports.ts";
+import { exitReasonOf, HOST_RESTARTED } from "#shared/model/instance-reports.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { HealthCheck } from "./health-check.ts";
 
@@ -77,5 +77,5 @@ export function healthOf(view: InstanceView | undefined, check: HealthCheck | nu
 /** Describes an instance's last unrequested exit, with its last line of output. */
 export function lastExitOf(view: InstanceView | undefined): string | null {
   const end = view?.report?.end;
-  return end === undefined ? null : [end.why, end.said.split("\n").at(-1)].filter(Boolean).join(": ");
+  return end === undefined ? null : exitReasonOf(end);
 }

@@ -104,6 +104,12 @@ export const InstanceExit = Type.Object({
 });
 export type InstanceExit = Readonly<Static<typeof InstanceExit>>;
 
+/** Returns the exit reason followed by the last output line, which usually explains it best. */
+export function exitReasonOf({ why, said: outputTail }: InstanceExit): string {
+  const last = outputTail.split("\n").at(-1) ?? "";
+  return last === "" ? why : `${why}: ${last}`;
+}
+
 /** The result of a scaling group's health check on the instance's current process. */
 const InstanceHealth = Type.Object({
   /** `starting`: the check has not passed yet. `failing`: it has passed, and then failed several times in a row. */
