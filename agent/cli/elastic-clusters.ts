@@ -47,6 +47,7 @@ interface GroupOptions {
   readonly startTimeout?: number;
   readonly drainTimeout?: number;
   readonly heal?: true;
+  readonly exclusive?: boolean;
   readonly image?: string;
   readonly memory?: string;
   readonly vcpus?: number;
@@ -80,6 +81,7 @@ function withGroupOptions(command: Command): Command {
       wholeNumber(0, 86_400),
     )
     .option("--heal", "also replace crashed instances that have disks, with empty ones")
+    .option("--exclusive", "stop instances on a host without quorum, so that none runs beside its successor")
     .option("--memory <size>", "memory per instance, such as 512M")
     .option("--vcpus <n>", "vCPUs per instance", wholeNumber(1, 4096))
     .option("--env <name=value>", "environment variable; repeatable", readAssignment);
@@ -95,6 +97,7 @@ function fieldsOf(options: GroupOptions, policies: Policies) {
     vcpus,
     port,
     health,
+    exclusive: options.exclusive,
     update: hasTimeouts ? { start_timeout_s: startTimeout, drain_timeout_s: drainTimeout } : undefined,
     policies: heal && policiesWith(policies, { heal }),
   };
@@ -149,6 +152,7 @@ export function elasticCommands(program: Command): void {
   )
     .argument("<group>", GROUP_HELP)
     .option("--image <name>", IMAGE_HELP)
+    .option("--no-exclusive", "keep instances running on a host without quorum")
     .addOption(listOption("--unset <names>", "environment variables to remove"))
     .option("--force", FORCE_HELP)
     .action(async (text: string, options: ConnectionOptions & UpdateOptions) => {
@@ -255,6 +259,7 @@ async function show(target: Target, text: string, options: ConnectionOptions): P
       `${group.running_count} of ${group.size} running; at least ${min}${max === null ? "" : `, at most ${max}`}`,
     ],
     ...(group.health ? [["health check", group.health]] : []),
+    ...(group.exclusive ? [["exclusive", "yes"]] : []),
     ...(addresses.length === 0 ? [] : [["load balancers", formatNameList(addresses)]]),
   ]);
   const rows = instances.map((one) => [

@@ -6,7 +6,8 @@ import { allocate } from "#shared/instances/host-selection.ts";
 import { nextFailoverStep } from "#shared/instances/failover.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { INSTANCE_LEASE_MS } from "#shared/lib/limits.ts";
-import type { CommandOf } from "#shared/registry/command-catalog.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
+import { diskOwnerOf } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { canDetectFailures } from "./can-detect-failures.ts";
 import { PlacementLock } from "./placement-lock.ts";
@@ -18,7 +19,13 @@ const RETRY_MS = 2000;
 /** How long after its last lease request a host may still use the lease, allowing for clock drift. */
 export const INSTANCE_RELEASE_MS_MAX = INSTANCE_LEASE_MS + 300;
 
-type HostCommand = CommandOf<"instance.release"> | CommandOf<"instance.place">;
+type HostCommand = Extract<Command, { readonly type: keyof typeof LOG_TEXTS }>;
+
+const LOG_TEXTS = {
+  "instance.release": "unassigned an instance from a lost host",
+  "instance.place": "assigned an instance to a new host",
+  "instance.abandon": "abandoned an instance on a lost host; its scaling group creates a new one",
+};
 
 interface Deps {
   readonly registry: Pick<Registry, "submit" | "status">;
@@ -71,9 +78,12 @@ export class InstanceFailoverController implements Controller {
         // A host counts as lost only once its lease has expired. A restarting agent returns sooner.
         isLost: (peer) =>
           trustsLiveness && !alive.has(peer) && view.lastBarrierMs(peer) + INSTANCE_RELEASE_MS_MAX <= nowMs,
+        waitedMs: nowMs - tracker.sinceMs,
         hasLeaseExpired: freeFromMs(instance, tracker, view) <= nowMs,
       });
-      if (step !== null) unplaced.push(instance);
+      if (step === "abandon" && !state.members.has(diskOwnerOf(instance) ?? ""))
+        this.#change({ type: "instance.abandon", uuid, term }, tracker, view);
+      else if (step !== null) unplaced.push(instance);
     }
     if (unplaced.length > 0 && this.#placementLock.isFree(this)) this.#place(unplaced, view);
   }
@@ -98,7 +108,7 @@ export class InstanceFailoverController implements Controller {
     const { membership, log } = this.#deps;
     const { state, nowMs, alive } = view;
     const found = allocate({ registry: state, membership }, unplaced, { ignorePolicy: true });
-    for (const [i, { uuid, name, host, next, source, term }] of unplaced.entries()) {
+    for (const [i, { uuid, name, host, next, source, term, unfencedAt }] of unplaced.entries()) {
       const place = found[i];
       const tracker = this.#trackers.get(uuid) as FailoverTracker;
       // Prefer the host that still has the disks, then an already chosen target.
@@ -111,10 +121,13 @@ export class InstanceFailoverController implements Controller {
         this.#warned.add(uuid);
         continue;
       }
+      // An unfenced instance may still serve, so it is abandoned only if a successor fits.
       const command: HostCommand =
-        host === null
-          ? { type: "instance.place", uuid, term, host: chosen }
-          : { type: "instance.release", uuid, term, next: chosen };
+        unfencedAt !== undefined
+          ? { type: "instance.abandon", uuid, term }
+          : host === null
+            ? { type: "instance.place", uuid, term, host: chosen }
+            : { type: "instance.release", uuid, term, next: chosen };
       this.#change(command, tracker, view);
     }
   }
@@ -143,11 +156,7 @@ export class InstanceFailoverController implements Controller {
       const { index, result } = await registry.submit(command, { by: "agent" });
       // The instance's record changed; the next run sees the new state.
       if (!result.ok) return;
-      const text =
-        command.type === "instance.place"
-          ? "assigned an instance to a new host"
-          : "unassigned an instance from a lost host";
-      log.info({ ...command }, text);
+      log.info({ ...command }, LOG_TEXTS[command.type]);
       done(index);
     } catch (error) {
       log.warn({ instance: command.uuid, err: error }, "failed to reassign an instance");

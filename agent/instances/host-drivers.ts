@@ -70,6 +70,8 @@ export interface HostDrivers extends Pick<HostInstances, "systems" | "limits">, 
   readonly registryImages: HostInstances["registryImages"];
   readonly cpu: HostInstances["cpu"];
   readonly exposureOf: (instance: Instance, desired: DesiredInstance) => Promise<string | null>;
+  /** Starts the fence of systemd units, unless it runs or this host has none. */
+  readonly startUnitFence: () => Promise<void>;
   /** Rereads root's opt-in, and probes again for what was unavailable. Calls must not overlap. */
   probeRegistryImages(): Promise<void>;
   /** Connects to a container to run a command. That is code of an API user's choice, so it needs root's opt-in. */
@@ -175,6 +177,9 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
       return typeof hypervisor === "string" ? undefined : hypervisor.cpu;
     },
     exposureOf: (instance, desired) => exposureOf(instance, desired, driverOptions.systems),
+    async startUnitFence() {
+      await privileged?.({ do: "fence", unit: "fence-instances", folder: directory });
+    },
     async probeRegistryImages() {
       if (!(isService ? hasRootAllowedImages() : isTrial)) {
         registryImages = undefined;

@@ -34,6 +34,7 @@ import {
   type InstanceExport,
   type InstanceKind,
 } from "#shared/model/instance-reports.ts";
+import { needsFence } from "#shared/registry/queries/fencing.ts";
 import { GatedInstanceKind } from "#shared/registry/records/instance.ts";
 import { levelGatedValues } from "#shared/registry/reducers/level-gated-values.ts";
 import { MeshConsoles } from "./console-relay.ts";
@@ -237,7 +238,11 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     this.consoles = this.#stack.use(new MeshConsoles({ ...deps, connect }));
     this.usages = new MeshUsage({ ...deps, own: () => this.#usage });
     const onExpiring = (uuid: string): void => void this.#requestStop(uuid);
-    this.#leases = new InstanceLeases({ ...deps, uptimeMs, supervisor, onExpiring }, { self, directory });
+    const { startUnitFence } = hostDrivers;
+    this.#leases = new InstanceLeases(
+      { ...deps, uptimeMs, supervisor, startUnitFence, onExpiring },
+      { self, directory },
+    );
   }
 
   /** Probes this host's capabilities without starting or changing any instance. */
@@ -285,6 +290,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
         else for (const { id } of changes) this.#wake(id);
       }),
     );
+    this.#stack.use(registry.watch(["elasticClusters", "elasticNodes"], () => this.#wakeMisfenced()));
     this.#stack.use(registry.watch(["secrets", "nodes"], () => this.#wakeAll()));
     this.#stack.use(
       registry.watch(["cluster"], () => {
@@ -467,6 +473,16 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
   #wakeAll(): void {
     for (const reconciler of this.#reconcilers.values()) reconciler.wake();
     for (const uuid of this.#deps.registry.state.instances.keys()) this.#wake(uuid);
+  }
+
+  /** Wakes the running instances whose fence no longer matches their group, such as after a resize. */
+  #wakeMisfenced(): void {
+    const { state } = this.#deps.registry;
+    for (const [uuid, reconciler] of this.#reconcilers) {
+      const instance = state.instances.get(uuid);
+      if (instance?.wanted === "up" && needsFence(state, instance) === this.#leases.isExempt(uuid))
+        reconciler.wake();
+    }
   }
 
   #wake(uuid: string): void {

@@ -1,8 +1,11 @@
 // oxlint-disable-next-line no-restricted-imports -- uses no instance's directory
-import { readFileSync, renameSync, writeFileSync } from "node:fs";
+import { existsSync, readFileSync, renameSync, writeFileSync } from "node:fs";
+// oxlint-disable-next-line no-restricted-imports -- uses no instance's directory
+import { mkdir, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 
+import { syncDirectory } from "#agent/lib/files/atomic-write.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
@@ -36,6 +39,8 @@ interface Deps {
   readonly uptimeMs: () => number;
   readonly leaseManager: Pick<LeaseManager, "renew" | "nextRenewalInMs">;
   readonly supervisor: Pick<Supervisor, "run" | "end" | "pidOf">;
+  /** Starts the fence of systemd units, which an instance that started without a lease did not need. */
+  readonly startUnitFence: () => Promise<void>;
   /** Called when a lease is about to expire for lack of quorum, so that the instance can stop gracefully. */
   readonly onExpiring: (uuid: string) => void;
 }
@@ -50,6 +55,9 @@ interface Options {
  * Manages the leases of instances that another host could also run. When a lease expires, a separate fence process
  * kills the instance, even if the agent hangs. A lease is renewed only while a quorum confirms that the instance is
  * assigned to this host.
+ *
+ * An exempt instance has no lease, and may start without a quorum. A file records that, since the local registry may be
+ * stale after a restart.
  */
 export class InstanceLeases implements AsyncDisposable {
   readonly #deps: Deps;
@@ -81,7 +89,27 @@ export class InstanceLeases implements AsyncDisposable {
   }
 
   has(uuid: string): boolean {
-    return this.#renewed.has(uuid);
+    return this.#renewed.has(uuid) && !this.isExempt(uuid);
+  }
+
+  isExempt(uuid: string): boolean {
+    return existsSync(this.#exemptionPath(uuid));
+  }
+
+  /** Drops an instance's lease and leaves it running. Call only after `instance.unfence` has been committed. */
+  async exempt(uuid: string): Promise<void> {
+    if (!this.isExempt(uuid)) {
+      await mkdir(this.#fenceDirectory, { recursive: true, mode: 0o700 });
+      await writeFile(this.#exemptionPath(uuid), "", { mode: 0o600 });
+    }
+    this.#drop(uuid);
+  }
+
+  /** Ends an exemption durably. Call before reporting that the instance is fenced or released. */
+  async endExemption(uuid: string): Promise<void> {
+    if (!this.isExempt(uuid)) return;
+    await rm(this.#exemptionPath(uuid));
+    await syncDirectory(this.#fenceDirectory);
   }
 
   /**
@@ -89,22 +117,30 @@ export class InstanceLeases implements AsyncDisposable {
    * belongs to another host, or the fence is not running.
    */
   async acquire(uuid: string): Promise<number> {
+    // An exempt instance may be running, so the fence must not see it before it has a lease.
+    if (this.isExempt(uuid)) await this.#deps.startUnitFence();
+    else if (!this.#untilMs.has(uuid)) this.#untilMs.set(uuid, 0);
     this.#startFence();
-    if (!this.#untilMs.has(uuid)) this.#untilMs.set(uuid, 0);
-    await this.#renew();
+    await this.#renew([uuid]);
+    this.#loop.wake();
     if (!this.#isOwn(uuid))
       throw new AppError("change_refused", {
         what: "start the instance",
         reason: "another host may be running it",
       });
     await this.#waitForFence();
-    this.#loop.wake();
     const untilMs = this.#untilMs.get(uuid) ?? 0;
     if (untilMs <= this.#deps.uptimeMs()) throw new AppError("overloaded", { what: "this host" });
     return untilMs;
   }
 
-  release(uuid: string): void {
+  /** Forgets the lease or exemption of an instance that has stopped. */
+  async release(uuid: string): Promise<void> {
+    this.#drop(uuid);
+    await this.endExemption(uuid);
+  }
+
+  #drop(uuid: string): void {
     this.#renewed.delete(uuid);
     if (!this.#untilMs.delete(uuid)) return;
     this.#write();
@@ -129,6 +165,10 @@ export class InstanceLeases implements AsyncDisposable {
 
   get #fenceDirectory(): string {
     return join(this.#options.directory, FENCE_DIRECTORY);
+  }
+
+  #exemptionPath(uuid: string): string {
+    return join(this.#fenceDirectory, `${uuid}.exempt`);
   }
 
   #startFence(): void {
@@ -162,10 +202,10 @@ export class InstanceLeases implements AsyncDisposable {
     }
   }
 
-  async #renew(): Promise<void> {
+  async #renew(added: readonly string[] = []): Promise<void> {
     const untilMs = await this.#deps.leaseManager.renew(INSTANCE_LEASE_MS - INSTANCE_FENCE_MS);
     // Do not await before the lease file is written: the registry's assignments are only valid at this moment.
-    for (const uuid of this.#untilMs.keys()) {
+    for (const uuid of [...this.#untilMs.keys(), ...added]) {
       if (!this.#isOwn(uuid)) continue;
       this.#untilMs.set(uuid, untilMs);
       this.#renewed.add(uuid);

@@ -11,6 +11,7 @@ import { VmHardware } from "#shared/instances/qemu-config.ts";
 import { parametersOf } from "#shared/model/hypervisor-parameters.ts";
 import { volumeGroupUsageOf } from "#shared/registry/queries/instance-disks.ts";
 import { isPinned } from "#shared/registry/queries/instances.ts";
+import { isInReconciledGroup } from "#shared/registry/queries/reconciled-groups.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { InstanceReconciler } from "./instance-reconciler.ts";
@@ -113,6 +114,8 @@ export class Migrations {
     while (this.#sending >= CONCURRENT_MIGRATIONS_MAX) await clock.sleep(RETRY_MS, signal);
     this.#sending += 1;
     try {
+      // A VM that runs unfenced is fenced for the migration, so that this host cannot restart it afterwards.
+      if (isInReconciledGroup(registry.state, uuid)) await reconcilerOf(uuid).settled(signal);
       const status = await driver.inspect(uuid);
       if (status.state !== "up") throw new Error("the instance is not running");
       if (status.migration !== undefined)

@@ -16,6 +16,7 @@ import {
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { migrationOutcomeOf, isMigrationRequested } from "#shared/instances/migration-outcome.ts";
 import { isReplaced } from "#shared/registry/queries/elastic-clusters.ts";
+import { needsFence } from "#shared/registry/queries/fencing.ts";
 import { hasLocalDisks, hasUnrecordedDisks, isPinned } from "#shared/registry/queries/instances.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -52,6 +53,7 @@ import type { Provisioning } from "./provisioning.ts";
 import { isInReconciledGroup } from "#shared/registry/queries/reconciled-groups.ts";
 
 const QUORUM_TIMEOUT_MS = 2500;
+const CATCH_UP_TIMEOUT_MS = 1000;
 /** A clean exit after less than this counts as a crash, such as that of a program that only prints its usage. */
 const CLEAN_RUN_MS_MIN = 1000;
 
@@ -61,7 +63,10 @@ export interface StepDeps {
   readonly log: Log;
   readonly self: MemberId;
   readonly drivers: Drivers;
-  readonly leases: Pick<InstanceLeases, "acquire" | "release" | "has">;
+  readonly leases: Pick<
+    InstanceLeases,
+    "acquire" | "release" | "has" | "isExempt" | "exempt" | "endExemption"
+  >;
   readonly storage: Pick<
     InstanceStorage,
     "ensure" | "ensureWhileRunning" | "retire" | "removeRetired" | "remove" | "directoryOf"
@@ -242,10 +247,16 @@ export class ReconcileSteps {
       AbortSignal.any([signal, this.#installing.signal]),
     );
     timings.endPhase("disks");
+    // An exempt instance needs no quorum. If there is one, it may say that the instance was replaced during a reboot.
+    if (leases.isExempt(this.#uuid))
+      await registry.readBarrier({ timeoutMs: CATCH_UP_TIMEOUT_MS }).catch(() => undefined);
     using _slot = await this.#deps.startSlots?.acquire(signal);
     let untilMs: number | null = null;
-    if (isPinned(instance)) await registry.readBarrier({ timeoutMs: QUORUM_TIMEOUT_MS });
-    else untilMs = await leases.acquire(this.#uuid);
+    if (needsFence(registry.state, instance)) {
+      if (isPinned(instance)) await registry.readBarrier({ timeoutMs: QUORUM_TIMEOUT_MS });
+      else untilMs = await leases.acquire(this.#uuid);
+      await this.#confirmFence(instance);
+    } else await this.#unfence(instance);
     timings.endPhase("lease");
     const current = this.#instance;
     if (
@@ -295,8 +306,11 @@ export class ReconcileSteps {
       ...(outdated && { outdated }),
     };
     try {
-      // An instance adopted from a previous agent run needs a new lease, but is up until the old one expires.
-      if (!isPinned(instance) && !leases.has(this.#uuid)) await leases.acquire(this.#uuid);
+      if (needsFence(registry.state, instance)) {
+        // An instance adopted from a previous agent run needs a new lease, but is up until the old one expires.
+        if (!isPinned(instance) && !leases.has(this.#uuid)) await leases.acquire(this.#uuid);
+        await this.#confirmFence(instance);
+      } else await this.#unfence(instance);
       await this.#deps.primary.detachIfNeeded(instance);
       await this.#recordDisks(instance);
       try {
@@ -314,6 +328,20 @@ export class ReconcileSteps {
         return RECONCILE_AGAIN;
       return { ...outcome, why: errorMessage(error) };
     }
+  }
+
+  /** Lets the instance run without a lease, once the cluster knows that it may. */
+  async #unfence({ uuid, term }: Instance): Promise<void> {
+    const { leases } = this.#deps;
+    if (!leases.isExempt(uuid) && !(await this.#submit({ type: "instance.unfence", uuid, term })))
+      throw new StaleRegistryError();
+    await leases.exempt(uuid);
+  }
+
+  /** Reports that the instance may fail over again. It must hold a lease, unless its disks are local. */
+  async #confirmFence({ uuid, unfencedAt: since }: Instance): Promise<void> {
+    await this.#deps.leases.endExemption(uuid);
+    if (since !== undefined) await this.#submit({ type: "instance.fence", uuid, since });
   }
 
   async #ensureDisksAndReplica(instance: Instance, signal: AbortSignal): Promise<void> {
@@ -402,7 +430,7 @@ export class ReconcileSteps {
     }
     if (!(await this.#tryStop(instance, driver))) return STOPPING;
     await driver.clearState(this.#uuid);
-    this.#deps.leases.release(this.#uuid);
+    await this.#deps.leases.release(this.#uuid);
     const { host, former, released, source, term, diskTemplate } = instance;
     await this.#deps.primary.release();
     if (host === null && former === self && !released) {
@@ -423,7 +451,7 @@ export class ReconcileSteps {
     if (!(await this.#tryStop(instance, driver))) return STOPPING;
     await this.#deps.primary.release();
     await driver.remove(this.#uuid);
-    this.#deps.leases.release(this.#uuid);
+    await this.#deps.leases.release(this.#uuid);
     if (isReplaced(this.#deps.registry.state, instance)) await this.#deps.storage.retire(instance);
     else await this.#deps.storage.removeRetired(instance);
     await this.#deps.storage.remove(this.#uuid, instance.diskTemplate);
@@ -445,7 +473,7 @@ export class ReconcileSteps {
       await driver.kill(this.#uuid);
       await driver.clearState(this.#uuid);
     }
-    leases.release(this.#uuid);
+    await leases.release(this.#uuid);
     return GONE;
   }
 
@@ -473,14 +501,18 @@ export class ReconcileSteps {
     return { why, at, said: trimOutputTail(redacted), ...(code === undefined ? {} : { code }) };
   }
 
-  #settle(state: "down" | "ended"): ReconcileOutcome {
-    this.#deps.leases.release(this.#uuid);
+  async #settle(state: "down" | "ended"): Promise<ReconcileOutcome> {
+    await this.#deps.leases.release(this.#uuid);
     return { state, settled: true, waitMs: IDLE_MS };
   }
 
-  /** Submits a command and ignores a refusal: the instance has changed, and the next iteration handles that. */
-  async #submit(command: Command): Promise<void> {
-    await this.#deps.registry.submit(command, { by: "agent", timeoutMs: QUORUM_TIMEOUT_MS });
+  /** Submits a command. Returns false if it is refused: the instance has changed, and the next iteration handles that. */
+  async #submit(command: Command): Promise<boolean> {
+    const { result } = await this.#deps.registry.submit(command, {
+      by: "agent",
+      timeoutMs: QUORUM_TIMEOUT_MS,
+    });
+    return result.ok;
   }
 
   #driverOf({ kind }: Instance): Driver {

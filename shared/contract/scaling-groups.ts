@@ -28,6 +28,9 @@ const SCALING_GROUP_SPEC = {
   }),
   health: about(HealthPath, "a path such as /health, at which a healthy instance returns 2xx or 3xx"),
   update: UpdateSettings,
+  exclusive: Type.Boolean({
+    description: "Whether a host without quorum stops the instances, so that none runs beside its successor.",
+  }),
   size: about(GroupSize, "The number of instances. Default: 1 for a new group, else unchanged."),
   min: GroupSize,
   max: about(GroupSize, "Default: no limit."),
@@ -68,6 +71,8 @@ export const ScalingGroupDetail = Type.Object({
   previous_image: Nullable(Text),
   /** The path of the health check; null if instances are only connected to, or not checked. */
   health: Type.Optional(Nullable(Text)),
+  /** Whether the group asks for its instances to be fenced. */
+  exclusive: Type.Optional(Type.Boolean()),
   /** `HOST:PORT` of the group's load balancers. */
   addresses: Type.Array(Text),
   instances: Type.Array(

@@ -1,6 +1,7 @@
 import type { MemberId } from "#shared/lib/ids.ts";
+import { needsFence } from "#shared/registry/queries/fencing.ts";
 import { groupOf } from "#shared/registry/queries/host-groups.ts";
-import { hasUnreplicatedData, isPinned } from "#shared/registry/queries/instances.ts";
+import { diskOwnerOf, hasUnreplicatedData, isPinned } from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -11,12 +12,17 @@ const AUTOREPAIR_TAG_PREFIX = "ganeti:watcher:autorepair:";
 const ALLOWS_FAILOVER = /^(?:failover|reinstall)$/;
 const BLOCKS_FAILOVER = /^(?:suspend(?::.*)?|fix-storage|migrate)$/;
 
+/** How long an unfenced instance's host is known to be down before it is replaced. A restarting agent returns sooner. */
+const REPLACE_AFTER_MS = 15_000;
+
 /** The leader's view of an instance's hosts. */
 export interface HostsView {
   readonly registry: RegistryState;
   readonly isMember: (peer: MemberId) => boolean;
   /** Whether a host has definitely failed and can no longer hold a lease. */
   readonly isLost: (peer: MemberId) => boolean;
+  /** How long the instance's host has been unable to run it, by this leader's observations. */
+  readonly waitedMs: number;
   /** Whether the former host's lease has definitely expired. Meaningless while the instance has a host. */
   readonly hasLeaseExpired: boolean;
 }
@@ -25,9 +31,21 @@ export interface HostsView {
  * Returns whether the leader must release an instance from its host or place it on a new one; null if neither is needed
  * or would help. An instance whose disks are on a lost host waits for it. If its new host is lost before the disks
  * arrive, it returns to their source.
+ *
+ * An unfenced instance may still run on a lost host, so it is abandoned instead, and its group creates a new one.
+ * Abandoning it on a host that has been removed also deletes its record.
  */
-export function nextFailoverStep(instance: Instance, view: HostsView): "release" | "place" | null {
-  const { host, released, made, wanted: desired, deleting, source } = instance;
+export function nextFailoverStep(
+  instance: Instance,
+  view: HostsView,
+): "release" | "place" | "abandon" | null {
+  const { host, released, made, wanted: desired, deleting, source, unfencedAt } = instance;
+  if (unfencedAt !== undefined) {
+    const holder = diskOwnerOf(instance) ?? "";
+    if (!view.isMember(holder)) return "abandon";
+    const isDue = desired === "up" && view.isLost(holder) && view.waitedMs >= REPLACE_AFTER_MS;
+    return isDue && whyNoFailover(view.registry, instance) === null ? "abandon" : null;
+  }
   if (deleting) return null;
   const isBound = isPinned(instance) && made && source === null;
   if (host === null) return released || (!isBound && view.hasLeaseExpired) ? "place" : null;
@@ -44,7 +62,7 @@ export function nextFailoverStep(instance: Instance, view: HostsView): "release"
  * group, cluster.
  */
 export function whyNoFailover(registry: RegistryState, instance: Instance): string | null {
-  const host = instance.host ?? "";
+  const host = diskOwnerOf(instance) ?? "";
   if (isPinned(instance)) return `its disks are only on ${nameOf(registry, host)}`;
   if (hasUnreplicatedData(instance) && instance.made) {
     const { replica } = instance;
@@ -52,6 +70,8 @@ export function whyNoFailover(registry: RegistryState, instance: Instance): stri
       ? "it has no replica"
       : `its replica on ${nameOf(registry, replica.host)} is behind`;
   }
+  if (instance.unfencedAt !== undefined && needsFence(registry, instance))
+    return "it must not run twice, and its host has not confirmed that it is fenced";
   if (!instance.autoBalance) return "its auto_balance is off";
   const group = groupOf(registry, registry.members.get(host) ?? {});
   const tagged = [

@@ -1,7 +1,12 @@
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
-import { instancesByName, isPinned, assignedHostOf } from "#shared/registry/queries/instances.ts";
+import {
+  diskOwnerOf,
+  instancesByName,
+  isPinned,
+  assignedHostOf,
+} from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { allocate, type PlacementConstraints } from "./host-selection.ts";
@@ -80,6 +85,13 @@ function moveAll(
       return refusedPlan(`move ${name}`, reason);
     }
     if (allocation.host === null) return noCapacityFailure(name, allocation);
+    if (isBeyondReach(view, instance))
+      return instancePlan(
+        uuid,
+        allocation.host,
+        [commands({ type: "instance.abandon", uuid, term: instance.term })],
+        [`${name} may still run on its host, so its scaling group replaces it with a new instance`],
+      );
     const trusted = constraints.evenIfBehind === true ? [commands({ type: "instance.trust", uuid })] : [];
     const before =
       replica === undefined || !made ? [] : isSourceReachable ? [catchUpStep(uuid, from)] : trusted;
@@ -90,6 +102,12 @@ function moveAll(
         : migrationSteps(instance, { from, to: allocation.host, mode });
     return instancePlan(uuid, allocation.host, [...before, ...steps], allocation.log);
   });
+}
+
+/** Whether an instance is unfenced on a host that does not respond. Only that host could release it. */
+function isBeyondReach(view: ClusterView, instance: Instance): boolean {
+  const holder = view.registry.members.get(diskOwnerOf(instance) ?? "");
+  return instance.unfencedAt !== undefined && (holder === undefined || !isHostResponsive(view, holder));
 }
 
 /** Returns whether an instance appears to be a running VM whose memory can be migrated. */

@@ -52,7 +52,7 @@ function quorumIssues({ consensus, registry, membership, self, now }: IssueConte
     hosts: missing,
     since: ageMs === null ? null : now - ageMs,
     meaning:
-      "The cluster accepts no changes and cannot fail over. Instances that could be restarted on another host are stopped, so that they never run on two hosts.",
+      "The cluster accepts no changes and cannot fail over. Instances that could be restarted on another host are stopped, so that they never run on two hosts. Scaling groups keep running, unless they are fenced.",
   } as const;
   if (first === undefined)
     return [

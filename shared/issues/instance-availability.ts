@@ -194,7 +194,7 @@ function groupIssues(
       ? { remedy: "Replace the failed instances:", ...recoverNodes({ name, uuid: id }) }
       : {
           remedy:
-            "Instances of a lost host restart on another one, unless their disks are there. To see each instance:",
+            "Instances of a lost host are replaced or restarted elsewhere, unless their disks are there. To see each instance:",
           command: `muster scaling-groups show ${cliNameOrId(name, id)}`,
         }),
   };

@@ -60,6 +60,7 @@ export function definitionSteps(
       health,
       ...(movesHealth && { former_health: formerHealth }),
       update,
+      ...(desired.exclusive && { exclusive: true }),
       policies: bindings.map(({ binding }) => binding),
       specs: {
         profiles: (known ?? creation.id) === creation.id ? [creation] : [],

@@ -42,6 +42,7 @@ export const SCALING_GROUP_DEFAULTS = { vcpus: 1, min: 0, timeout_s: 3600 };
 export type ScalingGroup = GroupTemplate & {
   readonly health?: string;
   readonly update?: UpdateSettings;
+  readonly exclusive?: true;
   readonly size: number;
   readonly min: number;
   readonly max: number | null;
@@ -80,6 +81,7 @@ export function describeScalingGroup(view: ClusterView, cluster: ElasticCluster)
   return {
     ...(profile && describeProfile(view, typedSpecOf(profile))),
     ...compact({ health: cluster.desiredState?.health, update: cluster.desiredState?.update }),
+    ...(cluster.desiredState?.isExclusive && { exclusive: true }),
     size: cluster.desired,
     min: cluster.minSize,
     max: cluster.maxSize < 0 ? null : cluster.maxSize,
@@ -154,6 +156,8 @@ export function defineScalingGroup(
   const short = {
     ...describeProfile(view, typed),
     ...compact({ port: spec.port, health: spec.health, update: spec.update }),
+    // The instances of any other group are always fenced.
+    ...(reconciles && spec.exclusive === true && { exclusive: spec.exclusive }),
     size,
     min,
     max,
@@ -164,6 +168,8 @@ export function defineScalingGroup(
   };
   if (spec.health !== undefined && short.image !== undefined && pinImage(view, short.image).kind === "vm")
     throw invalid([...path, "health"], "is for programs and containers, since a VM has no port on its host");
+  // Ignoring the field would leave the group unfenced once the reconciler adopts it.
+  if (spec.exclusive === true) requireRulesLevel(view.registry, RECONCILED_SINCE, "exclusive scaling groups");
   const group = reconciles ? withPortPolicy(short) : asPolicies(short);
   if (typeof group !== "string") return withStoredForm(group, before);
   requireRulesLevel(

@@ -9,6 +9,7 @@ import { elasticClusterRules } from "#shared/registry/reducers/elastic-cluster.t
 import { elasticNodeRules } from "#shared/registry/reducers/elastic-node.ts";
 import { groupRules } from "#shared/registry/reducers/host-group.ts";
 import { instanceRules } from "#shared/registry/reducers/instance.ts";
+import { instanceFencingRules } from "#shared/registry/reducers/instance-fencing.ts";
 import { instanceMigrationRules } from "#shared/registry/reducers/instance-migration.ts";
 import { instanceReplicaRules } from "#shared/registry/reducers/instance-disk-replica.ts";
 import { jobFilterRules } from "#shared/registry/reducers/job-filter.ts";
@@ -65,6 +66,7 @@ export const RULES = {
   ...primaryRules,
   ...serviceClusterRules,
   ...instanceRules,
+  ...instanceFencingRules,
   ...instanceMigrationRules,
   ...instanceReplicaRules,
   ...profileRules,

@@ -151,10 +151,11 @@ function checkPrimaries({ masters, index }: Readonly<RegistryState>, out: string
 }
 
 function checkInstances({ instances, index }: Readonly<RegistryState>, out: string[]): void {
-  for (const { name, host, next, former, released, source, term } of instances.values()) {
+  for (const { name, host, next, former, released, source, term, unfencedAt } of instances.values()) {
     if (host !== null && (next !== null || released)) out.push(`${name} has a host and looks for one`);
     if (host === null && !released && former === null)
       out.push(`${name} waits for a release but has no former host`);
+    if (released && unfencedAt !== undefined) out.push(`${name} is released, but may run without a lease`);
     if (source !== null && source === host)
       out.push(`the disks of ${name} are on their way to where they are`);
     if (term > index) out.push(`the host of ${name} has the term ${term} of a later entry`);

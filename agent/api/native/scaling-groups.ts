@@ -246,6 +246,7 @@ function toDetail(queries: Queries, group: ElasticCluster): ScalingGroupDetail {
     image: imageOf(queries, registry.profiles.get(group.profile)),
     previous_image: imageOf(queries, group.previous),
     health: healthCheckOf(registry, { cluster: group.id, profile: group.profile })?.http?.path ?? null,
+    exclusive: group.desiredState?.isExclusive === true,
     addresses: balancerAddressesOf(queries, group).map(
       ({ address, port }) => `${hostInUrl(address)}:${port}`,
     ),

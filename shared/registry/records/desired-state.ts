@@ -69,6 +69,8 @@ export const DesiredState = Type.Object({
   health: Release.properties.health,
   since: Release.properties.since,
   update: UpdateSettings,
+  /** Set if the group asks for its instances to be fenced; see `needsFence`. */
+  isExclusive: Type.Optional(Type.Literal(true)),
   /** The last release that all instances ran while healthy; null if there has been none. */
   stable: Nullable(Release),
   /** The health check that belongs to the group's `previous` profile. */

@@ -192,6 +192,11 @@ export const Instance = Type.Object({
   released: Type.Boolean(),
   /** Log index at which the instance last changed hosts. */
   term: Count,
+  /**
+   * Log index since which the host may run the instance without a lease; see `needsFence`. Meanwhile, only that host can
+   * release it. Since level 5.
+   */
+  unfencedAt: Type.Optional(Count),
   /** The host whose disks are being copied to `host`, which then starts the instance; null if none. */
   source: Host,
   /** The live migration in progress: its target host and starting log index. */

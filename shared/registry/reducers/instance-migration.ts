@@ -36,7 +36,7 @@ const migrated = ruleSince(3, MigrationRef, (state, { uuid, migration: index }, 
   const existing = state.instances.get(uuid);
   if (existing?.migration?.index !== index || !state.members.has(existing.migration.to))
     return staleInstance(uuid);
-  if (existing.replica?.state === "behind") return staleInstance(uuid);
+  if (existing.replica?.state === "behind" || existing.unfencedAt !== undefined) return staleInstance(uuid);
   const moved = {
     ...hostAssignment(existing, existing.migration.to, entry),
     former: existing.host,

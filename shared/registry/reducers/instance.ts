@@ -303,22 +303,24 @@ const released = ruleSince(2, InstanceTerm, (state, { uuid, term }, entry) => {
   const former = existing?.host ?? existing?.former ?? null;
   if (existing?.term !== term || existing.released || former === null) return staleInstance(uuid);
   const { next } = existing;
+  const stopped = withoutExemption(withoutMigration(existing));
   if (next === null && !isPinned(existing)) {
     const free = { host: null, former, next, released: true, term: entry.index };
-    return putInstance(state, { ...withoutMigration(existing), ...free }, entry);
+    return putInstance(state, { ...stopped, ...free }, entry);
   }
   // If the next host can no longer take the instance, it stays on the previous one.
   const newHost = next !== null && checkCanMoveTo(state, existing, next) === null ? next : former;
   const diskHost = existing.source ?? former;
   const source = isPinned(existing) && existing.made && diskHost !== newHost ? diskHost : null;
   const assigned = hostAssignment(existing, newHost, entry);
-  return putInstance(state, { ...withoutMigration(existing), ...assigned, former, source }, entry);
+  return putInstance(state, { ...stopped, ...assigned, former, source }, entry);
 });
 
 /** Submitted by the leader to assign a host, once no host can still be running the instance. */
 const place = ruleSince(2, { ...InstanceTerm, host: Peer }, (state, { uuid, term, host }, entry) => {
   const existing = state.instances.get(uuid);
   if (existing?.term !== term || existing.host !== null || existing.deleting) return staleInstance(uuid);
+  if (existing.unfencedAt !== undefined) return staleInstance(uuid);
   const hostError = checkCanMoveTo(state, existing, host);
   if (hostError !== null) return hostError;
   const diskHost = existing.source ?? existing.former;
@@ -355,6 +357,10 @@ export const instanceRules = {
 
 /** Cancels any live migration: the instance stops on its current host, and transferred state is discarded. */
 export function withoutMigration({ migration: _ended, cameBy: _over, ...instance }: Instance): Instance {
+  return instance;
+}
+
+export function withoutExemption({ unfencedAt: _ended, ...instance }: Instance): Instance {
   return instance;
 }
 

@@ -61,6 +61,7 @@ const define = ruleSince(
     /** The health check that the group has had so far through its load-balancing policy. */
     former_health: Type.Optional(HealthPath),
     update: UpdateSettings,
+    exclusive: Type.Optional(Type.Literal(true)),
     policies: Type.Array(
       Type.Object({
         id: Uuid,
@@ -100,11 +101,13 @@ const define = ruleSince(
       if (!state.profiles.has(profile)) return refuse("not_found", { what: `the profile ${profile}` });
       const missing = command.policies.find(({ policy }) => !state.policies.has(policy));
       if (missing !== undefined) return refuse("not_found", { what: `the policy ${missing.policy}` });
-      const { stable } = before.desiredState;
+      const { isExclusive: _former, ...desiredState } = before.desiredState;
+      const { stable } = desiredState;
       const { former_health: formerHealth } = command;
       const group = withState(
         {
           ...before,
+          desiredState,
           minSize: command.min_size,
           maxSize: command.max_size,
           desired: command.desired_capacity,
@@ -118,6 +121,7 @@ const define = ruleSince(
         },
         {
           update,
+          ...(command.exclusive && { isExclusive: true }),
           ...(formerHealth && {
             health: formerHealth,
             stable: stable && { ...stable, health: formerHealth },

@@ -47,6 +47,7 @@ web.ThreadingHTTPServer(("", int(os.environ["PORT"])), Answer).serve_forever()
 `;
 const MANIFEST = `
 scaling_groups:
+  idle: { image: web, size: 2, memory: 64M }
   store: { image: web, size: 2, memory: 64M, disks: [1M] }
   api:
     image: web
@@ -246,6 +247,21 @@ async function expectOldCommandsWork(): Promise<void> {
   expect(await processesOf("web")).toHaveLength(3);
 }
 
+/** Kills all agents until the Senlin cluster's instance has been fenced. Processes from 0.4.0 in native groups go on. */
+async function expectServiceWithoutAgents(): Promise<void> {
+  const addressesOf = async (name: string) => (await groupOf(name)).instances.map(({ address }) => address);
+  const pidsAt = (addresses: readonly (string | null)[]) =>
+    Promise.all(addresses.map((address) => request(`http://${address}/pid`)));
+  const [native, scripted] = [await addressesOf("idle"), await addressesOf("heat")];
+  const before = await pidsAt(native);
+  await Promise.all(agents.map((agent) => agent.stop("SIGKILL")));
+  await vi.waitFor(async () => expect((await pidsAt(scripted)).join()).not.toMatch(/^\d+$/), LONG);
+  const leases = agents.map(({ dir }) => readFile(join(dir, "instances", "leases"), "utf8"));
+  expect((await Promise.all(leases)).join("").trim().split("\n")).toHaveLength(1);
+  expect(await pidsAt(native)).toEqual(before);
+  expect(await request(`http://${second.address}:${PORTS[0]}`)).toBe("second");
+}
+
 test("groups of 0.4.0 pass to the reconciler without a restart or a failed request", async () => {
   await createGroups();
   const untouched = await processesOf("api", "store", "heat");
@@ -262,7 +278,10 @@ test("groups of 0.4.0 pass to the reconciler without a restart or a failed reque
 
     for (const agent of [second, third]) await upgrade(agent);
     await untilLevel(agents, SUPPORTED_LEVEL);
-    await vi.waitFor(async () => expect(await reconciledGroups()).toEqual(["api", "store", "web"]), LONG);
+    await vi.waitFor(
+      async () => expect(await reconciledGroups()).toEqual(["api", "idle", "store", "web"]),
+      LONG,
+    );
     await expectOldFilesChangeNothing();
     expect(await senlinObjects()).toEqual(shown);
     expect(await processesOf("web")).toEqual(updated);
@@ -279,4 +298,5 @@ test("groups of 0.4.0 pass to the reconciler without a restart or a failed reque
   expect(await reconciledGroups()).not.toContain("heat");
   await expectAgreement(agents);
   expectNoDivergence(agents);
+  await expectServiceWithoutAgents();
 }, 600_000);

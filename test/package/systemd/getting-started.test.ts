@@ -120,6 +120,40 @@ describe.skipIf(deb === "")("the getting started guide", () => {
     await reloadUnderLoad(`sed -i 's|/health|/ready|' plain.yaml; ${applying}`);
   }
 
+  /** Stops all agents for longer than a lease, then lets one host run alone. Only the exclusive group may stop. */
+  async function serveWithoutAgentsAndQuorum(): Promise<void> {
+    const all = [...NAMES, "h4"];
+    const until = (condition: string) => `timeout 60 sh -c 'until ${condition}; do sleep 0.2; done'`;
+    const servers = "pgrep --full --exact /usr/bin/python3./run/image/app";
+    const workers = "pgrep --full --exact /usr/bin/python3./run/image/app.work";
+    const onEach = (script: string) => Promise.all(all.map((name) => hosts.run(name, script)));
+    const pids = () => onEach(`${servers} || true`);
+    // The workers have run without a lease so far, and their hosts have no fence unit.
+    await onEach("systemctl stop 'muster-fence-*'");
+    await hosts.run("h2", "muster scaling-groups update worker --exclusive");
+    for (const name of all)
+      await hosts.run(name, until(`! ${workers} || test -s /var/lib/muster/instances/leases`));
+    expect((await onEach(`${workers} || true`)).join("")).not.toBe("");
+    await onEach("systemctl stop muster");
+    const before = await pids();
+    await onEach(until(`! ${workers}`));
+    expect(await pids()).toEqual(before);
+    for (const name of all) await hosts.run(name, `curl -sf -m 20 http://${name}:8080/{1,2,3,4,5,6}`);
+
+    const [alone = "", ...others] = all.filter((_, index) => before[index] !== "");
+    for (const name of others) await hosts.run(name, "systemctl stop 'muster-instance-*'");
+    const serves = `curl -sf -m 20 http://${alone}:8080/{1,2,3,4,5,6}`;
+    await hosts.run(alone, `${serves}; systemctl start muster; ${serves}`);
+    await hosts.run(
+      alone,
+      `kill -9 $(${servers}); ${until(`${servers} | grep -vxF "$0"`)} "${before[all.indexOf(alone)]?.trim()}"`,
+    );
+    await visit(`${alone}:8080`);
+    await hosts.reboot(alone);
+    await visit(`${alone}:8080`);
+    expect(await hosts.run(alone, `${workers} || true`)).toBe("");
+  }
+
   async function formAndApply(): Promise<void> {
     const untouched = "systemctl show --value --property=InvocationID muster; cksum /etc/muster/muster.json";
     const before = await onAll(untouched);
@@ -230,6 +264,8 @@ describe.skipIf(deb === "")("the getting started guide", () => {
     await writeThroughReboot();
     await wipeAndRejoinHost();
     await deleteDatabase();
-    if (IS_EXTENDED) await applyWebAndWorker();
+    if (!IS_EXTENDED) return;
+    await applyWebAndWorker();
+    await serveWithoutAgentsAndQuorum();
   });
 });

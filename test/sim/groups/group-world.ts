@@ -15,6 +15,7 @@ import { applyJobSpec, planManifest } from "#shared/manifest/manifest.ts";
 import type { InstanceExit, InstanceReport } from "#shared/model/instance-reports.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { elasticNodeOf, nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
+import { needsFence } from "#shared/registry/queries/fencing.ts";
 import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -28,6 +29,7 @@ import { makeHostView, withHosts } from "#test/support/instances/instance-builde
 
 const STEP_MS = 250;
 const DETECTION_MS = 3000;
+const LEASE_MS = 19_000;
 
 interface Process {
   readonly host: string;
@@ -37,6 +39,8 @@ interface Process {
   exits: number;
   end?: InstanceExit;
   isHung?: true;
+  /** Whether it runs without a lease. */
+  isExempt?: boolean;
   stopMs?: number;
 }
 
@@ -55,6 +59,8 @@ export class GroupWorld {
   nowMs = 1000;
   /** When each host that is down went down. */
   readonly down = new Map<string, number>();
+  /** The hosts that are down only to the cluster. Their processes run on, unless a lease expires. */
+  readonly cutOff = new Set<string>();
   readonly processes = new Map<string, Process>();
   /** When the last request of each instance ends, once it gets no new ones. */
   readonly requestsEndMs = new Map<string, number>();
@@ -178,8 +184,10 @@ export class GroupWorld {
 
   async tick(): Promise<void> {
     this.nowMs += STEP_MS;
-    for (const [uuid, { host }] of this.processes)
-      if (this.nowMs - (this.down.get(host) ?? Infinity) >= 0) this.processes.delete(uuid);
+    for (const [uuid, { host, isExempt }] of this.processes) {
+      const survivesMs = this.cutOff.has(host) ? (isExempt ? Infinity : LEASE_MS) : 0;
+      if (this.nowMs - (this.down.get(host) ?? Infinity) >= survivesMs) this.processes.delete(uuid);
+    }
     for (const peer of this.peers) if (!this.down.has(peer)) this.#runHost(peer);
     const late = this.#losesLeadership ? [] : this.#late.splice(0);
     const alive = new Set(this.peers.filter((peer) => this.#appearsAlive(peer)));
@@ -257,6 +265,10 @@ export class GroupWorld {
       const isReleasing = host === null && former === peer && !released;
       if (host !== peer && !isReleasing) continue;
       const process = this.processes.get(uuid);
+      if (process !== undefined && process.host !== peer)
+        throw new Error(
+          `${instance.name} is given to ${peer} while it runs on ${process.host}\n${this.describe()}`,
+        );
       const shouldRun = host === peer && desired === "up";
       if (process !== undefined && (!shouldRun || process.run < instance.restarted)) {
         process.stopMs ??= this.nowMs + this.prng.below(1000);
@@ -266,7 +278,10 @@ export class GroupWorld {
       if (deleting) this.log.apply({ type: "instance.deleted", uuid, term });
       else if (isReleasing) this.log.apply({ type: "instance.released", uuid, term });
       else if (instance.source !== null) this.log.apply({ type: "instance.arrived", uuid, term });
-      else if (shouldRun) this.#keepRunning(instance, peer);
+      else if (shouldRun) {
+        this.#keepRunning(instance, peer);
+        this.#updateFence(instance);
+      }
     }
     for (const job of liveJobs(this.state)) {
       const step = awaitedStep(job);
@@ -281,6 +296,17 @@ export class GroupWorld {
     }
     // Gossip lags.
     if (this.prng.chance(0.7)) this.#report(peer);
+  }
+
+  /** A host takes a moment to notice that a group has changed. */
+  #updateFence(instance: Instance): void {
+    const { uuid, term, unfencedAt: since } = instance;
+    const process = this.processes.get(uuid);
+    if (process === undefined || this.prng.chance(0.5)) return;
+    if (!needsFence(this.state, instance))
+      process.isExempt ||= this.log.apply({ type: "instance.unfence", uuid, term }).result?.ok === true;
+    else if (process.isExempt) process.isExempt = false;
+    else if (since !== undefined) this.log.apply({ type: "instance.fence", uuid, since });
   }
 
   #keepRunning({ uuid, started, restarted, params }: Instance, host: string): void {

@@ -10,7 +10,8 @@ import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import { selectSeeds } from "#test/sim/seeds.ts";
 import { GroupWorld } from "./group-world.ts";
 
-// Goal: the reconciler keeps its guarantees under host losses, hung instances, leader changes and overlapping changes.
+// Goal: the reconciler keeps its guarantees under host losses, partitions, hung instances, leader changes and
+// overlapping changes. No instance runs on two hosts, which the world checks, and no surplus remains.
 // Method: an oracle that reads only records validates each command of the leader, and the final state.
 // SIM_SEEDS=n runs n seeds, and SIM_SEED=k replays one.
 
@@ -84,6 +85,7 @@ function change(world: GroupWorld, sizes: Record<Name, number>, asksRecovery: Se
   prng.pick([
     () => world.apply({ [name]: { image: "web", ...KINDS[name], params: { release } } }),
     () => world.apply({ [name]: { image: "web", ...KINDS[name], params: { release }, size: resize() } }),
+    () => world.apply({ [name]: { image: "web", ...KINDS[name], params: { release }, exclusive: true } }),
     () => world.act((action) => resizeJob(view, action, group, resize())),
     () => world.act((action) => restartJob(view, action, group)),
     () => world.act((action) => rollbackJob(view, action, group, "a")),
@@ -138,7 +140,11 @@ test.each(selectSeeds(400, 8))("groups keep their guarantees and converge (SIM_S
     if (prng.chance(0.01)) world.changeLeader();
     if (prng.chance(0.004) && world.down.size < 2) {
       const peer = prng.pick(world.peers);
-      if (!world.down.has(peer)) world.down.set(peer, world.nowMs);
+      if (!world.down.has(peer)) {
+        world.down.set(peer, world.nowMs);
+        if (prng.chance(0.6)) world.cutOff.add(peer);
+        else world.cutOff.delete(peer);
+      }
     }
     for (const peer of world.down.keys()) if (prng.chance(0.006)) world.down.delete(peer);
     const victim = prng.chance(0.005) ? prng.pick([...world.processes.values(), undefined]) : undefined;
@@ -174,4 +180,5 @@ test.each(selectSeeds(400, 8))("groups keep their guarantees and converge (SIM_S
   await world.run(30_000);
   expect([violations[0], state.index, invariantViolations(state)]).toEqual([undefined, index, []]);
   expect(state.instances.size).toBe(sizes.web + sizes.worker + sizes.store);
+  expect(new Set(world.processes.keys())).toEqual(new Set(state.instances.keys()));
 });

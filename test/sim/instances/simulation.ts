@@ -173,6 +173,7 @@ class Host {
         ...deps,
         leaseManager: new LeaseManager(deps),
         supervisor: { run: () => undefined, end: async () => undefined, pidOf: () => 1 },
+        startUnitFence: async () => undefined,
         onExpiring: (uuid) => void this.#driver().requestStop(uuid),
       },
       { self: this.peer, directory: this.#directory },

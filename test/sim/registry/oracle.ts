@@ -168,7 +168,7 @@ type ConfigSnapshot = Pick<
 
 type InstanceCommand = Exclude<
   Extract<Command, { readonly type: `instance.${string}` }>,
-  { readonly type: "instance.create" }
+  { readonly type: "instance.create" | ElasticType }
 >;
 
 const HOUR_MS = 3_600_000;
@@ -1832,8 +1832,10 @@ const equalsIgnoreCase = (one: string, other: string): boolean => one.toUpperCas
 const atLeast = (bytes: number): number => Math.floor((bytes * 31) / 32);
 
 type ElasticType =
-  `${"elasticcluster" | "elasticnode" | "scalinggroup" | "profile" | "policy" | "receiver"}.${string}`;
+  | `${"elasticcluster" | "elasticnode" | "scalinggroup" | "profile" | "policy" | "receiver"}.${string}`
+  | `instance.${"fence" | "unfence" | "abandon"}`;
 
 function isElastic(command: Command): command is Extract<Command, { readonly type: ElasticType }> {
+  if (/^instance\.(?:fence|unfence|abandon)$/.test(command.type)) return true;
   return /^(?:elastic(?:cluster|node)|scalinggroup|profile|policy|receiver)\./.test(command.type);
 }

@@ -11,6 +11,7 @@ import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
 import { DISKLESS_STUBS } from "#test/support/fakes/diskless-stubs.ts";
+import { GRANTED_LEASES } from "#test/support/fakes/granted-leases.ts";
 
 const SELF = "12D3KooWLocal";
 const GRACE_S = 3600;
@@ -57,7 +58,7 @@ async function startReconciler({ leases = {}, storage = {}, fields = {}, runs = 
       log: new RecordingLog(),
       self: SELF,
       drivers: forAllKinds(driver),
-      leases: { acquire: async () => Infinity, release: () => undefined, has: () => true, ...leases },
+      leases: { ...GRANTED_LEASES, ...leases },
       ...DISKLESS_STUBS,
       storage: { ...DISKLESS_STUBS.storage, ...storage },
       onChange: () => void reports.push(reconciler.report),
@@ -162,7 +163,7 @@ test.each([
     fields: { metadata: { elastic_node: "n" } },
   });
   registry.state.elasticNodes.set("n", { instance: uuid, cluster: "c" } as never);
-  registry.state.elasticClusters.set("c", cluster as never);
+  registry.state.elasticClusters.set("c", { ...cluster, desired: 1 } as never);
   expect(await settled()).toBe("up");
   runs.set(uuid, { state: "ended", run: 99, well: true, why: "exited", ...exit });
   await settled();

@@ -10,6 +10,7 @@ import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { updateRecordVersions, versionOf } from "#shared/registry/record-versions.ts";
 import { recordSet } from "#shared/registry/reducers/result-types.ts";
 import { DISKLESS_STUBS } from "#test/support/fakes/diskless-stubs.ts";
+import { GRANTED_LEASES } from "#test/support/fakes/granted-leases.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { forAllKinds, makeInstanceSpec, withHosts } from "#test/support/instances/instance-builders.ts";
 import type { RegistryLog } from "#test/support/registry-log.ts";
@@ -85,7 +86,7 @@ function startAgent() {
       clock: new SystemClock(),
       log: new RecordingLog(),
       drivers: forAllKinds(new FakeDriver(runs)),
-      leases: { acquire: async () => Infinity, release: () => undefined, has: () => true },
+      leases: GRANTED_LEASES,
       ...DISKLESS_STUBS,
       onChange: () => undefined,
       onGone: () => undefined,

@@ -13,6 +13,7 @@ import { forAllKinds, makeInstanceSpec, withHosts } from "#test/support/instance
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import type { RegistryLog } from "#test/support/registry-log.ts";
 import { DISKLESS_STUBS } from "#test/support/fakes/diskless-stubs.ts";
+import { GRANTED_LEASES } from "#test/support/fakes/granted-leases.ts";
 
 // Tests instance reconciliation on an agent whose registry state is stale because it was offline or slow. The missed
 // updates arrive during the read barrier.
@@ -74,7 +75,7 @@ function createReconciler(
       log: new RecordingLog(),
       self: "peer-1",
       drivers: forAllKinds(new CountingDriver(runs)),
-      leases: { acquire: async () => Infinity, release: () => undefined, has: () => true },
+      leases: GRANTED_LEASES,
       ...DISKLESS_STUBS,
       storage,
       onChange: () => undefined,

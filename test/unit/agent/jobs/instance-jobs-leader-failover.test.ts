@@ -18,6 +18,7 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import { hasEnded, type Job } from "#shared/registry/records/job.ts";
 import { forAllKinds, makeHostView, makeInstanceSpec } from "#test/support/instances/instance-builders.ts";
 import { DISKLESS_STUBS } from "#test/support/fakes/diskless-stubs.ts";
+import { GRANTED_LEASES } from "#test/support/fakes/granted-leases.ts";
 import {
   leaderOf,
   RegistryCluster,
@@ -108,7 +109,7 @@ class InstanceCluster {
         log,
         self,
         drivers: forAllKinds(new CountingDriver(runs, self, this.starts)),
-        leases: { acquire: async () => Infinity, release: () => undefined, has: () => true },
+        leases: GRANTED_LEASES,
         ...DISKLESS_STUBS,
         onChange: () => undefined,
         onGone: () => undefined,

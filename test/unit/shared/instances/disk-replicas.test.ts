@@ -116,7 +116,13 @@ test("a replica uses disk but no memory, and needs a host with free space", () =
 
 test("a VM fails over to its replica unless the replica is behind", () => {
   const { log, now, epoch } = createMirroredVm();
-  const view = { registry: log.state, isMember: () => true, isLost: () => true, hasLeaseExpired: false };
+  const view = {
+    registry: log.state,
+    isMember: () => true,
+    isLost: () => true,
+    waitedMs: 0,
+    hasLeaseExpired: false,
+  };
   const clusterView = () => clusterViewOf(log, [undefined, vmHost(), vmHost()]);
   expect([nextFailoverStep(now(), view), moveInstance(clusterView(), now()).host?.peer]).toEqual([
     "release",

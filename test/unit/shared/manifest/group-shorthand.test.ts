@@ -44,6 +44,15 @@ test("a group that is not reconciled takes what a policy can express, and names 
   expect(() => defined({ update: { batch: 2 } }, { reconciles: false })).toThrow(/web\/update.*Senlin API/);
 });
 
+test("`exclusive` needs rules level 5, stays through a partial change, and is the default for Senlin's clusters", () => {
+  expect(() => defined({ exclusive: true }, { level: 4 })).toThrow(/exclusive scaling groups/);
+  expect(patchedScalingGroup(defined({ exclusive: true }), { vcpus: 2 })).toMatchObject({ exclusive: true });
+  expect([defined({ exclusive: false }), defined({ exclusive: true }, { reconciles: false })]).toEqual([
+    defined({}),
+    defined({}),
+  ]);
+});
+
 test.each<[string, ScalingGroupSpec, object]>([
   ["keeps the other fields", { memory: "64M" }, SHORT],
   ["merges `update`", { update: { batch: 2 } }, { ...SHORT, update: { start_timeout_s: 8, batch: 2 } }],

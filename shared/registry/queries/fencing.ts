@@ -1,0 +1,20 @@
+import { DISK_TEMPLATES } from "#shared/model/instance-reports.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { elasticNodeOf } from "./elastic-clusters.ts";
+import { isReconciled } from "./reconciled-groups.ts";
+
+type State = Pick<RegistryState, "instances" | "elasticNodes" | "elasticClusters">;
+
+/**
+ * Whether an instance must not run beside a successor. Its host then starts it only with a quorum, and stops it without
+ * one if it could fail over. Only a reconciled group replaces a lost instance, so all others keep their identity.
+ *
+ * This is the goal. The leader goes by what the host has confirmed: `Instance.unfencedAt`.
+ */
+export function needsFence(state: State, { uuid, diskTemplate, nics, migration }: Instance): boolean {
+  const group = state.elasticClusters.get(elasticNodeOf(state, uuid)?.cluster ?? "");
+  if (!isReconciled(group) || group.desired <= 1 || group.desiredState.isExclusive) return true;
+  const { isShared, isMirrored } = DISK_TEMPLATES[diskTemplate];
+  return isShared || isMirrored || nics.some(({ ip }) => ip !== null) || migration !== undefined;
+}

@@ -1,0 +1,119 @@
+import { expect, test } from "vitest";
+
+import { whyNoFailover } from "#shared/instances/failover.ts";
+import { planOnLeader } from "#shared/instances/leader-placement-steps.ts";
+import { recoveryJob } from "#shared/manifest/group-jobs.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import { GroupWorld } from "./group-world.ts";
+
+// What happens to a group's instances on a host that is cut off. The world fails if one is given to a second host.
+
+const spec = (more: object = {}) => ({ web: { image: "web", size: 3, ...more } });
+const namesOf = (world: GroupWorld) => world.instances().map(({ name }) => name);
+const isWhole = (world: GroupWorld) => () =>
+  world.group().status === "active" &&
+  world.instances().every(({ host }) => host !== null && !world.down.has(host));
+
+async function started(more: object = {}, options: ConstructorParameters<typeof GroupWorld>[1] = {}) {
+  const world = new GroupWorld(1, options);
+  expect(await world.outcomeOf(world.apply(spec(more)))).toBe("success");
+  await world.run(5000);
+  return world;
+}
+
+/** Cuts off the host of the group's first instance, and returns that instance. */
+function cutOffFirst(world: GroupWorld): Instance & { readonly host: string } {
+  const [{ host, ...first }] = world.instances() as [Instance];
+  world.down.set(host ?? "", world.nowMs);
+  world.cutOff.add(host ?? "");
+  return { ...first, host: host ?? "" };
+}
+
+test("a member keeps running, is replaced by a new instance, and is deleted when its host returns", async () => {
+  const world = await started();
+  const { uuid } = cutOffFirst(world);
+  await world.until(isWhole(world), 25_000);
+  expect([namesOf(world), world.processes.has(uuid)]).toEqual([["web-2", "web-3", "web-4"], true]);
+  world.down.clear();
+  await world.until(() => !world.state.instances.has(uuid), 5000);
+  expect(world.processes.size).toBe(3);
+});
+
+test.each([
+  ["a group of one", { size: 1 }, {}],
+  ["an exclusive group", { exclusive: true }, {}],
+  ["a group below rules level 5", {}, { level: 4 } as const],
+])("an instance of %s is fenced, and fails over", async (_name, more, options) => {
+  const world = await started(more, options);
+  const before = namesOf(world);
+  cutOffFirst(world);
+  await world.until(isWhole(world), 30_000);
+  expect(namesOf(world)).toEqual(before);
+});
+
+test.each([[{ size: 1 }], [{ exclusive: true }]])("the change %o fences running instances", async (more) => {
+  const world = await started();
+  await world.outcomeOf(world.apply(spec(more)));
+  await world.run(5000);
+  const before = namesOf(world);
+  cutOffFirst(world);
+  await world.until(isWhole(world), 30_000);
+  expect([namesOf(world), before[0]]).toEqual([before, expect.stringMatching(/^web-[123]$/)]);
+});
+
+test("an instance whose host has missed `exclusive` waits for it, or for `recover`", async () => {
+  const world = await started();
+  const { uuid } = cutOffFirst(world);
+  await world.outcomeOf(world.apply(spec({ exclusive: true })));
+  await world.run(120_000);
+  const reason = whyNoFailover(world.state, world.state.instances.get(uuid) as Instance);
+  expect([namesOf(world)[0], reason]).toEqual(["web-1", expect.stringContaining("has not confirmed")]);
+  expect(await world.outcomeOf(world.act((action) => recoveryJob(action, world.group())))).toBe("success");
+  expect(namesOf(world)).toEqual(["web-2", "web-3", "web-4"]);
+});
+
+test("an instance whose host has missed the end of `exclusive` still fails over", async () => {
+  const world = await started({ exclusive: true });
+  cutOffFirst(world);
+  world.apply(spec());
+  await world.until(isWhole(world), 30_000);
+  expect(namesOf(world)).toEqual(["web-1", "web-2", "web-3"]);
+});
+
+test("without capacity for a successor, a member is not given up", async () => {
+  const world = await started({ memory: "1G" }, { hosts: 3, memory: 1500 });
+  cutOffFirst(world);
+  await world.run(120_000);
+  expect(namesOf(world)).toEqual(["web-1", "web-2", "web-3"]);
+});
+
+test("a member that does not fail over by itself is replaced by a move", async () => {
+  const world = await started({ auto_balance: false });
+  const { uuid } = cutOffFirst(world);
+  await world.run(120_000);
+  expect(namesOf(world)).toContain("web-1");
+  const { steps } = planOnLeader({ what: "move_instance", instance: uuid, where: { elsewhere: true } });
+  expect(await world.outcomeOf(world.submit({ ops: [{ name: "MOVE", params: {}, steps }] }))).toBe("success");
+  await world.until(isWhole(world), 10_000);
+  expect(namesOf(world)).toEqual(["web-2", "web-3", "web-4"]);
+});
+
+test("a member that is being moved is not started elsewhere unless its host has released it", async () => {
+  const world = await started();
+  const { uuid, host } = cutOffFirst(world);
+  const next = world.peers.find((peer) => peer !== host) ?? "";
+  world.log.must({ type: "instance.release", uuid, next });
+  const { term } = world.state.instances.get(uuid) as Instance;
+  expect(world.log.apply({ type: "instance.place", uuid, term, host: next }).result?.ok).toBe(false);
+  await world.until(isWhole(world), 30_000);
+  expect(namesOf(world)).toEqual(["web-2", "web-3", "web-4"]);
+});
+
+test.each([0, 60_000])("removing the host after %i ms leaves no record of its member", async (afterMs) => {
+  const world = await started();
+  const { uuid, host } = cutOffFirst(world);
+  await world.run(afterMs);
+  world.log.must({ type: "member.remove", peer: host });
+  await world.until(() => isWhole(world)() && !world.state.instances.has(uuid), 10_000);
+  expect(namesOf(world)).toEqual(["web-2", "web-3", "web-4"]);
+});

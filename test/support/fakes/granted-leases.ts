@@ -1,0 +1,13 @@
+import type { StepDeps } from "#agent/instances/reconcile-steps.ts";
+
+const noop = async (): Promise<void> => undefined;
+
+/** Instance leases that are always granted and never expire. */
+export const GRANTED_LEASES: StepDeps["leases"] = {
+  acquire: async () => Infinity,
+  has: () => true,
+  release: noop,
+  isExempt: () => false,
+  exempt: noop,
+  endExemption: noop,
+};
