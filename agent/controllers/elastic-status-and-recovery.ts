@@ -7,7 +7,12 @@ import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { jobCommand } from "#shared/jobs/job-spec.ts";
 import { Prng } from "#shared/lib/prng.ts";
-import { mayRecover, nodesToRecover, type RecoveryCandidate } from "#shared/elastic/auto-recovery.ts";
+import {
+  mayRecover,
+  nodesToRecover,
+  withPacedRecovery,
+  type RecoveryCandidate,
+} from "#shared/elastic/auto-recovery.ts";
 import { actionIdOf, nodeSubject, orderJobSpec } from "#shared/elastic/action-job-specs.ts";
 import { evaluateNodes, type HasRequests, type ProbeBackend } from "#shared/elastic/node-status.ts";
 import { prepareJob } from "#shared/planner/job-planner.ts";
@@ -19,6 +24,7 @@ import type { NodeObservation } from "#shared/elastic/node-observations.ts";
 import { groupSteps, isSettled, ReconcilerMemory } from "#shared/elastic/reconciler/group-steps.ts";
 import { isReconciled, isRunningScript } from "#shared/registry/queries/reconciled-groups.ts";
 import { PlacementLock } from "./placement-lock.ts";
+import { ReplacementPace } from "./replacement-pace.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 
 /** Minimum interval between checks of scaling group instances while no node operation is in progress. */
@@ -46,6 +52,7 @@ export class ElasticClusterController implements Controller {
   readonly #deps: Deps;
   readonly #seen = new Map<string, NodeObservation>();
   readonly #placementLock: PlacementLock;
+  readonly #pace: ReplacementPace;
   #memory = new ReconcilerMemory();
   #isDue = true;
   /** Whether an elastic cluster node's status can change merely because time passes. */
@@ -58,6 +65,7 @@ export class ElasticClusterController implements Controller {
   constructor(deps: Deps) {
     this.#deps = deps;
     this.#placementLock = deps.placing ?? new PlacementLock();
+    this.#pace = new ReplacementPace(deps);
     // Running instances appear in host reports; deleted ones appear as registry changes.
     deps.membership.onChange(() => this.#handleChange());
     deps.registry.onChange((changes) => {
@@ -119,14 +127,17 @@ export class ElasticClusterController implements Controller {
       );
     const changing = [...all.finished, ...all.found, ...all.drained];
     const skipped = new Set(changing.map(({ id }) => state.elasticNodes.get(id)?.cluster ?? null));
-    const round = { nowMs, at: clock.now(), live, conditions: all.conditions.values(), skipped };
+    const conditions = withPacedRecovery(state, all.conditions, (id) =>
+      this.#pace.admits(id, { state, nowMs }),
+    );
+    const round = { nowMs, at: clock.now(), live, conditions: conditions.values(), skipped };
     const steps = mayPlace ? groupSteps(clusterView, this.#memory, round) : [];
     for (const step of steps) this.#logStep(state, step);
     const hasRecords = nodeUpdates.length + endedActions.length > 0;
     if (hasRecords) return [...steps, ...nodeUpdates, ...endedActions, { type: "job.advance" }];
     if (steps.length > 0) return steps;
     const failed = nodesToRecover(state, clock.now()).filter(({ node }) =>
-      mayRecover(all.conditions.get(node.id)),
+      mayRecover(conditions.get(node.id)),
     );
     return failed.slice(0, RECOVERIES_MAX).map((failedNode) => this.#recoveryCommand(state, failedNode));
   }

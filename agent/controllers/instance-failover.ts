@@ -11,6 +11,7 @@ import { diskOwnerOf } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { canDetectFailures } from "./can-detect-failures.ts";
 import { PlacementLock } from "./placement-lock.ts";
+import { ReplacementPace } from "./replacement-pace.ts";
 import { FailoverTracker } from "./failover-lease-tracker.ts";
 
 /** Limit on concurrent instance reassignments, since a whole site can go down at once. */
@@ -42,6 +43,7 @@ interface Deps {
 export class InstanceFailoverController implements Controller {
   readonly #deps: Deps;
   readonly #placementLock: PlacementLock;
+  readonly #pace: ReplacementPace;
   /** Instances with no host or a lost host. */
   readonly #trackers = new Map<string, FailoverTracker>();
   /** Instances for which the lack of a suitable host has been logged. */
@@ -53,6 +55,7 @@ export class InstanceFailoverController implements Controller {
   constructor(deps: Deps) {
     this.#deps = deps;
     this.#placementLock = deps.placing ?? new PlacementLock();
+    this.#pace = new ReplacementPace(deps);
   }
 
   run(view: ControllerView): void {
@@ -83,7 +86,7 @@ export class InstanceFailoverController implements Controller {
       });
       if (step === "abandon" && !state.members.has(diskOwnerOf(instance) ?? ""))
         this.#change({ type: "instance.abandon", uuid, term }, tracker, view);
-      else if (step !== null) unplaced.push(instance);
+      else if (step === "place" || (step !== null && this.#pace.hasRoom(view))) unplaced.push(instance);
     }
     if (unplaced.length > 0 && this.#placementLock.isFree(this)) this.#place(unplaced, view);
   }
@@ -128,7 +131,8 @@ export class InstanceFailoverController implements Controller {
           : host === null
             ? { type: "instance.place", uuid, term, host: chosen }
             : { type: "instance.release", uuid, term, next: chosen };
-      this.#change(command, tracker, view);
+      if (command.type === "instance.place" || this.#pace.admits(uuid, view))
+        this.#change(command, tracker, view);
     }
   }
 

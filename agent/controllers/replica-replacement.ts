@@ -10,6 +10,7 @@ import { lockOf } from "#shared/databases/plans/backup-restore-reinitialize.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import { jobCommand } from "#shared/jobs/job-spec.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
+import { ReplacementPace } from "./replacement-pace.ts";
 
 const JOB_RETRY_MS = 60_000;
 /** Delay before replanning a replica replacement. Short: a replaced host is usable as soon as it first reports. */
@@ -25,16 +26,19 @@ interface Deps {
 /** Submits jobs that replace replicas on lost hosts, as selected by shared/databases/plans/lost-replicas.ts. */
 export class ReplicaReplacementController implements Controller {
   readonly #deps: Deps;
+  readonly #pace: ReplacementPace;
   /** Earliest time of the next attempt to replace lost replicas, by replica set. */
   readonly #retryAtMs = new Map<string, number>();
 
   constructor(deps: Deps) {
     this.#deps = deps;
+    this.#pace = new ReplacementPace(deps);
   }
 
   run({ state, nowMs }: Pick<ControllerView, "state" | "nowMs">): void {
     const { membership, clock, log } = this.#deps;
     for (const { set, lost } of findLostReplicas(state, clock.now())) {
+      if (!this.#pace.hasRoom({ state, nowMs })) return;
       const { uuid: replicaset, name = replicaset, copies: count = set.nodes.length } = set;
       const isLocked = liveJobs(state).some(({ locks }) =>
         locks.some(({ object }) => object === lockOf(replicaset).object),
@@ -57,6 +61,7 @@ export class ReplicaReplacementController implements Controller {
           );
         continue;
       }
+      if (!this.#pace.admits(replicaset, { state, nowMs })) return;
       this.#retryAtMs.set(replicaset, nowMs + JOB_RETRY_MS);
       log.warn({ database: name, lost: lost.length }, "recreating lost replicas on other hosts");
       const order: DatabaseOrder = { what: "scale_database", replicaset, count, uuids, lost: [...lost] };

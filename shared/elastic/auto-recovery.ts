@@ -31,6 +31,26 @@ export function nodesToRecover(state: Readonly<RegistryState>, nowMs: number): r
   });
 }
 
+/** Has the instances of silent hosts wait for their agents, instead of a health policy, until `admits` accepts them. */
+export function withPacedRecovery(
+  state: Readonly<RegistryState>,
+  conditions: ReadonlyMap<string, NodeCondition>,
+  admits: (instance: string) => boolean,
+): ReadonlyMap<string, NodeCondition> {
+  const waiting = [...conditions].filter(([, { node, view, awaitsAgent }]) => {
+    const cluster = state.elasticClusters.get(node.cluster ?? "");
+    const isUntouched = node.status === "error" && node.due === undefined && node.leaving === null;
+    if (cluster === undefined || !isUntouched || awaitsAgent || view?.status !== "ERROR_nodedown")
+      return false;
+    return effectivePolicies(state, cluster).health?.recovery === "RECREATE" && !admits(node.instance);
+  });
+  if (waiting.length === 0) return conditions;
+  return new Map([
+    ...conditions,
+    ...waiting.map(([id, one]) => [id, { ...one, awaitsAgent: true }] as const),
+  ]);
+}
+
 /** Spares an instance that probably runs, and the disks of one that only fails its health check. */
 export function mayRecover(condition: NodeCondition | undefined): boolean {
   const hasDisks = (condition?.view?.instance.disks.length ?? 0) > 0;

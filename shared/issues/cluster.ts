@@ -1,11 +1,14 @@
 import { isOlder } from "#shared/lib/compare-versions.ts";
 import { shellQuote, formatNameList } from "#shared/lib/human-readable-format.ts";
+import { massFailureOf, PACE_INTERVAL_MS } from "#shared/registry/queries/mass-failure.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 
 import {
   hasLostQuorum,
   isAliveOrSuspect,
+  isRegistryStale,
   isResponding,
+  isSilent,
   type DetectedIssue,
   type IssueContext,
 } from "./rule-types.ts";
@@ -14,7 +17,12 @@ import { yieldTo } from "./remedies.ts";
 export const START_AGENT = "systemctl restart muster";
 
 export function clusterIssues(context: IssueContext): DetectedIssue[] {
-  return [...splitIssues(context), ...quorumIssues(context), ...versionIssues(context)];
+  return [
+    ...splitIssues(context),
+    ...quorumIssues(context),
+    ...massFailureIssues(context),
+    ...versionIssues(context),
+  ];
 }
 
 function splitIssues({ split, registry }: IssueContext): DetectedIssue[] {
@@ -71,6 +79,26 @@ function quorumIssues({ consensus, registry, membership, self, now }: IssueConte
         "If those voters are running, this host is cut off from them: run `muster doctor`. If their disks are permanently lost, run `muster recover --dry-run`. Otherwise restart their agents:",
       command: START_AGENT,
       on: first,
+    },
+  ];
+}
+
+function massFailureIssues(context: IssueContext): DetectedIssue[] {
+  if (isRegistryStale(context.consensus)) return [];
+  const failure = massFailureOf(context.registry, (peer) => isSilent(context, peer));
+  if (failure === null) return [];
+  const { silent, total, replacementsMax } = failure;
+  return [
+    {
+      kind: "mass_failure",
+      subject: "",
+      hosts: silent.map(({ name }) => name),
+      since: null,
+      summary: `${silent.length} of ${total} hosts went silent at once, so their work is replaced slowly`,
+      meaning: `Their instances and database replicas are replaced ${replacementsMax} at a time, every ${PACE_INTERVAL_MS / 1000} s, so as not to overload the other hosts. Database primaries fail over at full speed.`,
+      remedy:
+        "This ends when half of the hosts respond, or when those that are permanently lost are removed with `muster remove`. Look for a common cause, such as the network or an upgrade:",
+      command: "muster doctor",
     },
   ];
 }

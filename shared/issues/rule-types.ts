@@ -15,6 +15,7 @@ export const ISSUE_KINDS = {
   majority_lost: "critical",
   halted: "critical",
   disk_full: "critical",
+  mass_failure: "critical",
   host_down: "critical",
   database_no_writer: "critical",
   database_unreachable: "critical",

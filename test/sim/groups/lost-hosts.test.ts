@@ -1,5 +1,6 @@
 import { expect, test } from "vitest";
 
+import { policiesWith } from "#shared/contract/scaling-group-policies.ts";
 import { whyNoFailover } from "#shared/instances/failover.ts";
 import { planOnLeader } from "#shared/instances/leader-placement-steps.ts";
 import { recoveryJob } from "#shared/manifest/group-jobs.ts";
@@ -107,6 +108,30 @@ test("a member that is being moved is not started elsewhere unless its host has 
   expect(world.log.apply({ type: "instance.place", uuid, term, host: next }).result?.ok).toBe(false);
   await world.until(isWhole(world), 30_000);
   expect(namesOf(world)).toEqual(["web-2", "web-3", "web-4"]);
+});
+
+test.each([
+  ["unfenced", {}, 3],
+  ["fenced", { exclusive: true }, 3],
+  // The health policy and the failover each have their own allowance.
+  ["healed", { policies: policiesWith({}, { heal: true }) }, 6],
+])("after a mass failure, %s instances are replaced slowly, until hosts return", async (_name, more, max) => {
+  const world = await started({ size: 25, ...more }, { hosts: 5 });
+  await world.run(60_000);
+  const lost = world.peers.slice(2);
+  const remaining = () => world.instances().filter(({ host }) => lost.includes(host ?? "")).length;
+  for (const peer of lost) world.down.set(peer, world.nowMs);
+  await world.until(() => remaining() < 15);
+  await world.run(25_000);
+  expect(15 - remaining()).toSatisfy((count: number) => count >= 3 && count <= max);
+  world.down.delete("peer-3");
+  await world.until(isWhole(world), 30_000);
+});
+
+test("all instances of one lost host are replaced at once", async () => {
+  const world = await started({ size: 24 }, { hosts: 3 });
+  cutOffFirst(world);
+  await world.until(isWhole(world), 25_000);
 });
 
 test.each([0, 60_000])("removing the host after %i ms leaves no record of its member", async (afterMs) => {

@@ -57,7 +57,9 @@ function validate(world: GroupWorld, command: Command, violations: string[]): ()
       }
       for (const node of before) {
         const [was, is] = [instances.get(node.instance), state.instances.get(node.instance)];
-        const isStopped = was?.wanted === "up" && is?.wanted !== "up";
+        // An instance that is given up on a lost host is not stopped before that host returns.
+        const isReachable = world.view.membership.view(is?.host ?? "").liveness === "alive";
+        const isStopped = was?.wanted === "up" && is?.wanted !== "up" && (is === undefined || isReachable);
         if (isStopped && isServing(node)) violates(`${node.name} was stopped while in service`);
         const hasRequests =
           world.processes.has(node.instance) && world.nowMs < (world.requestsEndMs.get(node.instance) ?? 0);

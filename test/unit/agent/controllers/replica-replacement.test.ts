@@ -31,3 +31,41 @@ test("submits a job within seconds of a host becoming available, then at most on
   view.mockReturnValue({ liveness: "alive", report: { ...makeHostView().report, engines: ["redis"] } });
   expect([2000, 61_000, 62_000].map(jobsAt)).toEqual([1, 1, 2]);
 });
+
+test.each([
+  [
+    [2, 4],
+    [2, 2, 2],
+  ],
+  [
+    [2, 4, 6, 7],
+    [1, 1, 2],
+  ],
+])("with the hosts %o of seven lost, two databases get %o jobs over time", (lost, expected) => {
+  const registry = withReplicaSet(["a", "b", "c", "d"], { hosts: 7, level: 3, engine: "redis" });
+  const nodesOf = (...uuids: string[]) => uuids.map((uuid, i) => ({ uuid, master: i === 0 }));
+  const other = SET.replace(/1$/, "2");
+  registry.must({ type: "replicaset.update", uuid: SET, nodes: nodesOf("a", "b"), copies: 2 });
+  registry.must({ type: "replicaset.create", uuid: other, nodes: nodesOf("c", "d") });
+  registry.must({ type: "replicaset.update", uuid: other, nodes: nodesOf("c", "d"), copies: 2 });
+  registry.must({ type: "config.apply" });
+  for (const [replicaset, node] of Object.entries({ [SET]: "a", [other]: "c" }))
+    registry.must({ type: "master.grant", replicaset, term: 0, node, position: null, version: 2 });
+  const peers = lost.map((n) => `peer-${n}`);
+  for (const peer of peers) registry.must({ type: "member.set_failed", peer, failed: true });
+  const { state } = registry;
+  const [submit, view] = [vi.fn(), vi.fn()];
+  const report = { ...makeHostView().report, engines: ["redis"] };
+  view.mockImplementation((peer: string) => ({ liveness: peers.includes(peer) ? "dead" : "alive", report }));
+  const controller = new ReplicaReplacementController({
+    registry: { submit },
+    membership: { view },
+    clock: { now: () => epochMs(state.at + 3_600_000) },
+    log: new RecordingLog(),
+  });
+  const jobsAt = (nowMs: number): number => {
+    controller.run({ state, nowMs });
+    return submit.mock.calls.length;
+  };
+  expect([0, 9000, 10_000].map(jobsAt)).toEqual(expected);
+});

@@ -97,6 +97,15 @@ describe("the issue list", () => {
     expect(issuesOf(known())[0]).toMatchObject({ hosts: ["b", "c"], since_ms: NOW - 5000, run_on: "b" });
   });
 
+  test("reports a mass failure that the quorum has survived", () => {
+    for (const peer of [B, C]) api.membership.setLiveness(peer, "dead");
+    expect(issuesOf(known())[0]).toMatchObject({
+      kind: "mass_failure",
+      hosts: ["b", "c"],
+      summary: "2 of 3 hosts went silent at once, so their work is replaced slowly",
+    });
+  });
+
   test("does not report a drained or not yet seen host as down", () => {
     change(B, { outOfService: "drained", changedAt: SEED_TIME });
     api.membership.setLiveness(B, "dead");
