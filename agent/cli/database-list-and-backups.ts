@@ -81,13 +81,13 @@ export function databaseCommands(program: Command): void {
       const target = await targetOf(options);
       const { uuid, name, isSet } = await resolveDatabaseOrNode(target, text);
       const { databases: known } = await listDatabases(target);
-      const database = known.find((one) => (isSet ? one.replicaset : one.uuid) === uuid);
-      if (database === undefined || database.replicaset === null)
+      const replicaset = isSet ? uuid : (known.find((one) => one.uuid === uuid)?.replicaset ?? null);
+      if (replicaset === null)
         throw new CliError(
           `${name} is not in a replica set of the applied topology; run \`muster replicasets create ${name}\`, then \`muster topology apply\``,
         );
-      const set = known.filter((one) => one.replicaset === database.replicaset);
-      const { body, from, warnings } = await dataToRestore(target, id, database);
+      const set = known.filter((one) => one.replicaset === replicaset);
+      const { body, from, warnings } = await dataToRestore(target, id, { name, replicaset });
       const request = nativeRequest("POST /databases/:node/restore", { node: uuid, body });
       const force = options.force ?? options.yes;
       if (!(await reviewLosses(target, options, { ...request, force, notes: warnings })))
@@ -198,7 +198,7 @@ function databasesTable({ databases, late }: DatabaseList): string {
 async function dataToRestore(
   target: Target,
   text: string | undefined,
-  database: DatabaseList["databases"][number],
+  database: { readonly name: string; readonly replicaset: string },
 ) {
   if (text !== undefined && isDumpFile(text))
     return { body: { file: await uploadDump(target, text) }, from: text, warnings: [] };
@@ -211,7 +211,7 @@ async function dataToRestore(
 function selectBackup(
   listed: BackupList,
   id: string | undefined,
-  { name, replicaset }: DatabaseList["databases"][number],
+  { name, replicaset }: { readonly name: string; readonly replicaset: string },
 ): BackupList["backups"][number] {
   const { backups } = listed;
   const found =

@@ -97,6 +97,7 @@ muster apply -f cluster.yaml --prune
 muster export --files images
 muster images list
 muster images add web --file web.tar.gz -- /run/image/bin/web
+muster images upload web.tar.gz
 muster images remove web --unused
 muster secrets list
 muster secrets set api-key --file key.txt

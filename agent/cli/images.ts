@@ -1,13 +1,13 @@
 import { Option, type Command } from "commander";
 
-import type { ImageList, IMAGE_FILE_FIELDS } from "#shared/contract/images-and-secrets.ts";
+import { IMAGE_FILE_FIELDS, type ImageList } from "#shared/contract/images-and-secrets.ts";
 import { ImageSpec, type FileSource } from "#shared/contract/manifest-fields.ts";
 import { nativeRequest } from "#shared/contract/native-request.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 
 import { ALLOW_IMAGES_HINT } from "./allow-images.ts";
-import { callApi, sendRequest } from "./api-client.ts";
+import { callApi, CliError, sendRequest } from "./api-client.ts";
 import {
   clientCommand,
   defaultCommand,
@@ -63,6 +63,23 @@ export function imageCommands(program: Command): void {
       const body = { name, ...image, ...(command.length > 0 && { command }), kernel_args: kernelArgs };
       const added = await callApi(target, "POST /images", { body });
       print(options, added, () => `image ${escapeControls(name)} is at version ${added.version}`);
+    });
+
+  clientCommand(images, "upload", "upload the file of an existing image again, after the hosts have lost it")
+    .argument("<file>", "the same file that the image was added with")
+    .action(async (file: string, options: ConnectionOptions) => {
+      await using files = new LocalImageFiles(".");
+      await files.describeImage({ file });
+      const target = await targetOf(options);
+      const ids = (await callApi(target, "GET /images")).images
+        .filter((one) =>
+          IMAGE_FILE_FIELDS.some((field) => files.checksums.includes(one[field]?.checksum ?? "")),
+        )
+        .map(({ id }) => id);
+      if (ids.length === 0)
+        throw new CliError(`no image has a file with the contents of ${file}; use \`muster images add\``);
+      await files.upload(target, files.checksums);
+      print(options, { images: ids }, () => escapeControls(`uploaded the file of ${formatNameList(ids)}`));
     });
 
   clientCommand(images, "remove", "remove an image that nothing runs")

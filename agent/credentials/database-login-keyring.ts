@@ -128,7 +128,18 @@ export class LoginEncryption implements Logins {
       unreadable.push(nameOf(node));
     }
     const reason = missing === null ? null : this.#whyMissing(missing);
-    return { encrypted: inUse !== null, reason, unreadable: unreadable.toSorted() };
+    return { encrypted: inUse !== null, reason, unreadable: unreadable.toSorted(), ...this.#lost() };
+  }
+
+  #lost(): Pick<LoginsStatus, "lost"> {
+    const { registry, exchange } = this.#deps;
+    const nodes = [...registry.state.nodes.values()]
+      .filter((node) => keyIdsOf(node).some((id) => exchange.isLost(id)))
+      .map(({ uuid }) => uuid);
+    const secrets = [...registry.state.secrets.values()]
+      .map(({ name, ciphertext }) => ({ name, keyId: keyIdOf(ciphertext) }))
+      .filter(({ keyId }) => exchange.isLost(keyId));
+    return nodes.length + secrets.length === 0 ? {} : { lost: { nodes, secrets } };
   }
 
   /**

@@ -11,6 +11,11 @@ export interface LoginsStatus {
   readonly reason: string | null;
   /** Names of the registered nodes whose logins cannot be read here. */
   readonly unreadable: readonly string[];
+  /** What is encrypted with a key that no member has: nodes by uuid, and secrets. Absent if there is nothing. */
+  readonly lost?: {
+    readonly nodes: readonly string[];
+    readonly secrets: readonly { readonly name: string; readonly keyId: string }[];
+  };
 }
 
 /** The logins of registered nodes. The registry holds them encrypted; callers and database engines need them in clear text. */

@@ -9,3 +9,9 @@ export interface ImageFiles {
   /** Returns whether a live host has the file. */
   exists(checksum: string): Promise<boolean>;
 }
+
+/** A file of an image in the registry that this host should keep and cannot get. `why` may be empty. */
+export interface LostImageFile {
+  readonly checksum: string;
+  readonly why: string;
+}

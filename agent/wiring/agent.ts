@@ -109,12 +109,12 @@ async function build(settings: LiveSettings, options: StartOptions, from?: Hando
   const cluster = await startClusterComponents(base, host);
   let isRestartingInProcess = false;
   const willRestart = async () => isRestartingInProcess || isRestarting();
-  const { instances, reports, imageFiles } = await openInstances(base, cluster);
+  const { instances, reports, images } = await openInstances(base, cluster);
   const balancers = await openBalancers(base, cluster, instances);
-  const databases = await openDatabases(base, cluster, { willRestart, files: imageFiles });
+  const databases = await openDatabases(base, cluster, { willRestart, files: images.files });
   const services = await openServices(base, host, cluster, databases);
   const proxy = openProxy(base, cluster);
-  const served = { services, certificate, instances, reports, imageFiles, databases };
+  const served = { services, certificate, instances, reports, images, imageFiles: images.files, databases };
   const api = await buildApi(base, host, cluster, served);
 
   // Resume the previous agent run's bootstrap and cluster membership before accepting any request.

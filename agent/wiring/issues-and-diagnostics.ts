@@ -4,6 +4,7 @@ import type { ClusterCa } from "#agent/api/tls/cluster-ca.ts";
 import type { CertificateRenewer } from "#agent/api/tls/certificate-renewer.ts";
 import { CERTIFICATE_FILE } from "#agent/api/tls/load-or-create-certificate.ts";
 import type { Databases } from "#agent/databases/host-databases.ts";
+import type { RegistryImages } from "#agent/instances/images/registry-images.ts";
 import type { ClusterComponents } from "./cluster.ts";
 import type { WiringContext, Host } from "./host.ts";
 import { MeshAgentLogs } from "#agent/telemetry/issues/agent-logs-rpc.ts";
@@ -19,6 +20,7 @@ import type { WorkloadLogQuery } from "#agent/ports/issues-and-diagnostics.ts";
 export interface LocalWorkloads {
   readonly databases: Pick<Databases, "settingOf">;
   readonly reports: LocalInstances;
+  readonly images: Pick<RegistryImages, "lostFiles">;
 }
 
 /** Builds issue detection and diagnostics for operators. Nothing is checked until this host is running. */
@@ -32,7 +34,7 @@ export function openIssues(
     readonly authority: Pick<ClusterCa, "isUnreadable">;
   },
 ) {
-  const { databases, reports: instances, backups } = parts;
+  const { databases, reports: instances, images, backups } = parts;
   const path = join(config.dataDir, CERTIFICATE_FILE);
   const certificate = () => {
     const { notAfter, maker, forbidden } = parts.certificate;
@@ -40,7 +42,7 @@ export function openIssues(
     return { path, notAfter, origin: maker, forbidden, lacksKey: parts.authority.isUnreadable };
   };
   const known = { self: mesh.self, registry, membership, inventory, clock, certificate };
-  const own = { engines, databaseBackups, instances, logins, backups, log: part("issues") };
+  const own = { engines, databaseBackups, instances, images, logins, backups, log: part("issues") };
   const options = settings.options(({ database }) => ({ backsUp: database.backups.intervalMs > 0 }));
   const hostIssues = stack.use(new HostIssueMonitor({ ...known, ...own }, options));
   hostIssues.start();

@@ -128,7 +128,7 @@ export async function openInstances(
   );
   timings.add(instanceMetrics(() => opened.usage));
   const reports = new InstanceHealthMonitor({ ...common, instances: opened, self: mesh.self });
-  return { instances: opened, reports, imageFiles: deps.images.files };
+  return { instances: opened, reports, images: deps.images };
 }
 
 /** Creates the Sentinel server, through which Redis clients find the primary. Does not listen yet. */

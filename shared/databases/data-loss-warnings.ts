@@ -21,7 +21,7 @@ import {
   REINITIALIZE_TASK,
   RESTORE_TASK,
 } from "#shared/databases/plans/backup-restore-reinitialize.ts";
-import type { NodeLocation } from "#shared/databases/ha/replica-set-members.ts";
+import { hasNoHost, type NodeLocation } from "#shared/databases/ha/replica-set-members.ts";
 import { UPGRADE_TASK, type ReplicaUpgradeParams } from "#shared/databases/plans/upgrade-engine.ts";
 import { keepsDirectWrites } from "#shared/registry/queries/direct-writes.ts";
 import {
@@ -241,6 +241,8 @@ function membershipLosses(
       ...setBucketLosses(facts, set.uuid, null),
     ];
   }
+  // A restore gives such a set new replicas, and deletes no file.
+  if (hasNoHost(set, facts.places)) return [];
   const text = `The replica of database ${nameOf(set)} on ${hostsOf(facts, gone)} is deleted, ${files}.`;
   // Scaling also applies any configuration staged for the replica set.
   const staged = [

@@ -9,7 +9,6 @@ import type { Member } from "#shared/registry/records/member.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { ClusterView } from "./cluster-view.ts";
 import {
-  catchUpStep,
   DISK_TASK_TIMEOUT_MS,
   hostOf,
   hostTaskStep,
@@ -18,7 +17,6 @@ import {
   lockOf,
   noHostFailure,
   refusedPlan,
-  settleStep,
   START_MS_MAX,
   unreachableFailure,
   type InstancePlan,
@@ -34,7 +32,7 @@ const HOUR_MS = 3_600_000;
 
 type State = Readonly<RegistryState>;
 /** A backup and a host that can read it. */
-type Located = Pick<InstanceBackup, "id" | "disks" | "spec"> & { readonly peer: MemberId };
+export type Located = Pick<InstanceBackup, "id" | "disks" | "spec"> & { readonly peer: MemberId };
 
 export function snapshotInstance(view: ClusterView, instance: Instance): InstancePlan {
   const { uuid, name } = instance;
@@ -42,18 +40,6 @@ export function snapshotInstance(view: ClusterView, instance: Instance): Instanc
   if (reason !== null) return refusedPlan(`take a snapshot of ${name}`, reason);
   return onItsHost(view, instance, (host) => [
     hostTaskStep(SNAPSHOT_TASK, host, { uuid }, DISK_TASK_TIMEOUT_MS),
-  ]);
-}
-
-/** Plans replacing a VM's disks. A running VM restarts once the backup has been fetched and verified. */
-export function restoreInstance(view: ClusterView, instance: Instance, backup: Located): InstancePlan {
-  const { uuid, name, replica } = instance;
-  const reason = whyNoBackups(instance) ?? whyDisksDiffer(backup, instance);
-  if (reason !== null) return refusedPlan(`restore ${name}`, reason);
-  return onItsHost(view, instance, (host) => [
-    hostTaskStep(RESTORE_TASK, host, { uuid, backup: backup.id, from: backup.peer }, DISK_TASK_TIMEOUT_MS),
-    settleStep(uuid, host, DISK_TASK_TIMEOUT_MS),
-    ...(replica === undefined ? [] : [catchUpStep(uuid, host)]),
   ]);
 }
 
@@ -75,7 +61,7 @@ export function deleteBackupStep({ id, peer }: Pick<Located, "id" | "peer">): St
   return hostTaskStep(DELETE_BACKUP_TASK, { peer }, { backup: id }, START_MS_MAX);
 }
 
-function onItsHost(
+export function onItsHost(
   view: ClusterView,
   instance: Instance,
   stepsOn: (host: Member) => readonly StepSpec[],

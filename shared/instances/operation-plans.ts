@@ -2,7 +2,12 @@ import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
 import { volumeGroupUsageOf } from "#shared/registry/queries/instance-disks.ts";
-import { hasLocalDisks, hostLoads, hasUnreplicatedData } from "#shared/registry/queries/instances.ts";
+import {
+  hasLocalDisks,
+  hasLostDisks,
+  hostLoads,
+  hasUnreplicatedData,
+} from "#shared/registry/queries/instances.ts";
 import { invalidFields } from "#shared/model/instance-fields.ts";
 import { optionsOf, type Instance, type InstanceOptions } from "#shared/registry/records/instance.ts";
 import { ROLLBACK_SINCE } from "#shared/registry/records/job.ts";
@@ -314,7 +319,7 @@ export function recreateDisks(
     const what = "recreate disks";
     return failedPlan({ kind: "instance_marked", facts: { instance: name, wanted: desired, what } });
   }
-  if (hasLocalDisks(instance) && !hasUnreplicatedData(instance)) {
+  if (hasLocalDisks(instance) && !hasUnreplicatedData(instance) && !hasLostDisks(view.registry, instance)) {
     const reason =
       "the instance has an up-to-date disk replica; move it to the replica's host with `muster instances move`";
     return refusedPlan(`rebuild the disks of ${name}`, reason);

@@ -12,6 +12,7 @@ import { appliedConfiguration } from "#shared/registry/queries/database-config.t
 import { observedSets, type ReplicaInfo, type SetInfo } from "./database-observations.ts";
 import { writeOutageOf } from "./database-write-outages.ts";
 import { hasIssue } from "./issue-tracking.ts";
+import { lostDatabases } from "./lost-data.ts";
 import { hasCurrentFacts, isAliveOrSuspect, type DetectedIssue, type IssueContext } from "./rule-types.ts";
 import {
   backUp,
@@ -26,8 +27,10 @@ const MIB = 2 ** 20;
 /** Returns the issues of all replica sets in the applied configuration. */
 export function databaseIssues(context: IssueContext): DetectedIssue[] {
   const setInfos = observedSets(context);
+  const lost = lostDatabases(context);
   return [
     ...setInfos.flatMap((setInfo) => {
+      if (lost.includes(setInfo.set)) return [];
       const outage = writeOutageOf(context, setInfo);
       return [
         ...(outage === null ? failoverIssues(context, setInfo) : [outage]),

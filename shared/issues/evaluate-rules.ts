@@ -5,6 +5,7 @@ import { clusterIssues } from "./cluster.ts";
 import { databaseIssues } from "./databases.ts";
 import { ISSUE_KINDS, type IssueContext } from "./rule-types.ts";
 import { hostIssues } from "./hosts.ts";
+import { lostDataIssues } from "./lost-data.ts";
 import { settingsIssues } from "./settings.ts";
 import { shardingIssues } from "./sharding.ts";
 import { workloadIssues } from "./workloads.ts";
@@ -14,6 +15,7 @@ const RULES = [
   hostIssues,
   authorityIssues,
   constraintIssues,
+  lostDataIssues,
   databaseIssues,
   shardingIssues,
   workloadIssues,

@@ -4,8 +4,9 @@ import { cliNameOrId } from "#shared/lib/human-readable-format.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
 import { HOST_RESTARTED, type InstanceReport } from "#shared/model/instance-reports.ts";
+import { whyNoBackups } from "#shared/model/instance-backups.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
-import { assignedHostOf, isPinned } from "#shared/registry/queries/instances.ts";
+import { assignedHostOf, hasLostDisks } from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
@@ -42,17 +43,46 @@ export function availabilityIssues(context: IssueContext): DetectedIssue[] {
   const { instances, elasticNodes, elasticClusters } = context.registry;
   const observe = observerOf(context);
   const nodes = Map.groupBy(elasticNodes.values(), ({ cluster }) => cluster);
-  const grouped = new Set(
-    elasticNodes.values().flatMap(({ cluster, instance }) => (cluster === null ? [] : [instance])),
+  const grouped = new Map(
+    elasticNodes.values().flatMap(({ cluster, instance }) => (cluster === null ? [] : [[instance, cluster]])),
   );
   return [
     ...elasticClusters
       .values()
       .flatMap((group) => groupIssues(context, group, nodes.get(group.id) ?? [], observe)),
-    ...instances
-      .values()
-      .flatMap((one) => (grouped.has(one.uuid) ? [] : unreachableIssues(context, one, observe(one)))),
+    ...instances.values().flatMap((one) => {
+      if (hasLostDisks(context.registry, one) && hasCurrentFacts(context, []))
+        return [lostDisksIssue(one, elasticClusters.get(grouped.get(one.uuid) ?? ""))];
+      return grouped.has(one.uuid) ? [] : unreachableIssues(context, one, observe(one));
+    }),
   ];
+}
+
+function lostDisksIssue(instance: Instance, group: ElasticCluster | undefined): DetectedIssue {
+  const { name, uuid, wanted: desired, backupIntervalH } = instance;
+  const issue = {
+    kind: desired === "up" ? "instance_unreachable" : "instance_disks_lost",
+    subject: name,
+    hosts: [],
+    since: null,
+    summary: `Instance ${name} has lost its disks: its host is no longer in the cluster`,
+    meaning: "The instance cannot start without its disks.",
+  } as const;
+  if (group !== undefined) {
+    const remedy = "Replace the failed instances of its scaling group; the new ones get EMPTY disks:";
+    return { ...issue, remedy, ...recoverNodes({ name: group.name, uuid: group.id }) };
+  }
+  const rebuild = recreateDisks(instance);
+  const restore = `muster instances restore ${cliNameOrId(name, uuid)} --force`;
+  if (backupIntervalH !== undefined) {
+    const remedy = `If it has no backup, \`${rebuild.command}\` gives it EMPTY disks. Otherwise restore the newest one:`;
+    return { ...issue, remedy, command: restore };
+  }
+  const unless =
+    whyNoBackups(instance) === null
+      ? `If it has a snapshot, run \`${restore}\`. Otherwise`
+      : "Unless you create it from an export,";
+  return { ...issue, remedy: `${unless} rebuild it on another host with EMPTY disks:`, ...rebuild };
 }
 
 function observerOf(context: IssueContext): (instance: Instance) => Availability {
@@ -124,18 +154,6 @@ function unreachableIssues(
     remedy: "If that takes more than a minute, see why:",
     command: `muster instances show ${cliNameOrId(name, uuid)}`,
   } as const;
-  if (fault === "removed" && isPinned(instance) && hasCurrentFacts(context, [])) {
-    const remedy =
-      "Unless you create it from a backup or an export, rebuild it on another host with EMPTY disks:";
-    return [
-      {
-        ...issue,
-        meaning: "The instance's only disks were on that host.",
-        remedy,
-        ...recreateDisks(instance),
-      },
-    ];
-  }
   if (fault === "silent" && isRegistryStale(context.consensus))
     return [
       {

@@ -13,7 +13,9 @@ import type { RegistryState } from "#shared/registry/state.ts";
 
 import { EXITED, hasIssue, type IssueObservation } from "./issue-tracking.ts";
 import { REGISTRY_AGE_MS_MAX } from "./rule-types.ts";
-import { whyNotReady } from "#shared/databases/ha/readiness.ts";
+import { isLoading, whyNotReady } from "#shared/databases/ha/readiness.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { holdsData } from "#shared/databases/ha/replica-set-view.ts";
 
 // Detects a host's own issues.
 
@@ -29,6 +31,8 @@ export const FULL = "full";
 const MANUAL_BACKUP_INTERVAL_MS = 2 * DAY_MS;
 /** A single restart of a full sync is no issue: any lost connection causes one. */
 const SYNC_RESTARTS_MAX = 1;
+/** How many lost secrets, and lost image files, a host reports at a time, so that they displace no other issue. */
+export const LOST_ISSUES_MAX = 8;
 
 export interface CertificateStatus {
   readonly path: string;
@@ -48,7 +52,14 @@ export interface LocalAgentStatus {
   /** Status of the agent's API certificate. Null if the API does not use TLS. */
   readonly certificate: CertificateStatus | null;
   readonly backupFailure: string | null;
-  readonly logins: { readonly reason: string | null; readonly unreadable: readonly string[] };
+  readonly logins: {
+    readonly reason: string | null;
+    readonly unreadable: readonly string[];
+    readonly lost?: {
+      readonly nodes: readonly string[];
+      readonly secrets: readonly { readonly name: string; readonly keyId: string }[];
+    };
+  };
 }
 
 export function detectAgentIssues(
@@ -90,6 +101,10 @@ export function detectAgentIssues(
     const nodes = logins.unreadable.length === 0 ? "" : ` (${logins.unreadable.join(" ")})`;
     seen.push({ kind: "logins_unreadable", of: "", why: logins.reason + nodes });
   }
+  const { nodes = [], secrets = [] } = logins.lost ?? {};
+  if (nodes.length > 0) seen.push({ kind: "logins_lost", of: "", why: "" });
+  for (const { name, keyId } of secrets.slice(0, LOST_ISSUES_MAX))
+    seen.push({ kind: "secret_lost", of: name, why: keyId });
   return seen;
 }
 
@@ -114,6 +129,7 @@ export function detectDatabaseIssues(
     const seen: IssueObservation[] = fault === null ? [] : [{ ...fault, of }];
     const newestMs = backup?.newestMs ?? manualBackups?.get(set.uuid) ?? null;
     const since = newestMs === null ? {} : { since: newestMs };
+    if (isEmptyAndVacant(registry, set, status)) seen.push({ kind: "database_empty", of, why: "" });
     if (typeof backup?.error === "string")
       seen.push({ kind: "database_backup_failed", of, why: backup.error });
     else if (backup?.isLate === true) seen.push({ kind: "database_backup_late", of, why: "", ...since });
@@ -121,6 +137,18 @@ export function detectDatabaseIssues(
       seen.push({ kind: "database_backup_late", of, why: "database.backup_interval_h is 0", ...since });
     return seen;
   });
+}
+
+/** Whether a replica is without data while its set, which has had some, has no primary. */
+function isEmptyAndVacant(
+  registry: Readonly<RegistryState>,
+  set: ReplicaSet,
+  { uuid, report }: EngineStatus,
+) {
+  const { node, begun } = registry.masters.get(set.uuid) ?? {};
+  if (node !== null || begun !== true || report === null || isLoading(report)) return false;
+  const engine = nodeLocationsOf(registry).get(uuid)?.engine;
+  return engine !== undefined && !holdsData(report, engine);
 }
 
 function databaseIssueOf(

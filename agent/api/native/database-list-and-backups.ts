@@ -21,12 +21,14 @@ import {
   reinitializeJobSpec,
   restoreJobSpec,
 } from "#shared/databases/plans/backup-restore-reinitialize.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { hasNoHost, nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { databaseJobSpec } from "#shared/databases/plans/plan-dispatch.ts";
+import { LOST_DATABASES_SINCE } from "#shared/databases/plans/restore-lost-database.ts";
 
 import { READ_CLUSTER, WRITE, defineRoutes, OPERATE } from "./route-access.ts";
 import { JOB_NOTE } from "./jobs.ts";
 import type { ImageFiles } from "#agent/ports/images.ts";
-import { DATABASE_ACCESS_SINCE } from "#shared/registry/records/replica-set.ts";
+import { DATABASE_ACCESS_SINCE, type ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { BACKUPS_FEATURE } from "#shared/model/settings.ts";
 import { listAllBackups, pickBackup } from "./backup-lookup.ts";
 import { isSyncing } from "#shared/databases/ha/readiness.ts";
@@ -84,24 +86,17 @@ export const databaseRoutes = defineRoutes("Databases", (route, { jobs, queries,
     .describe("restoreDatabase", "Restore a database from a backup or an RDB file")
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
-      const { registry } = queries;
-      const node = resolvePrimary(registry, request.params.node);
       const { backup, file } = request.body;
       if ((backup === undefined) === (file === undefined))
         throw new AppError("bad_request", {
           field: "backup",
           rule: "is required, unless file is given instead",
         });
-      const peer = activeSetMembers(registry, node).find(({ uuid }) => uuid === node)?.peer;
-      const set = setOf(registry, node);
-      if (peer === undefined || set === undefined)
-        throw new AppError("not_found", { what: `a replica set with the database ${node}` });
-      // Check now that the cluster's version supports restores, not after the backup is fetched.
-      requireRulesLevelFor(registry, { type: "master.restore", replicaset: set.uuid, node, job: 0 });
-      const data = await (file === undefined
-        ? storedBackup(queries, backup ?? "", peer)
-        : uploadedDump(queries, imageFiles, file));
-      const job = await jobs.submit(restoreJobSpec(peer, set.uuid, { node, ...data }), writeContext(request));
+      const set = setOf(queries.registry, request.params.node);
+      const spec = await (set !== undefined && hasNoHost(set, nodeLocationsOf(queries.registry))
+        ? restoreOnNewReplicas(queries, imageFiles, set, request.body)
+        : restoreInPlace(queries, imageFiles, request.params.node, request.body));
+      const job = await jobs.submit(spec, writeContext(request));
       reply.code(202);
       return { job };
     });
@@ -133,6 +128,49 @@ export const databaseRoutes = defineRoutes("Databases", (route, { jobs, queries,
       };
     });
 });
+
+type RestoreSource = { readonly backup?: string; readonly file?: string };
+
+async function restoreInPlace(
+  queries: Queries,
+  files: ImageFiles,
+  text: string,
+  { backup = "", file }: RestoreSource,
+): Promise<JobSpec> {
+  const { registry } = queries;
+  const node = resolvePrimary(queries, text);
+  const peer = activeSetMembers(registry, node).find(({ uuid }) => uuid === node)?.peer;
+  const set = setOf(registry, node);
+  if (peer === undefined || set === undefined)
+    throw new AppError("not_found", { what: `a replica set with the database ${node}` });
+  // Check now that the cluster's version supports restores, not after the backup is fetched.
+  requireRulesLevelFor(registry, { type: "master.restore", replicaset: set.uuid, node, job: 0 });
+  const { failedAt = null, name } = registry.members.get(peer) ?? {};
+  if (failedAt !== null && !queries.membership.isAlive(peer))
+    throw new AppError("change_refused", {
+      what: "restore the database",
+      reason: `its replica is on ${name}, which is down; start, replace or remove that host first`,
+    });
+  const data = await (file === undefined
+    ? storedBackup(queries, backup, peer)
+    : uploadedDump(queries, files, file));
+  return restoreJobSpec(peer, set.uuid, { node, ...data });
+}
+
+async function restoreOnNewReplicas(
+  queries: Queries,
+  files: ImageFiles,
+  { uuid: replicaset, name = replicaset, nodes, copies = nodes.length }: ReplicaSet,
+  { backup = "", file }: RestoreSource,
+): Promise<JobSpec> {
+  requireRulesLevel(queries.registry, LOST_DATABASES_SINCE, "restoring a database that has no replica left");
+  const byId = (all: readonly FoundBackup[]) => all.find(({ id }) => id === backup);
+  const found = file === undefined ? await pickBackup(queries, queries.databaseBackups, backup, byId) : null;
+  const data = found === null ? await uploadedDump(queries, files, file ?? "") : { backup, from: found.peer };
+  const uuids = Array.from({ length: copies }, () => crypto.randomUUID());
+  const replicas = { engine: found?.engine ?? "redis", uuids };
+  return databaseJobSpec({ what: "restore_database", replicaset, ...data, replicas }, name);
+}
 
 /** Finds a backup for a restore on `peer`. One on another host is transferred over the mesh. */
 async function storedBackup(
@@ -205,11 +243,14 @@ function setOf(registry: Queries["registry"], text: string) {
   return withNode ?? sets.find(({ uuid }) => uuid === text) ?? sets.find(({ name }) => name === text);
 }
 
-/** Resolves a replica set's name or UUID to its primary node. Other input is returned unchanged. */
-function resolvePrimary(registry: Queries["registry"], text: string): string {
+/** Resolves a replica set's name or UUID to its primary, or to another node if that has no host. Other input is returned unchanged. */
+function resolvePrimary({ registry, membership }: Queries, text: string): string {
   const set = setOf(registry, text);
   if (set === undefined || set.nodes.some(({ uuid }) => uuid === text)) return text;
-  return registry.masters.get(set.uuid)?.node ?? set.master;
+  const primary = registry.masters.get(set.uuid)?.node ?? set.master;
+  const placed = activeSetMembers(registry, text);
+  if (placed.some(({ uuid }) => uuid === primary)) return primary;
+  return (placed.find(({ peer }) => membership.isAlive(peer)) ?? placed[0])?.uuid ?? primary;
 }
 
 function activeSetMembers(registry: Queries["registry"], node: string) {

@@ -96,7 +96,10 @@ export async function databaseView(
   const [first] = known;
   const stored = first?.node.user;
   const user = (typeof stored === "string" ? stored.split(":", 1)[0] : stored?.name) ?? null;
-  const all = first === undefined ? [] : loginViews(first.node, logins, principal?.role === "admin", nowMs);
+  // A database that has lost its replicas and its key must still be found, to be restored or deleted.
+  const isLost = peers.size === 0 && logins.status().lost?.nodes.includes(first?.node.uuid ?? "") === true;
+  const all =
+    first === undefined || isLost ? [] : loginViews(first.node, logins, principal?.role === "admin", nowMs);
   const password = all[0]?.password ?? null;
   const views = membersByUid(registry).map((member) => ({
     member,

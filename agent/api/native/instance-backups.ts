@@ -1,7 +1,8 @@
 import type { FastifyReply, FastifyRequest } from "fastify";
 
 import { writeContext } from "#agent/api/http/caller-context.ts";
-import { deleteBackupStep, restoreInstance, snapshotInstance } from "#shared/instances/backup-plans.ts";
+import { deleteBackupStep, snapshotInstance } from "#shared/instances/backup-plans.ts";
+import { restoreInstance } from "#shared/instances/restore-plans.ts";
 import type { InstancePlan } from "#shared/instances/job-steps.ts";
 import { INSTANCE_BACKUPS_SINCE } from "#shared/model/instance-backups.ts";
 import { ENCRYPTED_VERSION } from "#shared/model/stored-backups.ts";

@@ -52,7 +52,10 @@ export class ReplicaSetCreator {
     const { state } = this.#deps.registry;
     const before = state.replicaSets.get(replicaset);
     const fresh = nodes.filter(({ uuid }) => !state.nodes.has(uuid));
-    const commands = fresh.length > 0 ? await this.#registrations(spec, signal) : [];
+    // Only a set that keeps none of its replicas can do without its logins.
+    const isKeyLost = this.#deps.logins.status().lost?.nodes.includes(before?.master ?? "") === true;
+    const resetsLogins = isKeyLost && fresh.length === nodes.length;
+    const commands = fresh.length > 0 ? await this.#registrations(spec, { resetsLogins, signal }) : [];
     // A set whose replicas the operator manages does not get an automatic replica count.
     const managesReplicaCount = before === undefined || before.copies !== undefined;
     const all = {
@@ -87,6 +90,8 @@ export class ReplicaSetCreator {
     for (const uuid of left) if (state.nodes.has(uuid)) commands.push({ type: "node.unregister", uuid });
     await commitSet(this.#deps, task, commands);
     if (nodes.length === 0) return null;
+    if (resetsLogins)
+      task.appendLog(`No host has the key of the former logins, so ${name} gets a new password.`);
     // Wait until the replica set is ready, because the caller will use it next.
     const { registry } = this.#deps;
     await waitForRegistry(registry, { topics: ["masters"], signal }, () =>
@@ -96,13 +101,17 @@ export class ReplicaSetCreator {
   }
 
   /** Returns commands that register the new nodes, with the logins and options of the existing ones. */
-  async #registrations(spec: JoinTaskParams, signal: AbortSignal): Promise<SetCommand[]> {
+  async #registrations(
+    spec: JoinTaskParams,
+    { resetsLogins, signal }: { readonly resetsLogins: boolean; readonly signal: AbortSignal },
+  ): Promise<SetCommand[]> {
     const { replicaset, name, nodes } = spec;
     const { registry, logins } = this.#deps;
     const { state } = registry;
     const zone = await this.#ensureZone(signal);
-    const known = nodes.flatMap(({ uuid }) => state.nodes.get(uuid) ?? []).map((node) => logins.open(node));
-    const [first] = known;
+    const [staying] = nodes.flatMap(({ uuid }) => state.nodes.get(uuid) ?? []);
+    const model = staying ?? state.nodes.get(state.replicaSets.get(replicaset)?.master ?? "");
+    const first = model === undefined || resetsLogins ? undefined : logins.open(model);
     const given = spec.user && decryptLogin(logins, nodes[0]?.uuid ?? "", spec.user);
     const user = first === undefined ? (given ?? `${name}:${randomPassword()}`) : first.user;
     const repl_user = first === undefined ? `${REPLICATION_USER}:${randomPassword()}` : first.replUser;
@@ -110,7 +119,7 @@ export class ReplicaSetCreator {
     const address = spec.source?.address ?? state.replicaSets.get(replicaset)?.source;
     const login = loginOf(spec.source?.login && decryptLogin(logins, replicaset, spec.source.login));
     const source = address === undefined ? null : { address, login: login ?? inherited?.source ?? null };
-    const cfg = first?.cfg ?? (await this.#initialOptions(spec, source, signal));
+    const cfg = model?.cfg ?? (await this.#initialOptions(spec, source, signal));
     if (source !== null) await this.#checkSource(source, spec, cfg, signal);
     const extra = login === null ? inherited : { ...NO_EXTRA_LOGINS, source: login };
     const commands = nodes

@@ -8,7 +8,7 @@ import { versionOf } from "#shared/registry/record-versions.ts";
 
 export interface TransactionDeps {
   readonly registry: Registry;
-  readonly logins: Pick<Logins, "open" | "submit" | "encrypt">;
+  readonly logins: Pick<Logins, "open" | "submit" | "encrypt" | "status">;
 }
 
 /**

@@ -39,6 +39,18 @@ interface Deps {
   readonly store: ImageStore;
 }
 
+/** No host has a file, and none that might is merely down. */
+export class ImageFileLost extends Error {
+  override readonly name = "ImageFileLost";
+  /** Why the backup store did not help; empty if it does not have the file. */
+  readonly why: string;
+
+  constructor(checksum: string, why: string) {
+    super(`no host has the image file ${checksum.slice(0, 12)}; ${why || "run `muster images upload FILE`"}`);
+    this.why = why;
+  }
+}
+
 /** Moves image files between hosts. Rendezvous hashing picks a file's holders, so no record lists them. */
 export class MeshImageFiles implements ImageFiles, Disposable {
   readonly #deps: Deps;
@@ -104,7 +116,13 @@ export class MeshImageFiles implements ImageFiles, Disposable {
   }
 
   async #copy(checksum: string): Promise<void> {
-    let reason = "no host that is up has it; add the image again, with the same file";
+    const { registry, membership, transport } = this.#deps;
+    const areAllUp = registry.state.members
+      .values()
+      .every(
+        ({ peer, failedAt }) => failedAt !== null || peer === transport.self || membership.isAlive(peer),
+      );
+    let reason = areAllUp ? null : "no host that is up has it";
     for (const peer of this.#sources(checksum)) {
       try {
         for (let offset = 0; ;) {
@@ -119,7 +137,9 @@ export class MeshImageFiles implements ImageFiles, Disposable {
         reason = errorMessage(error);
       }
     }
-    throw new Error(`the image file ${checksum.slice(0, 12)} cannot be fetched: ${reason}`);
+    if (reason !== null)
+      throw new Error(`the image file ${checksum.slice(0, 12)} cannot be fetched: ${reason}`);
+    throw new ImageFileLost(checksum, "");
   }
 
   async #readAnywhere(checksum: string, offset: number): Promise<FileChunk | null> {

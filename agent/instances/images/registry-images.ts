@@ -3,21 +3,23 @@ import { join } from "node:path";
 import { ImageCache } from "#agent/instances/drivers/guest/image-cache.ts";
 import { Loop } from "#agent/lib/wakeable-loop.ts";
 import type { Clock } from "#agent/ports/clock.ts";
+import type { LostImageFile } from "#agent/ports/images.ts";
 import type { SystemSetting } from "#agent/ports/instances.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
 import { IMAGE_MOUNT_POINT } from "#agent/ports/privileged.ts";
 import type { Registry } from "#agent/ports/registry.ts";
+import { backoffMs } from "#shared/lib/backoff.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { filesOf, type ImageDefinition, type ImageFile } from "#shared/model/images.ts";
 import type { ImageVersion } from "#shared/registry/records/image.ts";
 import { ImageDirectories } from "./image-directories.ts";
-import { MeshImageFiles } from "./image-replication.ts";
+import { ImageFileLost, MeshImageFiles } from "./image-replication.ts";
 import { ImageStore } from "./image-store.ts";
 
 const RECONCILE_EVERY_MS = 600_000;
-const RETRY_MS = 30_000;
+const RETRY_MS = { first: 2000, max: 30_000 };
 /** An uploaded file is kept this long for the image that is about to name it. */
 const UNUSED_FILE_MS = 3_600_000;
 const QUORUM_TIMEOUT_MS = 2500;
@@ -38,6 +40,8 @@ export class RegistryImages implements AsyncDisposable {
   readonly #downloads: ImageCache;
   readonly #directories: ImageDirectories;
   readonly #stack = new AsyncDisposableStack();
+  #lost: readonly LostImageFile[] = [];
+  #failedRuns = 0;
 
   constructor(deps: Deps, dataDir: string) {
     const directory = join(dataDir, "image-files");
@@ -60,6 +64,12 @@ export class RegistryImages implements AsyncDisposable {
     return [...this.#deps.registry.state.images.values()].map(toSystemSetting);
   }
 
+  async lostFiles(): Promise<readonly LostImageFile[]> {
+    const lost = [];
+    for (const one of this.#lost) if (!(await this.files.exists(one.checksum))) lost.push(one);
+    return lost;
+  }
+
   /** Returns the path of a file once this host has it. */
   fetch({ checksum, url }: Pick<ImageFile, "checksum" | "url">, signal: AbortSignal): Promise<string> {
     return url === undefined
@@ -80,18 +90,24 @@ export class RegistryImages implements AsyncDisposable {
 
   async #reconcile(signal: AbortSignal): Promise<number> {
     const { log } = this.#deps;
-    const failures: unknown[] = [];
+    const failures = new Map<string, unknown>();
     const held = this.#referencedFiles().filter(
       (one) => one.url === undefined && this.files.isHolder(one.checksum),
     );
     for (const file of held)
-      if (!signal.aborted) await this.fetch(file, signal).catch((error: unknown) => failures.push(error));
+      if (!signal.aborted)
+        await this.fetch(file, signal).catch((error: unknown) => failures.set(file.checksum, error));
+    this.#lost = [...failures].flatMap(([checksum, error]) =>
+      error instanceof ImageFileLost ? { checksum, why: error.why } : [],
+    );
     await this.#removeUnused().catch((err: unknown) =>
       log.debug({ err }, "unused image files were not removed"),
     );
-    if (failures.length === 0 || signal.aborted) return RECONCILE_EVERY_MS;
-    log.warn({ reason: errorMessage(failures[0]), files: failures.length }, "failed to copy image files");
-    return RETRY_MS;
+    this.#failedRuns = failures.size === 0 ? 0 : this.#failedRuns + 1;
+    if (failures.size === 0 || signal.aborted) return RECONCILE_EVERY_MS;
+    const [first] = failures.values();
+    log.warn({ reason: errorMessage(first), files: failures.size }, "failed to copy image files");
+    return backoffMs(this.#failedRuns - 1, RETRY_MS.first, RETRY_MS.max);
   }
 
   async #removeUnused(): Promise<void> {

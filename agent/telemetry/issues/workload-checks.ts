@@ -1,13 +1,19 @@
 import type { Clock } from "#agent/ports/clock.ts";
 import type { DatabaseBackups } from "#agent/ports/database-backups.ts";
 import type { EngineReports } from "#agent/ports/database-engines.ts";
+import type { LostImageFile } from "#agent/ports/images.ts";
 import type { LocalInstances } from "#agent/ports/instances.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import { holdsData } from "#shared/databases/ha/replica-set-view.ts";
 import type { IssueObservation } from "#shared/issues/issue-tracking.ts";
-import { detectDatabaseIssues, detectInstanceIssues, instanceRunId } from "#shared/issues/local-detection.ts";
+import {
+  detectDatabaseIssues,
+  detectInstanceIssues,
+  instanceRunId,
+  LOST_ISSUES_MAX,
+} from "#shared/issues/local-detection.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
 import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
@@ -24,6 +30,7 @@ export interface CheckDeps {
   readonly engines: EngineReports;
   readonly databaseBackups: Pick<DatabaseBackups, "of">;
   readonly instances: Pick<LocalInstances, "reports">;
+  readonly images?: { lostFiles(): Promise<readonly LostImageFile[]> };
 }
 
 /** One poll of some of this host's workloads, or null if it is too early. `reported` is what the host reports now. */
@@ -46,6 +53,10 @@ export function otherChecks(deps: CheckDeps): WorkloadCheck[] {
     async () => detectInstanceIssues(deps.registry.state, deps.instances.reports().instances),
     async () => unhealthyInstances(deps),
     (reported) => replicasToResync(deps, reported),
+    async () =>
+      ((await deps.images?.lostFiles()) ?? [])
+        .slice(0, LOST_ISSUES_MAX)
+        .map(({ checksum: of, why }) => ({ kind: "image_file_lost", of, why })),
   ];
 }
 

@@ -59,8 +59,11 @@ function electSuccessor(
     return report === null || unreported.includes(member) || holdsData(report, member.engine);
   });
   // An empty replica is never chosen while another may have data, since replication would wipe that.
-  if (mayHaveData.length === 0 && all.length === 0 && primary.former !== null && formerReport !== null)
+  if (mayHaveData.length === 0 && all.length === 0 && primary.former !== null && formerReport !== null) {
+    // On another host than before, the former primary is empty because its data was lost.
+    if (setMemberOf(view, primary.former)?.peer !== primary.host) return null;
     return grant(view, primary.former, formerReport.position, "no replica has data");
+  }
   const eligible = eligibleAmong(view, primary, all, mayHaveData);
   const [highest] = eligible;
   if (highest === undefined) return null;
@@ -101,6 +104,11 @@ function electSuccessor(
     return elect(highest, "it can catch up from a replica with every acknowledged write", holder);
   const named = eligible.find(({ node }) => isNamedByOperator(view, primary, node));
   return named === undefined ? null : elect(named, "an operator forced its promotion");
+}
+
+/** Whether the set has none of the members that its last primary knew. None of them can then extend its lease. */
+function isRenewed(view: SetView, { former, among = [] }: Primary): boolean {
+  return [former ?? "", ...among].every((node) => setMemberOf(view, node) === undefined);
 }
 
 /** Returns the replicas whose data counts, the most advanced first. `rank` breaks ties. */
@@ -195,7 +203,11 @@ export function grantAfterRestore(view: SetView, node: string): PrimaryStep {
   const isLoaded = report !== null && !isLoading(report);
   // The former primary may still run on a failsafe lease, so members unknown to it cannot be promoted.
   const { released = false, among } = view.master ?? {};
-  const isKnown = released || node === view.master?.former || (among?.includes(node) ?? true);
+  const isKnown =
+    released ||
+    node === view.master?.former ||
+    (among?.includes(node) ?? true) ||
+    (view.master !== null && isRenewed(view, view.master));
   if (!isLoaded || !isKnown || setMemberOf(view, node) === undefined) return { type: "ask", nodes: [node] };
   return {
     ...grant(view, node, report.position, "it has loaded the restored backup"),

@@ -4,6 +4,7 @@ import { appliedConfiguration } from "#shared/registry/queries/database-config.t
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import { hostsOfPrimaries } from "#shared/registry/queries/database-nodes.ts";
 import type { ConfigVersion } from "#shared/registry/records/database-config.ts";
+import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { SetMember, SetView } from "./replica-set-view.ts";
 
@@ -26,6 +27,11 @@ export function nodeLocationsOf(state: Readonly<RegistryState>): ReadonlyMap<str
     }
   }
   return locations;
+}
+
+/** Whether no member runs any of a set's nodes, as after all their hosts were replaced or removed. */
+export function hasNoHost({ nodes }: ReplicaSet, locations: ReadonlyMap<string, NodeLocation>): boolean {
+  return !nodes.some(({ uuid }) => locations.has(uuid));
 }
 
 /** Returns each set's replicating members. The list is empty if no host declares any of the set's nodes. */

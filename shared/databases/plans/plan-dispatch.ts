@@ -16,7 +16,8 @@ import {
   type Plan,
 } from "./provision-replica-set.ts";
 import { lockOf, restoreStep, RestoreSpec } from "./backup-restore-reinitialize.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { NewReplicas, restoreLostSteps } from "./restore-lost-database.ts";
+import { hasNoHost, nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import { switchoverSteps, SwitchoverRequest } from "./switchover.ts";
 import { upgradeSteps, UpgradeSpec } from "./upgrade-engine.ts";
 
@@ -38,7 +39,11 @@ export const DATABASE_ORDERS = {
   change_database: SetChange,
   switch_database: SwitchoverRequest,
   upgrade_database: UpgradeSpec,
-  restore_database: RestoreSpec,
+  restore_database: Type.Object({
+    ...RestoreSpec.properties,
+    /** Used if the set has no replica left. Leaders before level 5 ignore the field. */
+    replicas: Type.Optional(NewReplicas),
+  }),
   delete_database: Type.Object({ replicaset: Uuid }),
 } satisfies Record<string, TObject>;
 
@@ -103,7 +108,9 @@ export function databaseSteps(view: ClusterView, order: DatabaseOrder): Plan {
     case "upgrade_database":
       return upgradeSteps(view, placed, order);
     case "restore_database":
-      return restoreSteps(view, placed, order);
+      return order.replicas !== undefined && hasNoHost(set, placed.places)
+        ? restoreLostSteps(view, placed, order, order.replicas)
+        : restoreSteps(view, placed, order);
     case "delete_database":
       return deleteDatabaseSteps(view, placed);
   }

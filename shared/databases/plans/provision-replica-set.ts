@@ -13,7 +13,7 @@ import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { parseMemorySize } from "#shared/databases/backup-policy.ts";
-import type { NodeLocation } from "#shared/databases/ha/replica-set-members.ts";
+import { hasNoHost, type NodeLocation } from "#shared/databases/ha/replica-set-members.ts";
 import { majorityOf } from "#shared/databases/ha/write-quorum.ts";
 import { optionsThatVoidSafe } from "#shared/model/durability-options.ts";
 import { sourceStep } from "./follow-source.ts";
@@ -191,7 +191,12 @@ export function deleteDatabaseSteps(view: ClusterView, { set, places }: PlacedSe
     const place = places.get(uuid);
     return place === undefined || liveReportOf(view, place.peer) === null ? [] : [{ uuid, ...place }];
   });
-  const [first] = nodes;
+  // Any host can unregister a set that has no replica left, whatever its engine was.
+  const [first] = hasNoHost(set, places)
+    ? [...view.registry.members.keys()]
+        .filter((peer) => liveReportOf(view, peer) !== null)
+        .map((peer) => ({ peer, engine: "redis" as const }))
+    : nodes;
   const name = set.name ?? set.uuid;
   if (first === undefined)
     return refused(`delete the database ${name}`, "none of the database's hosts is responding");
@@ -199,7 +204,10 @@ export function deleteDatabaseSteps(view: ClusterView, { set, places }: PlacedSe
   const none = { ...of, memory: null, port: null, nodes: [] };
   const keeps = hasFinalBackupFailed(view.registry, set);
   return {
-    steps: [joinStep(none, first.peer), dropStep(nodes, keeps ? { keeps } : {})],
+    steps: [
+      joinStep(none, first.peer),
+      ...(nodes.length > 0 ? [dropStep(nodes, keeps ? { keeps } : {})] : []),
+    ],
     log: keeps ? ["The final backup has failed, so the replicas' files are kept."] : [],
   };
 }
@@ -246,7 +254,7 @@ export function whyOptionsUnsafe(
   return `this value of ${option} could lose acknowledged writes in durability mode safe; use \`--durability fast\`, or reset the option with \`--option ${option}=\``;
 }
 
-function hostStep(
+export function hostStep(
   registry: Readonly<RegistryState>,
   { name, engine }: Pick<HostedDatabase, "name" | "engine">,
   nodes: JoinTaskParams["nodes"],
@@ -267,7 +275,7 @@ export function readySteps(
   return [{ do: "hosts", work: READY_TASK, timeout_ms: COPY_MS_MAX, tasks }];
 }
 
-function joinStep(set: JoinTaskParams, peer: MemberId): StepSpec {
+export function joinStep(set: JoinTaskParams, peer: MemberId): StepSpec {
   return { do: "hosts", work: JOIN_TASK, timeout_ms: START_MS_MAX, tasks: [{ peer, params: { ...set } }] };
 }
 

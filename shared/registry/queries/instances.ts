@@ -66,6 +66,14 @@ export function isPinned(instance: Pick<Instance, "diskTemplate">): boolean {
   return hasLocalDisks(instance) && !DISK_TEMPLATES[instance.diskTemplate].isMirrored;
 }
 
+/** Whether every host that had an instance's disks has left the cluster. */
+export function hasLostDisks({ members }: Pick<RegistryState, "members">, instance: Instance): boolean {
+  const { made, deleting, source, replica } = instance;
+  const holders = [diskOwnerOf(instance), source, replica?.host ?? null].filter((peer) => peer !== null);
+  if (holders.length === 0 || holders.some((peer) => members.has(peer))) return false;
+  return hasLocalDisks(instance) && made && !deleting;
+}
+
 /** Total resources used by a host's instances. Sizes are in MiB. */
 export interface HostLoad {
   readonly instances: readonly Instance[];

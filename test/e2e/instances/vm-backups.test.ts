@@ -6,9 +6,11 @@ import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 
 import { BucketClient } from "#agent/lib/backup-store/s3-client.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
+import type { IssueList } from "#shared/contract/issues-and-diagnostics.ts";
 import type { InstanceBackupList, InstanceDetail } from "#shared/contract/workloads.ts";
 import {
   formCluster,
+  killProcessesUnder,
   TestFleet,
   untilSupportedLevel,
   type AgentProcess,
@@ -208,7 +210,7 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "backups of VMs", () 
       await vi.waitFor(() => client.request("PUT", key, {}, AbortSignal.timeout(SLOW.timeout)), SLOW);
     await mkdir(join(root, "keys"));
     execFileSync("age-keygen", ["-o", join(root, "keys/age")], { stdio: "ignore" });
-    for (const agent of [own, other]) {
+    for (const agent of agents) {
       await agent.stop();
       Object.assign(agent.env, {
         MUSTER_DATABASE_BACKUP_S3_ENDPOINT: endpoint.href,
@@ -225,6 +227,12 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "backups of VMs", () 
     await other.stop("SIGKILL");
     expect((await backupsOf("idle"))[0]).toMatchObject({ encrypted: true, guest: "frozen" });
     await own.until("the host is missed", async () => (await shown("idle")).status === "ERROR_nodedown");
+    await typed(`muster remove ${other.name} --force`);
+    const { issues } = JSON.parse(await typed("muster status --json")) as IssueList;
+    const { remedy = "" } = issues.find(({ subject }) => subject === "idle") ?? {};
+    await killProcessesUnder(other.dir);
+    await typed(/`(muster instances restore .*?)`/.exec(remedy)?.[1] ?? "false");
+    expect(await inside("idle", `${MOUNT}; cat /mnt/file`)).toBe("saved");
     await typed(
       `muster instances delete idle --force; muster instances create idle --from idle --on ${own.name}`,
     );

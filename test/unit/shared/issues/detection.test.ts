@@ -352,6 +352,7 @@ describe("an unresponsive host", () => {
         name: uuid,
         host: B,
         wanted: "up",
+        kind: "process",
         diskTemplate: "file",
         made: true,
         memory: { max: 1 },
@@ -377,6 +378,7 @@ describe("an unresponsive host", () => {
     expect(issuesOf(known()).map(({ command }) => command)).toEqual([
       "muster scaling-groups recover farm",
       "muster instances rebuild alone",
+      "muster scaling-groups recover farm",
     ]);
     members.set(B, member);
     // The host is back and has started one instance. The registry does not say so yet.
@@ -507,4 +509,43 @@ test.each([
       Array.from({ length: active }, () => ({ status: "active" })),
     ),
   ).toBe(reason);
+});
+
+describe("a database whose hosts were replaced", () => {
+  const lost = {
+    kind: "database_lost",
+    severity: "critical",
+    command: "muster databases restore shop --force",
+  };
+
+  test("is lost once no host has a replica, but not while the registry may be stale", () => {
+    for (const peer of [A, B]) change(peer, { engines: [] });
+    expect(kinds()).not.toContain("database_lost");
+    change(C, { engines: [] });
+    expect(issuesOf(known())).toMatchObject([lost]);
+    consensus = { ...consensus, quorum: false };
+    expect(kinds()).not.toContain("database_lost");
+  });
+
+  test("is lost once all replicas report that they are empty", () => {
+    const { state } = api.registry;
+    Object.assign(state.masters.get("set") ?? {}, { node: null, former: "on-a", host: "replaced" });
+    const report = (host: keyof typeof PEERS, history?: readonly string[]): void => {
+      const status = {
+        uuid: `on-${host}`,
+        error: null,
+        report: { position: "id:0", history },
+      } as EngineStatus;
+      const seen = detectDatabaseIssues(state, [status], { manualBackups: null, now: NOW });
+      reportFrom(PEERS[host], { troubles: withStartTimes(seen, [], NOW) });
+    };
+    report("a");
+    report("b");
+    for (const loadingOrWithData of [[], ["id"]]) {
+      report("c", loadingOrWithData);
+      expect(kinds()).toEqual(["database_no_writer"]);
+    }
+    report("c");
+    expect(issuesOf(known())).toMatchObject([lost]);
+  });
 });

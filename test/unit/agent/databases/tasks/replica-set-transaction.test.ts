@@ -8,7 +8,7 @@ import { jobCommand } from "#shared/jobs/job-spec.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { invariantViolations } from "#shared/registry/invariants.ts";
 import { appliedConfiguration, stagedConfiguration } from "#shared/registry/queries/database-config.ts";
-import { inClearText } from "#shared/registry/queries/database-login-encryption.ts";
+import { PLAINTEXT_LOGINS } from "#test/support/fakes/plaintext-logins.ts";
 import { withHosts } from "#test/support/instances/instance-builders.ts";
 
 const peer = "peer-1";
@@ -49,7 +49,7 @@ function withTask(work: string, params: Record<string, unknown>) {
   const { taskHandlers } = new ReplicaSetCreator({
     registry: { state },
     clock: { now: () => 0 },
-    logins: { open: inClearText, submit },
+    logins: { ...PLAINTEXT_LOGINS, submit },
   } as never);
   const task = { job, params, signal: new AbortController().signal, appendLog: () => {} };
   return {
@@ -95,7 +95,7 @@ test("the first databases of a cluster can be created at the same time, although
   const commit = async (command: Command) => ({ result: log.apply(await Promise.resolve(command)).result });
   const { taskHandlers } = new ReplicaSetCreator({
     registry: { state: log.state, submit: commit },
-    logins: { open: inClearText, submit: () => Promise.reject(new Error("about to commit the set")) },
+    logins: { ...PLAINTEXT_LOGINS, submit: () => Promise.reject(new Error("about to commit the set")) },
   } as never);
   const task = { job: 1, signal: new AbortController().signal, appendLog: () => {} };
   const join = (uuid: string) =>

@@ -422,6 +422,35 @@ describe("a replica set without a primary", () => {
       grant("b", { position: null }),
     ],
     [
+      "starts over if all replicas are empty on their own hosts",
+      { master: FREE, changeCounts: { a: 0, b: 0, c: 0 } },
+      grant("a", { position: '{"1":0}' }),
+    ],
+    [
+      "never elects an empty former primary on a replacement host",
+      { master: { ...FREE, host: "replaced" }, changeCounts: { a: 0, b: 0, c: 0 } },
+      query("a", "b", "c"),
+    ],
+    [
+      "never elects the empty replicas that a restore has created",
+      { master: FREE, nodes: ["x"], configuredPrimary: "x", version: 2, changeCounts: { x: 0 } },
+      query("x"),
+    ],
+    [
+      "elects a new replica that has loaded a backup, if no former member is left",
+      {
+        master: {
+          node: null,
+          former: "a",
+          among: ["b"],
+          restore: { index: 7, node: "x", job: 1, awaited: true },
+        },
+        nodes: ["x"],
+        changeCounts: { x: 9 },
+      },
+      grant("x", { position: '{"1":9}' }),
+    ],
+    [
       "waits for the former primary without failover",
       { master: FREE, failover: false, changeCounts: { b: 9, c: 9 } },
       query("a"),

@@ -1,0 +1,64 @@
+import { Type, type Static } from "typebox";
+
+import type { ClusterView } from "#shared/instances/cluster-view.ts";
+import { EngineKind, ENGINES } from "#shared/model/engine-kinds.ts";
+import { REPLICA_SET_NODES_MAX } from "#shared/registry/limits.ts";
+import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
+import { restoreStep, type RestoreSpec } from "./backup-restore-reinitialize.ts";
+import { oldestFirst } from "./engine-versions.ts";
+import { portOf } from "./port-allocation.ts";
+import { hostStep, joinStep, refused, type PlacedSet, type Plan } from "./provision-replica-set.ts";
+import { byFewestPrimaries, hostsFor, memoryOf } from "./replica-placement.ts";
+
+/** The rules level from which new replicas inherit the logins of a set that keeps none of its members. */
+export const LOST_DATABASES_SINCE = 5;
+
+/** The replicas to create for a set that has none left. Only a replica's host records its engine. */
+export const NewReplicas = Type.Object({
+  engine: EngineKind,
+  uuids: Type.Array(Uuid, { minItems: 1, maxItems: REPLICA_SET_NODES_MAX }),
+});
+
+/**
+ * Plans restoring a set whose hosts have all left the cluster. It keeps its ports, logins and options, and gets as many
+ * of its replicas as fit. They are empty and new to the set, so none is elected before the backup is loaded.
+ */
+export function restoreLostSteps(
+  view: ClusterView,
+  { set }: PlacedSet,
+  { backup, from, dump }: Static<typeof RestoreSpec>,
+  { engine, uuids }: Static<typeof NewReplicas>,
+): Plan {
+  const { registry } = view;
+  const former = registry.nodes.get(set.master);
+  const what = `restore ${backup}`;
+  if (former === undefined) return refused(what, "the database's nodes are not registered");
+  if (set.source !== undefined) return refused(what, `the database follows ${set.source}`);
+  const [other] = Object.entries(ENGINES).find(([, { memory }]) => memory.option in former.cfg) ?? [engine];
+  if (other !== engine) return refused(what, `it is from ${engine}, but this database runs ${other}`);
+  const { uuid: replicaset, name = former.name, promise = "fast" as const, port = null } = set;
+  const spec = { replicaset, name, engine, promise, port, memory: memoryOf(former.cfg, engine) };
+  let found = hostsFor(view, { ...spec, count: uuids.length });
+  for (let count = uuids.length - 1; count > 0 && "reasons" in found; count -= 1)
+    found = hostsFor(view, { ...spec, count });
+  if ("reasons" in found) return refused(what, found.reasons.join("; "));
+  // The host that has found the backup is the most likely to have its key.
+  const preferred = byFewestPrimaries(registry, found.hosts).toSorted(
+    (a, b) => Number(b.peer === from) - Number(a.peer === from),
+  );
+  const hosts = oldestFirst(view, engine, preferred);
+  const nodes = hosts.map(({ peer }, i) => ({ uuid: uuids[i] ?? "", peer, port: portOf(former) }));
+  const { uuid: node = "", peer = "" } = nodes[0] ?? {};
+  const shortage = `Only ${hosts.length} of its ${uuids.length} replicas fit. Add hosts, then run \`muster databases scale ${name} ${uuids.length}\`.`;
+  return {
+    steps: [
+      hostStep(registry, spec, nodes),
+      joinStep({ ...spec, nodes }, peer),
+      restoreStep(peer, { node, backup, from, ...(dump && { dump }) }),
+    ],
+    log: [
+      `placing replicas of ${name} on ${hosts.map((host) => host.name).join(", ")}`,
+      ...(hosts.length < uuids.length ? [shortage] : []),
+    ],
+  };
+}
