@@ -260,7 +260,10 @@ function toBody(name: string, details: CreateOptions): NewInstance {
 }
 
 async function locationText(target: Target, instance: string): Promise<string> {
-  const { host } = await fetchInstance(target, instance);
+  const { host, status } = await fetchInstance(target, instance);
+  // Only an unfenced instance stays on a silent host after a successful move.
+  if (status === "ERROR_nodedown")
+    return `the host of instance ${escapeControls(instance)} does not respond, so a new instance replaces it`;
   return `instance ${escapeControls(instance)} is now on ${escapeControls(host ?? "no host")}`;
 }
 

@@ -17,6 +17,8 @@ import { FailoverTracker } from "./failover-lease-tracker.ts";
 /** Limit on concurrent instance reassignments, since a whole site can go down at once. */
 const CHANGES_MAX = 64;
 const RETRY_MS = 2000;
+/** The longest that a host counts as silent before it was found to be down. */
+const DETECTION_MS_MAX = 8000;
 /** How long after its last lease request a host may still use the lease, allowing for clock drift. */
 export const INSTANCE_RELEASE_MS_MAX = INSTANCE_LEASE_MS + 300;
 
@@ -81,7 +83,12 @@ export class InstanceFailoverController implements Controller {
         // A host counts as lost only once its lease has expired. A restarting agent returns sooner.
         isLost: (peer) =>
           trustsLiveness && !alive.has(peer) && view.lastBarrierMs(peer) + INSTANCE_RELEASE_MS_MAX <= nowMs,
-        waitedMs: nowMs - tracker.sinceMs,
+        // In a large cluster, the leader does not hear from each healthy host all the time.
+        silentMs: (peer) =>
+          Math.min(
+            this.#deps.membership.view(peer).lastSeenMsAgo ?? Infinity,
+            nowMs - tracker.sinceMs + DETECTION_MS_MAX,
+          ),
         hasLeaseExpired: freeFromMs(instance, tracker, view) <= nowMs,
       });
       if (step === "abandon" && !state.members.has(diskOwnerOf(instance) ?? ""))

@@ -1,4 +1,5 @@
 import type { MemberId } from "#shared/lib/ids.ts";
+import { INSTANCE_LEASE_MS } from "#shared/lib/limits.ts";
 import { needsFence } from "#shared/registry/queries/fencing.ts";
 import { groupOf } from "#shared/registry/queries/host-groups.ts";
 import { diskOwnerOf, hasUnreplicatedData, isPinned } from "#shared/registry/queries/instances.ts";
@@ -12,17 +13,14 @@ const AUTOREPAIR_TAG_PREFIX = "ganeti:watcher:autorepair:";
 const ALLOWS_FAILOVER = /^(?:failover|reinstall)$/;
 const BLOCKS_FAILOVER = /^(?:suspend(?::.*)?|fix-storage|migrate)$/;
 
-/** How long an unfenced instance's host is known to be down before it is replaced. A restarting agent returns sooner. */
-const REPLACE_AFTER_MS = 15_000;
-
 /** The leader's view of an instance's hosts. */
 export interface HostsView {
   readonly registry: RegistryState;
   readonly isMember: (peer: MemberId) => boolean;
   /** Whether a host has definitely failed and can no longer hold a lease. */
   readonly isLost: (peer: MemberId) => boolean;
-  /** How long the instance's host has been unable to run it, by this leader's observations. */
-  readonly waitedMs: number;
+  /** How long a lost host has been silent. */
+  readonly silentMs: (peer: MemberId) => number;
   /** Whether the former host's lease has definitely expired. Meaningless while the instance has a host. */
   readonly hasLeaseExpired: boolean;
 }
@@ -43,7 +41,8 @@ export function nextFailoverStep(
   if (unfencedAt !== undefined) {
     const holder = diskOwnerOf(instance) ?? "";
     if (!view.isMember(holder)) return "abandon";
-    const isDue = desired === "up" && view.isLost(holder) && view.waitedMs >= REPLACE_AFTER_MS;
+    // There is no lease to wait for, but a restarting agent gets the same time.
+    const isDue = desired === "up" && view.isLost(holder) && view.silentMs(holder) >= INSTANCE_LEASE_MS;
     return isDue && whyNoFailover(view.registry, instance) === null ? "abandon" : null;
   }
   if (deleting) return null;

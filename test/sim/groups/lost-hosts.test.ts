@@ -81,6 +81,15 @@ test("an instance whose host has missed the end of `exclusive` still fails over"
   expect(namesOf(world)).toEqual(["web-1", "web-2", "web-3"]);
 });
 
+test("a member is kept through a short outage of its agent", async () => {
+  const world = await started();
+  cutOffFirst(world);
+  await world.run(14_000);
+  world.down.clear();
+  await world.run(60_000);
+  expect(namesOf(world)).toEqual(["web-1", "web-2", "web-3"]);
+});
+
 test("without capacity for a successor, a member is not given up", async () => {
   const world = await started({ memory: "1G" }, { hosts: 3, memory: 1500 });
   cutOffFirst(world);

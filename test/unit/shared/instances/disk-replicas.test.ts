@@ -120,7 +120,7 @@ test("a VM fails over to its replica unless the replica is behind", () => {
     registry: log.state,
     isMember: () => true,
     isLost: () => true,
-    waitedMs: 0,
+    silentMs: () => 0,
     hasLeaseExpired: false,
   };
   const clusterView = () => clusterViewOf(log, [undefined, vmHost(), vmHost()]);
