@@ -20,7 +20,7 @@ const ENTRIES = {
   "slow-child": "agent/host/inventory/slow-child.ts",
   "certificate-child": "agent/api/tls/certificate-child.ts",
   "forwarder-child": "agent/databases/proxy/forwarder-child.ts",
-  "watchdog-child": "agent/databases/engines/redis/watchdog/watchdog-child.ts",
+  "watchdog-child": "agent/databases/engines/watchdog/watchdog-child.ts",
   "verify-worker": "agent/cluster/backup/verify-worker.ts",
   "copy-volume": "agent/privileged/copy-volume.ts",
   privileged: "agent/privileged/main.ts",

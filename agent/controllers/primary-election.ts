@@ -29,6 +29,7 @@ const UNSEEN_HOST_GRACE_MS = 10_000;
 const REPORT_TTL_MS = 15_000;
 /** Interval between checks that each primary accepts writes: two before it counts as stalled. */
 const PRIMARY_POLL_INTERVAL_MS = STALL_MS / 2;
+const URGENT_POLL_MS = 10;
 
 interface Deps {
   readonly registry: Pick<Registry, "submit" | "status">;
@@ -120,11 +121,11 @@ export class PrimaryController implements Controller {
     const reportsValidFromMs = isVacant ? freeFromMs : Math.max(tracker.sinceMs, nowMs - REPORT_TTL_MS);
     const polled = (node: string) => this.#poller.reportOf(peers.get(node) ?? "", node, reportsValidFromMs);
     const reportOf = (node: string): EngineReport | null => currentGenerationReport(master, polled(node));
-    const pollNodes = (nodes: Iterable<string>): void => {
+    const pollNodes = (nodes: Iterable<string>, everyMs = RETRY_MS): void => {
       for (const node of nodes) {
         const peer = peers.get(node) ?? null;
         if (peer === null || !alive.has(peer)) continue;
-        if (isVacant || isLapsed) this.#poller.poll(peer, nowMs, RETRY_MS, () => view.runAgain(0));
+        if (isVacant || isLapsed) this.#poller.poll(peer, nowMs, everyMs, () => view.runAgain(0));
         else this.#poller.poll(peer, nowMs);
       }
     };
@@ -152,6 +153,10 @@ export class PrimaryController implements Controller {
       isPending: (node) => this.#poller.isPending(peers.get(node) ?? "", reportsValidFromMs),
     });
     if (step === null) return;
+    if (step.type === "ask" && step.isUrgent === true && nowMs - tracker.sinceMs < RETRY_MS) {
+      pollNodes(step.nodes, URGENT_POLL_MS);
+      return view.runAgain(URGENT_POLL_MS);
+    }
     if (step.type === "ask") return pollNodes(step.nodes);
     if (step.type === "rivals") return pollNodes(peers.keys());
     if (step.type === "master.grant" && nowMs < tracker.nextElectionAtMs)

@@ -27,6 +27,8 @@ export class LoginKey {
   /** The encryption key's ID. Derived from the secret, so that no other key can pass under it. */
   readonly id: string;
   readonly secret: Buffer;
+  /** Authenticates the datagrams of lease watchdogs, in base64. It cannot decrypt anything. */
+  readonly datagramKey: string;
   readonly #cipherKey: Buffer;
   readonly #nonceKey: Buffer;
 
@@ -36,6 +38,7 @@ export class LoginKey {
     const derived = (purpose: string): Buffer =>
       Buffer.from(hkdfSync("sha256", secret, "", `muster logins ${purpose}`, SECRET_BYTES));
     this.id = derived("id").toString("base64url").slice(0, ID_CHARS);
+    this.datagramKey = derived("datagrams").toString("base64");
     this.#cipherKey = derived("cipher");
     this.#nonceKey = derived("nonce");
   }

@@ -1,6 +1,6 @@
 import { startTimer } from "#agent/lib/timeouts.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import type { LoginKeys, Logins, LoginsStatus, Secrets } from "#agent/ports/database-logins.ts";
+import type { DatagramKey, LoginKeys, Logins, LoginsStatus, Secrets } from "#agent/ports/database-logins.ts";
 import type { Registry, SubmitOptions, Submitted } from "#agent/ports/registry.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
@@ -34,7 +34,7 @@ import {
 const KEY_WAIT_MS_MAX = 10_000;
 
 interface Deps {
-  readonly registry: Pick<Registry, "state" | "submit" | "onChange" | "onReset">;
+  readonly registry: Pick<Registry, "state" | "submit" | "onChange" | "onReset" | "watch">;
   readonly files: Pick<LoginKeyFiles, "keys" | "onAdded">;
   readonly exchange: Pick<LoginKeys, "isLost"> & { requestKey(id: string): void };
   readonly clock: Clock;
@@ -114,6 +114,17 @@ export class LoginEncryption implements Logins {
     },
     isCurrent: (encrypted) => keyIdOf(encrypted) === loginKeyOf(this.#deps.registry.state)?.id,
     onKey: (listener) => this.#deps.files.onAdded(listener),
+  };
+
+  readonly datagramKey: DatagramKey = {
+    current: () =>
+      this.#deps.files.keys.get(loginKeyOf(this.#deps.registry.state)?.id ?? "")?.datagramKey ?? null,
+    onChange: (listener) => {
+      const watches = new DisposableStack();
+      watches.use(this.#deps.files.onAdded(listener));
+      watches.use(this.#deps.registry.watch(["loginKeys"], listener));
+      return watches;
+    },
   };
 
   status(): LoginsStatus {

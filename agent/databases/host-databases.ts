@@ -43,7 +43,7 @@ import {
 import type { MeshDatabaseBackups } from "./backups/peer-transfer.ts";
 import { BackupManager } from "./backup-manager.ts";
 import type { FailsafeLeaseRpc } from "#agent/databases/ha/failsafe-lease-rpc.ts";
-import { stopLegacyWatchdogs } from "./engines/redis/watchdog/process.ts";
+import { stopLegacyWatchdogs } from "./engines/watchdog/process.ts";
 import { DRIVERS } from "./engines/supported-engines.ts";
 import { Database } from "./local-database-runtime.ts";
 import { InstalledEngines } from "./installed-engines.ts";
@@ -60,7 +60,9 @@ import type { MeshEngineReports } from "./status-rpc.ts";
 import { OrphanCleaner } from "#agent/databases/data/orphan-cleanup.ts";
 import { STOP_OPTIONS } from "./data/replica-reinitializer.ts";
 import { awaitSource, requireSourceForResync } from "#agent/databases/tasks/await-source.ts";
-import type { Secrets } from "#agent/ports/database-logins.ts";
+import type { SocketAddress } from "#agent/ports/listen-address.ts";
+import { WatchdogFailsafeChannel } from "./ha/watchdog-failsafe-channel.ts";
+import type { DatagramKey, Secrets } from "#agent/ports/database-logins.ts";
 import type { ImageFiles } from "#agent/ports/images.ts";
 import { SOURCE_TASK } from "#shared/databases/plans/follow-source.ts";
 import { TLS_PROBE_OPTION } from "#shared/databases/tls.ts";
@@ -72,6 +74,7 @@ interface Deps {
   readonly self: MemberId;
   readonly reports: MeshEngineReports;
   readonly failsafeLeases: FailsafeLeaseRpc;
+  readonly datagramKey: DatagramKey;
   readonly clock: Clock;
   readonly log: Log;
   /** Transfers database backups between hosts. Absent if this host does not serve its backups over the mesh. */
@@ -92,6 +95,8 @@ interface Deps {
 interface Options {
   readonly dataDir: string;
   readonly engines: readonly EngineSetting[];
+  /** Where the lease watchdog listens for those of other hosts, with UDP. */
+  readonly meshListen: readonly SocketAddress[];
   /** How long a busy, unresponsive primary keeps its role. */
   readonly busyTimeoutMs?: number;
   /** Stop the databases when the agent stops. By default they keep running. */
@@ -247,9 +252,16 @@ export class Databases implements AsyncDisposable {
   }
 
   async #startDatabase({ setting, localState, directory }: DatabaseEntry): Promise<void> {
-    const { registry, leaseManager, self, failsafeLeases, clock, log, timings } = this.#deps;
+    const { registry, leaseManager, self, failsafeLeases, datagramKey, clock, log, timings } = this.#deps;
     const { openLogins = inClearText, willRestart = async () => false } = this.#deps;
     const neighbours = this.#neighbours;
+    const supervisor = await this.#ensureSupervisor();
+    const channel = {
+      directory: this.#watchdogDirectory,
+      listen: this.#options.meshListen,
+      node: localState.current.uuid,
+      workDir: setting.workDir,
+    };
     const database = await Database.start(
       {
         registry,
@@ -258,12 +270,17 @@ export class Databases implements AsyncDisposable {
         uptimeMs,
         driver: DRIVERS[setting.engine],
         log: log.child({ engine: setting.name }),
-        supervisor: await this.#ensureSupervisor(),
+        supervisor,
         certificates: this.#deps.certificates,
         leaseManager,
         localState,
         openLogins,
         failsafeLeases,
+        openFailsafeChannel: (recipient, hasQuorum) =>
+          new WatchdogFailsafeChannel(
+            { clock, supervisor, datagramKey, hasQuorum },
+            { ...channel, recipient },
+          ),
         willRestart,
         ...(timings === undefined ? {} : { timings }),
         busyTimeoutMs: () => this.#options.busyTimeoutMs ?? DEFAULT_BUSY_TIMEOUT_MS,
@@ -403,7 +420,7 @@ export class Databases implements AsyncDisposable {
     const [former] = entryIndex === -1 ? [] : this.#entries.splice(entryIndex, 1);
     if (former !== undefined) {
       await this.#stopProcesses(former);
-      if (!this.#entries.some(({ setting }) => setting.engine === "redis")) await this.#stopWatchdog();
+      if (this.#entries.length === 0) await this.#stopWatchdog();
       await rm(former.directory, { recursive: true, force: true });
     }
     const retainedPath = await this.#provisioned.remove(uuid, { keeps });

@@ -17,7 +17,11 @@ import { DatabaseLoop } from "#agent/databases/ha/database-loop.ts";
 import type { SetTerm } from "#shared/databases/ha/desired-replication-role.ts";
 import { isBusy } from "#shared/databases/ha/step-primary.ts";
 import { REPORT_MS } from "#shared/databases/ha/timing.ts";
-import { FAILSAFE_LEASE_MS, FailsafeGrant } from "#shared/databases/ha/failsafe-lease.ts";
+import { FAILSAFE_LEASE_MS } from "#shared/lib/limits.ts";
+import { mayReplacePrimary } from "#shared/databases/ha/failsafe-delegation.ts";
+import { FailsafeDelegate, type FailsafeChannel } from "#agent/databases/ha/failsafe-delegate.ts";
+import type { LeaseRecipient } from "#agent/databases/engines/watchdog/messages.ts";
+import { FailsafeGrant } from "#shared/databases/ha/failsafe-lease.ts";
 import type { FailsafeLeaseRpc } from "#agent/databases/ha/failsafe-lease-rpc.ts";
 import { describeBlockedElection } from "#shared/databases/ha/blocked-election-message.ts";
 import { ExitReason } from "./exit-reason.ts";
@@ -46,6 +50,11 @@ interface Deps {
   readonly certificates?: ReplicaCertificates | undefined;
   readonly leaseManager: LeaseManager;
   readonly failsafeLeases: Pick<FailsafeLeaseRpc, "request">;
+  /** `hasQuorum` resolves with true if the watchdog need not grant a failsafe lease, because a failover can follow. */
+  readonly openFailsafeChannel: (
+    recipient: LeaseRecipient,
+    hasQuorum: () => Promise<boolean>,
+  ) => FailsafeChannel;
   readonly localState: LocalStateStore;
   readonly openLogins: DecryptLogins;
   readonly timings?: Timings;
@@ -95,6 +104,8 @@ export class Database implements AsyncDisposable {
   readonly #hosted: HostedEngine;
   readonly #installed: () => Promise<string | null>;
   readonly #failsafeLease: FailsafeGrant;
+  readonly #failsafeChannel: FailsafeChannel;
+  readonly #failsafe: FailsafeDelegate;
   readonly #loop: DatabaseLoop;
   readonly #exitReason: ExitReason;
   readonly #reinitializer: Reinitializer;
@@ -135,12 +146,21 @@ export class Database implements AsyncDisposable {
     this.#failsafeLease = new FailsafeGrant(
       deps.localState.current.consented === null ? undefined : this.#uptimeMs() + FAILSAFE_LEASE_MS,
     );
+    this.#failsafeChannel = deps.openFailsafeChannel(hosted.leaseRecipient, async () => {
+      if (!mayReplacePrimary(deps.registry.state, uuid)) return false;
+      return deps.leaseManager.renew().then(
+        () => true,
+        () => false,
+      );
+    });
+    this.#failsafe = new FailsafeDelegate(this.#failsafeChannel, () => this.#loop.wake());
     this.#loop = new DatabaseLoop({
       ...deps,
       setting,
       engine,
       reinitializer: this.#reinitializer,
-      hasGrantedFailsafeLease: () => this.#failsafeLease.isActive(this.#uptimeMs()),
+      failsafe: this.#failsafe,
+      hasGrantedFailsafeLease: () => this.#hasGranted() || this.#failsafe.isBehind,
       startWatchdog: () => hosted.startWatchdog(),
       onPhaseChange: () => this.#sharder?.wake(),
     });
@@ -280,6 +300,12 @@ export class Database implements AsyncDisposable {
     await Promise.all([this.#loop[Symbol.asyncDispose](), this.#sharder?.[Symbol.asyncDispose]()]);
     await this.#reinitializer[Symbol.asyncDispose]();
     await this.engine[Symbol.asyncDispose]();
+    await this.#failsafeChannel[Symbol.asyncDispose]();
+  }
+
+  #hasGranted(): boolean {
+    const nowMs = this.#uptimeMs();
+    return this.#failsafeLease.isActive(nowMs) || this.#failsafe.hasGranted(nowMs);
   }
 
   /** Returns the engine's report, or null if the engine does not respond in time. */
@@ -307,6 +333,7 @@ export class Database implements AsyncDisposable {
     if (report === null) return null;
     const replication = report.replication.map((link) => ({ ...link, error: truncate(link.error) }));
     const { generation } = this.#localState.current;
+    const { refusesBelow } = this.#failsafe;
     const warning = truncate(
       [report.warning, this.#legacyIsolator.warning].filter(Boolean).join("; ") || null,
     );
@@ -316,7 +343,8 @@ export class Database implements AsyncDisposable {
       ...(response === null && { isBusy: true }),
       ...(warning === null ? {} : { warning }),
       ...(generation === undefined ? {} : { generation }),
-      ...(this.#failsafeLease.isActive(this.#uptimeMs()) ? { agreed: true } : {}),
+      ...(this.#hasGranted() ? { agreed: true } : {}),
+      ...(refusesBelow !== null && { refusesBelow }),
       ...(this.#loop.state.config.divergence !== null ? { diverged: true } : {}),
       replication,
     };

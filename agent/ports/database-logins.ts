@@ -51,6 +51,13 @@ export interface Secrets {
   onKey(listener: () => void): Disposable;
 }
 
+/** The key with which lease watchdogs and proxies authenticate their datagrams. It changes with the active login key. */
+export interface DatagramKey {
+  /** In base64; null while this host lacks the login key. */
+  current(): string | null;
+  onChange(listener: () => void): Disposable;
+}
+
 export type ReencryptedLogins = { readonly [F in LoginField]?: EncryptedLogin };
 
 /** Management of the login encryption keys, used by the leader. */

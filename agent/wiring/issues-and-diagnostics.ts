@@ -61,7 +61,7 @@ export function openIssues(
     return isHere ? { directory: join(output, uuid), unit: `instance-${uuid}` } : null;
   };
   const diagnostics = new MeshDiagnostics(
-    { ...known, transport: mesh, programOf },
+    { ...known, transport: mesh, programOf, datagramKey: logins.datagramKey },
     settings.options((all) => all),
   );
   diagnostics.start();

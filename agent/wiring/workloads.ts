@@ -31,6 +31,7 @@ export async function openDatabases(
     self: mesh.self,
     reports: engines,
     failsafeLeases,
+    datagramKey: logins.datagramKey,
     backups: databaseBackups,
     clock,
     timings,
@@ -41,7 +42,12 @@ export async function openDatabases(
     files,
     willRestart,
   };
-  const options = settings.options(({ dataDir, engines, database }) => ({ dataDir, engines, ...database }));
+  const options = settings.options(({ dataDir, engines, database, mesh: { listen } }) => ({
+    dataDir,
+    engines,
+    meshListen: listen,
+    ...database,
+  }));
   const databases = await Databases.open(deps, options);
   settings.watch(
     ({ database }) => database.backups,
@@ -180,7 +186,13 @@ export function openProxy(
 ): ProxyManager {
   const directory = join(config.dataDir, "forwarder");
   const seen = { registry: replica, membership, self: mesh.self };
-  const deps = { ...seen, clock, log: part("forwarder"), openLogins: logins.open };
+  const deps = {
+    ...seen,
+    clock,
+    log: part("forwarder"),
+    openLogins: logins.open,
+    datagramKey: logins.datagramKey,
+  };
   const options = settings.options(({ database }) => ({
     ...database,
     directory,

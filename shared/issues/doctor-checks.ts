@@ -20,6 +20,9 @@ export const PortProbe = Type.Object({
 });
 export type PortProbe = Static<typeof PortProbe>;
 
+/** The `what` of the only probe that uses UDP. */
+export const WATCHDOG_PROBE = "lease watchdog";
+
 /** A host's measurements of itself and of its connectivity with a sample of other hosts. */
 export interface DoctorMeasurements {
   readonly host: string;
@@ -74,7 +77,11 @@ function checkPorts(measured: DoctorMeasurements): Finding[] {
       const first = tried.find((one) => !isDnsError(one));
       if (first === undefined || tried.some(({ error }) => error === null)) return [];
       const text = `${from} cannot reach the ${what} port of ${to} at ${hostInUrl(first.host)}:${first.port} (${first.error})`;
-      const opening = `allow ${first.port}/tcp through the firewalls from ${from} to ${to}`;
+      const [protocol, purpose] =
+        what === WATCHDOG_PROBE
+          ? ["udp", ", or databases stop accepting writes when agents are down"]
+          : ["tcp", ""];
+      const opening = `allow ${first.port}/${protocol} through the firewalls from ${from} to ${to}${purpose}`;
       const remedy =
         first.error === "ECONNREFUSED"
           ? `run \`systemctl restart muster\` on ${to}; if its agent is already running, ${opening}`

@@ -124,6 +124,8 @@ export const BACKUPS_RETAINED = 5;
 export const ENGINE_RESPONSE_MS_MAX = 3000;
 /** How long a primary may accept writes after its agent last started a quorum check. No failover happens earlier. */
 export const ENGINE_LEASE_MS = 2500;
+/** How long granting a failsafe lease blocks writes on the grantor's database: the lease plus clock drift. */
+export const FAILSAFE_LEASE_MS = ENGINE_LEASE_MS + 100;
 /** The part of the primary lease reserved for the engine to stop accepting writes. */
 export const ENGINE_FENCE_MS = 400;
 /** How long a primary keeps accepting writes while its agent restarts. */

@@ -129,6 +129,8 @@ const EngineReport = Type.Object({
   promise: Type.Optional(Type.Literal("safe")),
   /** Set while this node's host grants the primary a failsafe lease. */
   agreed: Type.Optional(Type.Literal(true)),
+  /** The host grants no more failsafe leases to the primaries before this term. Absent before rules level 5. */
+  refusesBelow: Type.Optional(Type.Integer({ minimum: 0 })),
   /** Absent if the database has no buckets and does not run vshard. */
   sharding: Type.Optional(ShardingReport),
   /** Memory used by the database's data. */

@@ -2,6 +2,7 @@ import type { Locate } from "./untrusted-paths.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { EngineSetting, ReplicaCertificates } from "#agent/ports/database-engines.ts";
 import type { ProcessWatcher, Supervisor } from "#agent/host/supervision/supervisor.ts";
+import type { LeaseRecipient } from "#agent/databases/engines/watchdog/messages.ts";
 import type { DataFiles } from "./data-files.ts";
 import type { Engine } from "./engine-interface.ts";
 import type { ShardingDriver } from "./sharding-interface.ts";
@@ -33,6 +34,7 @@ export interface HostedEngine {
   readonly clearUpstream: () => Promise<void>;
   /** Starts the lease watchdog, if the engine needs one while it accepts writes. */
   startWatchdog(): void;
+  readonly leaseRecipient: LeaseRecipient;
   /** Null if the engine has no sharding. */
   readonly sharding: ShardingDriver | null;
   /** Upgrades stored data to the running version's format; primary only. Null if the engine needs no such step. */

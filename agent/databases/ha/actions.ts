@@ -25,6 +25,7 @@ import { errorMessage } from "#shared/lib/error-message.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { ENGINE_FENCE_MS, ENGINE_LEASE_MS, ENGINE_RESTART_GRACE_MS } from "#shared/lib/limits.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
+import type { FailsafeDelegate } from "./failsafe-delegate.ts";
 import type { FailsafeLeaseRpc } from "./failsafe-lease-rpc.ts";
 import { awaitSuccessor } from "./peer-status.ts";
 
@@ -40,6 +41,7 @@ export interface ActionDeps {
   readonly supervisor: Pick<Supervisor, "activityOf" | "hasEnded" | "kill">;
   readonly leaseManager: Pick<LeaseManager, "renew" | "nextRenewalInMs">;
   readonly failsafeLeases: Pick<FailsafeLeaseRpc, "request">;
+  readonly failsafe: Pick<FailsafeDelegate, "set" | "flush" | "heldUntilMs">;
   readonly reinitializer: Pick<
     Reinitializer,
     "pendingRequest" | "reinitialize" | "restore" | "restart" | "isEmpty"
@@ -82,6 +84,8 @@ export class DatabaseActions implements Executors {
   }
 
   async submit({ command, expect }: Params<"submit">, signal: AbortSignal) {
+    // An announced replica may be promoted, so the watchdog must already require its grant.
+    if (command.type === "master.synced") await this.#deps.failsafe.flush();
     const { result } = await this.#deps.registry.submit(command, {
       by: "agent",
       ...(expect && { expect }),
@@ -124,6 +128,8 @@ export class DatabaseActions implements Executors {
 
   async fence({ isHung }: Params<"fence">) {
     const { engine, setting, supervisor, clock, uptimeMs } = this.#deps;
+    // The watchdog must neither extend the lease nor lift the fence from now on.
+    await this.#deps.failsafe.flush();
     try {
       if (!isHung) return await engine.fenceWrites();
     } catch (error) {
@@ -220,7 +226,7 @@ export class DatabaseActions implements Executors {
   }
 
   async #acquireFailsafeLease({ replicaset, term }: Held, announced: readonly string[]): Promise<number> {
-    const { failsafeLeases, registry, localState, uptimeMs } = this.#deps;
+    const { failsafeLeases, failsafe, registry, localState, uptimeMs } = this.#deps;
     const fromMs = uptimeMs();
     const others = failsafeGrantorsOf(registry.state, {
       replicaset,
@@ -232,10 +238,12 @@ export class DatabaseActions implements Executors {
         "without cluster quorum, every replica must agree to extend the primary lease, but the list of replicas cannot be confirmed",
       );
     const requests = others.map(({ peer, node }) => failsafeLeases.request(peer, { node, replicaset, term }));
-    if ((await Promise.all(requests)).includes(false))
-      throw new Error(
-        "not all replicas agreed to extend the primary lease, which is required while the cluster has no quorum",
-      );
-    return fromMs + ENGINE_LEASE_MS - ENGINE_FENCE_MS;
+    if (!(await Promise.all(requests)).includes(false)) return fromMs + ENGINE_LEASE_MS - ENGINE_FENCE_MS;
+    // The watchdog may have got the lease from hosts whose agents are down.
+    const untilMs = await failsafe.heldUntilMs(term);
+    if (untilMs > uptimeMs() + ENGINE_FENCE_MS) return untilMs;
+    throw new Error(
+      "not all replicas agreed to extend the primary lease, which is required while the cluster has no quorum",
+    );
   }
 }

@@ -5,6 +5,7 @@ import {
   primaryRoleOf,
   type PrimaryRole,
 } from "#shared/databases/ha/desired-replication-role.ts";
+import { delegationOf } from "#shared/databases/ha/failsafe-delegation.ts";
 import type { Action, Event, Failure, Observation, Result } from "#shared/databases/ha/step-types.ts";
 import { INITIAL_STATE, step } from "#shared/databases/ha/step.ts";
 import { POLL_MS, REPORT_MS } from "#shared/databases/ha/timing.ts";
@@ -18,7 +19,7 @@ interface Deps extends ActionDeps {
   readonly openLogins?: DecryptLogins;
   /** Explains why the node belongs to another host; null if it belongs to this host. */
   readonly describeOtherOwner: (uuid: string) => string | null;
-  /** Whether this host has granted an unexpired failsafe lease to another database in the set. */
+  /** Whether another database in the set holds a failsafe lease from this host, or could still get one. */
   readonly hasGrantedFailsafeLease: () => boolean;
   /** Starts the lease watchdog, which must run while the database may accept writes. Idempotent. */
   readonly startWatchdog: () => void;
@@ -104,6 +105,7 @@ export class DatabaseLoop implements AsyncDisposable {
       if (observation.role.type !== "none" || observation.local.follows !== null) startWatchdog();
       onPhaseChange();
     }
+    this.#deps.failsafe.set(delegationOf(observation, state));
     for (const action of actions) this.#running.set(action, this.#run(action));
     this.#afterStep();
     if (this.#timer !== null && this.#timer.atMs <= nextMs) return;

@@ -2,13 +2,14 @@ import { readFileSync, rmSync, statSync } from "node:fs";
 import { createServer, type Socket } from "node:net";
 import { resolve } from "node:path";
 
-import type { ProxyConfig, ProxyReport } from "#shared/databases/proxy/control-messages.ts";
+import type { ProxyConfig, ProxyReport, Route } from "#shared/databases/proxy/control-messages.ts";
 import { PROXY_CONNECTIONS_MAX, PROXY_SHARE_FACTOR } from "#shared/lib/limits.ts";
 import { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
 import { rateLimitKeyOf } from "#shared/lib/rate-limit-key.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 
 import { CONTROL_SOCKET, LineSplitter, REPORT_EVERY_MS } from "./control-socket.ts";
+import { PrimaryLocator } from "./primary-locator.ts";
 import { ReplicaSetPort } from "./replica-set-listener.ts";
 import { ClientTls } from "./client-tls.ts";
 
@@ -16,9 +17,7 @@ import { ClientTls } from "./client-tls.ts";
 // sends it routes over a control socket in its directory.
 
 const BIND_RETRY_MS = 5000;
-/** After this long without an agent, the proxy refuses new connections: the primary may have changed. */
-const ORPHANED_MS_MAX = 600_000;
-const ORPHAN_CHECK_INTERVAL_MS = 5000;
+const ORPHAN_CHECK_INTERVAL_MS = 1000;
 /** File descriptors reserved for uses other than connections, which take two each. */
 const RESERVED_FDS = 100;
 
@@ -26,7 +25,8 @@ const ports = new Map<string, ReplicaSetPort>();
 const tls = new ClientTls();
 let config: ProxyConfig = { listen: [], routes: [] };
 let agent: Socket | null = null;
-let orphanedSince = performance.now();
+/** Null while the agent provides the routes. */
+let locator: PrimaryLocator | null = null;
 let isDue = false;
 
 const capacity = Math.min(PROXY_CONNECTIONS_MAX, Math.floor((filesMax() - RESERVED_FDS) / 2));
@@ -59,11 +59,13 @@ function reportSoon(): void {
 
 function applyConfig(next: ProxyConfig): void {
   config = next;
+  locator?.close();
+  locator = null;
   tls.use(next.identity);
-  const routes = new Map(next.routes.map((route) => [`${route.replicaset} ${route.port}`, route]));
+  const routes = new Map(next.routes.map((route) => [keyOf(route), route]));
   for (const [key, port] of ports) {
     if (routes.has(key)) continue;
-    port.close({ disconnectClients: true });
+    port.close();
     ports.delete(key);
   }
   for (const [key, route] of routes) {
@@ -72,6 +74,10 @@ function applyConfig(next: ProxyConfig): void {
     else known.setRoute(route);
   }
   listen();
+}
+
+function keyOf({ replicaset, port }: Route): string {
+  return `${replicaset} ${port}`;
 }
 
 function listen(): void {
@@ -86,9 +92,7 @@ const control = createServer((socket) => {
   socket.on("data", (bytes) => lines.push(bytes));
   socket.on("error", () => socket.destroy());
   socket.once("close", () => {
-    if (agent !== socket) return;
-    agent = null;
-    orphanedSince = performance.now();
+    if (agent === socket) agent = null;
   });
   report();
 });
@@ -108,7 +112,10 @@ setInterval(() => {
   if (agent !== null) return;
   // The proxy's directory was removed or moved, so no agent can reconnect.
   if (socketNow() !== ownSocket) process.exit(0);
-  if (performance.now() - orphanedSince < ORPHANED_MS_MAX) return;
-  for (const port of ports.values()) port.close({ disconnectClients: false });
-  if (slots.taken === 0) process.exit(0);
+  locator ??= new PrimaryLocator(config, (route, isKnown) => {
+    const port = ports.get(keyOf(route));
+    port?.setRoute(route);
+    port?.listen(isKnown ? config.listen : []);
+  });
+  locator.poll();
 }, ORPHAN_CHECK_INTERVAL_MS);

@@ -8,6 +8,7 @@ import { Value } from "typebox/value";
 import { Debouncer } from "#agent/lib/clock/debounce.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { LocalPorts } from "#agent/ports/database-proxy.ts";
+import type { DatagramKey } from "#agent/ports/database-logins.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Liveness, Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
@@ -50,6 +51,7 @@ interface Deps {
   readonly clock: Clock;
   readonly log: Log;
   readonly openLogins: DecryptLogins;
+  readonly datagramKey: DatagramKey;
 }
 
 interface Options {
@@ -132,10 +134,11 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
   }
 
   async #begin(): Promise<void> {
-    const { registry, membership } = this.#deps;
+    const { registry, membership, datagramKey } = this.#deps;
     await registry.readBarrier({ timeoutMs: BARRIER_TIMEOUT_MS }).catch(() => undefined);
     if (this.#stop.signal.aborted) return;
     this.#stack.use(registry.watch(TOPICS, () => this.#debouncer.schedule()));
+    this.#stack.use(datagramKey.onChange(() => this.#debouncer.schedule()));
     this.#stack.use(membership.onChange(() => this.#debouncer.schedule(MEMBERSHIP_DEBOUNCE_MS)));
     this.#updateRoutes();
   }
@@ -144,7 +147,8 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
     const { listen } = this.#options;
     const routes = this.#routes();
     const identity = routes.some(({ tls }) => tls !== undefined) ? this.#identity : undefined;
-    const config = { listen, routes: listen.length === 0 ? [] : routes, ...(identity && { identity }) };
+    const key = this.#deps.datagramKey.current();
+    const config = { listen, key, routes: listen.length === 0 ? [] : routes, ...(identity && { identity }) };
     if (listen.length === 0) this.#setClosedPorts(routes.map(({ port }) => ({ port, reason: SWITCHED_OFF })));
     if (this.#config !== null && JSON.stringify(config) === JSON.stringify(this.#config)) return;
     this.#config = config;

@@ -90,9 +90,9 @@ export class ReplicaSetPort {
     for (const address of addresses) if (!this.#servers.has(address)) this.#open(address);
   }
 
-  close({ disconnectClients }: { readonly disconnectClients: boolean }): void {
+  close(): void {
     this.listen([]);
-    if (disconnectClients) this.setRoute({ ...this.#route, target: null });
+    this.setRoute({ ...this.#route, target: null });
   }
 
   #reroute(): void {
@@ -195,7 +195,14 @@ export class ReplicaSetPort {
 }
 
 /** The part of a route that open connections depend on. They outlast a change of replicas, logins or passwords. */
-function bindingPartOf({ peers: _peers, users: _users, safe, readOnly, ...rest }: Route): object {
+function bindingPartOf({
+  peers: _peers,
+  users: _users,
+  withoutAgent: _alternatives,
+  safe,
+  readOnly,
+  ...rest
+}: Route): object {
   const withoutPassword = <T extends Pick<ConfirmationConfig, "login">>(part: T) => ({
     ...part,
     login: part.login && { name: part.login.name, isOpen: isOpen(part.login) },

@@ -1,6 +1,7 @@
 import { BackupDirectory } from "#agent/lib/files/mount-checked-backup-directory.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { DatabaseBackupSetting } from "#agent/ports/database-backups.ts";
+import type { DatagramKey } from "#agent/ports/database-logins.ts";
 import type { Inventory } from "#agent/ports/inventory.ts";
 import type { Diagnostics, WorkloadLogQuery } from "#agent/ports/issues-and-diagnostics.ts";
 import type { Membership } from "#agent/ports/membership.ts";
@@ -9,15 +10,17 @@ import type { Transport } from "#agent/ports/mesh-transport.ts";
 import { findPrivileged } from "#agent/host/supervision/root-helper-client.ts";
 import { raceTimeout } from "#agent/lib/timeouts.ts";
 import type { Finding } from "#shared/contract/issues-and-diagnostics.ts";
+import { DELEGATION_SINCE, watchedNodeOf } from "#shared/databases/ha/failsafe-delegation.ts";
+import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
-import { findingsOf, type DoctorMeasurements } from "#shared/issues/doctor-checks.ts";
+import { findingsOf, type DoctorMeasurements, type PortProbe } from "#shared/issues/doctor-checks.ts";
 import { clocksOff } from "#shared/issues/hosts.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { HOSTS_QUERIED_MAX } from "#shared/lib/limits.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { RPC } from "./host-rpcs.ts";
 
-import { probeMemberPorts, measureSyncLatency } from "./port-and-disk-probes.ts";
+import { probeMemberPorts, probeWatchdog, measureSyncLatency } from "./port-and-disk-probes.ts";
 import { readOutput, type OutputChunk } from "./workload-output.ts";
 
 const APPLIED_TIMEOUT_MS = 1000;
@@ -30,6 +33,7 @@ interface Deps {
   readonly registry: Pick<Registry, "state" | "status">;
   readonly membership: Pick<Membership, "view" | "isAlive">;
   readonly inventory: Pick<Inventory, "current">;
+  readonly datagramKey: Pick<DatagramKey, "current">;
   readonly clock: Clock;
   readonly certificate: () => DoctorMeasurements["certificate"];
   /** Returns a workload's output directory and systemd unit name, or null if it is not on this host. */
@@ -104,8 +108,9 @@ export class MeshDiagnostics implements Diagnostics {
         // An older agent refuses the request.
         (error: unknown) => ({ responds: isKind(error, "peer_refused"), back: null }),
       );
+      const there = await Promise.all([probeMemberPorts(member), this.#probeWatchdog(member.peer)]);
       const { rttMs } = membership.view(member.peer);
-      return { host: member.name, rttMs, there: await probeMemberPorts(member), ...(await back) };
+      return { host: member.name, rttMs, there: there.flat(), ...(await back) };
     });
     const [syncMs, backups, ...reached] = await Promise.all([
       this.#syncTime(),
@@ -123,6 +128,20 @@ export class MeshDiagnostics implements Diagnostics {
       certificate: certificate(),
       others: reached,
     });
+  }
+
+  /** Only the hosts of replicas run a watchdog. */
+  async #probeWatchdog(peer: MemberId): Promise<PortProbe[]> {
+    const {
+      registry: { state },
+      datagramKey,
+    } = this.#deps;
+    const replica = state.members
+      .get(peer)
+      ?.engines?.find(({ uuid }) => appliedSetOf(state, uuid) !== undefined);
+    const key = datagramKey.current();
+    if (state.level < DELEGATION_SINCE || replica === undefined || key === null) return [];
+    return probeWatchdog(watchedNodeOf(state, replica.uuid, peer), key);
   }
 
   #selectPeers(peers: readonly MemberId[]): MemberId[] {

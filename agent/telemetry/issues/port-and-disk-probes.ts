@@ -1,14 +1,19 @@
 import { open, rm } from "node:fs/promises";
 import { connect } from "node:net";
 import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 
 import type { Clock } from "#agent/ports/clock.ts";
-import type { PortProbe } from "#shared/issues/doctor-checks.ts";
+import { ANY_PORT, SignedDatagrams } from "#agent/lib/signed-datagrams.ts";
+import type { WatchdogPing, WatchedNode } from "#shared/databases/ha/failsafe-renewer.ts";
+import { WATCHDOG_PROBE, type PortProbe } from "#shared/issues/doctor-checks.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
 import type { Member } from "#shared/registry/records/member.ts";
+import { parseMeshAddress } from "#shared/lib/mesh-address.ts";
 
 const CONNECT_TIMEOUT_MS = 2000;
 const ADDRESSES_PER_KIND_MAX = 4;
+const PINGS = 4;
 const SYNCS = 5;
 
 /** Tests a TCP connection to a member's registered addresses. Never rejects. */
@@ -19,11 +24,29 @@ export function probeMemberPorts({ api_urls, mesh_addrs }: Member): Promise<Port
     return url === null ? [] : [{ what: "API", host: url.hostname.replaceAll(/^\[|\]$/g, ""), port }];
   });
   const mesh = mesh_addrs.flatMap((text) => {
-    const [, host, port] = /^\/\w+\/([^/]+)\/tcp\/(\d{1,5})/.exec(text) ?? [];
-    return host === undefined || Number(port) > 65_535 ? [] : [{ what: "mesh", host, port: Number(port) }];
+    const parsed = parseMeshAddress(text);
+    return parsed === null ? [] : [{ what: "mesh", host: parsed.address, port: parsed.port }];
   });
   const targets = [...api.slice(0, ADDRESSES_PER_KIND_MAX), ...mesh.slice(0, ADDRESSES_PER_KIND_MAX)];
   return Promise.all(targets.map(async (target) => ({ ...target, error: await probePort(target) })));
+}
+
+/** Tests the path to the lease watchdog of a member with databases. Never rejects. */
+export async function probeWatchdog({ addresses }: WatchedNode, key: string): Promise<PortProbe[]> {
+  const [first] = addresses;
+  if (first === undefined) return [];
+  const replied = Promise.withResolvers<boolean>();
+  const datagrams = new SignedDatagrams<WatchdogPing>({ onMessage: () => replied.resolve(true) });
+  datagrams.configure(ANY_PORT, key);
+  let hasReply = false;
+  for (let attempt = 0; attempt < PINGS && !hasReply; attempt += 1) {
+    for (const address of addresses) datagrams.send({ type: "ping" }, address);
+    hasReply = await Promise.race([replied.promise, sleep(CONNECT_TIMEOUT_MS / PINGS, false)]);
+  }
+  datagrams.configure([], null);
+  return [
+    { what: WATCHDOG_PROBE, host: first.address, port: first.port, error: hasReply ? null : "no reply" },
+  ];
 }
 
 function probePort({ host, port }: { readonly host: string; readonly port: number }): Promise<string | null> {

@@ -27,11 +27,12 @@ type Candidate = Positioned & { readonly isCaughtUp: boolean };
 export function electPrimary(view: SetView): PrimaryStep {
   const { master, setMembers } = view;
   const unreported = setMembers.filter((member) => lacksReport(view, member));
-  const queryAll: PrimaryStep = { type: "ask", nodes: setMembers.map(({ node }) => node) };
+  const queryAll = { type: "ask", nodes: setMembers.map(({ node }) => node) } as const;
   const queryUnreported: PrimaryStep = { type: "ask", nodes: unreported.map(({ node }) => node) };
   const isExpected = (awaited: readonly SetMember[]): boolean =>
     view.vacantMs < REPORT_MS && awaited.some((member) => isAwaited(view, member));
   if (hasActiveFailsafeLease(view)) return queryAll;
+  if (mayGetFailsafeLease(view)) return { ...queryAll, isUrgent: true };
   if (master?.begun !== true)
     return isExpected(unreported) ? queryUnreported : electFirstPrimary(view, unreported, queryUnreported);
   if (isExpected(unreported.filter((member) => isFailoverCandidate(view, master, member))))
@@ -218,6 +219,13 @@ export function grantAfterRestore(view: SetView, node: string): PrimaryStep {
 /** Returns whether the former primary may still write under a failsafe lease, so positions are not final. */
 function hasActiveFailsafeLease({ master, setMembers, reportOf }: SetView): boolean {
   return master?.released === false && setMembers.some(({ node }) => reportOf(node)?.agreed === true);
+}
+
+/** Returns whether no grantor had learned of the former primary's release when it reported. */
+function mayGetFailsafeLease({ master, reportOf }: SetView): boolean {
+  if (master?.released !== false) return false;
+  const reports = master.among?.flatMap((node) => reportOf(node) ?? []) ?? [];
+  return reports.length > 0 && reports.every(({ refusesBelow = Infinity }) => refusesBelow < master.term);
 }
 
 function electFirstPrimary(

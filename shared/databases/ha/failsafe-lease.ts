@@ -1,5 +1,5 @@
 import type { MemberId } from "#shared/lib/ids.ts";
-import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
+import { FAILSAFE_LEASE_MS } from "#shared/lib/limits.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -8,10 +8,7 @@ import { nodeLocationsOf } from "./replica-set-members.ts";
 // Failsafe lease: a primary that cannot reach a quorum keeps running while every other set member grants it a lease. A
 // grantor blocks writes on its own database for the lease's duration, and refuses if it has seen a later primary term.
 // Only grantors can replace a primary that has not confirmed its release (`Primary.among`), so there are never two
-// primaries, whatever the quorum decides.
-
-/** How long granting a failsafe lease blocks writes on the grantor's database: the lease plus clock drift. */
-export const FAILSAFE_LEASE_MS = ENGINE_LEASE_MS + 100;
+// primaries, whatever the quorum decides. Agents grant it over the mesh, and their watchdogs without them (failsafe-renewer.ts).
 
 export interface FailsafeGrantor {
   readonly node: string;

@@ -41,8 +41,11 @@ function reviewPrimary(view: SetView, master: Primary, node: string): PrimarySte
   const isLost = member.peer === null || (master.leaseMs === undefined && view.isDown(member.peer));
   // A configuration version that names this primary is fulfilled. One that names another node stays pending.
   const isLapsed = view.isLeaseExpired && hasLiveCandidate(view, master);
+  // Without another live replica, a release would only cut clients off from a primary whose agent alone is down.
+  const isReplaceable =
+    member.peer === null || view.setMembers.some((one) => one !== member && isUp(view, one));
   const failure =
-    (isLost && "its host is down") ||
+    (isLost && isReplaceable && "its host is down") ||
     (isLapsed && "its host did not renew the lease") ||
     (isStuck(view, master, node) && "it has stopped accepting writes");
   if (view.failover && failure)

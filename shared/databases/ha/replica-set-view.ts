@@ -58,7 +58,8 @@ export type PrimaryCommand = (CommandOf<"master.release"> | CommandOf<"master.gr
 /** The next action for a replica set: a command, a status query, or null for none. */
 export type PrimaryStep =
   | PrimaryCommand
-  | { readonly type: "ask"; readonly nodes: readonly string[] }
+  /** `isUrgent`: the reports are expected to change within moments. */
+  | { readonly type: "ask"; readonly nodes: readonly string[]; readonly isUrgent?: true }
   /** Two nodes have unrelated data before the first election. An operator must decide which to discard. */
   | { readonly type: "rivals"; readonly nodes: readonly [string, string] }
   | null;

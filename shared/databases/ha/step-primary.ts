@@ -47,7 +47,10 @@ export function recordTenure(now: Step, event: Event): void {
   else if ("held" in event) recordLease(now, tenure, event);
 }
 
-export function wasPromoted({ local: { promoted } }: Step, { replicaset, term }: SetTerm): boolean {
+export function wasPromoted(
+  { local: { promoted } }: Pick<Step, "local">,
+  { replicaset, term }: SetTerm,
+): boolean {
   return promoted?.replicaset === replicaset && promoted.term === term;
 }
 

@@ -1,6 +1,7 @@
 import { Type, type Static } from "typebox";
 
 import type { Login } from "#shared/databases/desired-state.ts";
+import type { WatchedNode } from "#shared/databases/ha/failsafe-renewer.ts";
 import type { ReplicaTrust } from "#shared/databases/tls.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 
@@ -43,13 +44,28 @@ export interface Route {
   readonly peers?: readonly Server[];
   /** Set when a read port targets the primary, so the proxy must block writes. `login` is the registered one. */
   readonly readOnly?: { readonly protocol: "resp" | "iproto"; readonly login: Login | null };
+  /** Lets a proxy without an agent follow the primary. Absent before rules level 5. */
+  readonly withoutAgent?: {
+    /** The primary that this route was made for, or null if there is none. */
+    readonly primary: { readonly node: string; readonly term: number } | null;
+    /** Each replica, and this port's route if that is the primary instead. */
+    readonly replicas: readonly (WatchedNode & { readonly route: Route })[];
+  };
 }
+
+/** A proxy's datagram to a replica's watchdog, and the reply, which is sent only if the replica holds a lease. */
+export type PrimaryQuery = { readonly node: string; readonly nonce: string } & (
+  | { readonly type: "locate" }
+  | { readonly type: "located"; readonly term: number }
+);
 
 /** The proxy's complete configuration, which the agent sends as one line of JSON on each change. */
 export interface ProxyConfig {
   /** IP addresses that the database proxy listens on. */
   readonly listen: readonly string[];
   readonly routes: readonly Route[];
+  /** The key for datagrams to lease watchdogs. Absent before 0.5.0. */
+  readonly key?: string | null;
   /** The certificate and key for TLS clients, in PEM. Absent if no route needs them, or the host has none. */
   readonly identity?: { readonly certificate: string; readonly key: string };
 }

@@ -1,6 +1,7 @@
 import { portOf } from "#shared/databases/plans/port-allocation.ts";
 import { PORT_USERS_LEVEL } from "#shared/databases/proxy-user-variants.ts";
 import { confirmsAtPort, readyMajorityOf } from "#shared/databases/ha/write-quorum.ts";
+import { DELEGATION_SINCE, watchedNodeOf } from "#shared/databases/ha/failsafe-delegation.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { furtherLoginsOf, loginOf } from "#shared/databases/logins.ts";
 import { replicaTrustOf } from "#shared/databases/tls.ts";
@@ -42,7 +43,7 @@ export function routesOf(state: Readonly<RegistryState>, context: RoutingContext
     return node === undefined ? null : context.openLogins(node);
   };
   const loginAt = (node: AdvertisedNode): Server["login"] => loginOf(decrypted(node)?.user);
-  const routes = advertisedSets(state, context.isAlive, EngineKind.enum).flatMap((advertised): Route[] => {
+  const routesTo = (advertised: AdvertisedSet): Route[] => {
     const { uuid: replicaset, master, takesWrites, epoch: term } = advertised;
     const set = sets.get(replicaset);
     if (set === undefined) return [];
@@ -84,6 +85,30 @@ export function routesOf(state: Readonly<RegistryState>, context: RoutingContext
       ...(port === undefined ? [] : [{ ...common, port, term, target: primary, ...writes() }]),
       ...(readPort === undefined ? [] : [{ ...common, port: readPort, term: 0, safe: null, ...reads() }]),
     ];
+  };
+  const routes = advertisedSets(state, context.isAlive, EngineKind.enum).flatMap((advertised) => {
+    const current = routesTo(advertised);
+    const isFollowing = sets.get(advertised.uuid)?.source !== undefined;
+    if (state.level < DELEGATION_SINCE || isFollowing || current.length === 0) return current;
+    const { master, takesWrites, epoch: term } = advertised;
+    const all = [master, ...advertised.replicas];
+    const alternatives = all.flatMap((node) => {
+      const peer = locations.get(node.uuid)?.peer;
+      // After a change of the primary, it is unknown which replicas follow it, so the read port goes there too.
+      const replicas = all.filter((one) => one !== node).map((one) => ({ ...one, isUp: false }));
+      const routes = routesTo({ ...advertised, master: node, replicas, takesWrites: true });
+      return peer === undefined ? [] : [{ watched: watchedNodeOf(state, node.uuid, peer), routes }];
+    });
+    return current.map((route, at): Route => {
+      const replicas = alternatives.map(({ watched, routes }) => ({
+        ...watched,
+        route: routes[at] ?? route,
+      }));
+      return {
+        ...route,
+        withoutAgent: { primary: takesWrites ? { node: master.uuid, term } : null, replicas },
+      };
+    });
   });
   const own = new Set(nodes.map(portOf));
   return routes.filter(({ port }) => !own.has(port));

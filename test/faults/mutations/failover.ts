@@ -69,3 +69,40 @@ export const FAILOVER: MutationGroup = {
     },
   ],
 };
+
+const RENEWER = "shared/databases/ha/failsafe-renewer.ts";
+const RUNTIME = "agent/databases/local-database-runtime.ts";
+
+/** Faults in the failsafe lease of the watchdogs, which the simulation alone must find. */
+export const FAILSAFE: MutationGroup = {
+  area: "failsafe",
+  tests: ["test/sim/databases/control-plane.test.ts"],
+  mutations: [
+    {
+      name: "a replaced primary is granted a lease",
+      edits: [{ file: RENEWER, find: "message.term < delegation.term", put: "false" }],
+    },
+    {
+      name: "one grant is enough for a lease",
+      edits: [{ file: RENEWER, find: "Math.min(...starts)", put: "Math.max(...starts)" }],
+    },
+    {
+      name: "a lease starts when its grant arrives",
+      edits: [{ file: RENEWER, find: "Math.max(fromMs, this.#grants.get(grantor) ?? fromMs)", put: "nowMs" }],
+    },
+    {
+      name: "a replica is promoted although its watchdog has granted a lease",
+      edits: [{ file: RUNTIME, find: "this.#failsafe.hasGranted(nowMs)", put: "false" }],
+    },
+    {
+      name: "a replica with a quorum grants a lease, which delays the failover",
+      edits: [{ file: RENEWER, find: "firstMs < QUORUM_CHECK_MS", put: "firstMs < 0" }],
+    },
+    {
+      name: "a single replica is released when its agent is down",
+      edits: [
+        { file: "shared/databases/ha/primary-decisions.ts", find: "isLost && isReplaceable", put: "isLost" },
+      ],
+    },
+  ],
+};

@@ -1,7 +1,7 @@
 import { BACKUPS } from "./backups.ts";
 import { CONSENSUS } from "./consensus.ts";
 import { DURABILITY } from "./durability.ts";
-import { FAILOVER } from "./failover.ts";
+import { FAILOVER, FAILSAFE } from "./failover.ts";
 import type { MutationGroup } from "./mutation.ts";
 import { PERMISSIONS } from "./permissions.ts";
 import { STALE_INPUTS } from "./stale-inputs.ts";
@@ -13,6 +13,7 @@ export const MUTATION_GROUPS: readonly MutationGroup[] = [
   BACKUPS,
   DURABILITY,
   FAILOVER,
+  FAILSAFE,
   PERMISSIONS,
   STALE_INPUTS,
   STATUS,

@@ -72,6 +72,18 @@ test.skipIf(reason !== null || requestedSeeds !== undefined).each(DURABILITY_MOD
   },
 );
 
+test.skipIf(reason !== null || requestedSeeds !== undefined).each(DURABILITY_MODES)(
+  "replica sets in %s mode and a scaling group keep serving without agents and without quorum",
+  async (promise) => {
+    const step = { kind: "redis", waits: true, afterMs: 0, role: 0, lastsMs: 20_000 } as const;
+    const steps: Step[] = [
+      { ...step, fault: "all agents down" },
+      { ...step, fault: "quorum lost", role: promise === "safe" ? 0 : 1 },
+    ];
+    await runFaultScenario(`control-plane-${promise}`, new Prng(1), { kinds: KINDS, promise, steps });
+  },
+);
+
 test.skipIf(reason !== null || requestedSeeds !== undefined)(
   "status names each database and application that fails while all hosts are up, and while two are off",
   async () => {

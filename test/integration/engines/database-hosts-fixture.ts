@@ -82,6 +82,7 @@ export class TestHost {
     const options = {
       dataDir: this.#directory,
       engines: [this.setting],
+      meshListen: [{ address: "127.0.0.1", port: this.setting.listen.port }],
       backups: { ...backupDefaults, ...backupSetting },
     };
     const backups = new MeshDatabaseBackups({ transport });
@@ -267,7 +268,8 @@ export class TestHosts implements AsyncDisposable {
     this.hosts.push(host);
     await host.start();
     const engines = [{ uuid: host.uuid, name: setting.name, engine }];
-    await this.do({ type: "member.update", peer, engines });
+    const mesh_addrs = [`/ip4/127.0.0.1/tcp/${setting.listen.port}`];
+    await this.do({ type: "member.update", peer, engines, mesh_addrs });
     return host;
   }
 

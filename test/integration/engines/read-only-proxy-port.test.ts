@@ -33,7 +33,7 @@ async function readPort(to: number, readOnly: NonNullable<Route["readOnly"]>): P
     { admit: () => () => {}, onChange: () => {}, tls: new ClientTls() },
     { replicaset: "set", port, target: { host, port: to }, term: 0, safe: null, readOnly },
   );
-  stack.defer(() => set.close({ disconnectClients: true }));
+  stack.defer(() => set.close());
   set.listen([host]);
   return port;
 }

@@ -42,7 +42,7 @@ async function proxy(to: number, route: Pick<Route, "safe" | "peers" | "readOnly
     { admit: () => () => {}, onChange: () => {}, tls: new ClientTls() },
     { replicaset: "set", port, target: { host, port: to }, term: 1, ...route },
   );
-  stack.defer(() => set.close({ disconnectClients: true }));
+  stack.defer(() => set.close());
   set.listen([host]);
   return port;
 }

@@ -10,7 +10,7 @@ import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import type { DesiredEngineState } from "#agent/databases/engines/engine-interface.ts";
 import { LeaseExpiry, redisStateFile } from "#agent/databases/engines/redis/driver.ts";
-import { runWatchdog } from "#agent/databases/engines/redis/watchdog/process.ts";
+import { runWatchdog } from "#agent/databases/engines/watchdog/process.ts";
 import { readOutputTail } from "#agent/host/supervision/output-log.ts";
 import { ENGINE_LEASE_MS, ENGINE_FENCE_MS } from "#shared/lib/limits.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";

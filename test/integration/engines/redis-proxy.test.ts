@@ -43,7 +43,7 @@ beforeAll(async () => {
   for (const replica of [first, second]) await replica.send(["REPLICAOF", ADDRESS, String(portOf(primary))]);
   port = await freePort();
   set = new ReplicaSetPort({ admit: () => () => {}, onChange: () => {}, tls: new ClientTls() }, route(1));
-  stack.defer(() => set.close({ disconnectClients: true }));
+  stack.defer(() => set.close());
   set.listen([ADDRESS]);
   await vi.waitFor(() => expect(set.report.trouble).toBeNull(), LONG);
 });

@@ -17,6 +17,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import type { Cluster } from "./cluster.ts";
 import { Leadership } from "./leadership.ts";
 import { AGENT_DIR, AgentProcess, PORT, WORK_DIR, type Machine } from "./models/machine.ts";
+import { failsafeChannel } from "./models/watchdog.ts";
 import type { Testimony } from "./oracle.ts";
 import { SimulatedSupervisor } from "./supervisor.ts";
 
@@ -118,6 +119,7 @@ export class Agent extends AgentProcess {
               )
               .catch(() => false),
         },
+        openFailsafeChannel: (_recipient, hasQuorum) => failsafeChannel(this, hasQuorum),
         localState: await openLocalState(`${AGENT_DIR}/instance.json`, name, { storage: this.storage }),
         openLogins: inClearText,
         willRestart: async () => this.willRestart,
@@ -156,6 +158,7 @@ export class Agent extends AgentProcess {
         return { directory, names, spaceFactor: 2 };
       },
       startWatchdog: () => {},
+      leaseRecipient: { engine: "tarantool", workDir: WORK_DIR },
       sharding: null,
       completeUpgrade: null,
     };

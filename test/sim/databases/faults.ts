@@ -6,7 +6,7 @@ import type { FailoverSimulation } from "./simulation.ts";
 const LAG_MS_MAX = 3000;
 
 /** Starts a fault at a machine. Returns the function that ends it, if it lasts. */
-type Fault = (sim: FailoverSimulation, machine: Machine) => (() => void) | void;
+export type Fault = (sim: FailoverSimulation, machine: Machine) => (() => void) | void;
 
 /** The failures and operator actions that a simulation chooses from. */
 export const FAULTS = {
@@ -60,9 +60,9 @@ export const FAULTS = {
     return () => void world.partitions.delete(side);
   },
 
-  "slow mesh"({ cluster }) {
-    cluster.delayChance = 0.2;
-    return () => void (cluster.delayChance = 0);
+  "slow mesh"({ cluster, world }) {
+    cluster.delayChance = world.datagramDelayChance = 0.2;
+    return () => void (cluster.delayChance = world.datagramDelayChance = 0);
   },
 
   "replication lag"({ world }, machine) {
@@ -70,7 +70,8 @@ export const FAULTS = {
       if (one === machine || world.prng.chance(0.5)) one.lagsUntilMs = world.nowMs + world.prng.below(8000);
   },
 
-  "host pause": ({ cluster }, machine) => pause(cluster.agents.get(machine), machine.engine),
+  "host pause": ({ cluster }, machine) =>
+    pause(cluster.agents.get(machine), machine.engine, machine.watchdog),
   "agent pause": ({ cluster }, machine) => pause(cluster.agents.get(machine)),
   "database pause": (_sim, machine) => pause(machine.engine),
 
@@ -147,6 +148,50 @@ export const FAULTS = {
     return () => void restore().catch(() => sim.world.record(`cannot stage a backup in ${WORK_DIR}`));
   },
 } satisfies Record<string, Fault>;
+
+/** Faults that leave the leases to the watchdogs, or strike those. */
+export const CONTROL_PLANE_FAULTS = {
+  "all agents down": (sim) => stopAgents(sim, sim.world.machines),
+
+  "quorum lost"(sim) {
+    const { machines, prng } = sim.world;
+    return stopAgents(sim, prng.shuffle(machines).slice(prng.below(Math.ceil(machines.length / 2))));
+  },
+
+  "all agents hang": ({ cluster }) => pause(...cluster.agents.values()),
+
+  /** The quorum replaces the primary, and then fails before or after its successor has started. */
+  "agents fail during a failover"(sim, machine) {
+    const { machines, schedule, prng } = sim.world;
+    const side = new Set([machine]);
+    const failMs = 2000 + prng.below(2500);
+    sim.killAgent(machine);
+    if (prng.chance(0.5)) sim.world.partitions.add(side);
+    schedule.after(failMs, () => {
+      sim.world.partitions.delete(side);
+      schedule.after(prng.below(8000), stopAgents(sim, machines));
+    });
+    sim.expectFaultsFor(failMs + 16_000);
+  },
+
+  "late datagrams"({ world }) {
+    world.datagramDelayChance = 0.9;
+    return () => void (world.datagramDelayChance = 0);
+  },
+
+  "watchdog crash": (_sim, machine) => machine.killWatchdog(),
+  "watchdog pause": (_sim, machine) => pause(machine.watchdog),
+} satisfies Record<string, Fault>;
+
+/** The agents return one by one. */
+function stopAgents(sim: FailoverSimulation, machines: readonly Machine[]): () => void {
+  const { schedule, prng } = sim.world;
+  for (const machine of machines) sim.killAgent(machine);
+  return () => {
+    for (const machine of machines)
+      schedule.after(prng.below(prng.pick([200, 8000])), () => sim.startAgent(machine));
+  };
+}
 
 function cutPower(sim: FailoverSimulation, machine: Machine): () => void {
   sim.killAgent(machine);

@@ -5,8 +5,8 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
 import { Agent } from "./agent.ts";
 import { Cluster } from "./cluster.ts";
-import { FAULTS } from "./faults.ts";
-import { PORT, World, type Machine } from "./models/machine.ts";
+import { CONTROL_PLANE_FAULTS, FAULTS, type Fault } from "./faults.ts";
+import { PORT, TICK_MS, World, type Machine } from "./models/machine.ts";
 import { REDIS_MODEL } from "./models/redis.ts";
 import { TARANTOOL_MODEL } from "./models/tarantool.ts";
 import { Oracle } from "./oracle.ts";
@@ -21,6 +21,14 @@ const COPIES_MAX = 12;
 const STATUS_EVERY_MS = 20_000;
 /** How long one primary must keep acknowledging writes for the set to count as recovered. */
 const STEADY_MS = 2000;
+/** Seeds from here on also use `CONTROL_PLANE_FAULTS`. */
+export const CONTROL_PLANE_SEEDS_FROM = 1_000_000;
+
+interface Options {
+  readonly level?: number;
+  /** The number of hosts and replicas. By default, the seed decides. */
+  readonly size?: readonly [number, number];
+}
 
 /** One seed's run: a replica set under writes, a few overlapping faults, and then recovery. */
 export class FailoverSimulation implements Disposable {
@@ -34,29 +42,36 @@ export class FailoverSimulation implements Disposable {
   members: readonly Machine[];
   hasRestored = false;
   readonly #registries = new Map<Machine, RegistryState>();
+  readonly #failsControlPlane: boolean;
   readonly #writeBytes: number;
   #writeChance = 0;
   #writes = 0;
   #acknowledgedMs = -Infinity;
   #faultsEndMs = 0;
 
-  constructor(seed: number) {
+  constructor(seed: number, { level = 5, size }: Options = {}) {
+    this.#failsControlPlane = seed >= CONTROL_PLANE_SEEDS_FROM;
     this.engine = seed % 2 === 0 ? "redis" : "tarantool";
     this.durability = seed % 4 < 2 ? "fast" : "safe";
     const world = new World(seed, this.engine === "redis" ? REDIS_MODEL : TARANTOOL_MODEL);
-    const [hosts, replicas] = world.prng.pick([
-      [3, 2],
-      [3, 3],
-      [3, 3],
-      [5, 3],
-      [5, 3],
-      [5, 5],
-    ] as const);
+    const [hosts, replicas] =
+      size ??
+      world.prng.pick([
+        [3, 2],
+        [3, 3],
+        [3, 3],
+        [5, 3],
+        [5, 3],
+        [5, 5],
+      ] as const);
     this.world = world;
     this.databases = Array.from({ length: hosts }, () => world.addMachine()).slice(0, replicas);
-    this.members = this.databases.slice(0, replicas > 2 && world.prng.chance(0.15) ? -2 : undefined);
+    this.members = this.databases.slice(
+      0,
+      size === undefined && replicas > 2 && world.prng.chance(0.15) ? -2 : undefined,
+    );
     this.#writeBytes = world.prng.pick([70, 200, 5000]);
-    this.cluster = new Cluster(world, this.#initialRegistry());
+    this.cluster = new Cluster(world, this.#initialRegistry(level));
     this.oracle = new Oracle(this.cluster, this.durability === "safe");
     this.cluster.onCommit = (command, by) => {
       this.oracle.onCommit(command, by);
@@ -76,17 +91,7 @@ export class FailoverSimulation implements Disposable {
   /** Returns the violations found. */
   async run(): Promise<readonly string[]> {
     const { world } = this;
-    for (const machine of world.machines) this.startAgent(machine);
-    world.everyTick(() => this.#write());
-    await this.#require("not created", () =>
-      this.members.every(({ engine }) => engine?.isProvisioned === true),
-    );
-    this.#writeChance = 0.5;
-    await this.#require(
-      "no first write",
-      () =>
-        this.oracle.acknowledged.size > 0 && this.cluster.committed.masters.get(SET)?.synced !== undefined,
-    );
+    await this.#create();
     world.copyMsMax = world.prng.chance(0.1) ? 25_000 : world.prng.pick([0, 2000]);
     for (const machine of this.members) machine.hasNewerEngine = world.prng.chance(0.1);
     world.record(`copies take up to ${world.copyMsMax} ms`);
@@ -95,6 +100,22 @@ export class FailoverSimulation implements Disposable {
     this.#upgradeOnRequest();
     await this.#checkRecovery();
     return this.oracle.violations;
+  }
+
+  /** Creates the replica set, and lets it settle. */
+  async start(): Promise<void> {
+    await this.#create();
+    await this.#until(STEADY_MS, () => false);
+  }
+
+  /** Runs for `ms`, and returns for how long no database accepted writes. */
+  async unavailableMs(ms: number): Promise<number> {
+    let sumMs = 0;
+    for (let leftMs = ms; leftMs > 0; leftMs -= TICK_MS) {
+      await this.#until(TICK_MS, () => false);
+      if (this.oracle.observe() === undefined) sumMs += TICK_MS;
+    }
+    return sumMs;
   }
 
   /** Postpones the check for recovery. */
@@ -119,12 +140,27 @@ export class FailoverSimulation implements Disposable {
     this.world[Symbol.dispose]();
   }
 
-  #initialRegistry(): RegistryState {
+  async #create(): Promise<void> {
+    const { world } = this;
+    for (const machine of world.machines) this.startAgent(machine);
+    world.everyTick(() => this.#write());
+    await this.#require("not created", () =>
+      this.members.every(({ engine }) => engine?.isProvisioned === true),
+    );
+    this.#writeChance = 0.5;
+    await this.#require(
+      "no first write",
+      () =>
+        this.oracle.acknowledged.size > 0 && this.cluster.committed.masters.get(SET)?.synced !== undefined,
+    );
+  }
+
+  #initialRegistry(level: number): RegistryState {
     return withReplicaSet(
       this.databases.map(({ name }) => name),
       {
         hosts: this.world.machines.length,
-        level: 5,
+        level,
         engine: this.engine,
         nodeOf: (uuid) => ({ uri: `${uuid}:${PORT}`, user: "shop:secret", repl_user: "replicator:secret" }),
         set: {
@@ -172,7 +208,9 @@ export class FailoverSimulation implements Disposable {
   async #injectFaults(): Promise<void> {
     const { world } = this;
     const { prng } = world;
-    const kinds = prng.shuffle(Object.entries(FAULTS)).slice(0, 2 + prng.below(4));
+    const kinds: [string, Fault][] = prng.shuffle(Object.entries(FAULTS)).slice(0, 2 + prng.below(4));
+    if (this.#failsControlPlane)
+      kinds.push(...prng.shuffle(Object.entries(CONTROL_PLANE_FAULTS)).slice(0, 4));
     for (let left = 1 + prng.below(FAULTS_MAX); left > 0; left -= 1) {
       const { index } = this.cluster.committed;
       // Some faults strike right after a registry change, in the middle of a failover.

@@ -12,4 +12,8 @@ export const IMAGES_AND_SECRETS_STUB: Pick<RestApiDeps, "imageFiles" | "secrets"
 export const DUMP_TRANSFER_STUB = {
   files: IMAGES_AND_SECRETS_STUB.imageFiles,
   secrets: { open: () => null },
+  datagramKey: {
+    current: () => Buffer.alloc(32, 1).toString("base64"),
+    onChange: () => new DisposableStack(),
+  },
 };

@@ -9,7 +9,7 @@ import { joinAddress } from "./address.ts";
 import { parseInfo, type Info } from "./parse-info.ts";
 import type { RedisStateFile } from "./local-state.ts";
 import type { Ownership } from "./port-ownership.ts";
-import { WATCHDOG_RETRY_MS } from "./watchdog/messages.ts";
+import { WATCHDOG_RETRY_MS } from "#agent/databases/engines/watchdog/messages.ts";
 
 /** Sends one command. Rejects with an ErrorReply when Redis refuses it. */
 export type Send = (command: readonly string[]) => Promise<unknown>;

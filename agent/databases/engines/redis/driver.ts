@@ -333,6 +333,8 @@ export class RedisEngine implements Engine {
       await Promise.all([this.#track(redis, info, true), this.#save(database)]);
       if (lease !== undefined) await this.#takeLease(database, lease);
       await this.#enableWrites(database);
+      // The watchdog renews the lease by itself only once it knows of the promotion.
+      if (lease !== undefined) void this.#watchdog.send(lease).catch(() => {});
     }, ENGINE_CALL_MS + options.timeoutMs);
   }
 

@@ -1,30 +1,19 @@
-import { once } from "node:events";
 // oxlint-disable-next-line no-restricted-imports -- the watchdog's directories are private
-import { mkdir, open } from "node:fs/promises";
-import { connect, type Socket } from "node:net";
+import { mkdir } from "node:fs/promises";
 import { dirname, join } from "node:path";
-import { createInterface } from "node:readline";
 
 import type { Lease } from "#agent/databases/engines/engine-interface.ts";
 import type { HostingDeps } from "#agent/databases/engines/engine-hosting-interface.ts";
+import { WatchdogLink } from "#agent/databases/engines/watchdog/link.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
-import { excludingCpuWait, raceTimeout } from "#agent/lib/timeouts.ts";
 import { ENGINE_FENCE_MS, ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import { DEFAULT_ACCESS, withOwnAccess, type Access } from "./connection-credentials.ts";
 import type { Command } from "./fence-commands.ts";
 import type { RedisStateFile } from "./local-state.ts";
 import { withExtraConnections } from "./raise-maxclients.ts";
 import type { RedisCommands } from "./typed-command-wrappers.ts";
-import {
-  WATCHDOG_RETRY_MS,
-  WATCHDOG_SOCKET,
-  type Call,
-  type Target,
-  type WatchdogRequest,
-  type WatchdogResponse,
-} from "./watchdog/messages.ts";
-import { runWatchdog, stopLegacyWatchdogs } from "./watchdog/process.ts";
+import { WATCHDOG_RETRY_MS, type Call, type Target } from "#agent/databases/engines/watchdog/messages.ts";
+import { stopLegacyWatchdogs } from "#agent/databases/engines/watchdog/process.ts";
 
 /** A watchdog that misses this many renewals in a row is hung. Counted, because a timeout may be the agent's stall. */
 const MISSED_RENEWALS_MAX = 5;
@@ -62,35 +51,42 @@ export class LeaseExpiry implements LeaseWatchdog {
   takeover: Promise<unknown> | null = null;
   /** The operator's credentials as last read, so that no renewal waits for the disk. */
   access: Access = DEFAULT_ACCESS;
+  readonly leaseFile: string;
   readonly #deps: HostingDeps;
   readonly #options: Options;
-  readonly #leaseFile: string;
-  readonly #stop = new AbortController();
-  readonly #pending = new Map<number, (isReady: boolean) => void>();
-  #link: Promise<void> | null = null;
-  #socket: Socket | null = null;
+  readonly #link: WatchdogLink;
   /** What a restarted watchdog must be sent first. */
   #standing: Call = { type: "watch" };
   #fence: Pick<Target, "fenceCommands"> = {};
-  #lastId = 0;
   #missed = 0;
 
   constructor(deps: HostingDeps, options: Options) {
     this.#deps = deps;
     this.#options = options;
-    this.#leaseFile = join(options.directory, "guard", "armed");
+    this.leaseFile = join(options.directory, "guard", "armed");
+    this.#link = new WatchdogLink(deps, {
+      directory: options.watchdogDirectory,
+      onConnect: () => {
+        void this.#call(this.#standing);
+        void this.#call({ type: "confirm" });
+      },
+      onResponse: ({ isReady }) => {
+        [this.isReady, this.#missed] = [isReady, 0];
+        if (isReady) this.takeover ??= this.#takeOver().catch(() => (this.takeover = null));
+      },
+      onClose: () => (this.isReady = false),
+    });
   }
 
   /** Starts the host's watchdog if necessary, and has it watch this Redis. Idempotent. */
   start(): void {
-    runWatchdog(this.#deps.supervisor, this.#options.watchdogDirectory);
-    this.#link ??= this.#maintainLink();
+    this.#link.start(() => mkdir(dirname(this.leaseFile), { recursive: true, mode: 0o700 }).catch(() => {}));
   }
 
   async send({ untilMs }: Lease): Promise<void> {
     this.#standing = { type: "renew", untilMs };
-    while (this.#socket === null) {
-      if (this.#link === null || uptimeMs() >= untilMs - ENGINE_FENCE_MS)
+    while (!this.#link.isConnected) {
+      if (!this.#link.isOpen || uptimeMs() >= untilMs - ENGINE_FENCE_MS)
         throw new Error(
           "the lease watchdog, which stops Redis writes when the primary lease expires, is not running",
         );
@@ -119,14 +115,14 @@ export class LeaseExpiry implements LeaseWatchdog {
   }
 
   async release(): Promise<void> {
-    if (this.#link === null) return;
+    if (!this.#link.isOpen) return;
     this.#standing = { type: "release" };
     await this.#call(this.#standing);
   }
 
   raiseClientLimit(): boolean {
     void this.#call({ type: "raiseClientLimit" });
-    return this.#link !== null;
+    return this.#link.isOpen;
   }
 
   setFenceCommands(fenceCommands: readonly Command[]): void {
@@ -137,38 +133,7 @@ export class LeaseExpiry implements LeaseWatchdog {
   /** Leaves the watchdog running, with the last lease. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.takeover;
-    this.#stop.abort();
-    await this.#link;
-  }
-
-  async #maintainLink(): Promise<void> {
-    const { signal } = this.#stop;
-    await mkdir(dirname(this.#leaseFile), { recursive: true, mode: 0o700 }).catch(() => {});
-    while (!signal.aborted) {
-      await this.#runSession(signal).catch(() => {});
-      [this.#socket, this.isReady] = [null, false];
-      await this.#deps.clock.sleep(WATCHDOG_RETRY_MS, signal).catch(() => {});
-    }
-  }
-
-  async #runSession(signal: AbortSignal): Promise<void> {
-    // The descriptor keeps the socket's path within the limit of 108 bytes.
-    await using directory = await open(this.#options.watchdogDirectory);
-    const socket = connect(`/proc/self/fd/${directory.fd}/${WATCHDOG_SOCKET}`).on("error", () => {});
-    try {
-      await once(socket, "connect", { signal });
-      this.#socket = socket;
-      void this.#call(this.#standing);
-      void this.#call({ type: "confirm" });
-      for await (const line of createInterface({ input: socket, signal })) {
-        const { id, isReady } = JSON.parse(line) as WatchdogResponse;
-        [this.isReady, this.#missed] = [isReady, 0];
-        if (isReady) this.takeover ??= this.#takeOver().catch(() => (this.takeover = null));
-        this.#pending.get(id)?.(isReady);
-      }
-    } finally {
-      socket.destroy();
-    }
+    await this.#link[Symbol.asyncDispose]();
   }
 
   /** Stops a released version's script, now that the watchdog can fence Redis. The script may have paused writes. */
@@ -181,22 +146,11 @@ export class LeaseExpiry implements LeaseWatchdog {
   async #call(call: Call): Promise<boolean | undefined> {
     const { host, port, localState } = this.#options;
     const state = await localState.read().catch(() => null);
-    if (this.#socket === null || state === null) return false;
+    if (!this.#link.isConnected || state === null) return false;
     const { ownRunId: runId, replicaLag, sentToPort: confirmsWrites } = state;
     const access = { ...withOwnAccess(this.access, state), renamed: Object.fromEntries(this.access.renamed) };
-    const target = { host, port, ...access, runId, replicaLag, confirmsWrites, ...this.#fence };
-    const id = (this.#lastId += 1);
-    const request: WatchdogRequest = {
-      ...call,
-      id,
-      version: SOFTWARE_VERSION,
-      leaseFile: this.#leaseFile,
-      target,
-    };
-    const response = new Promise<boolean>((resolve) => this.#pending.set(id, resolve));
-    this.#socket.write(`${JSON.stringify(request)}\n`);
-    return raceTimeout(excludingCpuWait(this.#deps.clock), ENGINE_FENCE_MS, response).finally(() =>
-      this.#pending.delete(id),
-    );
+    const promotion = state.promotion && { ...state.promotion, replicasNeeded: state.replicasNeeded };
+    const target = { host, port, ...access, runId, replicaLag, confirmsWrites, promotion, ...this.#fence };
+    return (await this.#link.call({ ...call, leaseFile: this.leaseFile, target }, ENGINE_FENCE_MS))?.isReady;
   }
 }

@@ -108,6 +108,7 @@ async function hostRedis(
     data,
     clearUpstream: () => driver.clearUpstream(base, program, localState),
     startWatchdog: () => watchdog.start(),
+    leaseRecipient: { engine: "redis", leaseFile: watchdog.leaseFile },
     sharding: null,
     completeUpgrade: null,
   };

@@ -40,7 +40,8 @@ local function fence_writes()
     end
 end
 
--- Reads the lease file for a renewal that Tarantool was too busy to receive directly. See lease-file.ts.
+-- Reads the lease file for a renewal by the lease watchdog, or one that Tarantool was too busy to receive directly. See
+-- lease-file.ts.
 local function look_for_later_lease()
     local file = io.open('muster.lease')
     if file == nil then return end
@@ -65,10 +66,14 @@ local function keep_lease()
             if late_ms >= 0 and not box.info.ro then
                 -- The process was stalled. Requests read since then may have run before this check and be waiting for
                 -- the WAL; disconnect clients so that those are not acknowledged.
+                kept.lease.has_lapsed = true
                 if late_ms >= LATE_MS then end_clients() end
                 pcall(box.cfg, {read_only = true})
                 -- Fail the queued writes, because the next primary may start without them.
                 fiber.create(settle_queue, 0)
+            elseif late_ms < 0 and kept.lease.has_lapsed and not kept.lease.is_pending then
+                kept.lease.has_lapsed = nil
+                if box.info.ro then pcall(box.cfg, {read_only = false}) end
             end
             watch_lease()
             fiber.sleep(LEASE_CHECK_S)

@@ -7,7 +7,8 @@ const RECORD_CHARS = 48;
 
 /**
  * Writes the lease expiry to a file. After a long command, Tarantool handles queued client requests before the agent's
- * renewal, so it checks this file first. Overwrites in place, because the disk may be full.
+ * renewal, so it checks this file first. The lease watchdog renews only through this file. Overwrites in place,
+ * because the disk may be full.
  */
 export async function writeLeaseFile(directory: string, { term, untilMs }: Lease): Promise<void> {
   const text = `${term} ${Math.floor(untilMs)}`.padEnd(RECORD_CHARS - 1);

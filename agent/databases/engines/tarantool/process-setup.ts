@@ -87,6 +87,7 @@ async function hostTarantool(
     }),
     clearUpstream: async () => {},
     startWatchdog: () => {},
+    leaseRecipient: { engine: "tarantool", workDir },
     sharding: engine,
     completeUpgrade: () => engine.completeUpgrade(),
   };

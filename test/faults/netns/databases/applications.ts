@@ -11,23 +11,26 @@ import {
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
 
-/** `site` is a scaling group with a load balancer's health check, and `worker` is a plain instance. */
-const APPLICATIONS = ["site", "worker"] as const;
+/**
+ * `site` is a scaling group with a load balancer's health check, `worker` is a plain instance, and `pool` is
+ * a group with an instance on each host, which is never fenced.
+ */
+const APPLICATIONS = ["site", "worker", "pool"] as const;
 type Application = (typeof APPLICATIONS)[number];
 
 const CLIENT_HOST = 100;
 
-/** Two web servers that the cluster runs. Each start leaves its address in a file, so no agent is asked for it. */
+/** Web servers that the cluster runs. Each start leaves its address in a file, so no agent is asked for it. */
 export class Applications {
   /** The times at which each application responded to the client. */
-  readonly successesMs: Record<Application, number[]> = { site: [], worker: [] };
+  readonly successesMs: Record<Application, number[]> = { site: [], worker: [], pool: [] };
   readonly #directory: string;
 
   constructor(directory: string) {
     this.#directory = directory;
   }
 
-  /** Makes a host offer both applications. Call before its agent starts. */
+  /** Makes a host offer the applications. Call before its agent starts. */
   async offerOn(agent: AgentProcess): Promise<void> {
     const images = APPLICATIONS.map((name) => {
       const start = `echo "${agent.address}:$PORT $$" >${agent.name}.run; exec busybox httpd -f -p $PORT`;
@@ -45,7 +48,10 @@ export class Applications {
     await untilSupportedLevel(agent);
     const policies = policiesWith({}, { port: 8080, healthPath: "/" });
     const manifest = {
-      scaling_groups: { site: { image: "site", memory: "128M", size: 1, policies } },
+      scaling_groups: {
+        site: { image: "site", memory: "128M", size: 1, policies },
+        pool: { image: "pool", memory: "128M", size: 3 },
+      },
       instances: { worker: { image: "worker", memory: "128M", disk_template: "diskless" } },
     };
     const response = await agent.post("/muster/v1/manifest/apply", { manifest });

@@ -26,7 +26,7 @@ export async function runFaultScenario(
     world.record(`writes are ${promise}`);
     await world.start({ kinds, promise });
     await using status = new StatusWatch(world);
-    await injectFaults(world, steps);
+    await injectFaults(world, status, steps);
     // The current primary may have missed the last removal of the filler values.
     for (const set of world.sets.values()) await set.freeMemory();
     const { wrong, outages, calm } = await status.check();

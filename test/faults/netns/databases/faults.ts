@@ -4,6 +4,7 @@ import { killDatabase, KINDS, pidIn, type Kind } from "#test/support/database-ho
 
 import type { DatabaseHost } from "./host.ts";
 import type { Member } from "./replica-set-load.ts";
+import type { StatusWatch } from "./status-watch.ts";
 import type { DatabaseFaultHarness } from "./harness.ts";
 
 /** Reverts an injected fault. */
@@ -22,6 +23,8 @@ interface Target {
 interface Fault {
   /** Relative probability that this fault is selected. */
   readonly weight: number;
+  /** The fault affects only muster itself. It runs alone, and every client must be served throughout. */
+  readonly keepsServing?: boolean;
   readonly begin: (target: Target) => Promise<Heal>;
 }
 
@@ -120,6 +123,16 @@ const FAULTS = {
   },
   "end of the agent": { weight: 2, begin: ({ hosts: [host] }) => host.stopAgent("SIGKILL") },
   "stop of the agent": { weight: 2, begin: ({ hosts: [host] }) => host.stopAgent("SIGTERM") },
+  "all agents down": {
+    weight: 2,
+    keepsServing: true,
+    begin: ({ hosts }) => all(hosts.map((host) => host.stopAgent("SIGKILL"))),
+  },
+  "quorum lost": {
+    weight: 2,
+    keepsServing: true,
+    begin: ({ hosts: [, ...others] }) => all(others.map((host) => host.stopAgent("SIGKILL"))),
+  },
   "frozen database": {
     weight: 2,
     begin: async ({ hosts: [host], kind }) => {
@@ -268,9 +281,15 @@ export function randomSteps(random: Prng, kinds: readonly Kind[] = KINDS): reado
 }
 
 /** Injects the scheduled faults. Resolves when the last one is healed. */
-export async function injectFaults(world: DatabaseFaultHarness, steps: readonly Step[]): Promise<void> {
+export async function injectFaults(
+  world: DatabaseFaultHarness,
+  status: StatusWatch,
+  steps: readonly Step[],
+): Promise<void> {
   const over: Promise<void>[] = [];
   for (const { waits, afterMs, fault, kind, role, lastsMs } of steps) {
+    const { keepsServing = false }: Fault = FAULTS[fault];
+    if (keepsServing) await Promise.all(over).then(() => status.untilCalm());
     if (waits) await Promise.all([...world.sets.keys()].map((one) => waitForWrites(world, one)));
     await wait(afterMs);
     const host = world.hostOf(kind, role);
@@ -283,7 +302,9 @@ export async function injectFaults(world: DatabaseFaultHarness, steps: readonly 
       world.faults += counts;
       try {
         const heal = await FAULTS[fault].begin({ world, kind, hosts });
-        await wait(lastsMs);
+        const fromMs = Date.now();
+        await wait(keepsServing ? Math.max(lastsMs, OUTAGE_MS[0]) : lastsMs);
+        if (keepsServing) status.requireService(fromMs, name);
         await heal();
       } finally {
         world.faults -= counts;
@@ -293,6 +314,7 @@ export async function injectFaults(world: DatabaseFaultHarness, steps: readonly 
     const done = inject();
     done.catch(() => {}); // The `Promise.all` after the loop reports the error.
     over.push(done);
+    if (keepsServing) await done;
   }
   await Promise.all(over);
 }

@@ -48,7 +48,7 @@ export interface DatabaseFaultOptions {
   readonly promise?: DurabilityMode;
 }
 
-/** Three hosts on an isolated network with one replica set per engine under load, two applications, and an event timeline. */
+/** Three hosts on an isolated network with one replica set per engine under load, applications, and an event timeline. */
 export class DatabaseFaultHarness implements AsyncDisposable {
   readonly hosts: DatabaseHost[] = [];
   readonly sets = new Map<Kind, ReplicaSetLoad>();

@@ -11,6 +11,10 @@ const REQUEST_TIMEOUT_MS = 1000;
 const CALM_TIMEOUT_MS = 150_000;
 
 const RECENT_SAMPLES = 60;
+/** Allows for one missed lease renewal on a busy machine. */
+const SERVICE_GAP_MS_MAX = 4000;
+/** The applications that must not run twice, and so stop without a quorum. */
+const FENCED: ReadonlySet<string> = new Set(["site", "worker"]);
 
 /** Records what every agent's status says, next to what the clients of databases, applications and agents get. */
 export class StatusWatch implements AsyncDisposable {
@@ -36,8 +40,27 @@ export class StatusWatch implements AsyncDisposable {
     }
   }
 
-  /** Waits until everything has worked for long enough that nothing may be critical, then checks all samples. */
+  /** Checks all samples, once everything works. */
   async check(): Promise<StatusVerdict> {
+    await this.untilCalm();
+    await this[Symbol.asyncDispose]();
+    return checkStatus(this.#allProbes(), this.#samples, this.#startMs);
+  }
+
+  /** Throws unless every client of a database or of the unfenced group was served from `fromMs` until now. */
+  requireService(fromMs: number, during: string): void {
+    for (const { subject, successesMs } of this.#allProbes()) {
+      if (subject === null || FENCED.has(subject)) continue;
+      const timesMs = [fromMs, ...successesMs.filter((ms) => ms >= fromMs), Date.now()];
+      const gapMs = Math.max(...timesMs.map((ms, i) => ms - (timesMs[i - 1] ?? ms)));
+      this.#world.record(`${subject}: the longest gap in service was ${gapMs} ms`);
+      if (gapMs > SERVICE_GAP_MS_MAX)
+        throw new Error(`${subject} did not serve for ${gapMs} ms during ${during}`);
+    }
+  }
+
+  /** Waits until everything has worked for long enough that nothing may be critical. */
+  async untilCalm(): Promise<void> {
     const healedMs = Date.now();
     // Checking all samples would block the probes.
     const isCalm = (): boolean =>
@@ -47,8 +70,6 @@ export class StatusWatch implements AsyncDisposable {
       if (Date.now() - healedMs > CALM_TIMEOUT_MS) throw new Error(`not all probes recover: ${this.#ages()}`);
       await pause(1000);
     }
-    await this[Symbol.asyncDispose]();
-    return checkStatus(this.#allProbes(), this.#samples, this.#startMs);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

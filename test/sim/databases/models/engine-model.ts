@@ -1,4 +1,4 @@
-import type { Engine, Login } from "#agent/databases/engines/engine-interface.ts";
+import type { Engine, Lease, Login } from "#agent/databases/engines/engine-interface.ts";
 import type { HostedEngine } from "#agent/databases/engines/engine-hosting-interface.ts";
 import type { ProcessLifetime } from "#test/sim/cluster/process-lifetime.ts";
 import type { LogFile } from "./disk.ts";
@@ -26,6 +26,8 @@ export interface EngineProcess {
   readonly isProvisioned: boolean;
   /** Returns false if the write is refused. `acknowledge` is called if and when the client learns of its success. */
   write(write: Write, acknowledge: () => void): boolean;
+  /** Takes a failsafe lease from the watchdog. `isUnattended`: the agent has been silent for a whole lease. */
+  extendLease(lease: Lease, isUnattended: boolean): void;
   option(name: string): string;
   acceptsLogin(login: Login): boolean;
   /** Does the background work of one tick: replication, syncing and timeouts. */

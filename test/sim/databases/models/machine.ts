@@ -3,6 +3,7 @@ import { Prng } from "#shared/lib/prng.ts";
 import { ProcessClock, ProcessLifetime, type HostTime } from "#test/sim/cluster/process-lifetime.ts";
 import { Schedule } from "#test/sim/cluster/virtual-time.ts";
 import { Disk, SimulatedPath } from "./disk.ts";
+import type { WatchdogProcess } from "./watchdog.ts";
 import type { EngineModel, EngineProcess } from "./engine-model.ts";
 
 export const TICK_MS = 50;
@@ -14,6 +15,10 @@ export const PORT = 7000;
 export class World implements Disposable {
   readonly schedule = new Schedule();
   readonly prng: Prng;
+  /** Separate, so that datagrams do not change the rest of a seed's run. */
+  readonly datagramPrng: Prng;
+  /** The chance that a datagram is delayed by seconds. */
+  datagramDelayChance = 0;
   readonly model: EngineModel;
   readonly machines: Machine[] = [];
   /** Each partition separates its machines from all others. */
@@ -27,6 +32,7 @@ export class World implements Disposable {
 
   constructor(seed: number, model: EngineModel) {
     this.prng = new Prng(seed);
+    this.datagramPrng = new Prng(seed + 1);
     this.model = model;
     this.everyTick(() => {
       for (const { engine } of this.machines) if (engine?.life.frozen === false) engine.tick();
@@ -94,6 +100,10 @@ export class Machine {
   lagsUntilMs = 0;
   engine: EngineProcess | null = null;
   onEngineExit = (): void => {};
+  watchdog: WatchdogProcess | null = null;
+  onWatchdogExit = (): void => {};
+  /** Whether a watchdog on this machine has ever granted a lease. */
+  hasGranted = false;
   #bootMs = 0;
 
   constructor(world: World, number: number) {
@@ -122,6 +132,12 @@ export class Machine {
     this.onEngineExit();
   }
 
+  killWatchdog(): void {
+    this.watchdog?.life.end();
+    this.watchdog = null;
+    this.onWatchdogExit();
+  }
+
   /** Whether replication traffic from the source arrives in this tick. */
   receivesFrom(source: Machine): boolean {
     const { world } = this;
@@ -132,6 +148,7 @@ export class Machine {
   cutPower(): void {
     this.hasPower = false;
     this.killEngine();
+    this.killWatchdog();
     this.disk.losePower(this.world.prng);
   }
 

@@ -14,6 +14,9 @@ import type { Machine } from "./machine.ts";
 import { CONFIG_PATH, RedisConfig } from "./redis-config.ts";
 import { RedisPersistence, type Command } from "./redis-persistence.ts";
 import { RedisReplication } from "./redis-replication.ts";
+import type { Lease } from "#agent/databases/engines/engine-interface.ts";
+import type { Target } from "#agent/databases/engines/watchdog/messages.ts";
+import { ENGINE_FENCE_MS } from "#shared/lib/limits.ts";
 
 /** What the proxy's confirmation of a write adds to the replication stream. It reaches no file. */
 const CONFIRMATION: Command = { bytes: 81 };
@@ -30,6 +33,8 @@ export class RedisProcess implements EngineProcess {
   readonly replication: RedisReplication;
   readonly isNewer: boolean;
   isEmptied = false;
+  /** What the agent last sent its watchdog about a promotion. */
+  promotion: (NonNullable<Target["promotion"]> & Pick<Target, "replicaLag">) | null = null;
   /** The agent's open connections. */
   readonly connections = new Set<object>();
   readonly #runId: string;
@@ -106,6 +111,20 @@ export class RedisProcess implements EngineProcess {
     this.persistence.apply(write, syncs);
     if (this.persistence.unwritten.length > 0 && (syncs || hadFailed)) this.machine.killEngine();
     return this.life.alive;
+  }
+
+  extendLease({ term, untilMs }: Lease, isUnattended: boolean): void {
+    const { promotion } = this;
+    if (promotion?.term !== term || promotion.runId !== this.#runId) return;
+    this.enforceLease();
+    if (this.#leaseEndsMs === Infinity || this.#leaseEndsMs < untilMs) this.setLease(untilMs);
+    const hasTime = untilMs - this.machine.uptimeMs() >= ENGINE_FENCE_MS;
+    if (!isUnattended || !hasTime || this.life.frozen || this.replication.source !== null) return;
+    const lift = [
+      ["CONFIG", "SET", REPLICAS_NEEDED, promotion.replicasNeeded],
+      ...endHold(promotion.replicaLag),
+    ];
+    if (!this.isWritable) for (const command of lift) this.execute(command, this);
   }
 
   setLease(untilMs: number): void {

@@ -21,6 +21,12 @@ export const REDIS_MODEL: EngineModel = {
     const redis = () => machine.engine as RedisProcess | null;
     const localState = redisStateFile(`${AGENT_DIR}/redis.json`, storage);
     await localState.change({ password: AGENT_PASSWORD, ownUser: AGENT_USER, isClosed: true });
+    const sendPromotion = async (): Promise<void> => {
+      const { promotion, replicasNeeded, replicaLag } = await localState.read();
+      const running = redis();
+      if (running !== null && agent.life.alive)
+        running.promotion = promotion && { ...promotion, replicasNeeded, replicaLag };
+    };
     const engine = new RedisEngine(
       {
         clock,
@@ -30,7 +36,10 @@ export const REDIS_MODEL: EngineModel = {
           return redis()?.replication.isIdleAfter(history, offset) ?? false;
         },
         watchdog: {
-          send: async ({ untilMs }) => agent.life.enter(() => redis()?.setLease(untilMs)),
+          send: async ({ untilMs }) => {
+            agent.life.enter(() => redis()?.setLease(untilMs));
+            void sendPromotion();
+          },
           isArmed: async (_redis, { untilMs }) => machine.uptimeMs() < untilMs,
           raiseClientLimit: () => false,
           setFenceCommands: () => {},

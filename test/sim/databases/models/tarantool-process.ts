@@ -1,4 +1,4 @@
-import type { Login } from "#agent/databases/engines/engine-interface.ts";
+import type { Lease, Login } from "#agent/databases/engines/engine-interface.ts";
 import { hashPassword } from "#agent/databases/engines/tarantool/logins.ts";
 import type { RunningState } from "#agent/databases/engines/tarantool/response-schemas.ts";
 import { QUORUM_OPTION } from "#shared/databases/ha/write-quorum.ts";
@@ -35,6 +35,7 @@ export class TarantoolProcess implements EngineProcess {
   #storage: TarantoolStorage | null = null;
   #waiting: { readonly lsn: number; readonly sinceMs: number; readonly acknowledge: () => void }[] = [];
   #syncedMs: number;
+  readonly #lapsed = new WeakSet<object>();
 
   constructor(machine: Machine) {
     this.machine = machine;
@@ -136,10 +137,20 @@ export class TarantoolProcess implements EngineProcess {
     if (nowMs - (this.#waiting[0]?.sinceMs ?? nowMs) > SYNCHRO_TIMEOUT_MS) this.rollBack();
   }
 
+  extendLease({ term, untilMs }: Lease): void {
+    if (this.lease?.term === term) this.lease.ends = Math.max(this.lease.ends, untilMs);
+  }
+
   #enforceLease(): void {
-    if (this.isReadOnly || this.lease === null || this.machine.uptimeMs() < this.lease.ends) return;
-    this.isReadOnly = true;
-    this.rollBack();
+    const { lease } = this;
+    if (lease === null) return;
+    if (this.machine.uptimeMs() < lease.ends) {
+      if (this.#lapsed.delete(lease)) this.isReadOnly = false;
+    } else if (!this.isReadOnly) {
+      this.#lapsed.add(lease);
+      this.isReadOnly = true;
+      this.rollBack();
+    }
   }
 
   #confirm(): void {

@@ -46,11 +46,15 @@ test("rejects two databases with the same uuid on one host and names both", asyn
     clock,
     log: new RecordingLog(),
   };
-  await expect(Databases.open(deps, { dataDir, engines })).rejects.toThrow(
+  await expect(Databases.open(deps, { dataDir, meshListen: [], engines })).rejects.toThrow(
     /^engines: tnt1 and tnt2 have the same uuid; .*empty the duplicate/,
   );
   const [first] = engines;
-  const { declared } = await Databases.open(deps, { dataDir, engines: first === undefined ? [] : [first] });
+  const { declared } = await Databases.open(deps, {
+    dataDir,
+    meshListen: [],
+    engines: first === undefined ? [] : [first],
+  });
   expect(declared).toEqual([
     { uuid: "77b4d161-58b5-4fed-823e-b0d64a8992d9", name: "tnt1", engine: "tarantool" },
   ]);
@@ -92,7 +96,7 @@ test.each(["a change", "a snapshot"])(
       clock,
       log: new RecordingLog(),
     };
-    await using databases = await Databases.open(deps, { dataDir, engines });
+    await using databases = await Databases.open(deps, { dataDir, meshListen: [], engines });
     const [cache, queue] = databases.declared;
     await databases.start();
     const inherited = databases.hasInherited;
@@ -105,7 +109,7 @@ test.each(["a change", "a snapshot"])(
     else await registry.submit(update, { by: "agent" });
     expect(databases.declared).toEqual([known, queue]);
     await inherited;
-    await using next = await Databases.open(deps, { dataDir, engines });
+    await using next = await Databases.open(deps, { dataDir, meshListen: [], engines });
     expect(next.declared).toEqual([known, queue]);
   },
 );

@@ -55,7 +55,7 @@ beforeEach(async () => {
 });
 afterEach(() => {
   for (const socket of clients.splice(0)) socket.destroy();
-  set.close({ disconnectClients: true });
+  set.close();
   for (const server of servers.splice(0)) server.close();
 });
 

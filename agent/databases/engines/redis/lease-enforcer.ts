@@ -19,7 +19,8 @@ import type { Reply } from "#shared/databases/discovery/resp-decoder.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { ENGINE_CALL_MS, ENGINE_FENCE_MS, ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
-import { WATCHDOG_RETRY_MS, type Target } from "./messages.ts";
+import { WATCHDOG_RETRY_MS, type Target } from "#agent/databases/engines/watchdog/messages.ts";
+import type { Lease } from "#agent/databases/engines/engine-interface.ts";
 
 /** A renewal is overdue when less than this is left of the lease. */
 const OVERDUE_MS = 1000;
@@ -29,8 +30,10 @@ const DISCONNECT_MS = { min: 1000, max: 30_000 };
 /** Replaced on every change, so that work which has waited for Redis can detect that it is obsolete. */
 type State =
   | { readonly type: "unknown" | "idle" | "expired" }
-  | { readonly type: "leased"; readonly untilMs: number; isChecked?: true; isArmed?: true }
+  | { readonly type: "leased"; readonly untilMs: number; isChecked?: true; isArmed?: true; reopens?: boolean }
   | { readonly type: "fenced"; readonly sinceMs: number; disconnectAtMs: number };
+
+type Leased = Extract<State, { type: "leased" }>;
 
 class OtherProcess extends Error {}
 
@@ -57,6 +60,8 @@ export class LeaseEnforcer {
   #isWorking = false;
   #isLimitRaised = false;
   #canPause = false;
+  #runId: string | undefined;
+  #reopening: Promise<unknown> | null = null;
   #writes: { readonly count: string | undefined; readonly atMs: number } | null = null;
 
   constructor(target: Target, log: (message: string) => void) {
@@ -80,13 +85,30 @@ export class LeaseEnforcer {
     if (this.#state.type === "idle") this.#enter({ type: "unknown" });
   }
 
-  renew(untilMs: number): void {
+  renew(untilMs: number, reopens = false): void {
     // The previous timer overlaps with the next one, unless it is about to fire.
     const previous = this.#armed;
     if (this.safeForMs < ENGINE_FENCE_MS) previous?.socket.destroy();
     else if (previous !== null) setTimeout(() => previous.socket.destroy(), WATCHDOG_RETRY_MS);
     this.#armed = null;
-    this.#enter({ type: "leased", untilMs });
+    this.#enter({ type: "leased", untilMs, reopens });
+  }
+
+  /**
+   * Takes a failsafe lease. Returns false if the agent has fenced Redis since its promotion in that term.
+   *
+   * @param reopens Whether to lift the fence of an earlier expiry, which the agent does if it runs.
+   */
+  extend({ term, untilMs }: Lease, reopens: boolean): boolean {
+    if (this.target.promotion?.term !== term) return false;
+    if (this.#state.type !== "leased" || this.#state.untilMs < untilMs) this.renew(untilMs, reopens);
+    return true;
+  }
+
+  /** Resolves once the current lease can no longer lift a fence. */
+  async stopReopening(): Promise<void> {
+    if (this.#state.type === "leased") this.#state.reopens = false;
+    await this.#reopening?.catch(() => {});
   }
 
   /** Resolves once Redis has executed everything sent so far, so that no earlier fence can take effect later. */
@@ -152,7 +174,7 @@ export class LeaseEnforcer {
     try {
       const control = await this.#connect();
       if (this.#state !== state) return;
-      if (state.type === "leased") await this.#armIfNeeded(state);
+      if (state.type === "leased") await this.#maintain(state);
       else if (state.type === "fenced") await this.#disconnectClients(state);
       else if (state.type === "expired") await this.#fence(control, state, DISCONNECT_CLIENTS);
       else await this.#inspect(control, state);
@@ -199,7 +221,28 @@ export class LeaseEnforcer {
     }
   }
 
-  async #armIfNeeded(state: State & { type: "leased" }): Promise<void> {
+  async #maintain(state: Leased): Promise<void> {
+    if (state.reopens === true && state.isChecked === undefined) await this.#reopen(state);
+    await this.#armIfNeeded(state);
+  }
+
+  /** The timer comes first: if this process stalls, it closes the connection before a late command lifts the fence. */
+  async #reopen(state: Leased): Promise<void> {
+    const { isPrimary, isFenced } = await this.#role();
+    // The fence of Redis 6 also changes users' permissions, which only the agent can restore.
+    const isReversible = this.#canPause && (this.target.fenceCommands ?? []).length === 0;
+    if (!isPrimary || !isFenced || !isReversible || this.#state !== state) return;
+    await this.#arm(state);
+    const { promotion, replicaLag } = this.target;
+    const isSame = this.#state === state && promotion?.runId === this.#runId && this.isConnected;
+    if (!promotion || !isSame || state.reopens !== true || this.safeForMs < ENGINE_FENCE_MS) return;
+    const lift = [["CONFIG", "SET", REPLICAS_NEEDED, promotion.replicasNeeded], ...endHold(replicaLag)];
+    this.#reopening = this.#control?.send(lift).then(requireSuccess) ?? null;
+    await this.#reopening;
+    this.#log("resumed writes, because all replicas have granted a lease");
+  }
+
+  async #armIfNeeded(state: Leased): Promise<void> {
     const isOverdue = this.safeForMs < OVERDUE_MS;
     if (state.isArmed || (state.isChecked && !isOverdue)) return;
     state.isChecked = true;
@@ -209,7 +252,10 @@ export class LeaseEnforcer {
     this.#writes ??= { count, atMs: -Infinity };
     if (count !== this.#writes.count) this.#writes = { count, atMs: performance.now() };
     const isExposed = !this.target.confirmsWrites && performance.now() - this.#writes.atMs < ENGINE_LEASE_MS;
-    if (this.#state !== state || !(isOverdue || isExposed)) return;
+    if (this.#state === state && (isOverdue || isExposed)) await this.#arm(state);
+  }
+
+  async #arm(state: Leased): Promise<void> {
     state.isArmed = true;
     const armed = (this.#armed = new PipelineConnection(this.target));
     // If Redis refused the blocking read, the fence behind it would run at once. So try the read first.
@@ -278,6 +324,7 @@ export class LeaseEnforcer {
       await identify([]);
       const info = requireSuccess(await identify(this.#login())).join("");
       this.#canPause = !/redis_version:(?:[0-5]|6\.[01])\./.test(info);
+      this.#runId = parseInfo(info).get("run_id");
       connection.socket.setTimeout(0);
       return (this.#control = connection);
     } catch (error) {

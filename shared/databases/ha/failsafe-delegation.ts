@@ -1,0 +1,51 @@
+import type { MemberId } from "#shared/lib/ids.ts";
+import { parseMeshAddress } from "#shared/lib/mesh-address.ts";
+import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { failsafeGrantorsOf } from "./failsafe-lease.ts";
+import type { Delegation, WatchedNode } from "./failsafe-renewer.ts";
+import { wasPromoted } from "./step-primary.ts";
+import type { Observation, State } from "./step-types.ts";
+
+/** An older agent would promote its replica regardless of the grants of its host's watchdog. */
+export const DELEGATION_SINCE = 5;
+const ADDRESSES_MAX = 4;
+
+/** Returns what the host's watchdog must do for a database, or null if nothing. See failsafe-renewer.ts. */
+export function delegationOf(
+  observation: Pick<Observation, "registry" | "role" | "assignment" | "local">,
+  { tenure, demotion }: Readonly<State>,
+): Delegation | null {
+  const { registry, role, assignment, local } = observation;
+  if (registry.level < DELEGATION_SINCE || assignment === null) return null;
+  const { replicaset } = assignment;
+  // The registry may be behind after a restart, but the record of a promotion is on disk.
+  const promoted = local.promoted?.replicaset === replicaset ? local.promoted.term : 0;
+  const replica = { replicaset, term: Math.max(registry.masters.get(replicaset)?.term ?? 0, promoted) };
+  const isPrimary =
+    role.type === "holds" && role.replicaset === replicaset && wasPromoted(observation, role) && !demotion;
+  if (!isPrimary || tenure === null) return { ...replica, primary: null };
+  const grantors = failsafeGrantorsOf(registry, {
+    replicaset,
+    node: local.uuid,
+    announced: tenure.announced,
+  })?.map(({ node, peer }) => watchedNodeOf(registry, node, peer));
+  return { ...replica, primary: grantors ? { term: role.term, untilMs: tenure.untilMs, grantors } : null };
+}
+
+/** A host's watchdog uses the addresses of the mesh, with UDP. */
+export function watchedNodeOf(
+  { members }: Readonly<RegistryState>,
+  node: string,
+  peer: MemberId,
+): WatchedNode {
+  const addresses = members.get(peer)?.mesh_addrs.flatMap((text) => parseMeshAddress(text) ?? []) ?? [];
+  return { node, addresses: addresses.slice(0, ADDRESSES_MAX) };
+}
+
+/** Whether a quorum would replace a primary whose agent is down with this replica. */
+export function mayReplacePrimary(registry: Readonly<RegistryState>, node: string): boolean {
+  const isInSync =
+    registry.masters.get(appliedSetOf(registry, node)?.uuid ?? "")?.synced?.includes(node) !== false;
+  return isInSync && registry.cluster?.settings.automaticFailover !== false;
+}

@@ -1,0 +1,149 @@
+import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
+
+import type { DatabaseAccess } from "#shared/contract/databases.ts";
+import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
+import { RedisClient, TarantoolClient, type TestClient } from "#test/integration/engines/database-clients.ts";
+import { pidIn } from "#test/support/database-hosts.ts";
+import {
+  formCluster,
+  TestFleet,
+  untilJobSucceeds,
+  untilSupportedLevel,
+  type AgentProcess,
+} from "#test/support/fleet/agent-processes.ts";
+
+// Tests that databases and their proxy ports keep working while no agent runs. The tests of an engine build on each other.
+
+const LONG = { timeout: 60_000, interval: 100 };
+
+describe.each(["redis", "tarantool"])("%s", (engine) => {
+  const stack = new AsyncDisposableStack();
+  let agents: [AgentProcess, AgentProcess, AgentProcess];
+  const databases = new Map<string, { readonly client: TestClient; readonly port: number | null }>();
+  const written: string[] = [];
+  let primary: AgentProcess;
+
+  const accessTo = async (agent: AgentProcess, name: string) =>
+    (await agent.get(`/muster/v1/databases/sets/${name}`)).json as DatabaseAccess;
+  const othersThan = (agent: AgentProcess) =>
+    agents.filter((one) => one !== agent) as [AgentProcess, AgentProcess];
+  const watchdogOf = async ({ dir }: AgentProcess) => (await pidIn(join(dir, "watchdog"))) ?? NaN;
+
+  async function write(name: string, { address }: AgentProcess): Promise<void> {
+    const { client, port } = databases.get(name) ?? {};
+    const key = `${name} ${crypto.randomUUID()}`;
+    await client?.write(`${address}:${port}`, key, "x");
+    written.push(key);
+  }
+
+  /** Writes through every host for several leases. Rejects at the first failure. */
+  async function keepWriting(...names: readonly string[]): Promise<void> {
+    for (const name of names) for (const agent of agents) await vi.waitFor(() => write(name, agent), LONG);
+    const untilMs = performance.now() + 3 * ENGINE_LEASE_MS;
+    while (performance.now() < untilMs)
+      for (const name of names) for (const agent of agents) await write(name, agent);
+  }
+
+  /** A fenced Redis holds a write instead of refusing it. */
+  function untilWritesStop(): Promise<void> {
+    const isAcknowledged = () =>
+      Promise.race([write("shop", primary).then(() => true), sleep(2 * ENGINE_LEASE_MS, false)]);
+    return vi.waitFor(async () => expect(await isAcknowledged().catch(() => false)).toBe(false), LONG);
+  }
+
+  /** Returns the primary's host, once the replicas on all running agents follow it. */
+  function settled(asked: AgentProcess, name = "shop"): Promise<AgentProcess> {
+    return vi.waitFor(async () => {
+      const { nodes } = await accessTo(asked, name);
+      const running = nodes.filter(({ host }) => agents.some((one) => one.name === host && one.running));
+      expect(running.map(({ state }) => state).toSorted()).toEqual([
+        ...running.slice(1).map(() => "follows"),
+        "writes",
+      ]);
+      return agents.find(
+        (one) => one.name === running.find(({ state }) => state === "writes")?.host,
+      ) as AgentProcess;
+    }, LONG);
+  }
+
+  beforeAll(async () => {
+    const fleet = stack.use(await TestFleet.create());
+    agents = [await fleet.add(), await fleet.add(), await fleet.add()];
+    await Promise.all(agents.map((agent) => agent.start()));
+    await formCluster(agents);
+    await untilSupportedLevel(...agents);
+    const [first] = agents;
+    for (const [name, copies] of Object.entries({ shop: 3, cache: 1 })) {
+      await untilJobSucceeds(
+        first,
+        await first.post("/muster/v1/databases", { name, engine, copies, memory_mb: 64 }),
+      );
+      const { user, password, port } = await accessTo(first, name);
+      const login = { name: user ?? "", password: password ?? "" };
+      const client = engine === "redis" ? new RedisClient(login) : await TarantoolClient.start(login);
+      databases.set(name, { client: stack.use(client), port });
+      for (const agent of agents) await vi.waitFor(() => write(name, agent), LONG);
+    }
+  });
+  afterAll(() => stack.disposeAsync());
+
+  test("doctor names a watchdog that it cannot reach", async () => {
+    const [first, second] = agents;
+    const remedies = async () => JSON.stringify((await first.get("/muster/v1/doctor")).json);
+    expect(await remedies()).not.toContain("/udp");
+    const pid = await watchdogOf(second);
+    process.kill(pid, "SIGSTOP");
+    const found = await remedies().finally(() => process.kill(pid, "SIGCONT"));
+    expect(found).toContain(`/udp through the firewalls from ${first.name} to ${second.name}`);
+  });
+
+  test("a single replica stays reachable while only its agent is down", async () => {
+    const host = await settled(agents[0], "cache");
+    await host.stop("SIGKILL");
+    await keepWriting("cache");
+    await host.start();
+  });
+
+  test("every host proxies to the primary after the agents have failed one by one", async () => {
+    const former = await settled(agents[0]);
+    await former.stop("SIGKILL");
+    primary = await settled(othersThan(former)[0]);
+    for (const agent of othersThan(former)) await agent.stop("SIGKILL");
+    await keepWriting("shop", "cache");
+  });
+
+  test("writes stop while one replica's host is silent, and resume afterwards", async () => {
+    const pid = await watchdogOf(othersThan(primary)[0]);
+    process.kill(pid, "SIGSTOP");
+    try {
+      await untilWritesStop();
+    } finally {
+      process.kill(pid, "SIGCONT");
+    }
+    await keepWriting("shop");
+  });
+
+  test("writes stop if the primary's watchdog dies too", async () => {
+    process.kill(await watchdogOf(primary), "SIGKILL");
+    await untilWritesStop();
+  });
+
+  test("no write is lost when the agents return", async () => {
+    await Promise.all(agents.map((agent) => agent.start()));
+    await settled(agents[0]);
+    for (const [name, { client, port }] of databases) {
+      await vi.waitFor(() => write(name, agents[0]), LONG);
+      const keys = written.filter((key) => key.startsWith(name));
+      expect(await client.missing(`${agents[0].address}:${port}`, keys)).toEqual([]);
+    }
+  });
+
+  test("writes continue after all agents were stopped at once", async () => {
+    await settled(agents[0]);
+    await Promise.all(agents.map((agent) => agent.stop()));
+    await keepWriting("shop", "cache");
+  });
+});

@@ -1,0 +1,138 @@
+import { expect, test } from "vitest";
+
+import { selectSeeds } from "#test/sim/seeds.ts";
+import { FAULTS } from "./faults.ts";
+import type { Machine } from "./models/machine.ts";
+import { CONTROL_PLANE_SEEDS_FROM, FailoverSimulation } from "./simulation.ts";
+
+// Goal: a primary keeps accepting writes without agents, with no second writer and no slower failover.
+// Method: as in failover.test.ts. Times are virtual.
+
+const TRACE_LINES = 40;
+const OUTAGE_MS = 30_000;
+/** Redis and Tarantool, each fast and safe, in sets of several sizes. */
+const SEEDS = Array.from({ length: 8 }, (_, n) => n + 1);
+
+function killAgents(sim: FailoverSimulation, machines: readonly Machine[]): void {
+  for (const machine of machines) sim.killAgent(machine);
+}
+
+const OUTAGES: Record<string, (sim: FailoverSimulation) => void> = {
+  "all agents are down": (sim) => killAgents(sim, sim.world.machines),
+  "all agents hang": ({ cluster }) => cluster.agents.forEach(({ life }) => life.freeze()),
+  "only the primary's agent is left": (sim) =>
+    killAgents(
+      sim,
+      sim.world.machines.filter((one) => one !== sim.primary),
+    ),
+  "only a replica's agent is left": (sim) => {
+    const spared = sim.members.find((one) => one !== sim.primary);
+    killAgents(
+      sim,
+      sim.world.machines.filter((one) => one !== spared),
+    );
+  },
+};
+
+test.each(Object.entries(OUTAGES))("no write is refused while %s", async (_name, inject) => {
+  for (const seed of SEEDS) {
+    using sim = new FailoverSimulation(seed);
+    await sim.start();
+    inject(sim);
+    expect(await sim.unavailableMs(OUTAGE_MS), `seed ${seed}`).toBe(0);
+    expect(sim.oracle.violations).toEqual([]);
+  }
+});
+
+test.each([1, 2, 3, 4])(
+  "without agents, writes stop in a partition and resume after it (seed %i)",
+  async (seed) => {
+    using sim = new FailoverSimulation(seed, { size: [3, 3] });
+    await sim.start();
+    killAgents(sim, sim.world.machines);
+    await sim.unavailableMs(5000);
+    const side = new Set(sim.members.filter((one) => one !== sim.primary).slice(0, 1));
+    sim.world.partitions.add(side);
+    await sim.unavailableMs(2500);
+    expect(sim.oracle.observe()).toBeUndefined();
+    sim.world.partitions.delete(side);
+    await sim.unavailableMs(1000);
+    expect(await sim.unavailableMs(OUTAGE_MS)).toBe(0);
+  },
+);
+
+test.each([1, 2])(
+  "a single replica accepts writes without its agent or a network (seed %i)",
+  async (seed) => {
+    using sim = new FailoverSimulation(seed, { size: [3, 1] });
+    await sim.start();
+    const { primary } = sim;
+    killAgents(sim, sim.members);
+    sim.world.partitions.add(new Set(sim.members));
+    expect(await sim.unavailableMs(OUTAGE_MS)).toBe(0);
+    expect(sim.primary, "proxies still route to it").toBe(primary);
+  },
+);
+
+/** Each lets a quorum replace a primary whose watchdog keeps asking for a lease. */
+const TAKEOVERS: Record<string, (sim: FailoverSimulation, replica: Machine) => Promise<unknown>> = {
+  async "a replica's agent returns first"(sim, replica) {
+    sim.startAgent(replica);
+  },
+  async "the replica's watchdog restarts too"(sim, replica) {
+    replica.killWatchdog();
+    sim.startAgent(replica);
+  },
+  async "grants arrive late"(sim, replica) {
+    sim.world.datagramDelayChance = 1;
+    await sim.unavailableMs(5000);
+    sim.startAgent(replica);
+  },
+  async "the agents fail again after the failover"(sim, replica) {
+    sim.startAgent(replica);
+    await sim.unavailableMs(10_000);
+    killAgents(sim, sim.world.machines);
+  },
+};
+
+test.each(Object.entries(TAKEOVERS))("there is never a second writer if %s", async (_name, takeOver) => {
+  // A safe set of two replicas does not fail over.
+  for (const seed of SEEDS.filter((one) => one % 4 < 2)) {
+    using sim = new FailoverSimulation(seed, { size: [5, 2] });
+    await sim.start();
+    const replica = sim.members.find((one) => one !== sim.primary) as Machine;
+    killAgents(sim, sim.members);
+    expect(await sim.unavailableMs(10_000)).toBe(0);
+    await takeOver(sim, replica);
+    await sim.unavailableMs(OUTAGE_MS);
+    expect(sim.oracle.violations, `seed ${seed}`).toEqual([]);
+    expect(sim.oracle.observe(), `seed ${seed}`).toBe(replica);
+  }
+});
+
+test.each(["power cut", "agent crash", "agent pause", "host pause", "database crash"] as const)(
+  "a failover after the primary's %s takes no longer than without failsafe renewals",
+  async (fault) => {
+    const failoverMs = async (seed: number, level: number): Promise<number> => {
+      using sim = new FailoverSimulation(seed, { level, size: [3, 3] });
+      await sim.start();
+      const { nowMs } = sim.world;
+      const former = sim.primary as Machine;
+      const { engine } = former;
+      FAULTS[fault](sim, former);
+      await sim.world.schedule.run(OUTAGE_MS, () => (sim.oracle.observe()?.engine ?? engine) !== engine);
+      return sim.world.nowMs - nowMs;
+    };
+    // At rules level 4, watchdogs renew nothing. Single seeds differ by chance, such as who is elected leader.
+    const delaysMs = [];
+    for (const seed of SEEDS) delaysMs.push((await failoverMs(seed, 5)) - (await failoverMs(seed, 4)));
+    expect(delaysMs.toSorted((a, b) => a - b)[SEEDS.length / 2]).toBeLessThan(100);
+  },
+);
+
+test.each(
+  selectSeeds(400).map((seed) => seed + (seed < CONTROL_PLANE_SEEDS_FROM ? CONTROL_PLANE_SEEDS_FROM : 0)),
+)("a replica set survives faults during failures of its agents (SIM_SEED=%i)", async (seed) => {
+  using sim = new FailoverSimulation(seed);
+  expect(await sim.run(), sim.world.trace.slice(-TRACE_LINES).join("\n")).toEqual([]);
+});
