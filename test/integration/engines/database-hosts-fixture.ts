@@ -82,7 +82,7 @@ export class TestHost {
     const options = {
       dataDir: this.#directory,
       engines: [this.setting],
-      meshListen: [{ address: "127.0.0.1", port: this.setting.listen.port }],
+      meshListen: [],
       backups: { ...backupDefaults, ...backupSetting },
     };
     const backups = new MeshDatabaseBackups({ transport });
@@ -268,8 +268,7 @@ export class TestHosts implements AsyncDisposable {
     this.hosts.push(host);
     await host.start();
     const engines = [{ uuid: host.uuid, name: setting.name, engine }];
-    const mesh_addrs = [`/ip4/127.0.0.1/tcp/${setting.listen.port}`];
-    await this.do({ type: "member.update", peer, engines, mesh_addrs });
+    await this.do({ type: "member.update", peer, engines });
     return host;
   }
 

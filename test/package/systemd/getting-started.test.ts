@@ -120,6 +120,21 @@ describe.skipIf(deb === "")("the getting started guide", () => {
     await reloadUnderLoad(`sed -i 's|/health|/ready|' plain.yaml; ${applying}`);
   }
 
+  /** Restarts all agents into a crash loop, as a bad upgrade would. Each visit writes to the database. */
+  async function writeWithoutAgents(): Promise<void> {
+    const visits = `for _ in $(seq 60); do curl -sSf -m 5 http://h{1,2,3}:8080/; sleep 0.25; done`;
+    const dropIn = "/run/systemd/system/muster.service.d";
+    const all = [...NAMES, "h4"];
+    const onEach = (script: string) => Promise.all(all.map((name) => hosts.run(name, script)));
+    await onEach(
+      `mkdir -p ${dropIn}; printf '[Service]\\nExecStart=\\nExecStart=/bin/false\\n' >${dropIn}/broken.conf; systemctl daemon-reload`,
+    );
+    await onEach("systemctl restart muster || true");
+    await hosts.run("h1", `set -e; ${visits}`);
+    await onEach(`rm ${dropIn}/broken.conf; systemctl daemon-reload; systemctl restart muster`);
+    await hosts.run("h1", "timeout 90 sh -c 'until muster status --check; do sleep 1; done'");
+  }
+
   /** Stops all agents for longer than a lease, then lets one host run alone. Only the exclusive group may stop. */
   async function serveWithoutAgentsAndQuorum(): Promise<void> {
     const all = [...NAMES, "h4"];
@@ -261,6 +276,7 @@ describe.skipIf(deb === "")("the getting started guide", () => {
     await formAndApply();
     await changeBalancer();
     await addHostAndRelease();
+    if (IS_EXTENDED) await writeWithoutAgents();
     await writeThroughReboot();
     await wipeAndRejoinHost();
     await deleteDatabase();
