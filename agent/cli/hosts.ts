@@ -16,6 +16,7 @@ import { reviewLosses } from "./confirm-data-loss.ts";
 import { bytes, keyValueTable } from "./format-table.ts";
 import { requireOverview } from "./status-commands.ts";
 import { readStatus } from "./agent-status.ts";
+import { quorumWarning } from "#shared/contract/drain-warning.ts";
 
 const HOST_HELP = "host name, peer ID, UUID or uid";
 
@@ -40,10 +41,8 @@ export function hostCommands(program: Command): void {
       const moves = !options.keepInstances && row.instances.length > 0;
       await reviewLosses(target, options, moves ? movesRequest(host) : roleRequest(host, "drained"));
       const { done, left } = await drain(target, host, row, options.keepInstances === true);
-      if (overview.hosts.filter((one) => one !== row && one.out_of_service === null).length === 2)
-        done.push(
-          "warning: until the drained host is back in service, only one of the two remaining hosts is a voter; if that voter fails, the cluster loses quorum",
-        );
+      const warning = quorumWarning(overview.hosts, host.name);
+      if (warning !== null) done.push(`warning: ${warning}`);
       const typed = cliNameOrId(host.name, host.peer);
       const last = `${host.name} is drained; run \`muster undrain ${typed}\` to return it to service`;
       print(options, { drained: host.name, done, left }, () =>

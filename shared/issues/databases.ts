@@ -51,7 +51,7 @@ function failoverIssues(
   { set, name, cliName, replicas }: SetInfo,
 ): DetectedIssue[] {
   const gap = failoverGapOf(registry, set, consensus.config.voters.length);
-  // With enough hosts, voters are missing only by an operator's choice, as during a drain.
+  // With enough hosts, voters are missing only by an operator's choice.
   const lacksHosts = registry.members.size < VOTERS_MIN;
   if (gap?.cause !== "write_quorum" && !(gap?.cause === "voters" && lacksHosts)) return [];
   const issue = {

@@ -140,7 +140,8 @@ function outOfService({ name, uuid, outOfService: state, changedAt }: Member): D
       hosts: [name],
       since: changedAt ?? null,
       summary: `Host ${name} is ${state}`,
-      meaning: "The host gets no new workloads and does not vote. No issue is reported if it goes down.",
+      meaning:
+        "The host gets no new workloads, and votes only while no other host can. No issue is reported if it goes down.",
       remedy: "When maintenance is finished, put the host back in service:",
       ...undrain({ name, uuid }),
     },

@@ -1,4 +1,5 @@
 import type { LiveHost } from "#shared/contract/dashboard.ts";
+import { quorumWarning } from "#shared/contract/drain-warning.ts";
 import { drainHost, moveInstancesRequest, setRole } from "#web/data/drain-host.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
 import { Ongoing } from "#web/data/notifications.ts";
@@ -11,7 +12,7 @@ const keepsInstances = (values: FormValues): boolean => values("keep") !== "";
 /** Drains a host, completes a drain that has left workloads behind, or undoes it. */
 export function DrainButtons({ host }: { readonly host: LiveHost }) {
   const { name, out_of_service: outOfService, instances, databases } = host;
-  const others = useSnapshot().hosts.filter((one) => one.name !== name && one.out_of_service === null);
+  const warning = quorumWarning(useSnapshot().hosts, name);
   const hasWorkloads = instances.length > 0 || databases.some(({ takes_writes }) => takes_writes);
   return (
     <>
@@ -30,12 +31,7 @@ export function DrainButtons({ host }: { readonly host: LiveHost }) {
             Leadership, database primaries and instances move to other hosts, and nothing new is placed here.
             Keep this tab open until the drain has finished.
           </p>
-          {others.length === 2 && (
-            <p class="note warn">
-              Until {name} is back in service, only one of the other two hosts is a voter. If that one fails,
-              the cluster loses quorum.
-            </p>
-          )}
+          {warning !== null && <p class="note warn">After this drain, {warning}.</p>}
           {instances.length > 0 && (
             <label class="row">
               <input type="checkbox" name="keep" /> Leave the instances on this host

@@ -4,6 +4,7 @@ import { SETTINGS_DEFAULT } from "#shared/registry/records/cluster.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 import { rolesOf, type RoleView } from "./roles.ts";
+import { isInService } from "#shared/registry/queries/members.ts";
 
 // The roles that an operator assigns to hosts, as opposed to their consensus roles.
 
@@ -59,7 +60,8 @@ export function roleAssignment(
     peer,
     role,
     promote,
-    leads: before === "leader",
+    // A host that is out of service leads only until another can, which must not prevent its return.
+    leads: before === "leader" && isInService(view.registry, peer),
     candidate: before === "candidate",
     answers: before !== undefined && (peer === view.agent.peer || view.membership.isAlive(peer)),
   };

@@ -7,13 +7,9 @@ export type VoterCandidate = Pick<
   "peer" | "uid" | "status" | "failedAt" | "rack_id" | "tookOverAt" | "outOfService" | "candidacy"
 >;
 
-export function isEligible(member: VoterCandidate): boolean {
-  return member.status === "active" && member.failedAt === null && !isBarred(member);
-}
-
-/** Returns whether an administrator has excluded the member from voting. */
-export function isBarred({ outOfService, candidacy }: VoterCandidate): boolean {
-  return outOfService !== undefined || candidacy === "never";
+/** Whether a member may gain a vote. One that is out of service only keeps a vote that it has. */
+export function isEligible({ status, failedAt, outOfService, candidacy }: VoterCandidate): boolean {
+  return status === "active" && failedAt === null && outOfService === undefined && candidacy !== "never";
 }
 
 /**

@@ -8,7 +8,7 @@ import { byText } from "#shared/lib/canonical-json.ts";
 //
 // Preference: the leader, healthy current voters, new members from the racks with the fewest voters, then the oldest.
 // Rack rebalancing moves one vote at a time, never the leader's, and only while all voters respond. A dead voter keeps
-// its vote until its replacement has caught up.
+// its vote until its replacement has caught up. So does a drained one, and an offline one counts as dead.
 
 /** More voters slow down commits and add little fault tolerance. */
 const VOTERS_MAX = 5;
@@ -67,24 +67,29 @@ export function planVoters(view: VoterView): VoterPlan | null {
 /** Returns the ideal voter set, even if it cannot be reached in one step. Empty if no member can vote. */
 export function chooseVoters(view: VoterView): MemberId[] {
   const { self, members, config, dead, leaving, poolSize, alive } = view;
-  const staying = members.filter(({ peer, status }) => status === "active" && !leaving.has(peer));
+  // The leader stays a voter while it leads, whatever its role.
+  const staying = members.filter(
+    ({ peer, status, candidacy }) =>
+      status === "active" && !leaving.has(peer) && (candidacy !== "never" || peer === self),
+  );
   const votes = (member: VoterCandidate): boolean => config.voters.includes(member.peer);
-  const isHealthy = (member: VoterCandidate): boolean => member.failedAt === null && !dead.has(member.peer);
-  const healthy = staying.filter((member) => votes(member) && (isHealthy(member) || member.peer === self));
-  const unhealthy = staying.filter((member) => votes(member) && !healthy.includes(member));
+  const isHealthy = ({ peer, failedAt, outOfService }: VoterCandidate): boolean =>
+    peer === self || (failedAt === null && !dead.has(peer) && outOfService !== "offline");
+  const healthy = staying.filter((member) => votes(member) && isHealthy(member));
+  const unhealthy = staying.filter((member) => votes(member) && !isHealthy(member));
   const eligible = staying.filter((member) => !votes(member) && isEligible(member) && alive.has(member.peer));
   const held = reservedVotes(view);
 
   const lost = unhealthy.length + held.length;
   const size = bestSize(healthy.length + eligible.length, lost, Math.min(VOTERS_MAX, poolSize));
   const leader = healthy.filter(({ peer }) => peer === self);
-  const retained = [...leader, ...pickSpread(leader, without(healthy, leader), size - leader.length)].slice(
-    0,
-    size,
+  const others = without(healthy, leader);
+  const drained = others.filter(({ outOfService }) => outOfService === "drained");
+  // A drained or lost voter keeps its vote if there is no replacement, since fewer voters would be no more resilient.
+  const chosen = [leader, without(others, drained), eligible, drained, unhealthy].reduce<VoterCandidate[]>(
+    (picked, choices) => [...picked, ...pickSpread(picked, choices, size - picked.length)],
+    [],
   );
-  const filled = [...retained, ...pickSpread(retained, eligible, size - retained.length)];
-  // A lost voter keeps its vote if there is no replacement, since fewer voters would be no more resilient.
-  const chosen = [...filled, ...pickSpread(filled, unhealthy, size - filled.length)];
   if (chosen.length < size) {
     return [...chosen.map(({ peer }) => peer), ...held.slice(0, size - chosen.length)];
   }

@@ -43,3 +43,8 @@ export function ownsMemberSlot({ status, tookOverAt }: Member): boolean {
 export function withHostNames(state: Pick<RegistryState, "members">, message: string): string {
   return message.replaceAll(/\b12D3Koo\w+/g, (peer) => state.members.get(peer)?.name ?? peer);
 }
+
+/** Whether a host is neither drained nor offline. */
+export function isInService({ members }: Pick<RegistryState, "members">, peer: string): boolean {
+  return members.get(peer)?.outOfService === undefined;
+}

@@ -75,7 +75,7 @@ export const Member = Type.Object({
   group: Type.Optional(Uuid),
   /** The databases declared in the host's configuration, if any. */
   engines: Type.Optional(Type.Array(DeclaredEngine)),
-  /** Set by an admin. A `drained` host gets no new work; an `offline` one is expected down. Neither votes. */
+  /** Set by an admin. A `drained` host gets no new work; an `offline` one is expected down. Neither gains a vote. */
   outOfService: Type.Optional(Type.Enum(["drained", "offline"])),
   /**
    * Eligibility as voter or standby: `always` (regardless of pool size) or `never`. If absent, eligible while the pool

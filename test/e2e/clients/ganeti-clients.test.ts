@@ -372,7 +372,7 @@ test("the client manages networks and job filters", async () => {
   await done("DeleteGroup", ["later"]);
 });
 
-test("a drained node does not vote, and a candidate takes over from the master", async () => {
+test("a drained node keeps its vote, and a candidate takes over from the master", async () => {
   const leader = await leaderOf(agents, apiAgent);
   const drained = agents.find((agent) => agent !== leader && agent !== apiAgent) as AgentProcess;
   expect((await voters()).toSorted()).toEqual(["host-1", "host-2", "host-3"]);
@@ -388,14 +388,14 @@ test("a drained node does not vote, and a candidate takes over from the master",
       ],
     ],
   });
-  await apiAgent.until("the drained one does not vote", async () => !(await voters()).includes(drained.name));
+  expect(await client.call("GetNodeRole", [drained.name])).toBe("drained");
+  expect(await voters()).toContain(drained.name);
   const refused = await client.job("SetNodeRole", [apiAgent.name, "offline"]);
   expect(refused).toMatchObject({
     status: "error",
     opresult: [["OpPrereqError", [expect.any(String), "wrong_input"]]],
   });
   await client.job("SetNodeRole", [drained.name, "regular"]);
-  await apiAgent.until("it votes again", async () => (await voters()).length === 3);
   await makeLeader(leader);
 });
 

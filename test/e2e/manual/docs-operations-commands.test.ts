@@ -105,7 +105,7 @@ describe("hosts", () => {
       one.until("it does not vote", async () => /learner|standby/.test((await member(two))?.role ?? ""));
     const [drain, undrain] = commandsOf(printed("OPERATIONS", "muster drain", { two: two.name }), 2);
     expect(await runScript(drain)).toContain(`${two.name} is drained`);
-    await untilNoVoter();
+    expect((await member(two))?.role).toBe("voter");
     await runScript(undrain);
     await untilClusterHealthy(one, 3);
     await runScript(mentioned("muster role two regular", { two: two.name }));

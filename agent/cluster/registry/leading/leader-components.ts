@@ -10,7 +10,7 @@ import type { StatusTracker } from "#agent/cluster/registry/following/consensus-
 import type { ConsensusLoop } from "#agent/cluster/registry/log/consensus-loop.ts";
 import type { StateMachine } from "#agent/cluster/registry/state/state-machine.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { nameOf } from "#shared/registry/queries/members.ts";
+import { isInService, nameOf } from "#shared/registry/queries/members.ts";
 
 /** Components that are active only on the leader. Every agent has them, since any may be elected. */
 export interface LeaderComponents {
@@ -40,7 +40,11 @@ export function createLeaderComponents(
   const voterReconciler = new VoterReconciler(deps, { ...options, self });
   const controllers = new ControllerRunner({ ...deps, voterReconciler }, { self });
   const transfer = new LeadershipTransfer(
-    { ...deps, nameOf: (peer) => nameOf(machine.state, peer) },
+    {
+      ...deps,
+      nameOf: (peer) => nameOf(machine.state, peer),
+      isInService: (peer) => isInService(machine.state, peer),
+    },
     { self },
   );
   const requests = new AdminRequests({ ...deps, transfer, voterReconciler, controllers });

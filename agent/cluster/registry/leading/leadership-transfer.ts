@@ -16,6 +16,7 @@ interface Deps {
   readonly clock: Clock;
   readonly leadership: () => Leadership;
   readonly nameOf: (peer: MemberId) => string;
+  readonly isInService: (peer: MemberId) => boolean;
 }
 
 /** Hands leadership to another voter (dissertation §3.10). Does nothing on an agent that does not lead. */
@@ -65,12 +66,16 @@ export class LeadershipTransfer {
   }
 
   #best(among?: ReadonlySet<MemberId>): MemberId | null {
-    return chooseTransferee(this.#deps.loop.status, among);
+    const { loop, isInService } = this.#deps;
+    const preferred = new Set([...(among ?? loop.status.config.voters)].filter(isInService));
+    return chooseTransferee(loop.status, preferred) ?? chooseTransferee(loop.status, among);
   }
 
   /** Picks the next leader. Rejects with `change_refused` if it is still ineligible after `ELIGIBILITY_WAIT_MS`. */
   async #choose(requested: MemberId | null): Promise<MemberId> {
-    const { clock } = this.#deps;
+    const { clock, isInService } = this.#deps;
+    if (requested !== null && !isInService(requested))
+      throw this.#refused(requested, "the host is out of service");
     const endMs = clock.monotonicMs() + ELIGIBILITY_WAIT_MS;
     for (;;) {
       const transferee = requested ?? this.#best();

@@ -7,14 +7,14 @@ import type { CoreStatus } from "#shared/cluster/consensus/raft-interface.ts";
 import { isVoterOrLearner } from "#shared/cluster/consensus/sender-filter.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { isBarred } from "#shared/cluster/voters/eligibility-and-zone-spread.ts";
+import { chooseTransferee } from "#shared/cluster/consensus/leadership-transfer-target.ts";
 import {
   chooseVoters,
   hasLiveMajority,
   planVoters,
   type VoterView,
 } from "#shared/cluster/voters/voter-selection.ts";
-import { nameOf } from "#shared/registry/queries/members.ts";
+import { isInService, nameOf } from "#shared/registry/queries/members.ts";
 import { SETTINGS_DEFAULT } from "#shared/registry/records/cluster.ts";
 
 /** How long a new voter may take to catch up before another member is tried. */
@@ -23,6 +23,8 @@ const CATCH_UP_MS_MAX = 120_000;
 const SLOW_LEARNER_SKIP_MS = 300_000;
 /** How long a demoted member is excluded from promotion; it should have left the cluster by then. */
 const LEAVING_MS = 30_000;
+/** The pause between attempts to hand over leadership. Each blocks writes until it succeeds or times out. */
+const HAND_OVER_RETRY_MS = 10_000;
 
 interface Deps {
   readonly loop: Pick<ConsensusLoop, "do" | "status">;
@@ -52,6 +54,7 @@ export class VoterReconciler {
   /** Time until which each departing member must not become a voter. */
   readonly #leavingUntil = new Map<MemberId, number>();
   #waiting: readonly DemotionWaiter[] = [];
+  #nextHandOverMs = 0;
 
   constructor(deps: Deps, options: { readonly self: MemberId; readonly deadVoterMs: number }) {
     this.#deps = deps;
@@ -63,7 +66,7 @@ export class VoterReconciler {
     const { loop, log } = this.#deps;
     this.#settle(view.status);
     const plan = planVoters(this.#view(view));
-    if (plan === null) return;
+    if (plan === null) return this.#handOverIfOutOfService(view);
     loop.do((core) => {
       const result = core.changeConfig(plan);
       if (result.ok) log.info({ ...plan, index: result.index }, "changing the voter set");
@@ -77,6 +80,7 @@ export class VoterReconciler {
     this.#learnerSince.clear();
     this.#skippedUntil.clear();
     this.#leavingUntil.clear();
+    this.#nextHandOverMs = 0;
     if (this.#waiting.length === 0) return;
     // A leader that demoted itself steps down because the change committed, so report that as success.
     this.#settle(status);
@@ -114,6 +118,18 @@ export class VoterReconciler {
     }
   }
 
+  /** A host that is out of service may win an election, but is about to go down. */
+  #handOverIfOutOfService({ state, status, alive, nowMs }: LeaderView): void {
+    if (isInService(state, this.#self) || nowMs < this.#nextHandOverMs) return;
+    const transferee = chooseTransferee(
+      status,
+      new Set([...alive].filter((peer) => isInService(state, peer))),
+    );
+    if (transferee === null) return;
+    this.#nextHandOverMs = nowMs + HAND_OVER_RETRY_MS;
+    this.#deps.loop.do((core) => void core.transferTo(transferee));
+  }
+
   #refusalReason(view: LeaderView): string | null {
     const { status, alive } = view;
     if (!hasLiveMajority(status.config.voters, alive)) return "too few voters are reachable for a quorum";
@@ -146,17 +162,11 @@ export class VoterReconciler {
       config: status.config,
       alive: new Set(usable),
       dead: this.#dead(status, alive, nowMs),
-      leaving: new Set([...this.#leavingUntil.keys(), ...this.#barred(state)]),
+      leaving: new Set(this.#leavingUntil.keys()),
       poolSize: (state.cluster?.settings ?? SETTINGS_DEFAULT).candidatePoolSize,
       progress: status.progress,
       lastIndex: status.lastIndex,
     };
-  }
-
-  /** Yields the members barred from voting, except this leader, which stays a voter while it leads. */
-  *#barred({ members }: LeaderView["state"]): Iterable<MemberId> {
-    for (const member of members.values())
-      if (member.peer !== this.#self && isBarred(member)) yield member.peer;
   }
 
   #skipSlowLearners({ config }: CoreStatus, nowMs: number): void {

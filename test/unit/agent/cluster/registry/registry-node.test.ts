@@ -360,6 +360,26 @@ describe("leadership handover", () => {
     await replicas.clock.until(() => replicas.leader !== null && replicas.leader !== leader, 500);
   });
 
+  test("a drained leader hands over, keeps its vote, and cannot be made the leader", async () => {
+    const replicas = await RegistryCluster.form(3);
+    const { leader } = replicas;
+    if (leader === null) throw new Error("no leader");
+    for (const { peer } of replicas.hosts)
+      await replicas.wait(
+        leader.replica.submit({ type: "member.update", peer, software_version: "0.2.0" }, { by: "agent" }),
+      );
+    await replicas.clock.until(() => leader.replica.state.level > 1, 5000);
+    const { peer } = leader;
+    const flags = { promote: true, leads: false, candidate: true, answers: true };
+    await replicas.wait(
+      leader.replica.submit({ type: "member.assign_role", peer, role: "drained", ...flags }, { by: "admin" }),
+    );
+    await replicas.clock.until(() => replicas.leader !== null && replicas.leader !== leader, 5000);
+    await replicas.settled();
+    expect(replicas.votersOf(leader)).toHaveLength(3);
+    await expect(replicas.wait(leader.replica.lead(peer))).rejects.toThrow("the host is out of service");
+  });
+
   test("a sole voter returns without waiting", async () => {
     const replicas = await RegistryCluster.form(1);
     await replicas.wait(replicas.host(1).replica.transferLeadership(5000), 100);

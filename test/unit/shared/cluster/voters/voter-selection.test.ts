@@ -16,6 +16,9 @@ interface Case {
   readonly dead?: string;
   readonly failed?: string;
   readonly leaving?: string;
+  readonly drained?: string;
+  readonly offline?: string;
+  readonly never?: string;
   readonly replacements?: string;
   readonly zones?: string;
   readonly pool?: number;
@@ -35,6 +38,9 @@ function view({
   dead = "",
   failed = "",
   leaving = "",
+  drained = "",
+  offline = "",
+  never = "",
   replacements = "",
   zones = "",
   pool = 10,
@@ -49,6 +55,9 @@ function view({
       status: name === name.toLowerCase() ? ("active" as const) : ("joining" as const),
       failedAt: failed.includes(name) ? epochMs(1) : null,
       rack_id: zones[i] ?? null,
+      ...(drained.includes(name) && { outOfService: "drained" as const }),
+      ...(offline.includes(name) && { outOfService: "offline" as const }),
+      ...(never.includes(name) && { candidacy: "never" as const }),
       ...(replacements.includes(name.toLowerCase()) ? { tookOverAt: epochMs(1) } : {}),
     })),
     config: { voters: letters(voters), outgoing: letters(outgoing), learners: letters(learners) },
@@ -95,6 +104,32 @@ describe("planVoters", () => {
     ["a learner replaces a dead voter", { members: "abcd", voters: "abc", learners: "d", dead: "c" }, "abd|"],
     ["a briefly unresponsive voter stays", { members: "abcd", voters: "abc", alive: "abd" }, null],
     ["a dead voter with no replacement stays", { members: "abc", voters: "abc", dead: "c" }, null],
+    ["a drained voter with no replacement stays", { members: "abc", voters: "abc", drained: "c" }, null],
+    ["so do two", { members: "abc", voters: "abc", drained: "bc" }, null],
+    [
+      "a drained voter stays while it is down",
+      { members: "abc", voters: "abc", drained: "c", dead: "c" },
+      null,
+    ],
+    ["a drained voter's replacement catches up", { members: "abcd", voters: "abc", drained: "c" }, "abc|d"],
+    [
+      "a learner replaces a drained voter",
+      { members: "abcd", voters: "abc", learners: "d", drained: "c" },
+      "abd|",
+    ],
+    [
+      "a dead voter is replaced before a drained one",
+      { members: "abcd", voters: "abc", learners: "d", drained: "c", dead: "b" },
+      "adc|",
+    ],
+    [
+      "a drained member that an older leader demoted gains no vote",
+      { members: "abc", voters: "a", drained: "c" },
+      null,
+    ],
+    ["an offline voter with no replacement stays", { members: "abc", voters: "abc", offline: "c" }, null],
+    ["two offline voters of three leave one", { members: "abc", voters: "abc", offline: "bc" }, "a|"],
+    ["a regular host loses its vote at once", { members: "abc", voters: "abc", never: "c" }, "a|"],
     ["a joining member replaces no voter", { members: "abcD", voters: "abc", dead: "c" }, null],
     ["no change without a quorum", { members: "abcd", voters: "abc", dead: "bc" }, null],
     ["no change during another change", { members: "abcde", voters: "abc", outgoing: "a" }, null],
