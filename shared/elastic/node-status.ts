@@ -13,6 +13,7 @@ import { healthOf, lastExitOf, observeNode, type NodeObservation } from "./node-
 import { unhealthyResult, healthyResult } from "./plans/cluster-actions.ts";
 import { probationMsOf } from "./reconciler/probation.ts";
 import { updateTimingOf } from "./update-timing.ts";
+import { needsFence } from "#shared/registry/queries/fencing.ts";
 
 // The readiness rule of all scaling groups: a node is active while its instance runs and passes its health check.
 
@@ -51,7 +52,7 @@ export interface NodeCondition {
   readonly view: InstanceView | undefined;
   readonly check: HealthCheck | null;
   readonly seen: NodeObservation;
-  /** Whether its agent may be restarting. Its instance probably runs then, and must not be replaced yet. */
+  /** Whether its agent may be restarting, or its lease may last. Its instance probably runs then, and must not be replaced yet. */
   readonly awaitsAgent: boolean;
 }
 
@@ -127,7 +128,13 @@ function observeNodes(clusterView: ClusterView, observations: Map<string, NodeOb
     observations.set(node.id, seen);
     const peer = view?.host?.peer;
     const isBrieflySilent = seen.state === "unheard" && nowMs - seen.stateSinceMs < INSTANCE_LEASE_MS;
-    const awaitsAgent = isBrieflySilent && peer !== undefined && membership.view(peer).liveness !== "dead";
+    // A native group's fenced instance may run until its lease ends, even if its host is declared dead.
+    const isFenced =
+      view !== undefined &&
+      isReconciled(registry.elasticClusters.get(node.cluster ?? "")) &&
+      needsFence(registry, view.instance);
+    const awaitsAgent =
+      isBrieflySilent && peer !== undefined && (isFenced || membership.view(peer).liveness !== "dead");
     conditions.set(node.id, { node, view, check, seen, awaitsAgent });
   }
   return conditions;

@@ -81,6 +81,15 @@ test("an instance whose host has missed the end of `exclusive` still fails over"
   expect(namesOf(world)).toEqual(["web-1", "web-2", "web-3"]);
 });
 
+test("healing replaces a fenced member only once its lease has ended", async () => {
+  const world = await started({ exclusive: true, policies: policiesWith({}, { heal: true }) });
+  await world.run(120_000);
+  cutOffFirst(world);
+  await world.run(19_000);
+  expect(namesOf(world)).toEqual(["web-1", "web-2", "web-3"]);
+  await world.until(isWhole(world), 60_000);
+});
+
 test("a member is kept through a short outage of its agent", async () => {
   const world = await started();
   cutOffFirst(world);
