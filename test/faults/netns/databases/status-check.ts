@@ -55,7 +55,12 @@ export function checkStatus(
       if (!critical.some((issue) => issue.subject.split(" ")[0] === subject))
         wrong.push({ atMs: toMs, text: `${subject} is failing, but ${agent} lists: ${listed}` });
     }
-    if (!probes.every((probe) => isGapless([sinceMs, ...during(probe), toMs]))) continue;
+    // Status may name a fault before any probe has missed it, so each must also have succeeded afterwards.
+    const hasWorked = (probe: Probe): boolean => {
+      const timesMs = during(probe, toMs + GAP_MS_MAX);
+      return isGapless([sinceMs, ...timesMs]) && timesMs.some((ms) => ms >= toMs);
+    };
+    if (!probes.every(hasWorked)) continue;
     calm += 1;
     if (critical.length > 0) wrong.push({ atMs: toMs, text: `all works, but ${agent} lists: ${listed}` });
   }
