@@ -11,6 +11,12 @@ import type { Observation, State } from "./step-types.ts";
 export const DELEGATION_SINCE = 5;
 const ADDRESSES_MAX = 4;
 
+/** By a tenure's list of announced replicas, which is replaced whenever it changes. */
+const GRANTORS = new WeakMap<
+  object,
+  { readonly version: number; readonly grantors: readonly WatchedNode[] | undefined }
+>();
+
 /** Returns what the host's watchdog must do for a database, or null if nothing. See failsafe-renewer.ts. */
 export function delegationOf(
   observation: Pick<Observation, "registry" | "role" | "assignment" | "local">,
@@ -25,12 +31,24 @@ export function delegationOf(
   const isPrimary =
     role.type === "holds" && role.replicaset === replicaset && wasPromoted(observation, role) && !demotion;
   if (!isPrimary || tenure === null) return { ...replica, primary: null };
-  const grantors = failsafeGrantorsOf(registry, {
-    replicaset,
-    node: local.uuid,
-    announced: tenure.announced,
-  })?.map(({ node, peer }) => watchedNodeOf(registry, node, peer));
+  const grantors = watchedGrantorsOf(registry, { replicaset, node: local.uuid, announced: tenure.announced });
   return { ...replica, primary: grantors ? { term: role.term, untilMs: tenure.untilMs, grantors } : null };
+}
+
+/** Cached, because a primary takes several steps a second, and finding the hosts reads every member. */
+function watchedGrantorsOf(
+  registry: Readonly<RegistryState>,
+  primary: { readonly replicaset: string; readonly node: string; readonly announced: readonly string[] },
+): readonly WatchedNode[] | undefined {
+  const { members, masters, configVersions } = registry.topicVersions;
+  const version = Math.max(members, masters, configVersions);
+  const known = GRANTORS.get(primary.announced);
+  if (known?.version === version) return known.grantors;
+  const grantors = failsafeGrantorsOf(registry, primary)?.map(({ node, peer }) =>
+    watchedNodeOf(registry, node, peer),
+  );
+  GRANTORS.set(primary.announced, { version, grantors });
+  return grantors;
 }
 
 /** A host's watchdog uses the addresses of the mesh, with UDP. */
