@@ -276,9 +276,9 @@ describe.skipIf(deb === "")("the getting started guide", () => {
     await formAndApply();
     await changeBalancer();
     await addHostAndRelease();
-    if (IS_EXTENDED) await writeWithoutAgents();
     await writeThroughReboot();
     await wipeAndRejoinHost();
+    if (IS_EXTENDED) await writeWithoutAgents();
     await deleteDatabase();
     if (!IS_EXTENDED) return;
     await applyWebAndWorker();
