@@ -108,7 +108,7 @@ export const WALLS: Walls = {
   // The root helper has minimal imports, so that it can be audited in full.
   "agent/privileged": [OWN, "#agent/ports/privileged.ts", ...NODE],
   "agent/credentials": [...PART, ...TYPEBOX],
-  "agent/cluster/backup": PART,
+  "agent/cluster/backup": [...PART, BACKUP_STORE],
   "agent/lib/clock": PART,
   "agent/lib/outbound": PART,
   "agent/lib/backup-store": [...PART, ...TYPEBOX, "aws4"],

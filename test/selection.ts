@@ -78,6 +78,7 @@ export const AREAS = {
         "integration/mesh/*",
         "e2e/cluster/*",
         "faults/netns/*",
+        "package/systemd/recover-from-bucket",
       ],
       ["faults/netns/{database*,instance-*,workload-*,virtual-machines}"],
     ),

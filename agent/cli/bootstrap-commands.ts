@@ -25,7 +25,16 @@ import {
   type ConnectionOptions,
   clientCommand,
 } from "./connection-options.ts";
-import { printLine } from "./terminal-output.ts";
+import { printError, printLine } from "./terminal-output.ts";
+import {
+  connectToStore,
+  joinCommands,
+  readKeyFiles,
+  storeOf,
+  withKeyFileOptions,
+  withStoreOptions,
+  type StoreOptions,
+} from "./recover-from-store.ts";
 import { allowImages, withAllowImagesOption, type AllowImages } from "./allow-images.ts";
 
 /** The cluster administrator who authorizes a bootstrap request. `--user` only authenticates the call to the agent. */
@@ -59,14 +68,19 @@ export function bootstrapCommands(program: Command): void {
       await run(options, "create_cluster", credentials, body);
     });
 
-  withAllowImagesOption(withAdminOptions(clientCommand(program, "join", "join this host to a cluster")))
+  withKeyFileOptions(
+    withAllowImagesOption(withAdminOptions(clientCommand(program, "join", "join this host to a cluster"))),
+  )
     .argument("[token or host...]", "a join token, or cluster members to contact as HOST or HOST:PORT")
     .option("--token-file <file>", "file with a join token; - reads from stdin")
     .option("--uid <n>", "replace the failed host that has this uid", wholeNumber(1, UID_MAX))
     .option("--rack-id <rack>", "the rack or zone that this host is in")
     .option("--override-rack-id", "allow replacing a host that was in another rack")
     .action(
-      async (args: readonly string[], options: BootstrapOptions & AllowImages & { tokenFile?: string }) => {
+      async (
+        args: readonly string[],
+        options: BootstrapOptions & AllowImages & StoreOptions & { tokenFile?: string },
+      ) => {
         const nodes = args.filter((text) => !text.startsWith(JOIN_TOKEN_PREFIX)).flatMap(splitList);
         const token = await tokenOf(args, options.tokenFile);
         const login = await credentialsOf(options);
@@ -77,36 +91,75 @@ export function bootstrapCommands(program: Command): void {
         }
         if (token === null && nodes.length === 0)
           throw new CliError("specify the address of a cluster member to join through");
+        const keys = await readKeyFiles(options);
         if (options.allowImages) await allowImages(await targetOf(options));
         const auth = token === null ? login : { token };
         await run(options, "join_cluster", auth, { cluster: { nodes }, node: nodeOf(options) });
+        if (Object.keys(keys).length > 0)
+          await connectToStore(withFallbackCredentials(await targetOf(options), auth), keys, options);
       },
     );
 
-  withAdminOptions(clientCommand(program, "recover", "recover a lost cluster from a copy of its registry"))
+  withStoreOptions(
+    withAllowImagesOption(
+      withAdminOptions(
+        clientCommand(program, "recover", "recover a lost cluster from a copy of its registry"),
+      ),
+    ),
+  )
     .argument("[host...]", "hosts that may have a newer copy of the registry, as HOST or HOST:PORT")
     .option(
       "--file <file>",
       "registry backup on the agent's host: an absolute path, or one relative to `persistent_path`",
     )
+    .option("--cluster <name>", "the cluster's name, if the backup store holds several")
     .option("--uid <n>", "uid of the former member that this host replaces", wholeNumber(1, UID_MAX))
     .option("--rack-id <rack>", "the rack or zone that this host is in")
     .option("--override-rack-id", "allow this host to be in a different rack than the former member")
     .option("--dry-run", "show the available copies of the registry and what may be lost, and change nothing")
-    .action(
-      async (nodes: readonly string[], options: BootstrapOptions & { file?: string; dryRun?: true }) => {
-        const credentials = await credentialsOf(options);
-        const file = options.file === undefined ? {} : { recovery_filename: options.file };
-        const body = { cluster: { nodes: nodes.flatMap(splitList) }, ...file, node: nodeOf(options) };
-        if (options.dryRun !== true) return run(options, "recover_cluster", credentials, body);
-        const outline = await previewRecovery(await targetOf(options), withAuth(body, credentials));
-        print(options, outline, () => formatRecoveryPreview(outline));
-      },
-    );
+    .action(recover);
 
   clientCommand(program, "bootstrap", "show the progress of create, join or recover on this host").action(
     fetchAndPrint(readBootstrap, formatBootstrapProgress),
   );
+}
+
+interface RecoverOptions extends BootstrapOptions, AllowImages, StoreOptions {
+  readonly file?: string;
+  readonly cluster?: string;
+}
+
+async function recover(nodes: readonly string[], options: RecoverOptions): Promise<void> {
+  const credentials = await credentialsOf(options);
+  const store = await storeOf(options);
+  if (store !== null && options.file !== undefined)
+    throw new CliError("specify either --file or a backup store");
+  const body = {
+    cluster: { nodes: nodes.flatMap(splitList), name: options.cluster },
+    recovery_filename: options.file,
+    recovery_store: store ?? undefined,
+    node: nodeOf(options),
+  };
+  if (options.dryRun === true) {
+    const outline = await previewRecovery(await targetOf(options), withAuth(body, credentials));
+    return print(options, outline, () => formatRecoveryPreview(outline));
+  }
+  if (options.allowImages) await allowImages(await targetOf(options));
+  await run(options, "recover_cluster", credentials, body);
+  if (store === null) return;
+  const target = withFallbackCredentials(await targetOf(options), credentials);
+  await connectToStore(target, store, options);
+  if (options.json === true) return;
+  const joins = await joinCommands(target, options).catch((error: unknown) => {
+    if (!(error instanceof CliError)) throw error;
+    printError(`warning: no join tokens were created: ${error.message}`);
+    return [];
+  });
+  if (joins.length > 0)
+    printLine(
+      `\nRun one of these commands on each of the other hosts within 24 hours:\n\n${joins.join("\n")}`,
+    );
+  printLine(`\n${joins.length > 0 ? "After that, " : ""}\`muster status\` names what is left to restore.`);
 }
 
 async function tokenOf(args: readonly string[], file: string | undefined): Promise<string | null> {

@@ -10,7 +10,7 @@ import { printError, printLine } from "./terminal-output.ts";
 import { readText } from "./read-text-file.ts";
 import { parseSizeMib } from "#shared/lib/parse-size.ts";
 
-const DEFAULT_SOCKET = "unix:/run/muster/muster.sock";
+export const DEFAULT_SOCKET = "unix:/run/muster/muster.sock";
 /** Size limit of a password or token file. A larger file is assumed to be the wrong one. */
 const SECRET_BYTES_MAX = 64 * 1024;
 const CA_BYTES_MAX = 1024 * 1024;

@@ -151,6 +151,7 @@ muster debug bundle
 muster backup save registry.backup --newest
 muster backup inspect registry.backup
 muster recover --file registry.backup
+muster recover --s3-endpoint https://s3.example.com --s3-bucket backups --s3-key-file s3.key --dry-run
 
 muster nodes list
 muster nodes register host1:db --zone east --uri 10.0.0.1:3301

@@ -22,7 +22,7 @@ const CLEAR = "\u001b[H\u001b[2J";
 export function statusCommands(program: Command): void {
   clientCommand(program, "status", "show cluster health, and how to fix any issues")
     .option("--all", "show all hosts and issues instead of a shortened list")
-    .option("--check", `exit with code ${EXIT.unhealthy} if there are any issues`)
+    .option("--check", `exit with code ${EXIT.unhealthy} if there are any issues, except advice on backups`)
     .action(async (options: ConnectionOptions & { readonly all?: true; readonly check?: true }) => {
       const target = await targetOf(options);
       const overview = await readOverview(target);
@@ -37,7 +37,10 @@ export function statusCommands(program: Command): void {
       print(options, { ...status, late_databases: late, hosts, issues, ...(sharding && { sharding }) }, () =>
         overview === null ? statusTable(status, late) : screenText(status, overview, sharding, options),
       );
-      if (options.check === true && (status.cluster === null || issues?.length !== 0))
+      if (
+        options.check === true &&
+        (status.cluster === null || issues?.some(({ advisory }) => !advisory) !== false)
+      )
         process.exitCode = EXIT.unhealthy;
     });
 
@@ -47,11 +50,14 @@ export function statusCommands(program: Command): void {
 }
 
 /** Returns the cluster overview, or null if the agent is too old to provide one. */
-function readOverview(target: Target): Promise<Overview | null> {
-  return callApi(target, "GET /overview").catch((error: unknown) => {
+async function readOverview(target: Target): Promise<Overview | null> {
+  try {
+    const { advice = [], ...overview } = await callApi(target, "GET /overview");
+    return { ...overview, issues: [...overview.issues, ...advice] };
+  } catch (error) {
     if (error instanceof ResponseError && error.status === 404) return null;
     throw error;
-  });
+  }
 }
 
 /** Returns null unless the cluster uses vshard. A failure must not hide the rest of the status. */

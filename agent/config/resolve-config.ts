@@ -1,6 +1,7 @@
 import { isIP } from "node:net";
 import { join, resolve } from "node:path";
 
+import { parseS3Endpoint } from "#shared/model/registry-backups.ts";
 import { isMistypedAddress } from "#shared/lib/mistyped-ip-address.ts";
 
 import { Value } from "typebox/value";
@@ -200,15 +201,10 @@ function parseBucket(
   if (missing.length === needed.length) return null;
   for (const name of missing)
     addProblem(`database.backup_s3_${name}`, "is needed for backups in an object store");
-  const endpoint = URL.parse(of("endpoint"));
-  const isPlain =
-    endpoint !== null && /^https?:$/.test(endpoint.protocol) && endpoint.href === `${endpoint.origin}/`;
-  if (of("endpoint") !== "" && !isPlain)
-    addProblem(
-      "database.backup_s3_endpoint",
-      "must be a URL like https://s3.example.com, without a path or credentials",
-    );
-  if (missing.length > 0 || !isPlain) return null;
+  const endpoint = parseS3Endpoint(of("endpoint"));
+  if (of("endpoint") !== "" && typeof endpoint === "string")
+    addProblem("database.backup_s3_endpoint", endpoint);
+  if (missing.length > 0 || typeof endpoint === "string") return null;
   return {
     endpoint,
     region: of("region"),

@@ -1,5 +1,6 @@
 import { Type, type TSchema } from "typebox";
 
+import { S3_DEFAULTS } from "#shared/model/registry-backups.ts";
 import { JOIN_CLOCK_OFFSET_MS_MAX } from "#shared/lib/limits.ts";
 import { SYSTEMS_PER_HOST_MAX } from "#shared/model/instance-reports.ts";
 import { SERVICES_PER_HOST_MAX } from "#shared/model/service-reports.ts";
@@ -80,15 +81,15 @@ const TABLE = {
   bigstore_path: path("directory on flash storage for large data", "none"),
   engines: jsonList("databases on this host, as a JSON list; see docs/DATABASES.md", ENGINES_PER_HOST_MAX),
   "database.backup_path": path(
-    "directory for backups of databases and VMs, which may be on a mounted file system",
+    "directory for backups of databases, VMs, images and the registry, which may be on a mounted file system",
     "databases/ in persistent_path",
   ),
   "database.backup_s3_endpoint": optionalText(
-    "URL of an S3 object store for database backups, used instead of database.backup_path; see docs/DATABASES.md",
+    "URL of an S3 object store for backups, used instead of database.backup_path; see docs/DATABASES.md",
     Type.String({ minLength: 1, maxLength: 512 }),
   ),
   "database.backup_s3_bucket": optionalText(
-    "existing S3 bucket for database backups",
+    "existing S3 bucket for backups",
     Type.String({ pattern: "^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$" }),
   ),
   "database.backup_s3_key_file": path(
@@ -99,13 +100,13 @@ const TABLE = {
     kind: "text",
     schema: Type.String({ maxLength: 256 }),
     description: "prefix of all object names in the S3 bucket",
-    fallback: "muster",
+    fallback: S3_DEFAULTS.prefix,
   },
   "database.backup_s3_region": {
     kind: "text",
     schema: Type.String({ pattern: "^[A-Za-z0-9-]{1,64}$" }),
     description: "region of the S3 bucket",
-    fallback: "us-east-1",
+    fallback: S3_DEFAULTS.region,
   },
   "database.backup_s3_address": choice(
     "S3 addressing style: path (HOST/BUCKET) or host (BUCKET.HOST)",
@@ -113,7 +114,7 @@ const TABLE = {
     "path",
   ),
   "database.backup_encryption_key_file": path(
-    "key file created by age-keygen; database backups are encrypted with the last key in the file",
+    "key file created by age-keygen; backups are encrypted with the last key in the file",
     "none",
   ),
   "database.backup_interval_h": integer(
@@ -215,7 +216,7 @@ const TABLE = {
     JOIN_CLOCK_OFFSET_MS_MAX,
   ),
   "backup.interval_h": integer(
-    "hours between registry backups, which are stored in persistent_path; 0 disables them",
+    "most hours between backups of a changed registry, in persistent_path and the backup store; 0 disables them",
     0,
     8760,
     6,

@@ -1,5 +1,6 @@
 import type { Clock } from "#agent/ports/clock.ts";
 import type { LoginThrottle, JoinProofs, Passwords, Scram } from "#agent/ports/credentials.ts";
+import type { LoginKeyBackup } from "#agent/ports/database-logins.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
@@ -7,6 +8,7 @@ import { GanetiUsers } from "./ganeti-users.ts";
 import { QueuedLoginThrottle } from "./login-throttle.ts";
 import { joinProofs } from "./join-proofs.ts";
 import { ScryptQueue } from "./scrypt-queue.ts";
+import { LoginKey } from "./database-login-cipher.ts";
 import { LoginKeyExchange } from "./database-login-key-exchange.ts";
 import { LoginKeyFiles } from "./database-login-key-files.ts";
 import { ScryptPasswords } from "./password-hashing.ts";
@@ -66,6 +68,7 @@ export function createCredentials(
 
 interface LoginKeys {
   readonly exchange: LoginKeyExchange;
+  readonly backup: LoginKeyBackup;
   readonly loginsIn: (registry: Registry) => LoginEncryption;
 }
 
@@ -78,6 +81,13 @@ export async function openLoginKeys(
   const exchange = new LoginKeyExchange({ ...deps, files });
   return {
     exchange,
+    backup: {
+      export: () => new Map(files.keys.values().map(({ id, secret }) => [id, secret.toString("base64url")])),
+      import: async (texts) => {
+        const keys = texts.map((text) => new LoginKey(Buffer.from(text, "base64url")));
+        for (const key of keys) await files.add(key, { needed: () => new Set(keys.map(({ id }) => id)) });
+      },
+    },
     loginsIn: (registry) => new LoginEncryption({ registry, files, exchange, clock: deps.clock }),
   };
 }

@@ -11,7 +11,7 @@ import type { Registry } from "#agent/ports/registry.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { DATABASE_BACKUPS, type MeshDatabaseBackups } from "./backups/peer-transfer.ts";
-import { BackupScheduler } from "./backups/scheduler.ts";
+import { ReplicaSetBackups } from "./backups/replica-set-backups.ts";
 import type { BackupStore } from "#agent/lib/backup-store/store-interface.ts";
 import type { Database } from "./local-database-runtime.ts";
 import type { PeerDatabases } from "#agent/databases/ha/peer-status.ts";
@@ -46,7 +46,7 @@ export class BackupManager implements Disposable {
   readonly #deps: Deps;
   /** The database backup settings. Null if backups are disabled. */
   #setting: Setting | null;
-  #scheduler: BackupScheduler | null = null;
+  #scheduler: ReplicaSetBackups | null = null;
   #store: Promise<Store> | null = null;
   readonly #dumps: DumpTransfer;
   readonly #stack = new DisposableStack();
@@ -76,7 +76,7 @@ export class BackupManager implements Disposable {
   }
 
   /** Starts scheduled backups of `databases`. Returns the scheduler, or null if backups are disabled. */
-  async startScheduler(databases: readonly Database[]): Promise<BackupScheduler | null> {
+  async startScheduler(databases: readonly Database[]): Promise<ReplicaSetBackups | null> {
     const { registry, self, clock, log, neighbours } = this.#deps;
     const setting = this.#setting;
     if (setting === null) return null;
@@ -84,7 +84,7 @@ export class BackupManager implements Disposable {
     if (setting !== this.#setting) return this.startScheduler(databases);
     const statusOf = (uuid: string) => neighbours.statusOf(uuid);
     const deps = { registry, self, clock, log, store, statusOf };
-    const scheduler = new BackupScheduler(deps, databases, setting);
+    const scheduler = new ReplicaSetBackups(deps, databases, setting);
     scheduler.start();
     this.#scheduler = scheduler;
     return scheduler;

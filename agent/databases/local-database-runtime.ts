@@ -11,7 +11,7 @@ import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts";
 import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
-import type { BackupScheduler } from "./backups/scheduler.ts";
+import type { ReplicaSetBackups } from "./backups/replica-set-backups.ts";
 import type { EngineDriver, HostedEngine, HostingOptions } from "./engines/engine-hosting-interface.ts";
 import { DatabaseLoop } from "#agent/databases/ha/database-loop.ts";
 import type { SetTerm } from "#shared/databases/ha/desired-replication-role.ts";
@@ -259,7 +259,7 @@ export class Database implements AsyncDisposable {
     }
   }
 
-  async status(backups: Pick<BackupScheduler, "backupStatusOf"> | null = null): Promise<EngineStatus> {
+  async status(backups: Pick<ReplicaSetBackups, "backupStatusOf"> | null = null): Promise<EngineStatus> {
     const [report, installed] = await Promise.all([this.#report(), this.#installed().catch(() => null)]);
     if (report !== null) this.#exitReason.clear();
     const { applied, error } = this.#loop;

@@ -1,4 +1,5 @@
 import type { MemberId } from "#shared/lib/ids.ts";
+import type { S3Credentials } from "#shared/lib/s3-credentials.ts";
 import type { StoredBackup } from "#shared/model/stored-backups.ts";
 
 /** A bucket in an S3-compatible store. */
@@ -11,9 +12,11 @@ export interface BucketSetting {
   readonly inHostName: boolean;
   /** File containing the S3 credentials as `ACCESS_KEY:SECRET_KEY`. */
   readonly keyFile: string;
+  /** Used instead of `keyFile` during a recovery, before the host has that file. */
+  readonly credentials?: S3Credentials;
 }
 
-/** Where, and for how long, a host stores the backups of databases and instances. */
+/** Where, and for how long, a host stores backups. */
 export interface BackupStoreSetting {
   /** Backup directory, which may be a mount. */
   readonly place: string;

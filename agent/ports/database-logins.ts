@@ -78,3 +78,11 @@ export interface LoginKeys {
   /** Returns a secret's ciphertext under key `id`, or null if it uses that key or this host cannot decrypt it. */
   reencryptSecret(secret: Secret, id: string): string | null;
 }
+
+/** This host's login keys as text, for encrypted backups. */
+export interface LoginKeyBackup {
+  /** Returns the keys by id. */
+  export(): ReadonlyMap<string, string>;
+  /** Resolves once the keys are on disk. */
+  import(keys: readonly string[]): Promise<void>;
+}

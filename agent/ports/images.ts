@@ -15,3 +15,13 @@ export interface LostImageFile {
   readonly checksum: string;
   readonly why: string;
 }
+
+/** The copies of image files in the backup store. */
+export interface ImageArchive {
+  /** Lends `use` a temporary copy of a file, which it must verify. Resolves with false if the store has none. */
+  withImageFile(
+    checksum: string,
+    use: (path: string) => Promise<void>,
+    signal: AbortSignal,
+  ): Promise<boolean>;
+}

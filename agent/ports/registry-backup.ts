@@ -1,6 +1,7 @@
 import type { ClusterIdentity } from "./cluster-stores.ts";
 import type { BackupHeader } from "#shared/contract/registry-backup-format.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
+import type { BackupGap, RecoveryStore } from "#shared/model/registry-backups.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 export interface BackupFile {
@@ -16,6 +17,28 @@ export interface BackupHealth {
   /** Cause and remedy of the last backup's failure, or null if it succeeded. */
   readonly failure: string | null;
 }
+
+/** The state of the copies in the backup store. Both fields are null unless this host is the leader. */
+export interface StoreBackupHealth {
+  readonly failure: string | null;
+  /** Null while the cluster has no data. */
+  readonly gap: BackupGap | null;
+}
+
+/** Reads and verifies a registry backup in a store, and changes nothing. Rejects with `config_error`. */
+export type ReadStoredBackup = (
+  store: RecoveryStore,
+  clusterName: string | undefined,
+  signal: AbortSignal,
+) => Promise<{
+  readonly head: BackupHeader;
+  readonly path: string;
+  readonly state: RegistryState;
+  /** The cluster's latest incarnation in the store. */
+  readonly lastIncarnation: number;
+  /** Installs the backup's login keys on this host. Null if it has none. */
+  readonly restoreLoginKeys: (() => Promise<void>) | null;
+}>;
 
 /** Registry backup files, for recovery after all stores are lost. */
 export interface Backups {

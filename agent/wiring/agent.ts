@@ -1,6 +1,5 @@
 import type { Listeners } from "#agent/api/socket-listeners.ts";
 import type { Balancers } from "#agent/instances/balancers/host-balancers.ts";
-import { BackupScheduler } from "#agent/cluster/backup/scheduler.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import type { DeclaredEngine } from "#shared/registry/records/member.ts";
 import type { Config } from "#agent/config/config.ts";
@@ -29,6 +28,7 @@ import type { Databases } from "#agent/databases/host-databases.ts";
 import { ReplicaSetCreator } from "#agent/databases/tasks/provision-replica-set.ts";
 import { isRestarting } from "#agent/host/systemd/restart-detection.ts";
 import { isMember } from "#shared/cluster/bootstrap/state-machine.ts";
+import { startRegistryBackups } from "./registry-backups.ts";
 import { restartTriggers } from "./restart-triggers.ts";
 import {
   openBalancers,
@@ -109,12 +109,12 @@ async function build(settings: LiveSettings, options: StartOptions, from?: Hando
   const cluster = await startClusterComponents(base, host);
   let isRestartingInProcess = false;
   const willRestart = async () => isRestartingInProcess || isRestarting();
-  const { instances, reports, images } = await openInstances(base, cluster);
+  const { instances, reports, ...files } = await openInstances(base, cluster);
   const balancers = await openBalancers(base, cluster, instances);
-  const databases = await openDatabases(base, cluster, { willRestart, files: images.files });
+  const databases = await openDatabases(base, cluster, { willRestart, files: files.imageFiles });
   const services = await openServices(base, host, cluster, databases);
   const proxy = openProxy(base, cluster);
-  const served = { services, certificate, instances, reports, images, imageFiles: images.files, databases };
+  const served = { ...files, services, certificate, instances, reports, databases };
   const api = await buildApi(base, host, cluster, served);
 
   // Resume the previous agent run's bootstrap and cluster membership before accepting any request.
@@ -127,7 +127,7 @@ async function build(settings: LiveSettings, options: StartOptions, from?: Hando
     isRestartingInProcess ? listeners.handOver(DRAIN_TIMEOUT_MS) : listeners.close(DRAIN_TIMEOUT_MS),
   );
 
-  startBackupScheduler(base, cluster, api);
+  startRegistryBackups(base, cluster, api, files.storeBackups);
   const sentinel = openSentinel(base, cluster, api);
   services.start();
   startHostReporting(base, cluster, api, { host, databases, services, reports, sentinel, proxy });
@@ -261,28 +261,4 @@ async function startWorkloads(
     restart.handler,
   ];
   stack.use(new HostTasks(parts, { self: mesh.self, handlers: [...own, ...taskHandlers(parts)] })).start();
-}
-
-function startBackupScheduler(
-  { config, settings, clock, stack, part }: WiringContext,
-  { replica, cluster, deps }: ClusterComponents,
-  api: ApiComponents,
-): void {
-  const { bootstrap, backups } = api;
-  const scheduler = new BackupScheduler(
-    {
-      backups,
-      registry: replica,
-      identity: () => (bootstrap.state.name === "completed" ? cluster.identity : null),
-      clock,
-      random: deps.random,
-      log: part("backup"),
-    },
-    config.backup,
-  );
-  stack.use(scheduler).start();
-  settings.watch(
-    ({ backup }) => backup.intervalMs,
-    (ms) => scheduler.setInterval(ms),
-  );
 }

@@ -8,6 +8,7 @@ import { RestApi } from "#agent/api/rest-api.ts";
 import { apiCommands } from "./api-write-operations.ts";
 import { RefusedLogins } from "#agent/telemetry/audit/refused-logins.ts";
 import { BackupDirectory } from "#agent/cluster/backup/backup-directory.ts";
+import { storedBackupReader } from "#agent/cluster/backup/read-from-store.ts";
 import type { BootstrapDriver } from "#agent/cluster/bootstrap/bootstrap-driver.ts";
 import type { Departure } from "#agent/cluster/bootstrap/leaving/member-departure.ts";
 import type { Config } from "#agent/config/config.ts";
@@ -187,6 +188,7 @@ function buildBootstrapComponents(
     dataDir,
     inventory,
     backups,
+    readStoredBackup: storedBackupReader({ clock, loginKeys: components.loginKeyBackup }, { dataDir }),
     self,
   };
   const refusedJoins = stack.use(

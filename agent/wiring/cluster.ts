@@ -65,6 +65,7 @@ export async function startClusterComponents(
     databaseBackups,
     engines,
     logins,
+    loginKeyBackup: keys.backup,
     deps,
   };
 }

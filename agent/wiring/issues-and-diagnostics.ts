@@ -13,7 +13,7 @@ import { IssueList } from "#agent/telemetry/issues/issue-list.ts";
 import { HistoryRecorder } from "#agent/telemetry/issues/metric-history-recorder.ts";
 import { HostIssueMonitor } from "#agent/telemetry/issues/host-issue-monitor.ts";
 import { issueMetrics } from "#agent/telemetry/metrics/issue-metrics.ts";
-import type { BackupHealth } from "#agent/ports/registry-backup.ts";
+import type { BackupHealth, StoreBackupHealth } from "#agent/ports/registry-backup.ts";
 import type { LocalInstances } from "#agent/ports/instances.ts";
 import type { WorkloadLogQuery } from "#agent/ports/issues-and-diagnostics.ts";
 
@@ -21,6 +21,7 @@ export interface LocalWorkloads {
   readonly databases: Pick<Databases, "settingOf">;
   readonly reports: LocalInstances;
   readonly images: Pick<RegistryImages, "lostFiles">;
+  readonly storeBackups: StoreBackupHealth;
 }
 
 /** Builds issue detection and diagnostics for operators. Nothing is checked until this host is running. */
@@ -34,7 +35,7 @@ export function openIssues(
     readonly authority: Pick<ClusterCa, "isUnreadable">;
   },
 ) {
-  const { databases, reports: instances, images, backups } = parts;
+  const { databases, reports: instances, images, backups, storeBackups } = parts;
   const path = join(config.dataDir, CERTIFICATE_FILE);
   const certificate = () => {
     const { notAfter, maker, forbidden } = parts.certificate;
@@ -42,8 +43,20 @@ export function openIssues(
     return { path, notAfter, origin: maker, forbidden, lacksKey: parts.authority.isUnreadable };
   };
   const known = { self: mesh.self, registry, membership, inventory, clock, certificate };
-  const own = { engines, databaseBackups, instances, images, logins, backups, log: part("issues") };
-  const options = settings.options(({ database }) => ({ backsUp: database.backups.intervalMs > 0 }));
+  const own = {
+    engines,
+    databaseBackups,
+    instances,
+    images,
+    logins,
+    backups,
+    storeBackups,
+    log: part("issues"),
+  };
+  const options = settings.options(({ database }) => ({
+    backsUp: database.backups.intervalMs > 0,
+    isTrial: config.instances.isTrial,
+  }));
   const hostIssues = stack.use(new HostIssueMonitor({ ...known, ...own }, options));
   hostIssues.start();
   const issues = new IssueList({ ...known, split: () => split.current, refresh: () => hostIssues.refresh() });

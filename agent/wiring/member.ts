@@ -199,7 +199,10 @@ export function buildBootstrap(
     readonly guesses: LoginThrottle;
     readonly onDenied?: (source: string) => void;
     readonly self: MemberSelf;
-  } & Pick<BootstrapDeps, "backups" | "checkDirectory" | "dataDir" | "newClusterId" | "socketDirectory">,
+  } & Pick<
+      BootstrapDeps,
+      "backups" | "readStoredBackup" | "checkDirectory" | "dataDir" | "newClusterId" | "socketDirectory"
+    >,
   { replica, cluster, membership, split }: MemberComponents,
   options: { readonly resolvePeer?: ResolvePeer; readonly clockLimitMs?: number } = {},
 ): BootstrapDriver {

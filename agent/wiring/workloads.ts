@@ -5,6 +5,7 @@ import { InstanceManager } from "#agent/instances/instance-manager.ts";
 import { addressOfMultiaddr } from "#agent/cluster/bootstrap/preflight/host-addresses.ts";
 import type { ClusterComponents } from "./cluster.ts";
 import type { WiringContext, Host } from "./host.ts";
+import { openStoreBackups } from "./registry-backups.ts";
 import type { ApiComponents } from "./api.ts";
 import { proxyMetrics } from "#agent/telemetry/metrics/proxy-metrics.ts";
 import { instanceMetrics } from "#agent/telemetry/metrics/instance-metrics.ts";
@@ -94,10 +95,9 @@ export function openBalancers(
 }
 
 /** Opens this host's instance subsystem without starting or touching any instance. */
-export async function openInstances(
-  { config, settings, clock, part, timings }: WiringContext,
-  { replica, leaseManager, membership, mesh, logins }: ClusterComponents,
-) {
+export async function openInstances(base: WiringContext, cluster: ClusterComponents) {
+  const { config, settings, clock, part, timings } = base;
+  const { replica, leaseManager, membership, mesh, logins } = cluster;
   const common = { registry: replica, clock, log: part("instances"), transport: mesh };
   const listen = settings.options(({ database }) => ({ addresses: database.portListen }));
   const proxyAddress = (): string => {
@@ -105,11 +105,15 @@ export async function openInstances(
     const isServed = listen.addresses.some((one) => [own, "0.0.0.0", "::"].includes(one));
     return isServed ? own : (listen.addresses[0] ?? own);
   };
+  const archive = openStoreBackups(base, cluster, (file, signal): Promise<string> =>
+    images.files.fetch(file, signal),
+  );
+  const images = new RegistryImages({ ...common, membership, archive }, config.dataDir);
   const deps = {
     ...common,
     leaseManager,
     timings,
-    images: new RegistryImages({ ...common, membership }, config.dataDir),
+    images,
     environment: new EnvironmentResolver({
       ...common,
       secrets: logins.secrets,
@@ -134,7 +138,7 @@ export async function openInstances(
   );
   timings.add(instanceMetrics(() => opened.usage));
   const reports = new InstanceHealthMonitor({ ...common, instances: opened, self: mesh.self });
-  return { instances: opened, reports, images: deps.images };
+  return { instances: opened, reports, images, imageFiles: images.files, storeBackups: archive };
 }
 
 /** Creates the Sentinel server, through which Redis clients find the primary. Does not listen yet. */

@@ -73,3 +73,5 @@ export const RecoveryOutline = Type.Object({
   losses: Type.Array(Type.String()),
 });
 export type RecoveryOutline = Static<typeof RecoveryOutline>;
+
+export { S3_DEFAULTS, type RecoveryStore } from "#shared/model/registry-backups.ts";

@@ -45,6 +45,8 @@ export type HostRow = Static<typeof HostRow>;
 /** GET overview: the issues, and all hosts in order of uid. */
 export const Overview = Type.Object({
   ...IssueList.properties,
+  /** The advisory issues. They are not in `issues`, for which an older `muster status --check` would fail. */
+  advice: Type.Optional(Type.Array(OneIssue)),
   hosts: Type.Array(HostRow),
   /** Set while sharding is on. Clients otherwise skip its status, for which the agent must load the orchestrator API. */
   sharded: Type.Optional(Type.Literal(true)),

@@ -1,9 +1,10 @@
 import type { Issue } from "#shared/model/issues.ts";
 
+import { backupGapIssues } from "./backup-gaps.ts";
 import { authorityIssues, constraintIssues } from "./certificate-authority.ts";
 import { clusterIssues } from "./cluster.ts";
 import { databaseIssues } from "./databases.ts";
-import { ISSUE_KINDS, type IssueContext } from "./rule-types.ts";
+import { ADVISORY_KINDS, ISSUE_KINDS, type IssueContext } from "./rule-types.ts";
 import { hostIssues } from "./hosts.ts";
 import { lostDataIssues } from "./lost-data.ts";
 import { settingsIssues } from "./settings.ts";
@@ -20,6 +21,7 @@ const RULES = [
   shardingIssues,
   workloadIssues,
   settingsIssues,
+  backupGapIssues,
 ];
 const ORDER = Object.keys(ISSUE_KINDS);
 const byKind = (a: Pick<Issue, "kind">, b: Pick<Issue, "kind">) =>
@@ -38,6 +40,7 @@ export function issuesOf(context: IssueContext, before: readonly Issue[] = []): 
     .map(({ kind, subject, hosts, since, on = null, ...texts }) => ({
       kind,
       severity: ISSUE_KINDS[kind],
+      ...(ADVISORY_KINDS.has(kind) && { advisory: true as const }),
       subject,
       hosts: [...hosts],
       since_ms: Math.round(Math.min(context.now, since ?? listed.get(`${kind}/${subject}`) ?? context.now)),

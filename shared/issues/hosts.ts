@@ -11,7 +11,7 @@ import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
 import { START_AGENT } from "./cluster.ts";
-import { FULL } from "./local-detection.ts";
+import { FULL, IN_STORE } from "./local-detection.ts";
 import {
   isAliveOrSuspect,
   isRegistryStale,
@@ -218,8 +218,16 @@ function describeHostIssue(
     case "backup_failed":
       return {
         kind,
-        summary: `Host ${name} cannot back up the registry: ${why}`,
-        meaning: "If the registry is lost on all hosts, this host has only an older backup to recover from.",
+        ...(of === IN_STORE
+          ? {
+              summary: `Host ${name} cannot copy the registry or an image file to the backup store: ${why}`,
+              meaning: "If all hosts are lost, the store lacks the latest changes.",
+            }
+          : {
+              summary: `Host ${name} cannot back up the registry: ${why}`,
+              meaning:
+                "If the registry is lost on all hosts, this host has only an older backup to recover from.",
+            }),
         remedy:
           "Fix the reported error; the agent retries the backup automatically. To save a backup in the current directory now:",
         command: "muster backup save registry.backup",

@@ -6,6 +6,7 @@ import type { EngineStatus } from "#shared/model/engine-status.ts";
 import type { StoragePath } from "#shared/model/host-facts.ts";
 import { HOST_RESTARTED, type InstanceReport } from "#shared/model/instance-reports.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
+import type { BackupGap } from "#shared/model/registry-backups.ts";
 import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
@@ -27,6 +28,8 @@ const FREE_SHARE = { low: 0.1, enough: 0.12 };
 const FULL_BELOW = { share: 0.01, bytes: 16 * 2 ** 20 };
 /** The `why` of a `disk_filling` issue whose disk is full. Older agents show such a disk as almost full. */
 export const FULL = "full";
+/** The `of` of a `backup_failed` issue that is about the backup store. */
+export const IN_STORE = "store";
 /** How often a manual backup is expected when automatic backups are off. */
 const MANUAL_BACKUP_INTERVAL_MS = 2 * DAY_MS;
 /** A single restart of a full sync is no issue: any lost connection causes one. */
@@ -52,6 +55,9 @@ export interface LocalAgentStatus {
   /** Status of the agent's API certificate. Null if the API does not use TLS. */
   readonly certificate: CertificateStatus | null;
   readonly backupFailure: string | null;
+  /** Why the leader could not copy the registry or an image file to the backup store. */
+  readonly storeFailure?: string | null | undefined;
+  readonly backupGap?: BackupGap | null | undefined;
   readonly logins: {
     readonly reason: string | null;
     readonly unreadable: readonly string[];
@@ -97,6 +103,8 @@ export function detectAgentIssues(
   const forbidden = certificate?.origin === "operator" ? [] : (certificate?.forbidden ?? []);
   if (forbidden.length > 0) seen.push({ kind: "authority_constrained", of: "", why: forbidden.join(", ") });
   if (backupFailure !== null) seen.push({ kind: "backup_failed", of: "", why: backupFailure });
+  else if (own.storeFailure) seen.push({ kind: "backup_failed", of: IN_STORE, why: own.storeFailure });
+  if (own.backupGap) seen.push({ kind: "backup_gap", of: own.backupGap, why: "" });
   if (logins.reason !== null) {
     const nodes = logins.unreadable.length === 0 ? "" : ` (${logins.unreadable.join(" ")})`;
     seen.push({ kind: "logins_unreadable", of: "", why: logins.reason + nodes });

@@ -66,8 +66,16 @@ export const ISSUE_KINDS = {
   versions_differ: "warning",
   host_drained: "warning",
   service_disabled: "warning",
+  backups_stay_on_hosts: "warning",
+  backups_lack_login_keys: "warning",
 } as const;
 type IssueKind = keyof typeof ISSUE_KINDS;
+
+/** The warnings about a lasting choice of the operator's. They fail no check and raise no alert. */
+export const ADVISORY_KINDS: ReadonlySet<string> = new Set<IssueKind>([
+  "backups_stay_on_hosts",
+  "backups_lack_login_keys",
+]);
 
 /** The output of an issue rule. See `Issue` in the model. */
 export interface DetectedIssue {

@@ -25,6 +25,7 @@ export type HostIssueKind =
   | "authority_constrained"
   | "authority_unreadable"
   | "backup_failed"
+  | "backup_gap"
   | "logins_unreadable"
   | "logins_lost"
   | "secret_lost"

@@ -32,6 +32,8 @@ export type RemedyAction = Static<typeof RemedyAction>;
 export const Issue = Type.Object({
   kind: Type.String(),
   severity: Severity,
+  /** Set on a warning about a lasting choice, which monitoring should ignore. */
+  advisory: Type.Optional(Type.Literal(true)),
   /** The host, database or instance that the issue affects. Empty for the whole cluster. */
   subject: Type.String(),
   hosts: Type.Array(Type.String()),

@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { freePorts } from "#test/support/fleet/free-port.ts";
 
 /** Installed by .ci/setup. */
-const WEED = "/opt/muster-tests/seaweedfs-4.18/bin/weed";
+export const WEED = "/opt/muster-tests/seaweedfs-4.18/bin/weed";
 export const HAS_SEAWEED = existsSync(WEED);
 
 /** Starts SeaweedFS, a real S3 store, on loopback only and without telemetry. The endpoint needs some seconds before it accepts requests. */

@@ -78,7 +78,7 @@ export function summarizeHealth({ hosts, voters, quorum, leader, issues, more }:
   }
   if (silent.length > 0)
     return summary(tone, `${formatList(silent)} ${silent.length === 1 ? "is" : "are"} not responding`, text);
-  const issueCount = issues.length + more;
+  const issueCount = issues.filter(({ advisory }) => !advisory).length + more;
   if (issueCount > 0)
     return summary(tone, `${count(issueCount, "issue needs", "issues need")} attention`, text);
   return hasLeader

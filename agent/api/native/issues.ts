@@ -31,8 +31,11 @@ export const issueRoutes = defineRoutes("Diagnostics", (route, { queries, clock,
     .describe("getOverview", "Get current issues and the status of each host")
     .handle(async () => {
       const lags = await diagnostics.lags();
+      const list = listed();
+      const advice = list.issues.filter(({ advisory }) => advisory);
       return {
-        ...listed(),
+        ...list,
+        ...(advice.length > 0 && { issues: list.issues.filter(({ advisory }) => !advisory), advice }),
         hosts: hostRows(queries, lags),
         ...(isSharded(queries.registry) && { sharded: true as const }),
       };

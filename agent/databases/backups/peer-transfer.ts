@@ -7,7 +7,6 @@ import { DatabaseBackup } from "#shared/model/database-backups.ts";
 
 export const DATABASE_BACKUPS: BackupKind<DatabaseBackup> = {
   directory: "",
-  method: "databases.backups",
   manifest: DatabaseBackup,
 };
 

@@ -13,7 +13,6 @@ import { InstanceBackup } from "#shared/model/instance-backups.ts";
 
 export const INSTANCE_BACKUPS: BackupKind<InstanceBackup> = {
   directory: "instances",
-  method: "instances.backups",
   manifest: InstanceBackup,
 };
 

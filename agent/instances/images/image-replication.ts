@@ -1,10 +1,13 @@
 import { createHash, randomInt } from "node:crypto";
+// oxlint-disable-next-line no-restricted-imports -- reads a file in a private directory
+import { stat } from "node:fs/promises";
 
 import { Type } from "typebox";
 
+import { chunksOf } from "#agent/lib/files/read-chunks.ts";
 import { defineRpc } from "#agent/lib/rpc.ts";
 import { raceAbort } from "#agent/lib/timeouts.ts";
-import type { FileChunk, ImageFiles } from "#agent/ports/images.ts";
+import type { FileChunk, ImageArchive, ImageFiles } from "#agent/ports/images.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -22,6 +25,7 @@ const ACKNOWLEDGED_COPIES = 2;
 /** Includes the fsync of a whole file after its last chunk. */
 const WRITE_TIMEOUT_MS = 120_000;
 const READ_TIMEOUT_MS = 15_000;
+const RESTORE_TIMEOUT_MS = 6 * 3_600_000;
 
 const WRITE = defineRpc("images.write", "bulk", {
   request: Type.Object({ checksum: Sha256, chunk: ImageChunk }),
@@ -37,6 +41,7 @@ interface Deps {
   readonly membership: { isAlive(peer: MemberId): boolean };
   readonly transport: Pick<Transport, "self" | "request" | "onRequest">;
   readonly store: ImageStore;
+  readonly archive?: ImageArchive;
 }
 
 /** No host has a file, and none that might is merely down. */
@@ -139,7 +144,26 @@ export class MeshImageFiles implements ImageFiles, Disposable {
     }
     if (reason !== null)
       throw new Error(`the image file ${checksum.slice(0, 12)} cannot be fetched: ${reason}`);
-    throw new ImageFileLost(checksum, "");
+    await this.#restore(checksum);
+  }
+
+  /** Takes a file from the backup store. `ImageStore` verifies it. */
+  async #restore(checksum: string): Promise<void> {
+    const { store, archive } = this.#deps;
+    const signal = AbortSignal.any([this.#shutdown.signal, AbortSignal.timeout(RESTORE_TIMEOUT_MS)]);
+    const take = async (path: string): Promise<void> => {
+      const { size } = await stat(path);
+      let offset = 0;
+      for await (const chunk of chunksOf(path, signal)) {
+        await store.write(checksum, { size, offset, data: chunk.toString("base64") });
+        offset += chunk.length;
+      }
+    };
+    await archive?.withImageFile(checksum, take, signal).catch((error: unknown) => {
+      this.#shutdown.signal.throwIfAborted();
+      throw new ImageFileLost(checksum, `reading it from the backup store failed: ${errorMessage(error)}`);
+    });
+    if (!(await store.has(checksum))) throw new ImageFileLost(checksum, "");
   }
 
   async #readAnywhere(checksum: string, offset: number): Promise<FileChunk | null> {

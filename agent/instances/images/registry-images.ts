@@ -3,7 +3,7 @@ import { join } from "node:path";
 import { ImageCache } from "#agent/instances/drivers/guest/image-cache.ts";
 import { Loop } from "#agent/lib/wakeable-loop.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import type { LostImageFile } from "#agent/ports/images.ts";
+import type { ImageArchive, LostImageFile } from "#agent/ports/images.ts";
 import type { SystemSetting } from "#agent/ports/instances.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
@@ -28,6 +28,7 @@ interface Deps {
   readonly registry: Pick<Registry, "state" | "watch" | "readBarrier">;
   readonly membership: { isAlive(peer: MemberId): boolean };
   readonly transport: Pick<Transport, "self" | "request" | "onRequest">;
+  readonly archive?: ImageArchive;
   readonly clock: Clock;
   readonly log: Log;
 }

@@ -15,7 +15,8 @@ const BACKUPS_MAX = 2000;
 
 const { id: BackupId, files: Files } = StoredBackup.properties;
 
-function defineRpcs<M extends StoredBackup>({ method, manifest }: BackupKind<M>) {
+function defineRpcs<M extends StoredBackup>({ directory, manifest }: BackupKind<M>) {
+  const method = `${directory || "databases"}.backups`;
   const Summary = Type.Unsafe<Omit<M, "files">>(Type.Omit(manifest, ["files"]));
   return {
     list: defineRpc(method, "bulk", {

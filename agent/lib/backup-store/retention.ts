@@ -43,12 +43,24 @@ export async function saveAndPrune<M extends StoredBackup>(
 
 /** Deletes a series' expired backups, and older ones first until `lacksBytes` are freed. */
 export async function prune<M extends StoredBackup>(
-  { store, clock, log }: Deps<M>,
+  deps: Deps<M>,
   { list, keepMs }: Series,
   lacksBytes: number,
   signal: AbortSignal,
 ): Promise<void> {
-  for (const id of backupsToRemove(await list(), { beforeMs: clock.now() - keepMs, lacksBytes })) {
+  await removeBackups(
+    deps,
+    backupsToRemove(await list(), { beforeMs: deps.clock.now() - keepMs, lacksBytes }),
+    signal,
+  );
+}
+
+export async function removeBackups<M extends StoredBackup>(
+  { store, log }: Deps<M>,
+  ids: readonly string[],
+  signal: AbortSignal,
+): Promise<void> {
+  for (const id of ids) {
     // Failing to delete an old, locked backup must not prevent new ones.
     await store.remove(id, signal).then(
       () => log.info({ id }, "deleted an old backup"),

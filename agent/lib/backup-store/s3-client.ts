@@ -154,8 +154,8 @@ export class BucketClient {
 
   /** Reads the access key for each request, so that a rotated key takes effect immediately. */
   async #readAccessKey(): Promise<S3Credentials> {
-    const { keyFile } = this.#setting;
-    const key = parseS3Credentials(await readFile(keyFile));
+    const { keyFile, credentials } = this.#setting;
+    const key = credentials ?? parseS3Credentials(await readFile(keyFile));
     if (typeof key === "string") throw new Error(`${keyFile} ${key}`);
     return key;
   }

@@ -9,8 +9,6 @@ import type { StoredBackup } from "#shared/model/stored-backups.ts";
 export interface BackupKind<M extends StoredBackup> {
   /** The directory's name, or "" for the store's top directory. */
   readonly directory: string;
-  /** The mesh method that lists such backups. */
-  readonly method: string;
   readonly manifest: TSchema & { readonly properties: Readonly<Record<keyof M, TSchema>> };
 }
 

@@ -1,8 +1,14 @@
 import { createHash } from "node:crypto";
-import { mkdtemp, readFile, realpath, rmdir, stat } from "node:fs/promises";
+import { mkdtemp, readFile, realpath, rmdir, stat, statfs } from "node:fs/promises";
 import { basename, dirname, join, resolve } from "node:path";
 
 import { writeFileAtomic } from "./atomic-write.ts";
+
+/** The statfs(2) types of network file systems: NFS, SMB, CIFS, SMB2, Ceph, FUSE, 9P, AFS, Lustre and GPFS. */
+const REMOTE_TYPES: ReadonlySet<number> = new Set([
+  0x6969, 0x517b, 0xff_53_4d_42, 0xfe_53_4d_42, 0xc3_64_00, 0x65_73_55_46, 0x1_02_19_97, 0x53_46_41_4f,
+  0xb_d0_0b_d0, 0x47_50_46_53,
+]);
 
 /**
  * A directory for backups or exports, which may be on a share. While the share is not mounted, writes would land on the local disk. A mount is
@@ -48,6 +54,11 @@ export class BackupDirectory {
     const point = await mountPointOf(this.#path);
     if (!(await this.#holdsData(point)) && point !== (await textOf(this.#mountRecordFile)))
       await writeFileAtomic(this.#mountRecordFile, point, 0o600);
+  }
+
+  /** Whether the directory is on a network file system, and so outlives this host. */
+  async isRemote(): Promise<boolean> {
+    return REMOTE_TYPES.has((await statfs(await this.nearestExisting())).type >>> 0);
   }
 
   async nearestExisting(): Promise<string> {

@@ -1,4 +1,4 @@
-import type { BackupHealth } from "#agent/ports/registry-backup.ts";
+import type { BackupHealth, StoreBackupHealth } from "#agent/ports/registry-backup.ts";
 import type { IntervalTimer } from "#agent/ports/clock.ts";
 import type { Inventory } from "#agent/ports/inventory.ts";
 import type { LocalHostIssues } from "#agent/ports/issues-and-diagnostics.ts";
@@ -26,6 +26,7 @@ interface Deps extends CheckDeps {
   readonly inventory: Pick<Inventory, "current">;
   readonly logins: Pick<Logins, "status">;
   readonly backups: Pick<BackupHealth, "failure">;
+  readonly storeBackups?: StoreBackupHealth;
   readonly certificate: () => LocalAgentStatus["certificate"];
 }
 
@@ -44,6 +45,7 @@ interface PolledCheck {
  */
 export class HostIssueMonitor implements LocalHostIssues, Disposable {
   readonly #deps: Deps;
+  readonly #isTrial: boolean;
   readonly #databaseCheck: PolledCheck;
   readonly #checks: readonly PolledCheck[];
   readonly #listeners = new Set<() => void>();
@@ -53,8 +55,9 @@ export class HostIssueMonitor implements LocalHostIssues, Disposable {
   #agentIssues: readonly HostIssue[] = [];
   current: readonly HostIssue[] = [];
 
-  constructor(deps: Deps, options: { readonly backsUp: boolean }) {
+  constructor(deps: Deps, options: { readonly backsUp: boolean; readonly isTrial?: boolean }) {
     this.#deps = deps;
+    this.#isTrial = options.isTrial === true;
     const polled = (run: WorkloadCheck): PolledCheck => ({
       run,
       tracked: [],
@@ -78,12 +81,17 @@ export class HostIssueMonitor implements LocalHostIssues, Disposable {
 
   /** Recomputes the agent's own issues from in-memory state. */
   refresh(): void {
-    const { self, registry, inventory, logins, backups, certificate, clock } = this.#deps;
+    const { self, registry, inventory, logins, backups, storeBackups, certificate, clock } = this.#deps;
     const { halted, diskFull = null, ageMs } = registry.status();
     const { storage } = inventory.current().live;
     const own = { halted, diskFull, ageMs, storage, certificate: certificate(), logins: logins.status() };
     const seen = detectAgentIssues(
-      { ...own, backupFailure: backups.failure },
+      {
+        ...own,
+        backupFailure: backups.failure,
+        storeFailure: storeBackups?.failure,
+        backupGap: this.#isTrial ? null : storeBackups?.gap,
+      },
       this.#agentIssues,
       clock.now(),
     );

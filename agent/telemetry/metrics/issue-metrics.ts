@@ -1,9 +1,9 @@
 import { Gauge, type Metric } from "prom-client";
 
 import type { Issues } from "#agent/ports/issues-and-diagnostics.ts";
-import { ISSUE_KINDS } from "#shared/issues/rule-types.ts";
+import { ADVISORY_KINDS, ISSUE_KINDS } from "#shared/issues/rule-types.ts";
 
-/** Exports one series per issue kind, even when it is 0, regardless of the number of hosts. */
+/** Exports one series per issue kind, even when it is 0, regardless of the number of hosts. Advisory kinds match no rule for warnings. */
 export function issueMetrics(issues: Issues): readonly Metric[] {
   return [
     new Gauge({
@@ -14,7 +14,10 @@ export function issueMetrics(issues: Issues): readonly Metric[] {
       collect() {
         const found = Map.groupBy(issues.list(), ({ kind }) => kind);
         for (const [kind, severity] of Object.entries(ISSUE_KINDS))
-          this.set({ kind, severity }, found.get(kind)?.length ?? 0);
+          this.set(
+            { kind, severity: ADVISORY_KINDS.has(kind) ? "advisory" : severity },
+            found.get(kind)?.length ?? 0,
+          );
       },
     }),
   ];

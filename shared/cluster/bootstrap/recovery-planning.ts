@@ -72,6 +72,8 @@ export interface Survey {
   /** Status of every other agent that responded. */
   readonly witnesses: readonly AgentClusterStatus[];
   readonly unseen: readonly UnavailableCopy[];
+  /** Set if the backup file comes from a backup store, which may also hold later incarnations. */
+  readonly stored?: { readonly lastIncarnation: number; readonly hasLoginKeys: boolean };
 }
 
 export interface CopyChoice {
@@ -83,6 +85,9 @@ export interface CopyChoice {
   /** Cluster incarnation after the recovery. */
   readonly incarnation: number;
 }
+
+const NO_LOGIN_KEYS =
+  "the backup is not encrypted, so it lacks the login keys; unless you have a copy, databases get new passwords, and secrets must be entered again";
 
 /** Orders registry copies newest first: by incarnation, then term, then index (Raft dissertation §3.6.1). */
 export function byNewestCopy(a: CopyInfo, b: CopyInfo): number {
@@ -100,7 +105,7 @@ export function chooseCopy(
   survey: Survey,
   request: { readonly clusterName?: string; readonly nodes: readonly string[] },
 ): CopyChoice {
-  const { own, witnesses } = survey;
+  const { own, witnesses, stored } = survey;
   const copies = survey.copies.toSorted(byNewestCopy);
   const file = copies.find(({ source }) => source === "file");
   if (file !== undefined && own !== null && file.clusterId !== own.clusterId) {
@@ -118,11 +123,12 @@ export function chooseCopy(
   refuseOtherName(chosen, request.clusterName);
   const foreign = witnesses.filter((witness) => !members.includes(witness));
   const named = foreign.map((one) => `${one.where} belongs to another cluster, ${one.clusterId}`);
-  const newest = Math.max(chosen.incarnation, own?.incarnation ?? 0);
+  const newest = Math.max(chosen.incarnation, own?.incarnation ?? 0, stored?.lastIncarnation ?? 0);
+  const lacksKeys = own === null && stored?.hasLoginKeys === false;
   return {
     chosen,
     candidates: [chosen, ...others].toSorted(byNewestCopy),
-    leftOut: [...leftOut, ...named],
+    leftOut: [...leftOut, ...named, ...(lacksKeys ? [NO_LOGIN_KEYS] : [])],
     incarnation: newest + 1,
   };
 }

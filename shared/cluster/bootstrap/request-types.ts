@@ -1,3 +1,4 @@
+import type { RecoveryStore } from "#shared/model/registry-backups.ts";
 import type { ClusterPolicy, DnsSuffix } from "#shared/registry/records/cluster.ts";
 
 /** Credentials for a join: exactly one of password, token or client certificate. Empty strings count as absent. */
@@ -50,6 +51,8 @@ export interface BootstrapRequest {
   readonly license?: string;
   /** Path of the backup to recover the cluster from: absolute, or relative to the persistent or ephemeral path. */
   readonly recoveryFilename?: string;
+  /** The backup store to recover the cluster from, instead of a file. */
+  readonly recoveryStore?: RecoveryStore;
   /** Joins only a cluster all of whose members have at least this version. */
   readonly requiredVersion?: string;
   /** Number of retries after transient errors (`connect_error`). Defaults to 0. */

@@ -99,8 +99,11 @@ function rules(action: BootstrapAction, request: BootstrapRequest, host: TargetH
 }
 
 /** Requires a recovery to have a source: a backup file, other agents or the local registry. */
-function rulesOfSource({ nodes, recoveryFilename }: BootstrapRequest, { member }: TargetHost): Rule[] {
-  const none = recoveryFilename === undefined && nodes.length === 0 && !member;
+function rulesOfSource(
+  { nodes, recoveryFilename, recoveryStore }: BootstrapRequest,
+  { member }: TargetHost,
+): Rule[] {
+  const none = (recoveryFilename ?? recoveryStore) === undefined && nodes.length === 0 && !member;
   return [
     [
       none,
@@ -128,12 +131,17 @@ function rulesOfLimits({ maxListeners, maxRedisServers }: BootstrapRequest["limi
 
 function rulesOfAction(action: BootstrapAction, request: BootstrapRequest): readonly Rule[] {
   const file = request.recoveryFilename;
+  const hasStore = request.recoveryStore !== undefined;
   if (action === "recover_cluster") {
     const rule = `must be a path of at most ${PATH_CHARS_MAX} characters`;
-    return [[file !== undefined && !isPath(file), "recovery_filename", rule]];
+    return [
+      [file !== undefined && !isPath(file), "recovery_filename", rule],
+      [file !== undefined && hasStore, "recovery_filename", "cannot be combined with recovery_store"],
+    ];
   }
   return [
     [file !== undefined, "recovery_filename", "is valid only for recover_cluster"],
+    [hasStore, "recovery_store", "is valid only for recover_cluster"],
     ...(action === "create_cluster" ? rulesOfCreate(request) : rulesOfJoin(request)),
   ];
 }

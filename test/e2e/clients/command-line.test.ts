@@ -159,7 +159,7 @@ test("the CLI creates, joins, backs up and recovers a cluster", async () => {
     const { leader, quorum } = (await first.get("/muster/v1/status")).json.registry;
     return leader === null && quorum === false;
   });
-  const dryRunScript = printed("OUTAGE", "muster recover", {
+  const dryRunScript = printed("OUTAGE", "muster recover 10", {
     "10.0.0.2": at(second),
     "--admin admin": admin.join(" "),
   });

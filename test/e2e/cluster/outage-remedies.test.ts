@@ -229,6 +229,7 @@ async function expectIssuesCounted(): Promise<void> {
   await untilListed("instance_failing", true, two);
   const { text } = await two.get("/muster/v1/metrics");
   expect(text).toMatch(/^muster_issues\{kind="instance_failing",severity="critical"\} 1$/m);
+  expect(text).toMatch(/^muster_issues\{kind="backups_stay_on_hosts",severity="advisory"\} 1$/m);
   expect(text).toMatch(/^muster_issues\{kind="majority_lost",severity="critical"\} 0$/m);
   const { code, out } = await runShell("muster status --check --json", two);
   const { issues } = JSON.parse(out) as { issues: Issue[] };

@@ -62,6 +62,8 @@ test("START's manifest applies unchanged and survives the first host; Ctrl-C lea
   const listening = (await listenersOn(Number(port))).map(({ address }) => address);
   expect(listening.toSorted()).toEqual(["127.0.0.1", "127.0.0.2", "127.0.0.3"]);
 
+  expect((await muster("status")).stdout, "a trial needs no backup store").not.toContain("No backup leaves");
+
   const { agents } = JSON.parse(await readFile(join(cwd, ".muster-dev/running.json"), "utf8")) as {
     agents: [number];
   };

@@ -12,7 +12,7 @@ export const BACKUPS: MutationGroup = {
       name: "retention runs over all databases together",
       edits: [
         {
-          file: "agent/databases/backups/scheduler.ts",
+          file: "agent/databases/backups/replica-set-backups.ts",
           find: "this.#ownBackups(await this.list(), of.replicaset)",
           put: "(await this.list()).filter((one) => isOwnBackup(this.#deps.registry.state, one))",
         },
@@ -22,7 +22,7 @@ export const BACKUPS: MutationGroup = {
       name: "retention deletes the backups of another cluster",
       edits: [
         {
-          file: "agent/databases/backups/scheduler.ts",
+          file: "agent/databases/backups/replica-set-backups.ts",
           find: "isOwnBackup(this.#deps.registry.state, one)",
           put: "true",
         },
@@ -32,7 +32,7 @@ export const BACKUPS: MutationGroup = {
       name: "retention keeps backups for one interval only",
       edits: [
         {
-          file: "agent/databases/backups/scheduler.ts",
+          file: "agent/databases/backups/replica-set-backups.ts",
           find: "this.#options.keepMs",
           put: "this.#options.intervalMs",
         },
@@ -46,7 +46,7 @@ export const BACKUPS: MutationGroup = {
       name: "daily backups come weekly",
       edits: [
         {
-          file: "agent/databases/backups/scheduler.ts",
+          file: "agent/databases/backups/replica-set-backups.ts",
           find: "newestMs + intervalMs",
           put: "newestMs + 7 * intervalMs",
         },
@@ -66,7 +66,7 @@ export const BACKUPS: MutationGroup = {
       name: "the backup of one database postpones that of another",
       edits: [
         {
-          file: "agent/databases/backups/scheduler.ts",
+          file: "agent/databases/backups/replica-set-backups.ts",
           find: "this.#ownBackups(this.#cachedBackups, set.uuid)",
           put: "this.#cachedBackups",
         },
@@ -76,16 +76,20 @@ export const BACKUPS: MutationGroup = {
       name: "a failed backup is retried only after a whole interval",
       edits: [
         {
-          file: "agent/databases/backups/scheduler.ts",
-          find: "failedMs < RETRY_MS",
-          put: "failedMs < intervalMs",
+          file: "agent/lib/backup-store/scheduler.ts",
+          find: "RETRY_MS = 900_000",
+          put: "RETRY_MS = 86_400_000",
         },
       ],
     },
     {
       name: "the primary takes a backup without waiting for its replicas",
       edits: [
-        { file: "agent/databases/backups/scheduler.ts", find: "backupDelayMs(candidates, uuid)", put: "0" },
+        {
+          file: "agent/databases/backups/replica-set-backups.ts",
+          find: "backupDelayMs(candidates, uuid)",
+          put: "0",
+        },
       ],
     },
     {

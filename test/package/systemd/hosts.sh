@@ -6,6 +6,7 @@
 # - hosts.sh hold DIR N: run N hosts (h1 at 10.88.0.1 and so on) until this process exits
 # - hosts.sh enter DIR HOST …: run a command on a host
 # - hosts.sh reboot DIR HOST: reboot a host, returning once it is down
+# - hosts.sh destroy DIR HOST: kill a host and delete its disk
 # - hosts.sh clear DIR: clean up after the `hold` process has exited
 #
 # The hosts share an isolated bridge in the `hold` process's namespaces and end with that process. Each has its own
@@ -111,6 +112,14 @@ reboot() {
 	pid=$(first "$1")
 	kill -INT "$pid" # systemd treats SIGINT as Ctrl-Alt-Del.
 	timeout 120 tail --sleep-interval=0.1 --pid="$pid" --follow /dev/null
+}
+
+destroy() {
+	local pid
+	pid=$(first "$1")
+	kill -KILL "$pid"
+	timeout 120 tail --sleep-interval=0.1 --pid="$pid" --follow /dev/null
+	rm -rf "$dir/layers/$1/new"
 }
 
 clear() {

@@ -95,6 +95,11 @@ export class SystemdHosts implements AsyncDisposable {
     await this.untilUp(host);
   }
 
+  /** Cuts a host's power and deletes its disk. */
+  async destroy(host: string): Promise<void> {
+    await promisify(execFile)(SCRIPT, ["destroy", this.#dir, host]);
+  }
+
   /** Copies a file into a directory on the host. */
   async put(host: string, file: string, directory: string): Promise<void> {
     const child = spawn(

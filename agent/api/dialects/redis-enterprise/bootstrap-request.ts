@@ -25,6 +25,7 @@ export function toBootstrapRequest(action: BootstrapAction, body: BootstrapBody)
       clusterName: cluster.name,
       license: body.license,
       recoveryFilename: body.recovery_filename,
+      recoveryStore: body.recovery_store,
       requiredVersion: body.required_version,
     }),
     nodes: toNodes(cluster.nodes),

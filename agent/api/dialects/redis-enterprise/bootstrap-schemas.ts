@@ -9,6 +9,7 @@ import {
   PASSWORD_CHARS_MAX,
   TOKEN_CHARS_MAX,
 } from "#shared/lib/limits.ts";
+import { RecoveryStore } from "#shared/model/registry-backups.ts";
 import {
   CERTIFICATE_CHARS_MAX,
   DNS_SUFFIXES_MAX,
@@ -124,6 +125,8 @@ export const BootstrapBody = PartialObject({
   dns_suffixes: Type.Array(DnsSuffixBody, { maxItems: DNS_SUFFIXES_MAX }),
   license: Type.String({ maxLength: LICENSE_CHARS_MAX }),
   recovery_filename: Text,
+  /** Muster extension. */
+  recovery_store: RecoveryStore,
   required_version: Type.String({ maxLength: 64 }),
   max_retries: Type.Integer({ minimum: 0, maximum: BOOTSTRAP_RETRIES_MAX }),
   /** Maximum delay between bootstrap attempts, in seconds. */

@@ -40,7 +40,7 @@ const START_DOCS = {
   recover_cluster: [
     "recoverCluster",
     "Recover a cluster that has lost quorum",
-    "Restores the registry (the cluster's state) from the best surviving copy, or from the backup named by `recovery_filename`.",
+    "Restores the registry (the cluster's state) from the best surviving copy, from the backup named by `recovery_filename`, or from the backup store in `recovery_store`.",
   ],
 } as const;
 

@@ -52,6 +52,7 @@ export async function recoverCluster(
   const prepared = await prepare(deps, request, signal);
   const { own, plan, recoveredState, chosen } = prepared;
   await step("backup", () => backUp(deps, prepared));
+  await prepared.restoreLoginKeys?.();
   signal.throwIfAborted();
   await refuseIfResumed(deps, prepared);
   const identity: ClusterIdentity = {

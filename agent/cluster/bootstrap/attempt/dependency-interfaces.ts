@@ -1,7 +1,7 @@
 import type { RunStep } from "./step-recorder.ts";
 import type { LookUp } from "#agent/cluster/bootstrap/discovery/dns-lookup.ts";
 import type { ResolvePeer } from "#agent/cluster/bootstrap/discovery/resolve-peer.ts";
-import type { Backups } from "#agent/ports/registry-backup.ts";
+import type { Backups, ReadStoredBackup } from "#agent/ports/registry-backup.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { JoinProofs, Passwords, Scram } from "#agent/ports/credentials.ts";
 import type { Inventory } from "#agent/ports/inventory.ts";
@@ -45,6 +45,8 @@ export interface BootstrapDeps {
   readonly scram: Scram;
   readonly proofs: JoinProofs;
   readonly backups: Backups;
+  /** Absent if this host cannot recover from a backup store. */
+  readonly readStoredBackup?: ReadStoredBackup;
   readonly clock: Clock;
   readonly log: Log;
   readonly host: LocalHost;

@@ -1,5 +1,5 @@
 import { resolveEndpoints } from "#agent/cluster/bootstrap/discovery/dns-lookup.ts";
-import { readRecoveryFile } from "./read-backup-file.ts";
+import { describeBackup, readRecoveryFile } from "./read-backup-file.ts";
 import { fetchCopy } from "./download-registry-copy.ts";
 import {
   queryAgents,
@@ -11,6 +11,7 @@ import {
 import { withResponseTimeout } from "#agent/cluster/bootstrap/attempt/timeouts.ts";
 import type { BootstrapDeps } from "#agent/cluster/bootstrap/attempt/dependency-interfaces.ts";
 import type { Credentials } from "#agent/ports/credentials.ts";
+import type { ReadStoredBackup } from "#agent/ports/registry-backup.ts";
 import type { LocalRegistryCopy } from "#agent/ports/registry.ts";
 import { StoreDamaged, type ClusterIdentity } from "#agent/ports/cluster-stores.ts";
 import type { PeerAddresses } from "#agent/ports/mesh-transport.ts";
@@ -38,6 +39,8 @@ export interface RecoverySource {
   /** Addresses of the agents that responded, with or without a registry copy. */
   readonly responders: ReadonlyMap<MemberId, string>;
   readonly unseen: readonly UnavailableCopy[];
+  /** Installs the login keys that came with the backup, if any did. */
+  readonly restoreLoginKeys?: (() => Promise<void>) | null | undefined;
 }
 
 /**
@@ -65,6 +68,7 @@ class CopyFinder {
   readonly #unseen: UnavailableCopy[] = [];
   readonly #queried: Set<MemberId>;
   #own: Survey["own"] = null;
+  #stored: Awaited<ReturnType<ReadStoredBackup>> | undefined;
   #waitedForElection = false;
   /** The cluster to recover, once it is known. */
   #clusterId: string | null = null;
@@ -93,7 +97,14 @@ class CopyFinder {
         await this.#waitForElection();
       } else if (more.length === 0) {
         const responders = new Map([...this.#responses].map(([peer, { where }]) => [peer, where]));
-        return { choice, state, own, responders, unseen: this.#unseen };
+        return {
+          choice,
+          state,
+          own,
+          responders,
+          unseen: this.#unseen,
+          restoreLoginKeys: this.#stored?.restoreLoginKeys,
+        };
       } else {
         await this.#query(more);
       }
@@ -104,7 +115,14 @@ class CopyFinder {
     const { nodes, clusterName } = this.#request;
     const seen = { own: this.#own, witnesses: this.#witnesses, unseen: this.#unseen };
     const named = clusterName === undefined ? {} : { clusterName };
-    return chooseCopy({ ...seen, copies: [...this.#copies.keys()] }, { nodes, ...named });
+    const stored = this.#stored && {
+      lastIncarnation: this.#stored.lastIncarnation,
+      hasLoginKeys: this.#stored.restoreLoginKeys !== null,
+    };
+    return chooseCopy(
+      { ...seen, ...(stored && { stored }), copies: [...this.#copies.keys()] },
+      { nodes, ...named },
+    );
   }
 
   /** Reads the local registry copy. Null if it is missing or unusable; the latter is reported in `unseen`. */
@@ -154,11 +172,16 @@ class CopyFinder {
   }
 
   async #readFile(): Promise<void> {
-    const { recoveryFilename } = this.#request;
-    if (recoveryFilename === undefined) return;
-    const { info, state } = await readRecoveryFile(this.#deps.backups, recoveryFilename, this.#request);
-    this.#clusterId ??= info.clusterId;
-    this.#copies.set(info, state);
+    const { backups, readStoredBackup } = this.#deps;
+    const { recoveryFilename, recoveryStore, clusterName } = this.#request;
+    this.#stored = recoveryStore && (await readStoredBackup?.(recoveryStore, clusterName, this.#signal));
+    const file =
+      recoveryFilename === undefined
+        ? this.#stored && describeBackup(this.#stored)
+        : await readRecoveryFile(backups, recoveryFilename, this.#request);
+    if (file === undefined) return;
+    this.#clusterId ??= file.info.clusterId;
+    this.#copies.set(file.info, file.state);
   }
 
   async #namedAgents(): Promise<QueryTarget[]> {

@@ -6,6 +6,11 @@ import type { CopyInfo } from "#shared/cluster/bootstrap/recovery-planning.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
+interface RecoveryFile {
+  readonly info: CopyInfo;
+  readonly state: RegistryState;
+}
+
 /**
  * Reads the backup named in the request. A relative path is tried first in the request's storage directories, where a
  * fresh host has the old storage mounted. Rejects like `Backups.read`.
@@ -14,8 +19,11 @@ export async function readRecoveryFile(
   backups: Backups,
   filename: string,
   { paths }: Pick<BootstrapRequest, "paths">,
-): Promise<{ readonly info: CopyInfo; readonly state: RegistryState }> {
-  const { head, path, state } = await readFirst(backups, filename, paths);
+): Promise<RecoveryFile> {
+  return describeBackup(await readFirst(backups, filename, paths));
+}
+
+export function describeBackup({ head, path, state }: Awaited<ReturnType<Backups["read"]>>): RecoveryFile {
   if (state.cluster === null || state.cluster.id !== head.cluster_id) {
     const rule = `${path} does not contain the cluster named in its header`;
     throw new AppError("config_error", { field: "recovery_filename", rule });

@@ -4,7 +4,7 @@ import { join } from "node:path";
 
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 
-import { BackupScheduler } from "#agent/databases/backups/scheduler.ts";
+import { ReplicaSetBackups } from "#agent/databases/backups/replica-set-backups.ts";
 import { completeManifest, type BackupStore } from "#agent/lib/backup-store/store-interface.ts";
 import { DRIVERS } from "#agent/databases/engines/supported-engines.ts";
 import { newBackupId } from "#shared/registry/queries/backup-ids.ts";
@@ -71,7 +71,7 @@ async function setUp({
   const remote: { ownMs: number | null } = { ownMs: null };
   const statusOf = async () => ({ report, error: null, backup: remote }) as EngineStatus;
   const deps = { registry, self: "peer-1", clock, log: new RecordingLog(), store, statusOf };
-  const scheduler = new BackupScheduler(deps, [source], { intervalMs, keepMs: 7 * DAY, ...options });
+  const scheduler = new ReplicaSetBackups(deps, [source], { intervalMs, keepMs: 7 * DAY, ...options });
   onTestFinished(() => scheduler[Symbol.asyncDispose]());
 
   const storedTimes = () => [...stored.values()].map(({ at }) => at - START);
@@ -92,9 +92,13 @@ async function setUp({
     /** Jumps to each time in turn, and waits there until the scheduler is idle. */
     runAt: async (...times: readonly number[]): Promise<void> => {
       for (const time of times) {
+        using sleep = vi.spyOn(clock, "sleep");
         clock.advanceSync(time - clock.monotonicMs());
         scheduler.start();
-        await vi.waitUntil(() => clock.timers > 0, { interval: 1, timeout: 60_000 });
+        await vi.waitUntil(() => sleep.mock.calls.some(([ms]) => ms <= MINUTE), {
+          interval: 1,
+          timeout: 60_000,
+        });
       }
     },
   };

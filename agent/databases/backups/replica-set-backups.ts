@@ -3,7 +3,7 @@ import { join, normalize } from "node:path";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { Loop } from "#agent/lib/wakeable-loop.ts";
+import { BackupScheduler } from "#agent/lib/backup-store/scheduler.ts";
 import {
   EngineUnreachable,
   type Engine,
@@ -20,7 +20,6 @@ import { isOwnBackup, newBackupId } from "#shared/registry/queries/backup-ids.ts
 import { settingsOf } from "#shared/databases/settings-recorded-in-backups.ts";
 import { backupDelayMs, isBackupLate, type BackupCandidate } from "#shared/databases/backup-policy.ts";
 import { hasCaughtUp, isSyncing } from "#shared/databases/ha/readiness.ts";
-import { errorMessage } from "#shared/lib/error-message.ts";
 import { encrypt, readKeys } from "#agent/lib/backup-store/encryption.ts";
 import { verifyDump } from "./verify-dump.ts";
 import { chooseStagingDirectory, stageDump, type StagingSource } from "./dump-staging.ts";
@@ -42,10 +41,10 @@ const CHECK_INTERVAL_MS = 60_000;
 /** Shorter interval between checks for due backups while a replica set has no healthy database, as at startup. */
 const UNHEALTHY_CHECK_INTERVAL_MS = 5000;
 const LIST_INTERVAL_MS = 600_000;
-const RETRY_MS = 900_000;
 const PEER_REPORT_TTL_MS = 3_600_000;
 const DUMP_POLL_INTERVAL_MS = 200;
 const DUMP_MS_MAX = 3_600_000;
+const BACKUP_MS_MAX = 24 * 3_600_000;
 /** How long a database may be unresponsive during a dump, which can saturate its disk. */
 const BUSY_MS_MAX = 30_000;
 /** Time allowed for a replica to reach the position its primary had when the backup started. */
@@ -79,36 +78,42 @@ type StagedDump = EngineDump & Pick<DatabaseBackup, "at" | "checked">;
 type BackupStatus = NonNullable<EngineStatus["backup"]>;
 
 /** Backs up the replica sets with a node on this host, one at a time, on schedule or on request. */
-export class BackupScheduler implements AsyncDisposable {
+export class ReplicaSetBackups implements AsyncDisposable {
   #deps: Deps;
   #options: Options;
   readonly #sources: readonly BackupDatabase[];
-  readonly #loop: Loop;
+  readonly #scheduler: BackupScheduler;
   readonly #stop = new AbortController();
   #queue: Promise<unknown> = Promise.resolve();
   #cachedBackups: readonly DatabaseBackup[] = [];
   #listedMs = -Infinity;
-  #hasUnhealthySet = false;
+  /** The local nodes whose replica sets have no healthy database. */
+  readonly #unhealthy = new Set<string>();
   /** By remote node: the time of its host's newest backup, and when that report was received. */
   readonly #peerReports = new Map<string, { readonly newestMs: number | null; readonly atMs: number }>();
-  /** Backup status by local node. */
-  readonly #statuses = new Map<string, BackupStatus>();
-  readonly #failedMs = new Map<string, number>();
+  /** Backup status by local node, without failures. */
+  readonly #statuses = new Map<string, Omit<BackupStatus, "error">>();
   readonly #sinceMs = new Map<string, number>();
 
   constructor(deps: Deps, sources: readonly BackupDatabase[], options: Options) {
     this.#deps = deps;
     this.#sources = sources;
     this.#options = options;
-    this.#loop = new Loop(deps, async () => {
-      this.#hasUnhealthySet = false;
-      if (this.#options.isProvisional !== true) await this.#runDueBackups();
-      return this.#hasUnhealthySet ? UNHEALTHY_CHECK_INTERVAL_MS : CHECK_INTERVAL_MS;
+    this.#scheduler = new BackupScheduler(deps, {
+      kind: "database",
+      subjects: () => (this.#options.isProvisional === true ? [] : sources.map(({ uuid }) => uuid)),
+      isDue: (node) => this.#isDue(node),
+      backUp: (node, signal) => this.take(node, null, signal),
+      checkIntervalMs: () =>
+        sources.some(({ uuid }) => this.#unhealthy.has(uuid))
+          ? UNHEALTHY_CHECK_INTERVAL_MS
+          : CHECK_INTERVAL_MS,
+      timeoutMs: BACKUP_MS_MAX,
     });
   }
 
   start(): void {
-    if (this.#sources.length > 0) this.#loop.start();
+    if (this.#sources.length > 0) this.#scheduler.start();
   }
 
   /** Switches to other settings after the backups that are already queued, so that none mixes the two. */
@@ -116,8 +121,8 @@ export class BackupScheduler implements AsyncDisposable {
     const apply = async (): Promise<void> => {
       [this.#deps, this.#options] = [{ ...this.#deps, store: await opening }, options];
       [this.#cachedBackups, this.#listedMs] = [[], -Infinity];
-      for (const stale of [this.#failedMs, this.#statuses, this.#peerReports, this.#sinceMs]) stale.clear();
-      this.#loop.wake();
+      for (const stale of [this.#statuses, this.#peerReports, this.#sinceMs]) stale.clear();
+      this.#scheduler.retry();
     };
     this.#queue = Promise.allSettled([this.#queue, opening])
       .then(apply)
@@ -127,19 +132,30 @@ export class BackupScheduler implements AsyncDisposable {
   /** Stops with a timeout: a hung backup store must not delay the handover of primaries at shutdown. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#stop.abort();
-    const stopped = Promise.all([this.#loop[Symbol.asyncDispose](), this.#queue]);
+    const stopped = Promise.all([this.#scheduler[Symbol.asyncDispose](), this.#queue]);
     await raceTimeout(this.#deps.clock, STOP_MS_MAX, stopped);
   }
 
   /** Returns the backup status of a node's replica set, or undefined if the set needs no backups. */
   backupStatusOf(node: string): BackupStatus | undefined {
-    return this.#statuses.get(node);
+    const [status, failure] = [this.#statuses.get(node), this.#scheduler.failureOf(node)];
+    // A backup may have succeeded since the failure, also on another host.
+    if (failure === undefined || failure.atMs < (status?.newestMs ?? 0))
+      return status && { ...status, error: null };
+    return {
+      newestMs: null,
+      ownMs: null,
+      isLate: false,
+      ...status,
+      error: failure.error,
+      failedMs: failure.atMs,
+    };
   }
 
   get setStatuses(): ReadonlyMap<string, BackupStatus> {
     return new Map(
       this.#sources.flatMap(({ uuid }) => {
-        const [set, status] = [appliedSetOf(this.#deps.registry.state, uuid), this.#statuses.get(uuid)];
+        const [set, status] = [appliedSetOf(this.#deps.registry.state, uuid), this.backupStatusOf(uuid)];
         return set === undefined || status === undefined ? [] : [[set.uuid, status] as const];
       }),
     );
@@ -190,27 +206,11 @@ export class BackupScheduler implements AsyncDisposable {
     return queued;
   }
 
-  async #runDueBackups(): Promise<void> {
-    const { clock, log } = this.#deps;
-    for (const source of this.#sources) {
-      if (this.#stop.signal.aborted) return;
-      try {
-        if (clock.monotonicMs() - this.#listedMs >= LIST_INTERVAL_MS) await this.list();
-        if (await this.#isDue(source)) await this.take(source.uuid, null, this.#stop.signal);
-      } catch (err) {
-        if (this.#stop.signal.aborted) return;
-        const error = errorMessage(err);
-        log.warn({ err, node: source.name }, "failed to back up a replica set");
-        this.#failedMs.set(source.uuid, clock.monotonicMs());
-        const status = this.#statuses.get(source.uuid) ?? { newestMs: null, ownMs: null, isLate: false };
-        this.#statuses.set(source.uuid, { ...status, error, failedMs: clock.now() });
-      }
-    }
-  }
-
   /** Returns whether this node should take a backup now, and updates its backup status. */
-  async #isDue({ uuid }: BackupDatabase): Promise<boolean> {
+  async #isDue(uuid: string): Promise<boolean> {
     const { clock } = this.#deps;
+    this.#unhealthy.delete(uuid);
+    if (clock.monotonicMs() - this.#listedMs >= LIST_INTERVAL_MS) await this.list();
     const { intervalMs } = this.#options;
     const set = appliedSetOf(this.#deps.registry.state, uuid);
     if (set === undefined || intervalMs === 0) {
@@ -220,11 +220,11 @@ export class BackupScheduler implements AsyncDisposable {
     const ownMs = newestOf(this.#ownBackups(this.#cachedBackups, set.uuid));
     // After an outage, the first replica to load its data must know of the backups on the other hosts.
     if (ownMs !== null && !this.#statuses.has(uuid))
-      this.#statuses.set(uuid, { newestMs: ownMs, ownMs, isLate: false, error: null });
+      this.#statuses.set(uuid, { newestMs: ownMs, ownMs, isLate: false });
     const nodes = set.nodes.filter(({ off }) => !off);
     const candidates = await Promise.all(nodes.map((node) => this.#candidateOf(node.uuid, set.uuid)));
     if (!candidates.some(({ isHealthy }) => isHealthy)) {
-      this.#hasUnhealthySet = true;
+      this.#unhealthy.add(uuid);
       return false;
     }
     const nowMs = clock.now();
@@ -238,13 +238,7 @@ export class BackupScheduler implements AsyncDisposable {
     const sinceMs = this.#sinceMs.get(set.uuid) ?? nowMs;
     this.#sinceMs.set(set.uuid, sinceMs);
     const isLate = isBackupLate(nowMs, { newestMs, sinceMs, intervalMs });
-    const { error = null, failedMs: lastMs = 0 } = this.#statuses.get(uuid) ?? {};
-    // Clear the error if a backup has succeeded since, possibly on another host.
-    const failure =
-      error === null || lastMs < (newestMs ?? 0) ? { error: null } : { error, failedMs: lastMs };
-    this.#statuses.set(uuid, { newestMs, ownMs, isLate, ...failure });
-    const failedMs = this.#failedMs.get(uuid) ?? -Infinity;
-    if (clock.monotonicMs() - failedMs < RETRY_MS) return false;
+    this.#statuses.set(uuid, { newestMs, ownMs, isLate });
     if (!candidates.some((candidate) => candidate.node === uuid && candidate.isHealthy)) return false;
     return nowMs >= (newestMs === null ? sinceMs : newestMs + intervalMs) + backupDelayMs(candidates, uuid);
   }
@@ -300,8 +294,7 @@ export class BackupScheduler implements AsyncDisposable {
       const backup = await saveAndPrune(this.#deps, final, { list, keepMs: this.#options.keepMs }, signal);
       const tookMs = clock.monotonicMs() - fromMs;
       log.info({ id, bytes: backup.bytes, place: store.location, tookMs }, "backed up a replica set");
-      if (this.#statuses.has(uuid))
-        this.#statuses.set(uuid, { newestMs: at, ownMs: at, isLate: false, error: null });
+      if (this.#statuses.has(uuid)) this.#statuses.set(uuid, { newestMs: at, ownMs: at, isLate: false });
       return backup;
     });
   }

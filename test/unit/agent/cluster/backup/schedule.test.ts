@@ -1,7 +1,10 @@
+import { setImmediate } from "node:timers/promises";
+
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { packBackup } from "#agent/cluster/backup/serialization.ts";
-import { BackupScheduler } from "#agent/cluster/backup/scheduler.ts";
+import { localRegistryBackups } from "#agent/cluster/backup/schedule.ts";
+import { BackupScheduler } from "#agent/lib/backup-store/scheduler.ts";
 import type { BackupFile } from "#agent/ports/registry-backup.ts";
 import type { RegistryStatus } from "#agent/ports/registry.ts";
 import type { ClusterIdentity } from "#agent/ports/cluster-stores.ts";
@@ -11,7 +14,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
-import { makeCluster } from "#test/support/registry-log.ts";
+import { makeCluster, makeMember } from "#test/support/registry-log.ts";
 
 const HOUR = 3_600_000;
 const MINUTE = 60_000;
@@ -68,13 +71,13 @@ beforeEach(async () => {
   schedulers = [];
   await registry.submit(makeCluster(), { by: "agent" });
 });
-afterEach(() => {
-  for (const scheduler of schedulers) scheduler[Symbol.dispose]();
+afterEach(async () => {
+  for (const scheduler of schedulers) await scheduler[Symbol.asyncDispose]();
   expect(clock.timers).toBe(0);
 });
 
-function startScheduler({ intervalMs = 6 * HOUR, random = 0 } = {}): void {
-  const scheduler = new BackupScheduler(
+async function startScheduler({ intervalMs = 6 * HOUR, random = 0 } = {}): Promise<void> {
+  const plan = localRegistryBackups(
     {
       backups,
       registry: { state: registry.state, status: () => ({ ...registry.status(), ...status }) },
@@ -85,8 +88,10 @@ function startScheduler({ intervalMs = 6 * HOUR, random = 0 } = {}): void {
     },
     { intervalMs },
   );
+  const scheduler = new BackupScheduler({ clock, log }, plan);
   schedulers.push(scheduler);
   scheduler.start();
+  await setImmediate();
 }
 
 const change = (): Promise<unknown> =>
@@ -95,7 +100,7 @@ const change = (): Promise<unknown> =>
 describe("takes a backup", () => {
   test("soon after the host has become a member, then every interval", async () => {
     identity = null;
-    startScheduler();
+    await startScheduler();
     await clock.advance(12 * HOUR);
     expect(backups.tries).toBe(0);
     identity = IDENTITY;
@@ -108,11 +113,19 @@ describe("takes a backup", () => {
     expect(backups.saved.map(({ head }) => head.index)).toEqual([1, 2]);
   });
 
+  test("a minute after a change that a recovery needs", async () => {
+    await startScheduler();
+    await clock.advance(MINUTE);
+    await registry.submit({ type: "member.add", member: makeMember(2) }, { by: "agent" });
+    await clock.advance(MINUTE);
+    expect(backups.saved.map(({ head }) => head.index)).toEqual([1, 2]);
+  });
+
   test("after a restart, only once the newest backup is an interval old", async () => {
     await backups.save(registry.state, IDENTITY);
     await change();
     clock.jumpWall(4 * HOUR);
-    startScheduler();
+    await startScheduler();
     await clock.advance(2 * HOUR - MINUTE);
     expect(backups.saved).toHaveLength(1);
     await clock.advance(2 * MINUTE);
@@ -123,13 +136,13 @@ describe("takes a backup", () => {
     await backups.save(registry.state, IDENTITY);
     await change();
     clock.jumpWall(-10_000 * HOUR);
-    startScheduler();
+    await startScheduler();
     await clock.advance(MINUTE);
     expect(backups.saved).toHaveLength(2);
   });
 
   test("promptly after the cluster id or incarnation changes, even at the same index", async () => {
-    startScheduler();
+    await startScheduler();
     await clock.advance(MINUTE);
     identity = { ...IDENTITY, clusterId: "cluster-2" };
     await clock.advance(MINUTE);
@@ -140,8 +153,8 @@ describe("takes a backup", () => {
   });
 
   test("with jitter between agents", async () => {
-    startScheduler({ random: 0 });
-    startScheduler({ random: 0.99 });
+    await startScheduler({ random: 0 });
+    await startScheduler({ random: 0.99 });
     await clock.advance(MINUTE);
     expect(backups.saved).toHaveLength(2);
     const takenAt = backups.saved.map(({ head }) => head.taken_at_ms);
@@ -156,7 +169,7 @@ describe("takes a backup", () => {
 
 describe("skips the backup", () => {
   test("if nothing changed since the last one", async () => {
-    startScheduler();
+    await startScheduler();
     await clock.advance(24 * HOUR);
     expect(backups.tries).toBe(1);
     // The last backup is reconfirmed so that an idle day does not look like missed backups.
@@ -167,7 +180,7 @@ describe("skips the backup", () => {
   });
 
   test("of unchanged state only while the last backup still exists", async () => {
-    startScheduler();
+    await startScheduler();
     await clock.advance(MINUTE);
     backups.saved.length = 0;
     await clock.advance(6 * HOUR);
@@ -178,26 +191,26 @@ describe("skips the backup", () => {
   test("while the registry is halted or quarantined, and resumes once it is healthy", async () => {
     for (const unhealthy of [{ quarantined: true }, { halted: "its disk is full" }]) {
       status = unhealthy;
-      startScheduler();
+      await startScheduler();
       await clock.advance(7 * HOUR);
       expect(backups.tries).toBe(0);
     }
     status = {};
-    schedulers.pop()?.[Symbol.dispose]();
+    await schedulers.pop()?.[Symbol.asyncDispose]();
     await clock.advance(MINUTE);
     expect(backups.tries).toBe(1);
   });
 
   test("with an interval of 0", async () => {
-    startScheduler({ intervalMs: 0 });
+    await startScheduler({ intervalMs: 0 });
     await clock.advance(100 * HOUR);
-    expect([backups.tries, clock.timers]).toEqual([0, 0]);
+    expect(backups.tries).toBe(0);
   });
 
   test("before the registry has been read", async () => {
     const empty = new LocalRegistry();
     registry.replace(empty.state);
-    startScheduler();
+    await startScheduler();
     await clock.advance(7 * HOUR);
     expect(backups.tries).toBe(0);
   });
@@ -206,9 +219,9 @@ describe("skips the backup", () => {
 describe("a backup failure", () => {
   test("is logged and retried before the interval ends", async () => {
     backups.failing = true;
-    startScheduler();
+    await startScheduler();
     await clock.advance(MINUTE);
-    expect(log.matching("registry backup failed")).toHaveLength(1);
+    expect(log.matching("a scheduled backup failed")).toHaveLength(1);
     await clock.advance(HOUR);
     expect(backups.tries).toBeGreaterThan(3);
     expect(backups.tries).toBeLessThan(10);
@@ -224,10 +237,10 @@ describe("a backup failure", () => {
   test("from hung storage is logged, and no second backup starts", async () => {
     const { promise, resolve } = Promise.withResolvers<void>();
     backups.hanging = promise;
-    startScheduler();
+    await startScheduler();
     await clock.advance(20 * HOUR);
     expect(backups.tries).toBe(1);
-    expect(log.matching("backups are hung")).toHaveLength(1);
+    expect(log.matching("a scheduled backup failed")).toHaveLength(1);
     resolve();
     await clock.advance(MINUTE);
     expect(backups.saved).toHaveLength(1);
@@ -236,7 +249,7 @@ describe("a backup failure", () => {
 });
 
 test("logs the location of a former cluster's backups once after the host leaves", async () => {
-  startScheduler();
+  await startScheduler();
   await clock.advance(7 * HOUR);
   expect(backups.saved).toHaveLength(1);
   const noticeCount = (): number => log.matching("backups of a former one").length;

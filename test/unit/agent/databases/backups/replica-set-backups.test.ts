@@ -3,7 +3,7 @@ import { setImmediate } from "node:timers/promises";
 import { expect, test } from "vitest";
 
 import { permissiveLocator } from "#test/support/database-path-locator.ts";
-import { BackupScheduler } from "#agent/databases/backups/scheduler.ts";
+import { ReplicaSetBackups } from "#agent/databases/backups/replica-set-backups.ts";
 import type { BackupStore } from "#agent/lib/backup-store/store-interface.ts";
 import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
@@ -37,7 +37,7 @@ test("shutdown does not wait for a hung backup store", async () => {
     workDir: "/srv",
     engine: {} as never,
   } as const;
-  const scheduler = new BackupScheduler(deps, [source], { intervalMs: 1000, keepMs: 1 });
+  const scheduler = new ReplicaSetBackups(deps, [source], { intervalMs: 1000, keepMs: 1 });
   scheduler.start();
   await listCalled.promise;
   let isOver = false;
@@ -79,7 +79,7 @@ test("a backup on a replica waits for the primary's position at request time", a
     workDir: "/",
     engine,
   } as const;
-  await using scheduler = new BackupScheduler(deps, [source], { intervalMs: 0, keepMs: 1 });
+  await using scheduler = new ReplicaSetBackups(deps, [source], { intervalMs: 0, keepMs: 1 });
   /** Runs a backup and returns its error. Yields between ticks because fake time does not wait for disk I/O. */
   const backupError = async (onTick: (n: number) => void = () => {}): Promise<string> => {
     const errors: string[] = [];

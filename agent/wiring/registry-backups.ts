@@ -1,0 +1,42 @@
+import { join } from "node:path";
+
+import { localRegistryBackups } from "#agent/cluster/backup/schedule.ts";
+import { StoreBackups, type StoreBackupSetting } from "#agent/cluster/backup/store-backups.ts";
+import type { Config } from "#agent/config/config.ts";
+import { BackupScheduler } from "#agent/lib/backup-store/scheduler.ts";
+import type { ApiComponents } from "./api.ts";
+import type { ClusterComponents } from "./cluster.ts";
+import type { WiringContext } from "./host.ts";
+
+/** Opens the registry's and the images' part of the backup store, without copying anything yet. */
+export function openStoreBackups(
+  { settings, clock, part }: WiringContext,
+  { replica: registry, cluster, mesh, loginKeyBackup: loginKeys }: ClusterComponents,
+  imageFile: (checksum: string, signal: AbortSignal) => Promise<string>,
+): StoreBackups {
+  const deps = { registry, identity: () => cluster.identity, self: mesh.self, loginKeys, imageFile, clock };
+  const backups = new StoreBackups({ ...deps, log: part("backup") }, storeSettingOf(settings.config));
+  settings.watch(storeSettingOf, (setting) => backups.configure(setting));
+  return backups;
+}
+
+export function startRegistryBackups(
+  { settings, clock, stack, part }: WiringContext,
+  { replica: registry, cluster, deps: { random } }: ClusterComponents,
+  { bootstrap, backups }: ApiComponents,
+  storeBackups: StoreBackups,
+): void {
+  const identity = () => (bootstrap.state.name === "completed" ? cluster.identity : null);
+  const deps = { backups, registry, identity, clock, random, log: part("backup") };
+  const plan = localRegistryBackups(
+    deps,
+    settings.options(({ backup }) => backup),
+  );
+  stack.use(new BackupScheduler(deps, plan)).start();
+  stack.use(storeBackups).start();
+}
+
+function storeSettingOf({ dataDir, paths, database, backup }: Config): StoreBackupSetting {
+  const isDefaultPlace = database.backups.place === join(paths.persistent, "databases");
+  return { ...database.backups, dataDir, isDefaultPlace, intervalMs: backup.intervalMs };
+}

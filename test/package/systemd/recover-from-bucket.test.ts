@@ -1,0 +1,174 @@
+import { basename } from "node:path";
+
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+
+import type { DatabaseAccess } from "#shared/contract/databases.ts";
+import type { IssueList } from "#shared/contract/issues-and-diagnostics.ts";
+import { blocksIn, printed, readPage } from "#test/support/manual/doc-commands.ts";
+import { HAS_SEAWEED, WEED } from "#test/support/seaweedfs-server.ts";
+
+import { SystemdHosts } from "./hosts.ts";
+import { uncompressedPackage } from "./package-setup.ts";
+
+// Destroys the three hosts of docs/START.md, and brings their work back on three others from a bucket on a fourth.
+
+const deb = uncompressedPackage();
+const [OLD, FRESH, STORE] = [["h1", "h2", "h3"], ["h5", "h6", "h7"], "h4"];
+const ENDPOINT = "http://10.88.0.4:8333";
+const S3_SECRET = "bucket-secret-Jq7";
+const API_KEY = "api-key-Zw4";
+
+const IDENTITIES = JSON.stringify({
+  identities: [
+    { name: "tester", credentials: [{ accessKey: "tester", secretKey: S3_SECRET }], actions: ["Admin"] },
+  ],
+});
+const CURL = `curl -sSf --aws-sigv4 aws:amz:us-east-1:s3 --user tester:${S3_SECRET} -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD'`;
+const START_STORE = `
+  cd /srv; mkdir data; chmod +x weed; echo '${IDENTITIES}' >s3.json
+  systemd-run --unit=store /srv/weed server -ip=10.88.0.4 -dir=/srv/data -master.telemetry=false -master.peers=none \\
+    -master.volumeSizeLimitMB=64 -volume.max=32 -volume.minFreeSpace=0 -s3 -s3.port.iceberg=0 -s3.config=/srv/s3.json
+  for path in backups empty backups/ready; do
+    ${CURL} --retry 60 --retry-delay 1 --retry-all-errors -X PUT ${ENDPOINT}/$path
+  done`;
+
+/** Retries a shell condition for up to three minutes, and prints the status if it never holds. */
+const until = (condition: string): string =>
+  `until ${condition}; do [ $SECONDS -lt 180 ] || { muster status; journalctl -u muster -n 40 --no-pager; exit 1; }; sleep 0.5; done`;
+
+describe.skipIf(deb === "" || !HAS_SEAWEED)("a cluster that has lost all hosts", () => {
+  let hosts: SystemdHosts;
+  let backupKey = "";
+  beforeAll(async () => {
+    hosts = await SystemdHosts.boot(7);
+    await hosts.put(STORE, WEED, "/srv");
+    await hosts.run(STORE, START_STORE);
+  });
+  afterAll(() => hosts?.[Symbol.asyncDispose]());
+
+  const onAll = (names: readonly string[], script: string) =>
+    Promise.all(names.map((name) => hosts.run(name, script)));
+  const write = (name: string, path: string, text: string) =>
+    hosts.run(name, `cat >${path} <<'END'\n${text}\nEND`);
+  const shop = async (name: string) =>
+    JSON.parse(await hosts.run(name, "muster databases show shop --json")) as DatabaseAccess;
+  const issuesOn = async (name: string) =>
+    (JSON.parse(await hosts.run(name, "muster status --json")) as IssueList).issues;
+  const visit = (name: string) =>
+    hosts.run(STORE, `curl -sSf --retry 120 --retry-delay 1 --retry-all-errors http://${name}:8080`);
+  const joinsIn = (output: string) =>
+    [...output.matchAll(/^sudo (muster join .*)$/gm)].map(([, join = ""]) => join);
+  const recover = (more = "", changes: Readonly<Record<string, string>> = {}) => {
+    const command = printed("OUTAGE", "muster recover --allow-images", {
+      "https://s3.example.com": ENDPOINT,
+      "our-backups": "backups",
+      ...changes,
+    });
+    return hosts.run("h5", `cd /srv; ${command} ${more}`);
+  };
+
+  async function install(names: readonly string[]): Promise<void> {
+    await Promise.all(
+      names.map(async (name) => {
+        await hosts.put(name, deb, "/srv");
+        for (const program of ["age", "age-keygen"]) await hosts.put(name, `/usr/bin/${program}`, "/usr/bin");
+        await hosts.run(name, `chmod +x /usr/bin/age*; apt-get install -y /srv/${basename(deb)}`);
+      }),
+    );
+  }
+
+  async function followGuide(): Promise<void> {
+    await install(OLD);
+    const [second = "", third = ""] = joinsIn(await hosts.run("h1", printed("START", "muster up")));
+    await Promise.all([hosts.run("h2", second), hosts.run("h3", third)]);
+    await write("h1", "/srv/app.py", blocksIn(readPage("START"), "python")[0] ?? "");
+    await write(
+      "h1",
+      "/srv/cluster.yaml",
+      `${blocksIn(readPage("START"), "yaml")[0]}\n      API_KEY: { secret: api-key }`,
+    );
+    await hosts.run(
+      "h1",
+      `cd /srv; muster secrets set api-key <<< ${API_KEY}; ${printed("START", "muster apply")}`,
+    );
+    for (const [index, name] of OLD.entries()) expect(await visit(name)).toBe(`visit ${index + 1}\n`);
+    await hosts.run("h1", until("muster status --check | grep 'No backup leaves'"));
+  }
+
+  async function backUpToBucket(): Promise<void> {
+    backupKey = await hosts.run("h1", "age-keygen 2>/dev/null");
+    for (const name of OLD) {
+      await write(name, "/etc/muster/backup.key", backupKey);
+      await write(name, "/etc/muster/s3.key", `tester:${S3_SECRET}`);
+    }
+    const location = {
+      "https://s3.example.com": ENDPOINT,
+      "our-backups": "backups",
+      " database.backup_s3_region=eu-central-1": "",
+    };
+    await hosts.run("h1", printed("DATABASES", "muster config set database.backup_s3_endpoint", location));
+    await hosts.run("h1", until("muster status --check | grep 'login keys are not backed up'"));
+    // This setting is lost with the hosts, while the others are in the registry.
+    const own = JSON.stringify({ database: { backup_encryption_key_file: "/etc/muster/backup.key" } });
+    await onAll(OLD, `echo '${own}' >/etc/muster/muster.json; systemctl reload muster`);
+    await onAll(OLD, until("muster config get database.backup_encryption_key_file | grep backup.key"));
+    await hosts.run(
+      "h1",
+      `muster databases backup shop; ${until("muster status | grep 'Nothing is wrong'")}`,
+    );
+    const withKeys = `${CURL} '${ENDPOINT}/backups?list-type=2' | grep -oP 'muster/registry/[^/]+(?=/login-keys.age)' | tail -n 1`;
+    await hosts.run("h1", until(`${CURL} "${ENDPOINT}/backups/$(${withKeys})/backup.json"`));
+  }
+
+  async function refuseMistakes(): Promise<void> {
+    await hosts.run("h5", "cd /srv; age-keygen -o other.key 2>/dev/null; echo tester:wrong >wrong.key");
+    await expect(recover("", { "s3.key": "wrong.key" })).rejects.toThrow(
+      "the object store rejects these credentials",
+    );
+    await expect(recover("", { "backup.key": "other.key" })).rejects.toThrow(
+      "encrypted with another backup key",
+    );
+    await expect(recover("", { "our-backups": "empty" })).rejects.toThrow(
+      "s3://empty/muster/registry/ has no registry backup",
+    );
+    await expect(recover("", { "our-backups": "absent" })).rejects.toThrow("NoSuchBucket");
+    expect(await recover("--dry-run")).toContain("would recover cluster my.cluster as incarnation 2");
+    expect(await hosts.run("h5", "ls /etc/muster /var/lib/muster")).not.toMatch(/\.key|login-keys/);
+  }
+
+  test("returns with its data, ports, passwords and secrets from the bucket, its credentials and the backup key", async () => {
+    await followGuide();
+    await backUpToBucket();
+    const before = await shop("h1");
+    for (const name of OLD) await hosts.destroy(name);
+
+    await install(FRESH);
+    for (const name of FRESH) {
+      // As Windows saves them.
+      await write(name, "/srv/backup.key", `\uFEFF${backupKey.replaceAll("\n", "\r\n")}`);
+      await write(name, "/srv/s3.key", `\uFEFFtester:${S3_SECRET}\r`);
+    }
+    await refuseMistakes();
+    const [second = "", third = ""] = joinsIn(await recover());
+    await Promise.all([hosts.run("h6", second), hosts.run("h7", third)]);
+    await hosts.run("h5", until("muster status | grep 'shop has lost all its replicas'"));
+    const { command } = (await issuesOn("h5")).find(({ kind }) => kind === "database_lost") ?? {};
+    await hosts.run("h5", command ?? "false");
+
+    for (const [index, name] of FRESH.entries()) expect(await visit(name)).toBe(`visit ${index + 4}\n`);
+    const after = await shop("h6");
+    expect(after).toMatchObject({ port: before.port, user: before.user, password: before.password });
+    expect(after.nodes.map(({ host }) => host).toSorted()).toEqual(FRESH);
+    await onAll(FRESH, until(`grep -qas API_KEY=${API_KEY} /proc/$(pgrep -xn app.py)/environ`));
+    await hosts.run(
+      "h7",
+      `muster databases backup shop; ${until("muster status | grep 'Nothing is wrong'")}`,
+    );
+
+    const visible = `ps -eww -o args=; journalctl --no-pager; muster jobs --json; muster audit --json; muster bootstrap --json
+      muster backup save /srv/registry.backup; cat /srv/registry.backup`;
+    const secrets = [S3_SECRET, API_KEY, before.password, /AGE-SECRET-KEY-\w+/.exec(backupKey)?.[0]];
+    for (const text of await onAll(FRESH, visible))
+      expect(secrets.filter((secret) => text.includes(secret ?? ""))).toEqual([]);
+  });
+});
