@@ -37,7 +37,9 @@ export async function databaseView(
   const locations = nodeLocationsOf(registry);
   const peers = new Set(known.flatMap(({ node }) => locations.get(node.uuid)?.peer ?? []));
   const alive = [...peers].filter((peer) => membership.isAlive(peer));
-  const [statuses, found = []] = await Promise.all([engines?.of(alive), databaseBackups?.of(alive)]);
+  // A database that has lost all its hosts may still have backups in this host's store.
+  const listing = databaseBackups?.of(peers.size === 0 ? [queries.agent.peer] : alive);
+  const [statuses, found = []] = await Promise.all([engines?.of(alive), listing]);
   const statusOf = (node: RegisteredNode): EngineStatus | null =>
     statuses?.get(locations.get(node.uuid)?.peer ?? "")?.find((one) => one.uuid === node.uuid) ?? null;
 

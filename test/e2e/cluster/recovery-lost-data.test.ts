@@ -92,6 +92,7 @@ beforeAll(async () => {
 afterAll(() => stack.disposeAsync());
 
 test.each(["shop", "orders"])("the database %s returns with its data and port", async (name) => {
+  expect((await shown(name)).backup?.newest_ms).toBeTypeOf("number");
   expect(await fix("database_lost", name)).toContain(`${name} gets a new password`);
   const database = await shown(name);
   expect(database).toMatchObject({ port: before.get(name)?.port, promise: before.get(name)?.promise });

@@ -3,11 +3,53 @@ import type { MutationGroup } from "./mutation.ts";
 export const BACKUPS: MutationGroup = {
   area: "backups",
   tests: [
+    "test/unit/agent/cluster/backup/store-backups.test.ts",
+    "test/unit/shared/databases/ha/primary-decisions.test.ts",
     "test/unit/agent/config/read-config-sources.test.ts",
     "test/unit/agent/databases/backups/schedule-and-retention.test.ts",
     "test/unit/shared/databases/backup-policy.test.ts",
   ],
   mutations: [
+    {
+      name: "recovery: the login keys are stored without encryption",
+      edits: [
+        {
+          file: "agent/cluster/backup/store-backups.ts",
+          find: "keys !== null && { [LOGIN_KEYS_FILE]",
+          put: "{ [LOGIN_KEYS_FILE]",
+        },
+      ],
+    },
+    {
+      name: "recovery: image files that a kept backup names are deleted",
+      edits: [
+        {
+          file: "shared/registry/queries/registry-backups.ts",
+          find: "ownBackups(state, kept)",
+          put: "kept.slice(0, 0)",
+        },
+      ],
+    },
+    {
+      name: "recovery: another cluster's image files are deleted",
+      edits: [
+        {
+          file: "shared/registry/queries/registry-backups.ts",
+          find: "clusterId === state.cluster?.id && hasClusterTag(state, id)",
+          put: "true",
+        },
+      ],
+    },
+    {
+      name: "recovery: an empty replica on a replacement host is elected",
+      edits: [
+        {
+          file: "shared/databases/ha/election.ts",
+          find: "?.peer !== primary.host",
+          put: "?.peer === undefined",
+        },
+      ],
+    },
     {
       name: "retention runs over all databases together",
       edits: [
