@@ -132,7 +132,7 @@ describe.skipIf(deb === "")("the getting started guide", () => {
     await onEach("systemctl restart muster || true");
     await hosts.run("h1", `set -e; ${visits}`);
     await onEach(`rm ${dropIn}/broken.conf; systemctl daemon-reload; systemctl restart muster`);
-    await hosts.run("h1", "timeout 90 sh -c 'until muster status --check; do sleep 1; done'");
+    await untilAlive(hosts, 4);
   }
 
   /** Stops all agents for longer than a lease, then lets one host run alone. Only the exclusive group may stop. */
