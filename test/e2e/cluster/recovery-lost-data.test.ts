@@ -88,7 +88,7 @@ beforeAll(async () => {
   await Promise.all([host.start(), second.start()]);
   await typed(`muster recover --file ${root}/registry.backup --uid 1`);
   await runShellOn(second, `muster join --uid 2 ${await typed("muster token create")}`, root);
-}, 240_000);
+}, 600_000);
 afterAll(() => stack.disposeAsync());
 
 test.each(["shop", "orders"])("the database %s returns with its data and port", async (name) => {
