@@ -5,7 +5,7 @@ import { splitPosition } from "#shared/model/replication-positions.ts";
 import { POSITION_FILE } from "#agent/databases/engines/redis/replication-position-file.ts";
 import { LogFile } from "./disk.ts";
 import type { EngineModel } from "./engine-model.ts";
-import { AGENT_DIR, PORT, type AgentProcess } from "./machine.ts";
+import { AGENT_DIR, PORT, TICK_MS, type AgentProcess } from "./machine.ts";
 import { AGENT_PASSWORD, RedisConfig } from "./redis-config.ts";
 import { AOF_NAME, DUMP_NAME } from "./redis-persistence.ts";
 import { RedisProcess } from "./redis-process.ts";
@@ -100,7 +100,15 @@ class ModelClient implements Client {
   sendCommand(command: string[]): Promise<unknown> {
     const redis = this.#redis;
     if (redis === null || !this.isReady) return Promise.reject(new Error("The client is closed"));
-    return this.#agent.call(redis.life, () => this.#execute(redis, command));
+    const response = this.#agent.call(redis.life, () => this.#execute(redis, command));
+    return redis.life.frozen ? Promise.race([response, this.#untilKilled(redis)]) : response;
+  }
+
+  /** Rejects if a frozen Redis is killed, which closes its connections. */
+  async #untilKilled({ life }: RedisProcess): Promise<never> {
+    while (life.alive && life.frozen) await this.#agent.clock.sleep(TICK_MS);
+    if (!life.alive) throw new Error("Socket closed unexpectedly");
+    return new Promise(() => {});
   }
 
   #execute(redis: RedisProcess, command: string[]): unknown {
