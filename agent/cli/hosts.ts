@@ -1,22 +1,21 @@
 import { Argument, type Command } from "commander";
 
-import { markDrained } from "#shared/contract/drain-role.ts";
+import { quorumWarning } from "#shared/contract/drain-warning.ts";
 import type { HostRow, Overview } from "#shared/contract/issues-and-diagnostics.ts";
+import { DrainReport } from "#shared/contract/jobs.ts";
 import type { Host } from "#shared/contract/native-api.ts";
 import { nativeRequest, type BodyOf } from "#shared/contract/native-request.ts";
+import { validOrNull } from "#shared/contract/schema-validation.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
-import { formatDuration, formatNameList, cliNameOrId } from "#shared/lib/human-readable-format.ts";
+import { formatDuration, cliNameOrId } from "#shared/lib/human-readable-format.ts";
 
-import { callApi, CliError, CommandTimeoutError, sendRequest, type Target } from "./api-client.ts";
-import { transferLeadership } from "./cluster-admin-client.ts";
+import { callApi, CliError, sendRequest, type Target } from "./api-client.ts";
 import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 import { formatClockOffset, issuesText, formatHostState } from "./format-issues.ts";
-import { runJob, waitForJobSuccess } from "./jobs.ts";
+import { failureOf, followJob, runJob } from "./jobs.ts";
 import { reviewLosses } from "./confirm-data-loss.ts";
 import { bytes, keyValueTable } from "./format-table.ts";
 import { requireOverview } from "./status-commands.ts";
-import { readStatus } from "./agent-status.ts";
-import { quorumWarning } from "#shared/contract/drain-warning.ts";
 
 const HOST_HELP = "host name, peer ID, UUID or uid";
 
@@ -37,10 +36,13 @@ export function hostCommands(program: Command): void {
     .option("--keep-instances", "leave existing instances on the host, but place no new ones there")
     .action(async (text: string, options: ConnectionOptions & { readonly keepInstances?: true }) => {
       const target = await targetOf(options);
-      const { host, row, overview } = await inspectHost(target, text);
-      const moves = !options.keepInstances && row.instances.length > 0;
-      await reviewLosses(target, options, moves ? movesRequest(host) : roleRequest(host, "drained"));
-      const { done, left } = await drain(target, host, row, options.keepInstances === true);
+      const { host, overview } = await inspectHost(target, text);
+      const body = { keep_instances: options.keepInstances === true };
+      const request = nativeRequest("POST /hosts/:name/drain", { name: pathName(host), body });
+      await reviewLosses(target, options, request);
+      const { job, leader } = await sendRequest(target, request);
+      const { done, left } = await waitForDrain(target, job);
+      if (leader !== undefined) done.unshift(`${leader} is now the leader`);
       const warning = quorumWarning(overview.hosts, host.name);
       if (warning !== null) done.push(`warning: ${warning}`);
       const typed = cliNameOrId(host.name, host.peer);
@@ -100,61 +102,11 @@ function roleRequest(host: Host, role: Role) {
   return nativeRequest("PUT /hosts/:name/role", { name: pathName(host), body: { role } });
 }
 
-function movesRequest(host: Host) {
-  return nativeRequest("POST /hosts/:name/move-instances", { name: pathName(host) });
-}
-
-/**
- * Moves leadership, database primaries and instances off a host. One failed move does not block the others, and running
- * it again completes the rest.
- */
-async function drain(target: Target, host: Host, row: HostRow, keepsInstances: boolean) {
-  const [done, left]: [string[], string[]] = [[], []];
-  const attempt = (what: string, work: Promise<string>): Promise<unknown> =>
-    work.then(
-      (text) => done.push(text),
-      (error: unknown) => {
-        if (!(error instanceof CliError) || error instanceof CommandTimeoutError) throw error;
-        left.push(`${what}: ${error.message}`);
-      },
-    );
-  await markDrained({
-    isLeader: async () => (await readStatus(target)).registry.leader === host.name,
-    transferLeadership: async () =>
-      done.push(`${(await transferLeadership(target, undefined)).leader} is now the leader`),
-    setDrainedRole: async () => row.out_of_service ?? runJob(target, roleRequest(host, "drained")),
-  });
-  for (const { name, replicaset, takes_writes: writes } of row.databases) {
-    if (!writes || replicaset === null) continue;
-    const switched = runJob(
-      target,
-      nativeRequest("POST /databases/sets/:set/switch", { set: replicaset, body: {} }),
-    );
-    await attempt(
-      `the primary of ${name} was not moved`,
-      switched.then(() => `moved the primary of ${name} to another host`),
-    );
-  }
-  if (!keepsInstances && row.instances.length > 0)
-    await attempt("some instances were not moved", moveInstances(target, host));
-  return { done, left };
-}
-
-async function moveInstances(target: Target, host: Host): Promise<string> {
-  const started = await sendRequest(target, movesRequest(host));
-  await waitForJobSuccess(target, started.job);
-  const moved: string[] = [];
-  const failures: string[] = [];
-  for (const { instance, job } of started.moves)
-    await waitForJobSuccess(target, job).then(
-      () => moved.push(instance),
-      (error: unknown) => {
-        if (!(error instanceof CliError) || error instanceof CommandTimeoutError) throw error;
-        failures.push(error.message);
-      },
-    );
-  if (failures.length > 0) throw new CliError(formatNameList(failures));
-  return `moved to other hosts: ${formatNameList(moved)}`;
+/** A drain has no report if it was canceled, or ran below rules level 5. */
+async function waitForDrain(target: Target, id: number): Promise<DrainReport> {
+  const job = await followJob(target, id);
+  const report = validOrNull(DrainReport, job.operations[0]?.result);
+  return report ?? { done: [], left: job.status === "success" ? [] : [failureOf(job)] };
 }
 
 function hostText({ name, member, facts, rtt_ms: rtt, last_seen_ms_ago: seen }: Host, row: HostRow): string {

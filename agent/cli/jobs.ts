@@ -77,15 +77,22 @@ export function jobCommands(program: Command): void {
     });
 }
 
-export async function waitForJobSuccess(target: Target, id: number): Promise<Job> {
+/** Waits for a job that the command has submitted, unless it has `--no-wait`. */
+export async function followJob(target: Target, id: number): Promise<Job> {
   if (target.waitsForJobs === false)
     throw new NoWaitExit({ job: id }, `job ${id} submitted; run \`muster jobs wait ${id}\` to wait for it`);
-  const job = await waitForJobEnd(target, id);
-  if (job.status === "success") return job;
-  const reasons = job.operations.flatMap(({ error }) => error?.message ?? []);
-  throw new CliError(
-    `${reasons.join("; ") || `the job ended with status ${job.status}`} (muster jobs show ${id})`,
-  );
+  return waitForJobEnd(target, id);
+}
+
+export async function waitForJobSuccess(target: Target, id: number): Promise<Job> {
+  const job = await followJob(target, id);
+  if (job.status !== "success") throw new CliError(failureOf(job));
+  return job;
+}
+
+export function failureOf({ id, status, operations }: Job): string {
+  const reasons = operations.flatMap(({ error }) => error?.message ?? []);
+  return `${reasons.join("; ") || `the job ended with status ${status}`} (muster jobs show ${id})`;
 }
 
 /** A request that starts a job. */

@@ -62,7 +62,7 @@ export class Planner implements Controller {
     const expect = this.#conflicts < CONFLICTS_MAX ? found.expect : [];
     this.#isChanging = true;
     this.#placementLock.acquire(this);
-    void this.#plan({ plans: found.plans, expect }, state.level >= BATCH_PLANNING_LEVEL).finally(() => {
+    void this.#plan({ ...found, expect }, state.level >= BATCH_PLANNING_LEVEL).finally(() => {
       this.#isChanging = false;
       this.#placementLock.release();
       this.#runAgain?.(0);

@@ -3,6 +3,8 @@ import { Type, type Static } from "typebox";
 import { JobEnd, JobStatus } from "#shared/registry/records/job.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 
+export { DrainReport } from "#shared/model/drain-report.ts";
+
 const SummaryFields = {
   id: Type.Integer(),
   status: JobStatus,
@@ -67,6 +69,8 @@ export const Job = Type.Object({
   /** Job priority, from -20 (most urgent) to 19. */
   priority: Type.Integer(),
   dry_run: Type.Boolean(),
+  /** The job that started this one, such as a drain. */
+  parent: Type.Optional(Type.Integer()),
   /** Jobs that must finish first with one of `statuses`; an empty list accepts any outcome. */
   depends: Type.Array(Type.Object({ job: Type.Integer(), statuses: Type.Array(JobEnd) })),
   /** Objects that the job locks; empty once it has finished. */

@@ -8,7 +8,7 @@ import { Peer, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { InstanceNic, type Instance } from "#shared/registry/records/instance.ts";
 import { instanceRules } from "#shared/registry/reducers/instance.ts";
 import type { PlacementConstraints } from "./host-selection.ts";
-import { moveInstance } from "./move-plans.ts";
+import { awaitDeparture, moveInstance } from "./move-plans.ts";
 import { receiveInstance } from "./cross-cluster-moves.ts";
 import { replaceDisks, REPLACE_DISKS_MODES } from "./rebuild-disk-mirror.ts";
 import type { ClusterView } from "./cluster-view.ts";
@@ -89,10 +89,14 @@ const KINDS = {
       instance: Uuid,
       where: PlacementRequest,
       migration: Type.Optional(Type.Enum(["live", "non-live"])),
+      /** If the instance is already leaving this host, the job only waits. Leaders before level 5 ignore the field. */
+      from: Type.Optional(Peer),
     }),
-    plan: (view, { instance, migration }, constraints) =>
+    plan: (view, { instance, migration, from }, constraints) =>
       withInstance(view, instance, (known) =>
-        moveInstance(view, known, { ...constraints, ...(migration && { migration }) }),
+        from === undefined || assignedHostOf(known) === from
+          ? moveInstance(view, known, { ...constraints, ...(migration && { migration }) })
+          : awaitDeparture(known, from),
       ),
   }),
   replace_disks: kind({

@@ -46,6 +46,26 @@ export function moveInstance(
   return plan as InstancePlan;
 }
 
+/** Plans waiting until an instance that is assigned elsewhere has stopped on its former host, and has its disks. */
+export function awaitDeparture(instance: Instance, from: MemberId): InstancePlan {
+  const { uuid, graceS } = instance;
+  const until = (field: string, value: MemberId | null, timeout_ms: number): StepSpec => ({
+    do: "until",
+    conditions: [
+      {
+        topic: "instances",
+        id: uuid,
+        is: { field, in: [value], never: field === "host" ? [from] : [], or_gone: true },
+      },
+    ],
+    timeout_ms,
+  });
+  return instancePlan(uuid, null, [
+    until("host", assignedHostOf(instance), START_MS_MAX + graceS * 1000),
+    until("source", null, DISK_TASK_TIMEOUT_MS),
+  ]);
+}
+
 export function evacuateHost(
   view: ClusterView,
   peer: MemberId,

@@ -1,4 +1,5 @@
 import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
+import { JOB_REPORT_LINES_MAX } from "#shared/registry/limits.ts";
 import type { Login } from "#shared/registry/records/user.ts";
 
 import { sanitizeParams } from "./mask-and-truncate-params.ts";
@@ -46,7 +47,13 @@ export function jobCommand(
       ...op,
       params: sanitizeParams(op.params),
       steps: op.steps as NewStep[],
-      ...(log === undefined ? {} : { log: [...log] }),
+      ...(log === undefined ? {} : { log: cappedLog(log) }),
     })),
   };
+}
+
+function cappedLog(lines: readonly string[]): string[] {
+  if (lines.length <= JOB_REPORT_LINES_MAX) return [...lines];
+  const shown = lines.slice(0, JOB_REPORT_LINES_MAX - 1);
+  return [...shown, `and ${lines.length - shown.length} more`];
 }

@@ -9,6 +9,7 @@ type Params = Operation["params"];
 const TITLES: Readonly<Record<string, string | ((params: Params) => string)>> = {
   APPLY: manifestTitle,
   RESTART_AGENTS: "Restart agents",
+  DRAIN_HOST: "Drain host %",
 
   CREATE_DATABASE: "Create database %",
   CHANGE_DATABASE: "Change database %",

@@ -136,6 +136,8 @@ const CONDITIONS: Readonly<Record<string, string>> = {
   "elasticClusters working": "for the instances of $",
   "elasticClusters waiting": "until the instances leaving $ can be removed",
   "elasticNodes work": "for $",
+  "instances source": "until the disks of $ are copied",
+  "jobs parent": "for the jobs that move the workloads",
   "instances host": "until $ has moved to its new host",
 };
 

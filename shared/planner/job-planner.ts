@@ -18,7 +18,7 @@ import {
 } from "#shared/instances/leader-placement-steps.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
-import type { JobSpec, StepSpec } from "#shared/jobs/job-spec.ts";
+import { jobCommand, type JobSpec, type StepSpec } from "#shared/jobs/job-spec.ts";
 import type { Prng } from "#shared/lib/prng.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import { ruleOf, type CommandOf } from "#shared/registry/command-catalog.ts";
@@ -37,11 +37,12 @@ import {
   isGroupOrderDue,
   type GroupOrder,
 } from "#shared/elastic/reconciler/group-orders.ts";
+import { DRAIN_ORDERS, drainPlan, isDrainDue, type DrainOrder } from "./drain-host.ts";
 
 // An order is a job step that states a goal. When it is due, the leader expands it into concrete steps, because only
 // the leader has an up-to-date view of allocated resources.
 
-type Order = ElasticOrder | GroupOrder | InstanceOrder | DatabaseOrder | StageOrder;
+type Order = ElasticOrder | GroupOrder | InstanceOrder | DatabaseOrder | DrainOrder | StageOrder;
 export type Plans = Omit<CommandOf<"job.plans">, "type">;
 
 export interface PlanningContext {
@@ -56,12 +57,15 @@ interface Operation {
   readonly stages: readonly Stage[];
   /** The job's elastic action. Omitted while a job is only simulated. */
   readonly action?: string;
+  /** Omitted while a job is only simulated. */
+  readonly job?: Job;
 }
 
 interface Plan {
   readonly steps: readonly StepSpec[];
   /** Job log lines that explain the plan. */
   readonly log: readonly string[];
+  readonly children?: readonly JobSpec[];
 }
 
 /** Expands all due job orders (goals) into steps, each on top of the previous ones. Null if none is due. */
@@ -85,14 +89,17 @@ export function plansFor(planning: PlanningContext): Plans | null {
       if (due === undefined || order === null) break;
       const { id, turn } = due;
       const { stages = [] } = registry.jobStages.get(String(id)) ?? {};
-      const operation = { params: currentOpOf(due)?.params ?? {}, stages, action: actionIdOf(due) };
-      const { steps, log } = planOf(dryRunContext, operation, order);
+      const operation = { params: currentOpOf(due)?.params ?? {}, stages, action: actionIdOf(due), job: due };
+      const { steps, log, children = [] } = planOf(dryRunContext, operation, order);
       const plan = { id, turn, steps: steps as Plans["plans"][number]["steps"], log: [...log] };
       plans.push(plan);
+      // Planning ends here, because the IDs of the children are not known before the plan commits.
+      if (children.length > 0)
+        return { plans, expect: [...expect.values()], children: children.map((spec) => childOf(due, spec)) };
       chars += JSON.stringify(plan).length;
       const cluster = elasticClusterIdOf(due);
       // A reconciled group changes all the time, and its orders depend on nothing that another change could invalidate.
-      if (!Object.hasOwn(GROUP_ORDERS, (order as Order).what)) {
+      if (!isGroupOrder(order as Order) && !isDrainOrder(order as Order)) {
         if (cluster !== null) expectUnchanged("elasticClusters", cluster);
         expectUnchanged("instances", "");
       }
@@ -104,6 +111,11 @@ export function plansFor(planning: PlanningContext): Plans | null {
     transaction.rollback();
   }
   return { plans, expect: [...expect.values()] };
+}
+
+function childOf({ id, by }: Job, spec: JobSpec): NonNullable<Plans["children"]>[number] {
+  const { ops, locks = [] } = jobCommand(spec, { name: by });
+  return { parent: id, ops, locks };
 }
 
 /** First rules level at which every leader can plan every kind of job order. */
@@ -165,6 +177,7 @@ function dueOrderOf(registry: Readonly<RegistryState>, job: Job): unknown {
   if (step?.do !== "plan") return null;
   const order = parseOrder(step.order);
   if (order !== null && isGroupOrder(order)) return isGroupOrderDue(registry, order) ? step.order : null;
+  if (order?.what === "drain_host") return isDrainDue(registry, job, order) ? step.order : null;
   const isQueued = order !== null && (isElastic(order) || order.what === "move_instance");
   const isDue = !isQueued || isElasticDue(registry, isElastic(order) ? order : null, elasticClusterIdOf(job));
   return isDue ? step.order : null;
@@ -188,10 +201,12 @@ function failedPlan(reason: string): Plan {
 
 function planFor(
   { clusterView, random, at }: PlanningContext,
-  { params, stages, action }: Operation,
+  { params, stages, action, job }: Operation,
   order: Order,
 ): Plan {
   if (order.what === "stage") return stagePlan(stages, order);
+  if (isDrainOrder(order))
+    return job === undefined ? { steps: [], log: [] } : drainPlan(clusterView, job, order);
   if (isDatabaseOrder(order)) return databaseSteps(clusterView, order);
   if (isGroupOrder(order))
     return { steps: groupOrderSteps(clusterView, order, { at, isDryRun: action === undefined }), log: [] };
@@ -209,6 +224,7 @@ const KINDS = new Map<unknown, TObject>(
     ...GROUP_ORDERS,
     ...INSTANCE_ORDERS,
     ...DATABASE_ORDERS,
+    ...DRAIN_ORDERS,
     stage: StageOrder,
   }),
 );
@@ -229,6 +245,10 @@ function requireValidOrder(order: unknown): void {
 
 function isDatabaseOrder(order: Order): order is DatabaseOrder {
   return Object.hasOwn(DATABASE_ORDERS, order.what);
+}
+
+function isDrainOrder(order: Order): order is DrainOrder {
+  return Object.hasOwn(DRAIN_ORDERS, order.what);
 }
 
 function isGroupOrder(order: Order): order is GroupOrder {

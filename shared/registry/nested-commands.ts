@@ -10,7 +10,10 @@ export function commandsIn(command: Command): readonly Command[] {
 
 function stepsIn(command: Command): CommandOf<"job.plan">["steps"] {
   if (command.type === "job.submit") return command.ops.flatMap((op) => op.steps);
-  if (command.type === "job.plans") return command.plans.flatMap(({ steps }) => steps);
+  if (command.type === "job.plans")
+    return [...command.plans, ...(command.children ?? []).flatMap(({ ops }) => ops)].flatMap(
+      ({ steps }) => steps,
+    );
   return command.type === "job.plan" ? command.steps : [];
 }
 

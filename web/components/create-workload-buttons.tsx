@@ -1,7 +1,6 @@
 import { policiesWith } from "#shared/contract/scaling-group-policies.ts";
 import { callApi } from "#web/data/api-client.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
-import { jobSuccess, Ongoing } from "#web/data/notifications.ts";
 
 import { Action } from "./action-button.tsx";
 import { Field, numberOrNone, SelectField, type FormValues } from "./form-fields.tsx";
@@ -88,7 +87,7 @@ export function CreateScalingGroupButton({ images }: Props) {
   );
 }
 
-async function createScalingGroup(values: FormValues): Promise<Ongoing> {
+async function createScalingGroup(values: FormValues): Promise<unknown> {
   const body = {
     name: values("name"),
     size: Number(values("size")),
@@ -97,5 +96,5 @@ async function createScalingGroup(values: FormValues): Promise<Ongoing> {
     health: values("health") || undefined,
     policies: values("heal") === "" ? undefined : policiesWith({}, { heal: true }),
   };
-  return new Ongoing(jobSuccess(await callApi("POST /elastic-clusters", { body })));
+  return callApi("POST /elastic-clusters", { body });
 }

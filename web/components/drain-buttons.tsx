@@ -1,19 +1,19 @@
 import type { LiveHost } from "#shared/contract/dashboard.ts";
 import { quorumWarning } from "#shared/contract/drain-warning.ts";
-import { drainHost, moveInstancesRequest, setRole } from "#web/data/drain-host.ts";
+import { nativeRequest } from "#shared/contract/native-request.ts";
+import { callApi, sendRequest } from "#web/data/api-client.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
-import { Ongoing } from "#web/data/notifications.ts";
 
 import { Action } from "./action-button.tsx";
 import type { FormValues } from "./form-fields.tsx";
-
-const keepsInstances = (values: FormValues): boolean => values("keep") !== "";
 
 /** Drains a host, completes a drain that has left workloads behind, or undoes it. */
 export function DrainButtons({ host }: { readonly host: LiveHost }) {
   const { name, out_of_service: outOfService, instances, databases } = host;
   const warning = quorumWarning(useSnapshot().hosts, name);
   const hasWorkloads = instances.length > 0 || databases.some(({ takes_writes }) => takes_writes);
+  const drain = (values: FormValues) =>
+    nativeRequest("POST /hosts/:name/drain", { name, body: { keep_instances: values("keep") !== "" } });
   return (
     <>
       {(outOfService === null || (outOfService === "drained" && hasWorkloads)) && (
@@ -21,15 +21,12 @@ export function DrainButtons({ host }: { readonly host: LiveHost }) {
           label={outOfService === null ? "Drain" : "Finish draining"}
           needs="operator"
           ask={`Drain ${name}?`}
-          preview={(values) =>
-            keepsInstances(values) || instances.length === 0 ? [] : [moveInstancesRequest(name)]
-          }
-          run={async (values) => new Ongoing(drainHost(host, keepsInstances(values)))}
+          preview={(values) => (instances.length === 0 ? [] : [drain(values)])}
+          run={(values) => sendRequest(drain(values))}
           done={`${name} is drained`}
         >
           <p>
             Leadership, database primaries and instances move to other hosts, and nothing new is placed here.
-            Keep this tab open until the drain has finished.
           </p>
           {warning !== null && <p class="note warn">After this drain, {warning}.</p>}
           {instances.length > 0 && (
@@ -43,7 +40,7 @@ export function DrainButtons({ host }: { readonly host: LiveHost }) {
         <Action
           label="Put back in service"
           needs="operator"
-          run={() => setRole(name, "regular")}
+          run={() => callApi("PUT /hosts/:name/role", { name, body: { role: "regular" } })}
           done={`${name} is back in service`}
         />
       )}

@@ -28,21 +28,12 @@ export function notify(tone: Notice["tone"], text: string): number {
   return id;
 }
 
-/** An action of several requests, which goes on after its dialog has closed. */
-export class Ongoing {
-  readonly finished: Promise<unknown>;
-
-  constructor(finished: Promise<unknown>) {
-    this.finished = finished;
-  }
-}
-
-/** Notifies the user of an action's outcome. If the response is a job or `Ongoing`, waits for it to finish first. */
+/** Notifies the user of an action's outcome. If the response is a job, waits for it to finish first. */
 export async function notifyOutcome(response: unknown, label: string, done: string): Promise<void> {
-  if (!(response instanceof Ongoing) && jobOf(response) === null) return void notify("good", done);
+  if (jobOf(response) === null) return void notify("good", done);
   const busy = notify("busy", `${label}…`);
   try {
-    await (response instanceof Ongoing ? response.finished : jobSuccess(response));
+    await jobSuccess(response);
     notify("good", done);
   } catch (error) {
     const outcome = error instanceof JobUnknown ? "may still be running" : "failed";
@@ -55,7 +46,7 @@ export async function notifyOutcome(response: unknown, label: string, done: stri
 class JobUnknown extends Error {}
 
 /** Waits for the job that a response names, if any, and rejects unless it succeeds. */
-export async function jobSuccess(response: unknown): Promise<Job | null> {
+async function jobSuccess(response: unknown): Promise<Job | null> {
   const id = jobOf(response);
   if (id === null) return null;
   const job = await waitForJob(id).catch((error: unknown) => {

@@ -12,7 +12,7 @@ export type Risk = "requested" | "guarded" | "foreign";
 export const RISKS: ReadonlyMap<string, Risk> = new Map([
   ["DELETE /muster/v1/members/:name", "requested"],
   ["PATCH /muster/v1/members/:name", "guarded"],
-  ["POST /muster/v1/hosts/:name/move-instances", "requested"],
+  ["POST /muster/v1/hosts/:name/drain", "requested"],
   ["PATCH /muster/v1/users/:name", "guarded"],
   ["DELETE /muster/v1/users/:name", "guarded"],
   ["DELETE /muster/v1/images/:image", "requested"],

@@ -1,61 +1,100 @@
-import { partialWriteContext } from "#agent/api/http/caller-context.ts";
-import { isDryRun } from "#agent/api/http/dry-run.ts";
-import { ROLE_PARAMS, roleAssignment } from "#shared/cluster/voters/assigned-roles.ts";
-import { moveOperation, movesLog } from "#shared/instances/host-evacuation.ts";
-import { evacuateHost } from "#shared/instances/move-plans.ts";
-import { jobSpecOf } from "#shared/jobs/operation-plan.ts";
+import type { FastifyRequest } from "fastify";
+
+import { partialWriteContext, writeContext } from "#agent/api/http/caller-context.ts";
+import { DryRunEnded, isDryRun, needsReview } from "#agent/api/http/dry-run.ts";
+import { ROLE_PARAMS, roleAssignment, type AssignedRole } from "#shared/cluster/voters/assigned-roles.ts";
+import type { JobSpec } from "#shared/jobs/job-spec.ts";
+import { jobSpecOf, type OperationPlan } from "#shared/jobs/operation-plan.ts";
+import { drainJob, drainOperation, QUEUED_MOVES_MAX, queuedDrainJob } from "#shared/planner/drain-host.ts";
+import { possibleMoves, workloadsOn } from "#shared/planner/host-workloads.ts";
+import { nameOf } from "#shared/registry/queries/members.ts";
+import { CHILD_JOBS_SINCE } from "#shared/registry/records/job.ts";
+import type { Member } from "#shared/registry/records/member.ts";
 
 import { JOB_NOTE } from "./jobs.ts";
 import { requireMember } from "./name-lookup.ts";
-import { defineRoutes, OPERATE, OPERATE_CLUSTER } from "./route-access.ts";
+import { defineRoutes, OPERATE_CLUSTER } from "./route-access.ts";
 import { submitJob } from "./submit-job.ts";
 
-const MIGRATE = { where: {}, migration: "live", restartName: "OP_INSTANCE_MIGRATE" } as const;
-
 /** Routes that take a host out of service and back. */
-export const hostOperationRoutes = defineRoutes("Hosts", (route, { queries, jobs }) => {
+export const hostOperationRoutes = defineRoutes("Hosts", (route, { queries, commands, jobs }, app) => {
   route("PUT /hosts/:name/role", OPERATE_CLUSTER)
     .describe("setHostRole", "Set whether a host may vote, or mark it drained or offline")
     .about(
       `The leader can only be a \`candidate\`. \`regular\` returns a drained or offline host to service. ${JOB_NOTE}`,
     )
-    .handle((request, reply) => {
-      const { name, peer } = requireMember(queries, request.params.name);
-      const { role } = request.body;
-      return submitJob(jobs, request, reply, {
-        name: "OP_NODE_SET_PARAMS",
-        params: { node_name: name, force: false, auto_promote: true, ...ROLE_PARAMS[role] },
-        commands: [roleAssignment(queries, peer, role, true)],
-      });
-    });
+    .handle((request, reply) =>
+      submitJob(
+        jobs,
+        request,
+        reply,
+        roleOperation(requireMember(queries, request.params.name), request.body.role),
+      ),
+    );
 
-  route("POST /hosts/:name/move-instances", OPERATE)
-    .describe("moveHostInstances", "Move all instances off a host, with one job each")
+  route("POST /hosts/:name/drain", OPERATE_CLUSTER)
+    .describe("drainHost", "Mark a host drained, and move leadership, primaries and instances off it")
     .about(
-      "Running VMs migrate live; other instances restart. Wait for each job in `moves`: `job` only lists them.",
+      `Running VMs migrate live; other instances restart. The job fails if anything is left, and its first operation's result lists what is \`done\` and \`left\`. ${JOB_NOTE}`,
     )
     .handle(async (request, reply) => {
-      const { name, peer } = requireMember(queries, request.params.name);
-      const planned = evacuateHost(queries, peer);
-      const listing = { name: "OP_NODE_MIGRATE", params: { node_name: name }, log: movesLog(planned) };
-      // A dry run ends at the first job, so that job has to hold all moves.
-      if (isDryRun(request)) {
-        const possible = planned.filter(({ work }) => work.host !== null);
-        await submitJob(
-          jobs,
-          request,
-          reply,
-          listing,
-          ...possible.map((move) => moveOperation(queries, move, MIGRATE)),
-        );
-      }
-      const moves: { instance: string; job: number }[] = [];
-      for (const move of planned) {
-        const spec = jobSpecOf([moveOperation(queries, move, MIGRATE)]);
-        const job = await jobs.submit(spec, partialWriteContext(request, move.instance.uuid));
-        moves.push({ instance: move.instance.name, job });
-      }
-      const result = { jobs: moves.map(({ job }) => [true, job]) };
-      return { ...(await submitJob(jobs, request, reply, { ...listing, result })), moves };
+      const host = requireMember(queries, request.params.name);
+      const { keep_instances: keepsInstances = false } = request.body;
+      await reviewDrain(request, host, keepsInstances);
+      const leader = queries.status().leader === host.peer ? await handOver(request) : {};
+      const job = await submitDrain(request, host, keepsInstances);
+      reply.code(202);
+      return { job, ...leader };
     });
+
+  function roleOperation({ name, peer }: Member, role: AssignedRole): OperationPlan {
+    return {
+      name: "OP_NODE_SET_PARAMS",
+      params: { node_name: name, force: false, auto_promote: true, ...ROLE_PARAMS[role] },
+      commands: [roleAssignment(queries, peer, role, true)],
+    };
+  }
+
+  /** Runs the dry run, or checks the confirmed losses, for all moves together and before anything changes. */
+  async function reviewDrain(request: FastifyRequest, host: Member, keepsInstances: boolean): Promise<void> {
+    const context = writeContext(request);
+    if (!needsReview(context)) return;
+    const spec = jobSpecOf([
+      drainOperation(host),
+      ...(keepsInstances ? [] : possibleMoves(queries, host.peer)),
+    ]);
+    await jobs.submit(spec, { ...context, review: "dry_run" }).catch((error: unknown) => {
+      if (isDryRun(request) || !(error instanceof DryRunEnded)) throw error;
+    });
+  }
+
+  async function handOver(request: FastifyRequest): Promise<{ readonly leader: string }> {
+    const leader = nameOf(queries.registry, await commands.lead(null));
+    app.accessAudit.record(request, "leader.transfer", `members/${leader}`);
+    return { leader };
+  }
+
+  async function submitDrain(
+    request: FastifyRequest,
+    host: Member,
+    keepsInstances: boolean,
+  ): Promise<number> {
+    const submit = (part: string, spec: JobSpec) => jobs.submit(spec, partialWriteContext(request, part));
+    // If the host has won an election meanwhile, it hands over by itself.
+    const drained = { ...roleAssignment(queries, host.peer, "drained", true), leads: false };
+    const marks = host.outOfService === undefined ? [drained] : [];
+    if (queries.registry.level >= CHILD_JOBS_SINCE)
+      return submit("drain", drainJob(host, marks, keepsInstances));
+
+    await submit("role", jobSpecOf([{ ...roleOperation(host, "drained"), commands: marks }]));
+    const workloads = workloadsOn(queries, host.peer, keepsInstances);
+    const moves: number[] = [];
+    const depends: NonNullable<JobSpec["depends"]> = [];
+    for (const { kind, id, move } of workloads.slice(0, QUEUED_MOVES_MAX)) {
+      const job = await submit(id, { ...jobSpecOf([move()]), ...(kind === "instance" && { depends }) });
+      moves.push(job);
+      if (kind === "primary") depends.push({ job, statuses: [] });
+    }
+    return submit("drain", queuedDrainJob(host, moves, workloads.length - moves.length));
+  }
 });

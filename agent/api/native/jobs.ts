@@ -75,6 +75,7 @@ function toJob(queries: Queries, job: JobRecord): Job {
     index: versionOf(registry, "jobs", String(job.id)),
     priority: job.priority,
     dry_run: job.dryRun,
+    ...(job.parent !== undefined && { parent: job.parent }),
     depends: job.depends.map(({ job: id, statuses }) => ({ job: id, statuses: [...statuses] })),
     locks: job.locks.map(({ object, shared = false }) => ({ object, shared })),
     reason: job.reason.map(({ source, text, at }) => ({ source, text, at_ms: at })),

@@ -30,10 +30,12 @@ const RoleRequest = Type.Object(
   { role: Type.Enum(["candidate", "regular", "drained", "offline"]) },
   { additionalProperties: false },
 );
-const StartedMoves = Type.Object({
-  ...StartedJob.properties,
-  moves: Type.Array(Type.Object({ instance: Type.String(), ...StartedJob.properties })),
-});
+const DrainRequest = Type.Object(
+  { keep_instances: Type.Optional(Type.Boolean()) },
+  { additionalProperties: false },
+);
+/** `leader` names the new leader, if the drained host was the leader. */
+const StartedDrain = Type.Object({ ...StartedJob.properties, leader: Type.Optional(Type.String()) });
 const GroupParams = Type.Object({ name: Type.String({ minLength: 1, maxLength: 128 }) });
 const ClusterParams = Type.Object({ id: Type.Integer({ minimum: 0 }) });
 const LocalParams = Type.Object({ name: Type.String({ minLength: 1, maxLength: 63 }) });
@@ -52,7 +54,7 @@ export const HOST_ROUTES = {
   "GET /hosts": { response: { 200: HostList } },
   "GET /hosts/:name": { params: HostParams, response: { 200: Host } },
   "PUT /hosts/:name/role": { params: HostParams, body: RoleRequest, response: { 202: StartedJob } },
-  "POST /hosts/:name/move-instances": { params: HostParams, response: { 202: StartedMoves } },
+  "POST /hosts/:name/drain": { params: HostParams, body: DrainRequest, response: { 202: StartedDrain } },
   "GET /groups": { response: { 200: GroupList } },
   "POST /groups": { body: NewGroup, response: { 201: Group } },
   "PATCH /groups/:name": { params: GroupParams, body: GroupPatch, response: { 200: Group } },

@@ -104,9 +104,16 @@ export function switchoverSteps(
     primary.uuid,
   ).map(({ node }) => node);
   const best = eligible.map(({ uuid }) => uuid).toSorted((a, b) => order.indexOf(a) - order.indexOf(b));
-  const params: SwitchoverParams = { replicaset: set.uuid, node: primary.uuid, to: best };
-  const tasks = [{ peer, params: { ...params } }];
-  return { steps: [{ do: "hosts", work: SWITCHOVER_TASK, timeout_ms: SWITCH_MS_MAX, tasks }], log: [] };
+  return { steps: [switchoverStep(peer, { replicaset: set.uuid, node: primary.uuid, to: best })], log: [] };
+}
+
+export function switchoverStep(peer: string, params: SwitchoverParams): Plan["steps"][number] {
+  return {
+    do: "hosts",
+    work: SWITCHOVER_TASK,
+    timeout_ms: SWITCH_MS_MAX,
+    tasks: [{ peer, params: { ...params } }],
+  };
 }
 
 function failoverHint({ registry }: ClusterView): string {

@@ -27,7 +27,7 @@ export function groupSpecOf(
 ): GroupSpec {
   const { desired: size, desiredState } = group;
   const { update, rollout, stable, retries, waiting } = desiredState;
-  const { balancing, batches, health } = effectivePolicies(registry, group);
+  const { balancing, health } = effectivePolicies(registry, group);
   const hasDisks =
     (template?.disks.length ?? 0) > 0 ||
     nodes.some(({ instance }) => registry.instances.get(instance)?.disks.length);
@@ -38,9 +38,7 @@ export function groupSpecOf(
   const backoff = backoffMs(retries, HEAL_AFTER_MS.first, HEAL_AFTER_MS.max);
   return {
     size,
-    batch:
-      update.batch ??
-      (batches === null ? Math.max(1, Math.ceil(size / BATCHES)) : batchSizeOf(size, batches)),
+    batch: batchOf(registry, group),
     // A second instance would serve from empty disks, and what clients wrote to the first would be deleted with it.
     surges: !hasDisks && (update.surge ?? mayOverlap),
     recovery: health && RECOVERIES[health.recovery],
@@ -48,4 +46,14 @@ export function groupSpecOf(
     gracePeriodMs: (health?.gracePeriodS ?? 0) * 1000,
     rollout: rollout && (isReturning ? "rolling_back" : "rolling_out"),
   };
+}
+
+/** How many of a group's instances are replaced or moved at a time. */
+export function batchOf(registry: Readonly<RegistryState>, group: ReconciledGroup): number {
+  const { desired: size, desiredState } = group;
+  const { batches } = effectivePolicies(registry, group);
+  return (
+    desiredState.update.batch ??
+    (batches === null ? Math.max(1, Math.ceil(size / BATCHES)) : batchSizeOf(size, batches))
+  );
 }

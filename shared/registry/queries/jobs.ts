@@ -33,6 +33,10 @@ export function liveJobs({ jobs }: Pick<State, "jobs">): readonly Job[] {
   return live.length > 1 ? live.sort(bySchedulingOrder) : live;
 }
 
+export function liveChildrenOf(state: Pick<State, "jobs">, id: number): readonly Job[] {
+  return liveJobs(state).filter(({ parent }) => parent === id);
+}
+
 function bySchedulingOrder(a: Job, b: Job): number {
   return Number(isJobRunning(b)) - Number(isJobRunning(a)) || a.priority - b.priority || a.id - b.id;
 }
@@ -80,11 +84,13 @@ function scheduleJobs(state: State, live: readonly Job[]): ReadonlyMap<number, V
   const locks = new Map<string, Claim>();
   const filters = new Filters(state);
   let slots = JOBS_RUNNING_MAX;
+  // A parent takes no slot, or enough of them would keep their own children from starting.
+  const parents = new Set(live.map(({ parent }) => parent));
   for (const job of live) {
     const started = isJobRunning(job);
     const verdict = started ? null : (filters.verdictOf(job) ?? verdictOf(state, job, locks, slots));
     if (verdict !== null) verdicts.set(job.id, verdict);
-    if (started) slots -= 1;
+    if (started && !parents.has(job.id)) slots -= 1;
     if (started || verdict?.kind === "begins") filters.recordStart(job);
     const claims =
       started ||

@@ -223,6 +223,8 @@ export const Job = Type.Object({
   ops: Type.Array(JobOp),
   /** The job's priority, from -20 (most urgent) to 19. */
   priority: Type.Integer(),
+  /** The job that started this one, and whose cancellation cancels it. */
+  parent: Type.Optional(Count),
   depends: Type.Array(Dependency),
   locks: Type.Array(Lock),
   reason: Type.Array(Reason),
@@ -253,6 +255,7 @@ export const Job = Type.Object({
 });
 export type Job = Readonly<Static<typeof Job>>;
 
+export const CHILD_JOBS_SINCE = 5;
 export const STAGES_SINCE = 4;
 
 /** A part of a long job. The leader moves its steps into the job when the previous stage has finished. */

@@ -8,6 +8,7 @@ import { nameOf } from "#shared/registry/queries/members.ts";
 import type { HostsStep, Job, JobStep, JobTime, TaskOutcome } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { groupWaitOf } from "#shared/registry/queries/reconciled-groups.ts";
+import { isRecord } from "#shared/lib/json.ts";
 
 // Maintains job timelines. Jobs submitted before rules level 3 have no `times` and never get any.
 
@@ -80,6 +81,8 @@ export function phaseOfStep(state: Readonly<RegistryState>, step: JobStep, index
   const op = index === 0 ? {} : { op: index };
   const [group] = groupWaitOf(step)?.groups ?? [];
   if (group !== undefined) return { do: "until", on: `elasticClusters/${group}`, field: "working", ...op };
+  if (step.do === "plan" && isRecord(step.order) && step.order["what"] === "drain_host")
+    return { do: "until", on: "jobs", field: "parent", ...op };
   switch (step.do) {
     case "answer":
     case "fail":

@@ -16,6 +16,7 @@ import {
   JOB_REPORT_LINES_MAX,
   JOB_STEPS_MAX,
   JOBS_LIVE_MAX,
+  JOBS_RUNNING_MAX,
   MEMBERS_MAX,
   PROFILE_SPEC_CHARS_MAX,
 } from "#shared/registry/limits.ts";
@@ -25,11 +26,13 @@ import {
   finishesOnSubmit,
   isJobRunning,
   currentOpIndex,
+  liveChildrenOf,
 } from "#shared/registry/queries/jobs.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { Count, Peer, UserName } from "#shared/registry/records/shared-field-schemas.ts";
 import {
   ResultStep,
+  CHILD_JOBS_SINCE,
   CommandsStep,
   Dependency,
   FailStep,
@@ -98,6 +101,9 @@ const NewJob = {
   stages: newSince(STAGES_SINCE, Type.Optional(Type.Array(Stage))),
 };
 
+/** A job that a plan starts on behalf of its own job's user. */
+const ChildJob = Type.Object({ parent: Count, ops: NewJob.ops, locks: NewJob.locks });
+
 const NOTHING: EmptyResult = {};
 /** The first rules level at which jobs record a timeline. */
 const TIMED_SINCE = 3;
@@ -147,7 +153,7 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
     return done(dedupeTouched(context.touched), { id });
   });
 
-  /** Cancels a job: immediately if unstarted, else once its hosts have stopped. Returns its status. */
+  /** Cancels a job and its children: immediately if unstarted, else once its hosts have stopped. Returns its status. */
   const cancel = ruleSince(
     2,
     { id: Count },
@@ -156,11 +162,8 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
       if (job === undefined) return refuse("not_found", { what: `job ${id}` });
       if (hasEnded(job) || job.status === "canceling") return done([], { status: job.status });
       return withJobContext(state, entry, (context) => {
-        const updated = isJobRunning(job)
-          ? advanceJob(context, { ...job, status: "canceling" })
-          : endJob(job, "canceled", entry.at);
-        putJob(context, updated);
-        return { status: updated.status };
+        for (const child of liveChildrenOf(state, id)) cancelJob(context, child);
+        return { status: cancelJob(context, job) };
       });
     },
   );
@@ -245,8 +248,13 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
         maxItems: JOB_PLANS_MAX,
       }),
       expect: Type.Array(Expectation, { maxItems: JOB_PLANS_MAX + 1 }),
+      /** Started when their parent's plan is applied. */
+      children: newSince(
+        CHILD_JOBS_SINCE,
+        Type.Optional(Type.Array(ChildJob, { maxItems: JOBS_RUNNING_MAX })),
+      ),
     },
-    (state, { plans: all, expect }, entry) => {
+    (state, { plans: all, expect, children = [] }, entry) => {
       const changed = expect.find(({ topic, id, version }) => versionOf(state, topic, id) !== version);
       if (changed !== undefined)
         return refuse("precondition_failed", { what: `${changed.topic} ${changed.id}`.trimEnd() });
@@ -264,6 +272,8 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
               ? withoutStep(endPhase(updated, entry.at), steps.map(stepOf))
               : abort(context, updated, opIndex, error.refusal),
           );
+          for (const child of children)
+            if (child.parent === id && error === null) addChild(context, job, child);
           advanceJobs(context);
         }
         return NOTHING;
@@ -284,6 +294,21 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
     "job.plans": plans,
     "job.advance": advance,
   };
+}
+
+function cancelJob(context: JobContext, job: Job): JobStatus {
+  const updated = isJobRunning(job)
+    ? advanceJob(context, { ...job, status: "canceling" })
+    : endJob(job, "canceled", context.entry.at);
+  putJob(context, updated);
+  return updated.status;
+}
+
+function addChild(context: JobContext, { by, uid }: Job, { parent, ...spec }: Static<typeof ChildJob>): void {
+  const { state, entry } = context;
+  evictFinishedJobs(context);
+  putJob(context, { ...newJob(state, { ...spec, by, uid }, entry), parent });
+  state.nextJobId += 1;
 }
 
 function newJob(

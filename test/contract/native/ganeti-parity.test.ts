@@ -83,7 +83,7 @@ const SCENARIOS: Readonly<Record<string, readonly (readonly [command: string, ..
   hosts: [
     ["role node2.gnt.test regular", role("regular")],
     ["role node2.gnt.test candidate", role("master-candidate")],
-    ["drain node2.gnt.test", role("drained"), ["POST", "/2/nodes/node2.gnt.test/migrate", {}]],
+    ["role node2.gnt.test offline", role("offline")],
     ["undrain node2.gnt.test", role("regular")],
   ],
   instances: [
@@ -205,23 +205,58 @@ test("a reinstall has a dry run, and refuses a loss that was not shown", async (
   expect(await native.jobs()).toEqual(before);
 });
 
-test("moving a host's instances has one dry run for all, and one job for each", async () => {
+test.each([5, 4])("at rules level %i, a drain has one dry run for all moves", async (level) => {
   await native.muster("instances create db --image dummy+one --on node2");
-  const path = "/muster/v1/hosts/node2.gnt.test/move-instances";
-  const { losses, digest } = (await native.send("POST", `/muster/v1/dry-run${path}`)).json();
+  Object.assign(native.cluster.api.registry.state, { level });
+  const path = "/muster/v1/hosts/node2.gnt.test/drain";
+  const { losses, digest } = (await native.send("POST", `/muster/v1/dry-run${path}`, {})).json();
   expect(losses.map(({ text }: { text: string }) => text).toSorted()).toEqual([
     "Instance db restarts.",
     "Instance web restarts.",
   ]);
-  const headers = { "idempotency-key": "once", "muster-accepted-losses": digest };
-  const started = (await native.send("POST", path, undefined, headers)).json();
-  expect(started).toEqual({
-    job: 5,
-    moves: [
-      { instance: "db", job: 3 },
-      { instance: "web", job: 4 },
-    ],
-  });
-  await native.jobs();
+  const { job } = (await native.send("POST", path, {}, { "muster-accepted-losses": digest })).json();
+  expect((await native.cluster.job(job)).answer).toMatchObject({ status: "success" });
   expect(await native.muster("instances list")).not.toContain("node2");
+});
+
+test("a drain changes nothing if it would lose data that was not confirmed", async () => {
+  const { registry, membership } = native.cluster.api;
+  for (const one of registry.state.instances.values())
+    registry.state.instances.set(one.uuid, { ...one, diskTemplate: "diskless", disks: [], unfencedAt: 1 });
+  membership.setLiveness("12D3KooWnode2", "dead");
+  const before = await native.jobs();
+  const refused = await native.send(
+    "POST",
+    "/muster/v1/hosts/node2.gnt.test/drain",
+    {},
+    { "muster-accepted-losses": "none" },
+  );
+  expect([refused.json().error.code, await native.jobs()]).toEqual(["change_refused", before]);
+});
+
+test("a drain can keep the instances, and reports what it has moved", async () => {
+  const drain = async (flags = "") => JSON.parse(await native.muster(`drain node2.gnt.test --json${flags}`));
+  expect(await drain(" --keep-instances")).toEqual({ drained: "node2.gnt.test", done: [], left: [] });
+  expect(await drain()).toMatchObject({ done: ["moved to other hosts: web"], left: [] });
+});
+
+test.each([
+  [5, /still has workloads: web was not moved: .*are drained/],
+  [4, /still has workloads: .*has status error/],
+])("at rules level %i, a drain fails if an instance fits nowhere", async (level, message) => {
+  await native.muster("drain node3.gnt.test");
+  const { state } = native.cluster.api.registry;
+  for (const member of state.members.values())
+    state.members.set(member.peer, { ...member, outOfService: "drained" });
+  Object.assign(state, { level });
+  await expect(native.muster("drain node2.gnt.test")).rejects.toThrow(message);
+});
+
+test("Ganeti evacuates more instances than a job's first log has lines", async () => {
+  await native.send("PUT", "/2/modify", { ipolicy: { "vcpu-ratio": 1000, "spindle-ratio": 1000 } });
+  for (let n = 1; n <= 33; n += 1) await native.muster(`instances create i${n} --image dummy+one --on node2`);
+  const job = await native.cluster.job(
+    (await native.send("POST", "/2/nodes/node2.gnt.test/evacuate", { mode: "all" })).json(),
+  );
+  expect(job.answer).toMatchObject({ status: "success", opresult: [{ jobs: { length: 34 } }] });
 });

@@ -136,7 +136,7 @@ export class GroupWorld {
   async outcomeOf(id: number | null): Promise<string> {
     await this.until(() => hasEnded(this.state.jobs.get(id ?? -1) ?? { status: "success" }));
     const { status = "unchanged", ops = [] } = this.state.jobs.get(id ?? -1) ?? {};
-    const { facts } = ops[0]?.error ?? {};
+    const { facts } = ops.find(({ error }) => error !== null)?.error ?? {};
     return facts === undefined ? status : "reason" in facts ? facts.reason : JSON.stringify(facts);
   }
 

@@ -1,0 +1,109 @@
+import { databaseSteps } from "#shared/databases/plans/plan-dispatch.ts";
+import { lockOf } from "#shared/databases/plans/backup-restore-reinitialize.ts";
+import { switchoverStep } from "#shared/databases/plans/switchover.ts";
+import { balancingOf } from "#shared/elastic/effective-policies.ts";
+import { healthCheckOf } from "#shared/elastic/health-check.ts";
+import { batchOf } from "#shared/elastic/reconciler/group-spec.ts";
+import type { ClusterView } from "#shared/instances/cluster-view.ts";
+import { moveOperation } from "#shared/instances/host-evacuation.ts";
+import { evacuateHost } from "#shared/instances/move-plans.ts";
+import type { OperationPlan } from "#shared/jobs/operation-plan.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { elasticNodeOf } from "#shared/registry/queries/elastic-clusters.ts";
+import { assignedHostOf, instancesByName } from "#shared/registry/queries/instances.ts";
+import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import type { Job } from "#shared/registry/records/job.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+
+// What a drain moves off a host, and by which job.
+
+const MIGRATE = { where: {}, migration: "live", restartName: "OP_INSTANCE_MIGRATE" } as const;
+
+export interface Workload {
+  readonly kind: "primary" | "instance";
+  /** The UUID of the replica set or instance. */
+  readonly id: string;
+  readonly name: string;
+}
+
+/** A workload, with the operation that moves it. */
+export interface Movable extends Workload {
+  readonly move: () => OperationPlan;
+}
+
+/** Returns a host's primaries, and then its instances. */
+export function workloadsOn(view: ClusterView, host: MemberId, keepsInstances: boolean): readonly Movable[] {
+  const instances = keepsInstances
+    ? []
+    : instancesByName(view.registry).filter((one) => dependsOn(one, host));
+  return [...primariesOn(view, host), ...instances.map((one) => movableInstance(view, one, host))];
+}
+
+/** The moves of the instances that fit on another host now, for a dry run. */
+export function possibleMoves(view: ClusterView, host: MemberId): readonly OperationPlan[] {
+  const possible = evacuateHost(view, host).filter(({ work }) => work.host !== null);
+  return possible.map((move) => moveOperation(view, move, MIGRATE));
+}
+
+/** Returns the workload that a job of `Movable.move` is about. */
+export function workloadOf({ ops: [op] }: Job): Workload {
+  const { replicaset, name, instance_uuid: uuid, instance_name: instance } = op?.params ?? {};
+  return typeof replicaset === "string"
+    ? { kind: "primary", id: replicaset, name: String(name) }
+    : { kind: "instance", id: String(uuid), name: String(instance) };
+}
+
+/** Returns an instance's scaling group, if that limits how many of its members have a move in progress. */
+export function moveLimitOf(
+  registry: Readonly<RegistryState>,
+  instance: string,
+): { readonly group: string; readonly max: number } | null {
+  const node = elasticNodeOf(registry, instance);
+  const group = registry.elasticClusters.get(node?.cluster ?? "");
+  if (node === undefined || group === undefined) return null;
+  const { id } = group;
+  if (!isReconciled(group)) return balancingOf(registry, id) === null ? null : { group: id, max: 1 };
+  // With a health check, the reconciler admits one batch at a time. While the next one waits, the spares stay.
+  return { group: id, max: batchOf(registry, group) * (healthCheckOf(registry, node) === null ? 1 : 2) };
+}
+
+/** Includes an instance that is still migrating to the host, stopping on it, or copying its disks from it. */
+function dependsOn(instance: Instance, peer: MemberId): boolean {
+  const { host, former, released, source, migration, deleting } = instance;
+  const isStopping = host === null && former === peer && !released;
+  return !deleting && (isStopping || [assignedHostOf(instance), source, migration?.to].includes(peer));
+}
+
+function movableInstance(view: ClusterView, instance: Instance, from: MemberId): Movable {
+  const { uuid: id, name } = instance;
+  const move = (): OperationPlan => {
+    const operation = moveOperation(view, { instance, work: { host: null } }, { ...MIGRATE, from });
+    return { ...operation, params: { ...operation.params, instance_uuid: id } };
+  };
+  return { kind: "instance", id, name, move };
+}
+
+/**
+ * The leader also moves primaries off a drained host by itself. So a switchover is planned at once, for this primary
+ * only, and one that has already begun is awaited.
+ */
+function primariesOn(view: ClusterView, peer: MemberId): readonly Movable[] {
+  return [...view.registry.masters.values()].flatMap(({ replicaset, host, node, former, next }) => {
+    const set = view.registry.replicaSets.get(replicaset);
+    const primary = node ?? (next === null ? null : former);
+    if (host !== peer || primary === null || set === undefined || set.source !== undefined) return [];
+    const { name = replicaset } = set;
+    const to = set.nodes.map(({ uuid }) => uuid).filter((uuid) => uuid !== primary);
+    const move = (): OperationPlan => ({
+      name: "SWITCH_DATABASE",
+      params: { name, replicaset },
+      locks: [lockOf(replicaset)],
+      steps:
+        node === null
+          ? [switchoverStep(peer, { replicaset, node: primary, to })]
+          : databaseSteps(view, { what: "switch_database", replicaset }).steps,
+    });
+    return { kind: "primary", id: replicaset, name, move } as const;
+  });
+}
