@@ -106,8 +106,8 @@ class ModelClient implements Client {
 
   /** Rejects if a frozen Redis is killed, which closes its connections. */
   async #untilKilled({ life }: RedisProcess): Promise<never> {
-    while (life.alive && life.frozen) await this.#agent.clock.sleep(TICK_MS);
-    if (!life.alive) throw new Error("Socket closed unexpectedly");
+    while (this.isOpen && life.alive && life.frozen) await this.#agent.clock.sleep(TICK_MS);
+    if (this.isOpen && !life.alive) throw new Error("Socket closed unexpectedly");
     return new Promise(() => {});
   }
 
