@@ -1,7 +1,7 @@
 import type { Position } from "#shared/model/engine-status.ts";
 import { isPositionExact } from "./data-position.ts";
 import { reasonField, type Held, type SetTerm } from "./desired-replication-role.ts";
-import { announceReplicas, hasOlderReplica, recordReplica } from "./step-replicas.ts";
+import { announceReplicas, hasOlderReplica, recordAnnouncement, recordReplica } from "./step-replicas.ts";
 import { adaptLeaseLength, announceLease, recordLeaseLength } from "./step-lease-length.ts";
 import type { Event, State, Step, Tenure } from "./step-types.ts";
 import { POLL_MS, PROMOTION_MS, RETRY_MS, STABLE_MS, WRITE_ERROR_MS } from "./timing.ts";
@@ -44,6 +44,7 @@ export function recordTenure(now: Step, event: Event): void {
   recordLeaseLength(now, tenure, event);
   if (event.type === "started" || event.type === "exited") tenure.renewAtMs = nowMs;
   else if (event.type === "queryPeer") recordReplica(now, tenure, event);
+  else if (event.type === "submit") recordAnnouncement(tenure, event);
   else if ("held" in event) recordLease(now, tenure, event);
 }
 

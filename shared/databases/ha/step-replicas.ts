@@ -24,6 +24,15 @@ export function recordReplica(
     tenure.caughtUpMs = { ...tenure.caughtUpMs, [node]: Math.max(askedMs, tenure.caughtUpMs[node] ?? 0) };
 }
 
+/** A committed announcement supersedes the earlier ones, so a replica that has left need not grant leases any more. */
+export function recordAnnouncement(
+  tenure: Tenure,
+  { command, failure }: Extract<Result, { type: "submit" }>,
+): void {
+  if (command.type === "master.synced" && command.term === tenure.held.term && failure === undefined)
+    tenure.announced = [...command.among];
+}
+
 /** Records which replicas are in sync, and so could replace the primary, and which of those are ready. */
 export function announceReplicas(now: Step, record: Primary, tenure: Tenure, own: EngineReport): void {
   const { state, registry, nowMs, start } = now;
@@ -53,9 +62,9 @@ export function announceReplicas(now: Step, record: Primary, tenure: Tenure, own
     summaryOf({ synced: nodes, among, ...(readiness && { readiness }) }) === summaryOf(record)
   )
     return;
-  tenure.announced = [...new Set([...tenure.announced, ...among])];
   const details = { ...(needsStart && { began: own.position }), ...(readiness && { readiness }) };
-  start({ type: "submit", command: { type: "master.synced", replicaset, term, nodes, among, ...details } });
+  const command = { type: "master.synced", replicaset, term, nodes, among, ...details } as const;
+  if (start({ type: "submit", command })) tenure.announced = [...new Set([...tenure.announced, ...among])];
 }
 
 /**

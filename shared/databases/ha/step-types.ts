@@ -133,7 +133,7 @@ export interface Tenure {
   refusesSinceMs: number | null;
   /** When each replica was last caught up. Null until the primary accepts writes. */
   caughtUpMs: Readonly<Record<string, number>> | null;
-  /** The replicas ever announced to the registry in this term, even if no entry shows them yet. */
+  /** The replicas in the last committed announcement and in any since, even if no entry shows those yet. */
   announced: readonly string[];
 }
 

@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
 
 import { selectSeeds } from "#test/sim/seeds.ts";
+import { SET } from "#test/support/fleet/replica-set-builder.ts";
 import { FAULTS } from "./faults.ts";
 import type { Machine } from "./models/machine.ts";
 import { CONTROL_PLANE_SEEDS_FROM, FailoverSimulation } from "./simulation.ts";
@@ -73,6 +74,22 @@ test.each([1, 2])(
     expect(sim.primary, "proxies still route to it").toBe(primary);
   },
 );
+
+test.each([1, 2])("a replica that has left the set need not grant the lease (seed %i)", async (seed) => {
+  using sim = new FailoverSimulation(seed, { size: [5, 5] });
+  await sim.start();
+  const lost = sim.members.find((one) => one !== sim.primary) as Machine;
+  FAULTS["power cut"](sim, lost);
+  await sim.unavailableMs(5000);
+  const nodes = sim.members.flatMap((one) =>
+    one === lost ? [] : { uuid: one.name, master: one === sim.primary },
+  );
+  expect(sim.cluster.operate({ type: "replicaset.update", uuid: SET, nodes })).toBe(true);
+  sim.cluster.operate({ type: "config.apply" });
+  await sim.unavailableMs(5000);
+  killAgents(sim, sim.world.machines);
+  expect(await sim.unavailableMs(OUTAGE_MS)).toBe(0);
+});
 
 /** Each lets a quorum replace a primary whose watchdog keeps asking for a lease. */
 const TAKEOVERS: Record<string, (sim: FailoverSimulation, replica: Machine) => Promise<unknown>> = {
