@@ -2,7 +2,7 @@
 # Boots Debian containers running systemd for the package tests. Called by test/package/systemd/hosts.ts. Usage:
 #
 # - hosts.sh probe DIR: report why this machine cannot boot hosts
-# - hosts.sh tree DIR: build the base system once and print its path
+# - hosts.sh tree DIR [RELEASE]: build the base system once and print its path. The default is this machine's Debian release
 # - hosts.sh hold DIR N: run N hosts (h1 at 10.88.0.1 and so on) until this process exits
 # - hosts.sh enter DIR HOST …: run a command on a host
 # - hosts.sh reboot DIR HOST: reboot a host, returning once it is down
@@ -14,7 +14,7 @@
 set -euo pipefail
 
 verb=$1 dir=$2
-programs=systemd,systemd-sysv,dbus,iproute2,curl,procps,python3,python3-redis,redis-server,tarantool,lvm2,e2fsprogs,qemu-system-x86,qemu-utils,runc,crun,catatonit,skopeo,fakeroot,quota,haproxy,needrestart,ganeti-instance-debootstrap
+programs=systemd,systemd-sysv,dbus,iproute2,curl,procps,python3,python3-redis,redis-server,tarantool,lvm2,e2fsprogs,qemu-system-x86,qemu-utils,runc,crun,catatonit,skopeo,umoci,passt,fakeroot,quota,haproxy,needrestart,ganeti-instance-debootstrap
 
 # Quickly probes the kernel features needed to boot a host.
 probe() {
@@ -30,11 +30,14 @@ probe() {
 }
 
 tree() {
+	local release=${1:-$(. /etc/os-release && echo "$VERSION_CODENAME")}
+	local dir=$dir/$release
 	local tree=$dir/system-$(cksum <<<"$programs" | cut -d ' ' -f 1)
+	mkdir -p "$dir"
+	exec 9>"$dir/lock" && flock 9
 	if [ ! -d "$tree" ]; then
 		rm -rf "$dir"/system*
-		mmdebstrap --quiet --variant=apt --dpkgopt=force-unsafe-io --include="$programs" \
-			"$(. /etc/os-release && echo "$VERSION_CODENAME")" "$dir/system.part"
+		mmdebstrap --quiet --variant=apt --dpkgopt=force-unsafe-io --include="$programs" "$release" "$dir/system.part"
 		: >"$dir/system.part/etc/machine-id"
 		chroot "$dir/system.part" systemctl --quiet enable systemd-networkd.service
 		chroot "$dir/system.part" systemctl --quiet disable redis-server.service haproxy.service # The agent starts both itself.

@@ -26,9 +26,9 @@ export function hostsSkipReason(): string | null {
 }
 
 /** Returns the directory of the test hosts' base system, building it on first use. */
-export async function baseSystem(): Promise<string> {
+export async function baseSystem(release = process.env["MUSTER_TEST_DEBIAN"] ?? ""): Promise<string> {
   mkdirSync(CACHE, { recursive: true });
-  const { stdout } = await promisify(execFile)(SCRIPT, ["tree", CACHE]);
+  const { stdout } = await promisify(execFile)(SCRIPT, ["tree", CACHE, release]);
   return stdout.trim();
 }
 
@@ -47,8 +47,9 @@ export class SystemdHosts implements AsyncDisposable {
     this.#holder = holder;
   }
 
-  static async boot(count: number): Promise<SystemdHosts> {
-    const tree = await baseSystem();
+  /** @param release A Debian codename. The default is `MUSTER_TEST_DEBIAN`, or this machine's release. */
+  static async boot(count: number, release?: string): Promise<SystemdHosts> {
+    const tree = await baseSystem(release);
     const dir = await mkdtemp("/var/tmp/muster-hosts-");
     await symlink(tree, join(dir, "tree"));
     writeFileSync(join(dir, "cgroup"), readFileSync("/proc/self/cgroup"));
