@@ -19,6 +19,7 @@ import { downloadImageFile, LocalImageFiles } from "./image-files.ts";
 import { waitForJobSuccess } from "./jobs.ts";
 import type { MergedManifest } from "./manifest-merge.ts";
 import { printError, printLine } from "./terminal-output.ts";
+import { withFileContents } from "./container-files.ts";
 
 /** Planning thousands of objects yields to the agent's other work. */
 const PLAN_TIMEOUT_MS = 300_000;
@@ -61,7 +62,7 @@ async function apply(options: ApplyOptions): Promise<void> {
   const source = await readManifests(options.file);
   await using files = new LocalImageFiles(".");
   const body = {
-    manifest: await withChecksums(source, files),
+    manifest: await withChecksums({ ...source, manifest: await withFileContents(source) }, files),
     prune: options.prune,
     skip_unreachable: options.skipUnreachable,
   };

@@ -68,6 +68,7 @@ import type { RegistryImages } from "./images/registry-images.ts";
 import { provisioningOf, type Provisioning } from "./provisioning.ts";
 import type { BackupStoreSetting } from "#agent/ports/backup-store.ts";
 import { InstanceBackups } from "./backups/instance-backups.ts";
+import { hasPasta } from "#agent/host/programs/container-runtimes.ts";
 
 const InstanceTaskParams = Type.Object({ uuid: PlainUuid });
 const RecreateDisksParams = Type.Object({
@@ -336,6 +337,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       ...this.#capabilities,
       ...this.balancerOffer,
       ...(registryImages && { registryImages }),
+      ...(hasPasta() && { forwardsPorts: true }),
       systems: this.#capabilities.systems.filter(({ kind }) => this.#mayOffer(kind)),
       used: Math.round(this.#usage.reduce((sum, { memory = 0 }) => sum + memory, 0) / 2 ** 20),
       ...(this.#diskCapacity === null ? {} : { room: this.#diskCapacity }),

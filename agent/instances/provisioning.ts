@@ -3,10 +3,12 @@ import { hasUnprefixedVariables } from "#shared/model/instance-environment.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { OutdatedSecrets } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import type { Provide, Runner, RunningStatus } from "./drivers/driver-interface.ts";
+import type { Provide, Provisions, Runner, RunningStatus } from "./drivers/driver-interface.ts";
 import { referencesIn, type EnvironmentResolver } from "./environment-resolver.ts";
 import type { HostDrivers } from "./host-drivers.ts";
 import type { RegistryImages } from "./images/registry-images.ts";
+import { withSecretFiles, type ContainerFiles } from "#shared/model/container-mounts.ts";
+import { isSet } from "#shared/model/instance-fields.ts";
 
 const QUORUM_TIMEOUT_MS = 1000;
 
@@ -32,24 +34,35 @@ export interface Provisioning {
 /** Collects what an instance gets from the registry at its start. Root's opt-in is enforced here, on the host. */
 export function provisioningOf({ registry, images, environment }: Deps, host: Host): Provisioning {
   return {
-    async provide({ uuid, system, kind, env, command = [] }, signal) {
+    async provide({ uuid, system, kind, env, files = {}, command = [] }, signal) {
       const isOwn = host.systems.some((one) => one.name === system && one.kind === kind);
       const isStored = !isOwn && registry.state.images.has(system);
       if (command.length > 0 && !isStored)
         throw new Error(
           `the image ${system} is not from the registry on this host, so its command cannot be replaced`,
         );
+      if (isSet(files) && !isStored)
+        throw new Error(`the image ${system} is not from the registry on this host, so it takes no files`);
       const needsIsolation = kind !== "fake" && (isStored || hasUnprefixedVariables(env));
       if (needsIsolation && host.registryImages === undefined) {
         const what = isStored ? "images from the registry" : "variables without the prefix OSP_";
         throw new Error(`this host does not allow ${what}; as root, create ${IMAGES_OPT_IN_FILE}`);
       }
       const imageDirectory = isStored ? await images?.directoryFor(uuid, system, signal) : undefined;
-      const resolved = environment?.resolve(env) ?? { environment: {}, secretFiles: {} };
-      return { ...resolved, needsIsolation, ...(imageDirectory !== undefined && { imageDirectory }) };
+      const resolved = environment?.resolve(withSecretFiles({ env, files })) ?? {
+        environment: {},
+        secretFiles: {},
+      };
+      return {
+        ...resolved,
+        ...withFiles(resolved.secretFiles, files),
+        needsIsolation,
+        ...(imageDirectory !== undefined && { imageDirectory }),
+      };
     },
     exposureOf: host.exposureOf,
-    async outdatedIn({ uuid, env }, { run, delivery }) {
+    async outdatedIn(instance, { run, delivery }) {
+      const [{ uuid }, env] = [instance, withSecretFiles(instance)];
       if (environment === undefined || referencesIn(env).length === 0) return null;
       if (delivery !== undefined) return environment.outdatedIn(env, delivery);
       try {
@@ -61,5 +74,22 @@ export function provisioningOf({ registry, images, environment }: Deps, host: Ho
       return null;
     },
     redact: (env, output) => environment?.redact(env, output) ?? output,
+  };
+}
+
+/** Separates the files of an instance from the files of its variables. */
+function withFiles(
+  resolved: Provisions["secretFiles"],
+  files: ContainerFiles,
+): Pick<Provisions, "secretFiles" | "mountedFiles"> {
+  if (!isSet(files)) return { secretFiles: resolved };
+  const contents = Object.entries(files).map(([path, file]) => {
+    if ("text" in file) return [path, Buffer.from(file.text).toString("base64")] as const;
+    const data = "secret" in file ? resolved[path] : Buffer.from(file.base64, "base64").toString("base64");
+    return [path, data ?? ""] as const;
+  });
+  return {
+    secretFiles: Object.fromEntries(Object.entries(resolved).filter(([name]) => !Object.hasOwn(files, name))),
+    mountedFiles: Object.fromEntries(contents),
   };
 }

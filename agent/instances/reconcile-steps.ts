@@ -51,6 +51,7 @@ import { errorMessage } from "#shared/lib/error-message.ts";
 import { desiredInstanceOf } from "./desired-instance.ts";
 import type { Provisioning } from "./provisioning.ts";
 import { isInReconciledGroup } from "#shared/registry/queries/reconciled-groups.ts";
+import { withSecretFiles } from "#shared/model/container-mounts.ts";
 
 const QUORUM_TIMEOUT_MS = 2500;
 const CATCH_UP_TIMEOUT_MS = 1000;
@@ -264,7 +265,7 @@ export class ReconcileSteps {
       current.wanted !== "up" ||
       current.installed !== instance.installed ||
       current.system !== instance.system ||
-      !isDeepStrictEqual(current.env, instance.env) ||
+      !isDeepStrictEqual([current.env, current.files], [instance.env, instance.files]) ||
       current.migration !== undefined
     )
       return RECONCILE_AGAIN;
@@ -497,7 +498,8 @@ export class ReconcileSteps {
   }
 
   #toExitReport({ why, code, at = this.#deps.clock.now(), outputTail = "" }: ExitedStatus): InstanceExit {
-    const redacted = this.#deps.provisioning?.redact(this.#instance?.env, outputTail) ?? outputTail;
+    const redacted =
+      this.#deps.provisioning?.redact(withSecretFiles(this.#instance ?? {}), outputTail) ?? outputTail;
     return { why, at, said: trimOutputTail(redacted), ...(code === undefined ? {} : { code }) };
   }
 

@@ -20,6 +20,7 @@ import {
 } from "#shared/model/instance-fields.ts";
 import { pickFields } from "#shared/lib/pick-fields.ts";
 import { BackupInterval } from "#shared/model/instance-backups.ts";
+import { byMountPath, FILE_CONTENTS, FILES_MAX } from "#shared/model/container-mounts.ts";
 
 // The descriptions of images, instances and scaling groups. A manifest and the native API share them.
 
@@ -110,10 +111,18 @@ const INSTANCE_SPEC = {
   vcpus: INSTANCE_FIELDS.vcpus,
   spindles: INSTANCE_FIELDS.spindles,
   disks: Type.Array(Disk, { maxItems: limits.INSTANCE_DISKS_MAX }),
+  volumes: byMountPath(Size, limits.INSTANCE_DISKS_MAX, "A container's lasting directories: sizes by path."),
   disk_template: about(DiskTemplate, "Default: file, or diskless without disks. Cannot be changed."),
   disk_format: Type.Enum(["raw", "qcow2"], { description: "Cannot be changed." }),
   nics: Type.Array(Nic, { maxItems: limits.INSTANCE_NICS_MAX, description: "Default: one NIC." }),
   ...INSTANCE_OPTIONS,
+  files: byMountPath(
+    Type.Union([Type.String({ minLength: 1, maxLength: 4096 }), ...FILE_CONTENTS], {
+      description: "the path of a local file, or a map with one of text, base64 and secret",
+    }),
+    FILES_MAX,
+    "A container's read-only files, by path.",
+  ),
   env: Variables,
   params: Type.Record(
     Type.String({ pattern: `^.{1,${limits.INSTANCE_TEXT_CHARS_MAX}}$` }),

@@ -5,7 +5,7 @@ import { pickFields } from "#shared/lib/pick-fields.ts";
 import { parseHvparams } from "#shared/model/hypervisor-parameters.ts";
 import { invalidFields, type InstanceField } from "#shared/model/instance-fields.ts";
 import { DISK_TEMPLATES } from "#shared/model/instance-reports.ts";
-import { INSTANCE_MIB_MAX } from "#shared/registry/limits.ts";
+import { INSTANCE_DISKS_MAX, INSTANCE_MIB_MAX } from "#shared/registry/limits.ts";
 import { validateDiskOptions } from "#shared/registry/queries/instance-disks.ts";
 import {
   NodeTemplate,
@@ -14,6 +14,9 @@ import {
 } from "#shared/registry/records/instance-template.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { Fields, Values } from "./spec-property-resolver.ts";
+import { isRecord } from "#shared/lib/json.ts";
+import { withoutSecrets } from "#shared/lib/mask-secrets.ts";
+import { maskedFiles } from "#shared/model/container-mounts.ts";
 
 // The properties of a `muster.instance` profile besides its image, sizes, parameters and variables.
 
@@ -62,6 +65,15 @@ export function validateProfileOptions(properties: Values): string | null {
   return error === undefined ? null : `The value of '${error.instancePath.slice(1)}' ${error.message}.`;
 }
 
+/** Masks the secrets in a profile's spec, and the contents of its files. */
+export function maskedProfileSpec(spec: Values): Values {
+  const masked = withoutSecrets(spec);
+  const [{ properties }, { properties: others }] = [spec, masked];
+  return isRecord(properties) && isRecord(properties["files"]) && isRecord(others)
+    ? { ...masked, properties: { ...others, files: maskedFiles(properties["files"]) } }
+    : masked;
+}
+
 export interface FieldProblem {
   readonly field: InstanceField;
   readonly rule: string;
@@ -74,10 +86,14 @@ export function withProfileOptions(
   options: ProfileOptions,
 ): NodeTemplate | FieldProblem {
   const { kind, disks, memory } = basic;
-  const { min_memory: min = memory.max, disk_template = basic.disk_template, disk_format } = options;
+  const { min_memory: min = memory.max, disk_format, volumes = {} } = options;
+  const diskCount = disks.length + Object.keys(volumes).length;
+  const { disk_template = diskCount > 0 ? "file" : "diskless" } = options;
+  if (diskCount > INSTANCE_DISKS_MAX)
+    return { field: "volumes", rule: `must be at most ${INSTANCE_DISKS_MAX} together with the disks` };
   if (min > memory.max) return { field: "min_memory", rule: "must not be above memory" };
   const diskRule =
-    disks.length > 0 && !DISK_TEMPLATES[disk_template].hasDisks
+    diskCount > 0 && !DISK_TEMPLATES[disk_template].hasDisks
       ? "a diskless instance has no disks"
       : validateDiskOptions({
           kind,

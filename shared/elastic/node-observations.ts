@@ -9,7 +9,7 @@ import type { HealthCheck } from "./health-check.ts";
 type ObservedState = "runs" | "unready" | "down" | "broken" | "unheard" | "gone";
 
 export interface NodeObservation {
-  /** The node's instance, its host, and the work on it. The other fields start over when one of them changes. */
+  /** The node's instance, its host and installation, and the work on it. The other fields start over when one of them changes. */
   readonly subject: string;
   readonly subjectSinceMs: number;
   readonly state: ObservedState;
@@ -30,7 +30,7 @@ export function observeNode(
   node: ElasticNode,
   { view, check, nowMs }: { view: InstanceView | undefined; check: HealthCheck | null; nowMs: number },
 ): NodeObservation {
-  const subject = `${node.instance} ${view?.instance.term} ${node.work} ${node.action} ${check?.id}`;
+  const subject = `${node.instance} ${view?.instance.term} ${view?.instance.installed} ${node.work} ${node.action} ${check?.id}`;
   const known = earlier?.subject === subject ? earlier : undefined;
   const state = observedStateOf(node, view, check);
   const end = view?.report?.end;

@@ -1,9 +1,10 @@
 import { type AllocationRequest } from "#shared/instances/host-selection.ts";
 import type { NodeTemplate } from "#shared/registry/records/instance-template.ts";
+import { volumeDisks } from "#shared/registry/queries/instance-volumes.ts";
 
 /** Describes the `i`th new instance of a template for placement. */
 export function allocationRequestOf(
-  { disk_template, disks, spindles = disks.length, ...own }: NodeTemplate,
+  { disk_template, disks, volumes = {}, spindles = disks.length, ...own }: NodeTemplate,
   i: number,
 ): AllocationRequest {
   const name = `node ${i + 1}`;
@@ -12,7 +13,10 @@ export function allocationRequestOf(
     uuid: name,
     name,
     spindles,
-    disks: disks.map((size, at) => ({ uuid: `${name} ${at}`, name: null, size })),
+    disks: [
+      ...disks.map((size, at) => ({ uuid: `${name} ${at}`, name: null, size })),
+      ...volumeDisks(volumes, (mount) => `${name} ${mount}`),
+    ],
     nics: [],
     wanted: "up",
     diskTemplate: disk_template,

@@ -20,6 +20,7 @@ import {
   type InstancePlan,
 } from "./job-steps.ts";
 import { placeNewInstances, deleteInstance, type NewInstance } from "./operation-plans.ts";
+import { hasVolumes } from "#shared/registry/queries/instance-volumes.ts";
 
 // Moves an instance between clusters, as driven by Ganeti's `move-instance`: the source prepares, the target listens,
 // the source sends. The clusters authenticate with a shared secret that only their hosts read. Data in jobs is signed
@@ -55,6 +56,8 @@ export function prepareInstance(view: ClusterView, instance: Instance): Instance
   const host = hostOf(view, instance);
   if (host === null) return noHostFailure(instance);
   if (!isHostResponsive(view, host)) return unreachableFailure(host);
+  if (hasVolumes(instance))
+    return refusedPlan(`prepare ${name} for another cluster`, "it has volumes; export and import it instead");
   if (disks.length > 0)
     return instancePlan(uuid, host, [hostTaskStep(PREPARE_TRANSFER_TASK, host, {}, PREPARE_TIMEOUT_MS)]);
   const reason = "the instance has no disks to send; create a new instance in the other cluster instead";

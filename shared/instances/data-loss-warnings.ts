@@ -12,6 +12,7 @@ import { findExport } from "./export-lookup.ts";
 import type { ClusterView } from "./cluster-view.ts";
 import { EXPORT_TASK, RECREATE_DISKS_TASK } from "./operation-plans.ts";
 import { DELETE_BACKUP_TASK, RESTORE_TASK } from "./backup-plans.ts";
+import { hasOnlyVolumes } from "#shared/registry/queries/instance-volumes.ts";
 
 const MIB = 2 ** 20;
 /** The rules levels of the first agents that retain superseded files, and removed disks. */
@@ -61,10 +62,10 @@ function changeLosses(before: Instance, state: State): Loss[] {
 
 /** An instance finds its disks by position, so one that moves is no longer where the application writes. */
 function diskLosses(state: State, before: Instance, after: Instance): Loss[] {
-  return before.disks.flatMap(({ uuid, name, size }, from) => {
-    const disk = `Disk ${name ?? from} of instance ${before.name}`;
+  return before.disks.flatMap(({ uuid, name, size, mount }, from) => {
+    const disk = `${mount === undefined ? `Disk ${name ?? from}` : `Volume ${mount}`} of instance ${before.name}`;
     const to = after.disks.findIndex((one) => one.uuid === uuid);
-    if (to === from) return [];
+    if (to === from || (to !== -1 && mount !== undefined)) return [];
     if (to === -1)
       return dataLoss(
         `${disk} (${formatBytes(size * MIB)}) is deleted. ${retention(state, before, REMOVED_DISKS_KEPT_SINCE)}`,
@@ -122,6 +123,8 @@ function reinstallLoss(state: State, before: Instance, after: Instance): Loss {
   const host = nameOf(state, assignedHostOf(before) ?? "");
   if (assignedHostOf(after) !== assignedHostOf(before))
     return dataLoss(`Instance ${name} gets empty disks, and loses ${contentOf(disks)} on ${host}.`);
+  if (hasOnlyVolumes(before))
+    return uptimeLoss(`Instance ${name} restarts from its image. Only its volumes are kept.`);
   if (disks.length > 1 && !keepsFiles(state, before))
     return sideEffectLoss(
       `All disks of instance ${name} are erased, because ${host} runs a muster older than 0.4.0.`,

@@ -45,11 +45,13 @@ export function pinImage(view: ClusterView, text: string): Pick<Instance, "syste
 export function offerFor(
   { images }: Pick<RegistryState, "images">,
   host: HostInstances | undefined,
-  { system, kind, env }: Pick<Instance, "system" | "kind" | "env">,
+  { system, kind, env, container_port }: Pick<Instance, "system" | "kind" | "env" | "container_port">,
 ): { readonly emulated?: true } | string {
   const own = host?.systems.find((one) => one.name === system && one.kind === kind);
   if (own === undefined && images.get(system)?.definition.kind !== kind)
     return `does not offer image ${system} (${kind})`;
+  if (container_port && host?.forwardsPorts === undefined)
+    return "does not have pasta, which container_port needs (install the package passt)";
   if (kind === "fake" || (own !== undefined && !hasUnprefixedVariables(env))) return own ?? {};
   if (host?.registryImages === undefined) {
     const what = own === undefined ? "images from the registry" : "variables without the prefix OSP_";

@@ -37,6 +37,8 @@ export const JOB_WAIT_MS_MAX = 10_000;
 
 /** Maximum encoded size of a command in the replicated log. */
 export const COMMAND_BYTES_MAX = 512 * 1024;
+/** Limit on one container's files together, as JSON. The job that creates it must stay below `JOB_CHARS_MAX`. */
+export const FILES_CHARS_MAX = 48 * 1024;
 /** Maximum in-flight commands per agent; more are rejected as overloaded. One user may use half. */
 export const PENDING_COMMANDS_MAX = 4096;
 /** Bytes of uncommitted entries a leader accepts before it refuses further proposals (etcd: MaxUncommittedEntriesSize). */

@@ -1,23 +1,27 @@
 import type { DocumentPath } from "#shared/contract/check-document.ts";
 import type { InstanceSpec } from "#shared/contract/manifest-fields.ts";
-import { profileOptionsOf, type ProfileOptions } from "#shared/elastic/instance-profile.ts";
+import {
+  maskedProfileSpec,
+  profileOptionsOf,
+  type ProfileOptions,
+} from "#shared/elastic/instance-profile.ts";
 import { resolveTemplate, stringifyValues } from "#shared/elastic/profile-instance-template.ts";
 import { profileType, propertiesOf, specTypeNameOf } from "#shared/elastic/profile-policy-validation.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { pinImage } from "#shared/instances/image-offers.ts";
 import { POOL } from "#shared/instances/nics.ts";
-import { withoutSecrets } from "#shared/lib/mask-secrets.ts";
 import { pickFields } from "#shared/lib/pick-fields.ts";
 import type { Environment } from "#shared/model/instance-environment.ts";
-import { fieldsWith, maskedSpec, type FieldWith } from "#shared/model/instance-fields.ts";
+import { fieldsWith, isSet, maskedSpec, type FieldWith } from "#shared/model/instance-fields.ts";
 import { DISK_TEMPLATES } from "#shared/model/instance-reports.ts";
 import { laterPropertiesOf } from "#shared/registry/records/instance-template.ts";
 import { sortedTags } from "#shared/registry/records/shared-field-schemas.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import { invalid } from "./draft.ts";
-import { describeDisk, parseDisk } from "./instance-spec.ts";
+import { describeDisk, describeVolumes, parseDisk, parseVolumes } from "./instance-spec.ts";
 import { compact, formatSize, mibOf, type Values } from "./section.ts";
 import { findGroup } from "./sections/cluster-and-hosts.ts";
+import { whyInvalidFiles } from "#shared/model/container-mounts.ts";
 
 // Converts between a profile, and the fields of a scaling group that describe its instances.
 
@@ -40,9 +44,10 @@ function withoutDefaults<T extends Values>(options: T, memory: unknown, diskCoun
     min_memory: memory,
     spindles: diskCount,
     disk_names: Array.from({ length: diskCount }, () => null),
-    disk_template: diskCount > 0 ? "file" : "diskless",
+    disk_template: diskCount > 0 || isSet(options["volumes"]) ? "file" : "diskless",
     disk_format: "raw",
     backup_interval_h: 0,
+    container_port: 0,
     auto_balance: true,
   };
   return compact(compact(options, defaults));
@@ -54,6 +59,7 @@ export function profileSpecOf(group: GroupTemplate): TypedSpec {
     memory,
     min_memory,
     disks,
+    volumes,
     nics,
     tags,
     group: zone,
@@ -67,6 +73,7 @@ export function profileSpecOf(group: GroupTemplate): TypedSpec {
     min_memory: min_memory && mibOf(min_memory),
     disks: parsed?.map(({ size }) => size),
     disk_names: parsed?.map(({ name }) => name),
+    volumes: parseVolumes(volumes),
     nics: nics?.map(({ ip: _pool, ...nic }) => nic),
     tags: tags && sortedTags(tags),
     availability_zone: zone,
@@ -85,7 +92,7 @@ export function describeProfile(view: ClusterView, profile: TypedSpec): GroupTem
   const { system, memory, vcpus, env, params } = resolved;
   const sizes = (resolved["disks"] ?? []) as readonly number[];
   const options: ProfileOptions = withoutDefaults(profileOptionsOf(resolved), memory, sizes.length);
-  const { min_memory, disk_names, availability_zone, ...same } = options;
+  const { min_memory, disk_names, volumes, availability_zone, ...same } = options;
   return {
     image: pinImage(view, String(system)).system,
     memory: formatSize(Number(memory)),
@@ -94,6 +101,7 @@ export function describeProfile(view: ClusterView, profile: TypedSpec): GroupTem
     env: (env ?? {}) as Environment,
     params: stringifyValues(params as Values | null),
     ...same,
+    ...(volumes && { volumes: describeVolumes(volumes) }),
     ...compact({ min_memory: min_memory ? formatSize(min_memory) : null, group: availability_zone }),
   };
 }
@@ -111,6 +119,8 @@ export function requireSharableFields(view: ClusterView, path: DocumentPath, gro
       [...path, "disk_template"],
       "a scaling group replaces a lost instance, so it keeps no disk replicas; use sharedfile to keep the disks",
     );
+  const filesRule = whyInvalidFiles(group.files ?? {}, Object.keys(group.volumes ?? {}));
+  if (filesRule !== null) throw invalid([...path, "files"], filesRule);
   if (group.group !== undefined && findGroup(view.registry, group.group) === undefined)
     throw invalid([...path, "group"], `the group ${group.group} does not exist`);
   for (const [what, level] of laterPropertiesOf(profileSpecOf(group)))
@@ -126,5 +136,5 @@ export function requireFieldsFitImage(view: ClusterView, path: DocumentPath, pro
 }
 
 export function maskedTemplate<T extends GroupTemplate>(group: T): T {
-  return { ...maskedSpec(group), ...withoutSecrets(compact({ profile: group.profile })) };
+  return { ...maskedSpec(group), ...(group.profile && { profile: maskedProfileSpec({ ...group.profile }) }) };
 }

@@ -9,6 +9,7 @@ import { pickFields } from "#shared/lib/pick-fields.ts";
 import { parseHvparams } from "#shared/model/hypervisor-parameters.ts";
 import {
   invalidFields,
+  isSet,
   maskedSpec,
   SECRET_FIELDS,
   type FieldWith,
@@ -31,6 +32,14 @@ import { invalid } from "./draft.ts";
 import { compact, formatSize, mibOf, unmask } from "./section.ts";
 import { findGroup, findHost } from "./sections/cluster-and-hosts.ts";
 import { findNetwork } from "./sections/networks.ts";
+import { INSTANCE_DISKS_MAX } from "#shared/registry/limits.ts";
+import {
+  hasOnlyVolumes,
+  volumeDisks,
+  volumeSizesOf,
+  withoutVolumes,
+  type VolumeSizes,
+} from "#shared/registry/queries/instance-volumes.ts";
 
 // Converts between an instance's record and its description, for manifests and for the native API.
 
@@ -63,6 +72,27 @@ export const describeDisk = ({ name, size }: Omit<Disk, "uuid">): DiskSpec =>
 export const parseDisk = (disk: DiskSpec): Omit<Disk, "uuid"> =>
   typeof disk === "object" ? { name: disk.name, size: mibOf(disk.size) } : { name: null, size: mibOf(disk) };
 
+export const describeVolumes = (sizes: VolumeSizes): Record<string, string> =>
+  Object.fromEntries(Object.entries(sizes).map(([mount, size]) => [mount, formatSize(size)]));
+export const parseVolumes = (volumes: InstanceSpec["volumes"] = {}): VolumeSizes =>
+  Object.fromEntries(Object.entries(volumes).map(([mount, size]) => [mount, mibOf(size)]));
+
+/** Returns the volumes that a description lists and, unless it `prunes`, the former ones that it omits. */
+export function defineVolumes(
+  { path, prunes = false }: Pick<Context, "path" | "prunes">,
+  volumes: InstanceSpec["volumes"],
+  before: VolumeSizes,
+): VolumeSizes {
+  const listed = parseVolumes(volumes);
+  for (const [mount, size] of Object.entries(before))
+    if ((listed[mount] ?? size) < size)
+      throw invalid(
+        [...path, "volumes", mount],
+        `must be at least ${formatSize(size)}, since a volume only grows`,
+      );
+  return prunes ? listed : { ...before, ...listed };
+}
+
 export function describeInstance(
   { registry }: { readonly registry: Pick<RegistryState, "networks"> },
   instance: DefinedInstance,
@@ -74,7 +104,8 @@ export function describeInstance(
     min_memory: memory.min === memory.max ? null : formatSize(memory.min),
     vcpus,
     spindles,
-    disks: disks.map(describeDisk),
+    disks: withoutVolumes(disks).map(describeDisk),
+    volumes: describeVolumes(volumeSizesOf(disks)),
     disk_template: instance.diskTemplate,
     disk_format: instance.diskFormat ?? null,
     nics: nics.map(({ uuid: _uuid, network, ...nic }) =>
@@ -92,9 +123,12 @@ export function describeInstance(
 export type InstanceDescription = ReturnType<typeof describeInstance>;
 
 /** The values that a description may leave out. */
-export function instanceDefaults({ registry }: ClusterView, { disks }: Pick<InstanceDescription, "disks">) {
+export function instanceDefaults(
+  { registry }: ClusterView,
+  { disks, volumes }: Pick<InstanceDescription, "disks" | "volumes">,
+) {
   const { std } = policyOf(registry);
-  const disk_template = disks.length > 0 ? "file" : "diskless";
+  const disk_template = disks.length > 0 || isSet(volumes) ? "file" : "diskless";
   return {
     vcpus: std["cpu-count"],
     spindles: std["spindle-use"],
@@ -126,9 +160,15 @@ export function defineInstance(
   const { system, kind } = isSameImage ? existing : pinImage(view, spec.image);
   const { std } = policyOf(view.registry);
   const max = mibOf(spec.memory ?? std["memory-size"]);
-  const disks = defineDisks(context, spec.disks ?? [], existing);
-  const diskTemplate =
-    spec.disk_template ?? existing?.diskTemplate ?? (disks.length > 0 ? "file" : "diskless");
+  const volumes = defineVolumes(context, spec.volumes, volumeSizesOf(existing?.disks ?? []));
+  const disks = [
+    ...defineDisks(context, spec.disks ?? [], existing),
+    ...volumeDisks(volumes, newUuid, existing?.disks),
+  ];
+  if (disks.length > INSTANCE_DISKS_MAX)
+    throw invalid([...path, "volumes"], `must be at most ${INSTANCE_DISKS_MAX} together with the disks`);
+  const keptTemplate = existing && !changesTemplate(existing, disks) ? existing.diskTemplate : undefined;
+  const diskTemplate = spec.disk_template ?? keptTemplate ?? (disks.length > 0 ? "file" : "diskless");
   const format = (spec.disk_format ?? existing?.diskFormat) === "qcow2" && ({ diskFormat: "qcow2" } as const);
   const diskRule =
     DISK_TEMPLATES[diskTemplate].isMirrored && !INSTANCE_KINDS[kind].isVm
@@ -144,12 +184,13 @@ export function defineInstance(
     stored,
     maskedSpec(stored),
   );
-  const [problem] = invalidFields(view.registry, { kind, system, disks }, spec);
+  const [problem] = invalidFields(view.registry, { kind, system, disks }, { ...spec, ...secrets, volumes });
   if (problem !== undefined) throw invalid([...path, problem.field], problem.rule);
   const uuid = existing?.uuid ?? newUuid();
-  const options = optionsOf({ ...spec, ...secrets, hvparams });
+  // `invalidFields` has refused the paths of local files.
+  const options = optionsOf({ ...spec, ...secrets, hvparams } as InstanceOptions);
   // A manifest's later stages are submitted by the leader, so their rules level is checked here.
-  requireRulesLevelFor(view.registry, { type: "instance.change", uuid, ...options });
+  requireRulesLevelFor(view.registry, { type: "instance.change", uuid, disks, ...options });
   return withRoundedDiskSizes({
     uuid,
     name,
@@ -171,12 +212,19 @@ export function defineInstance(
   });
 }
 
+/** Whether a container gets its first volume or loses its last, and with it the template `file`. */
+export function changesTemplate(before: Instance, disks: Instance["disks"]): boolean {
+  return before.diskTemplate === "diskless"
+    ? hasOnlyVolumes({ disks })
+    : before.diskTemplate === "file" && hasOnlyVolumes(before) && disks.length === 0;
+}
+
 function defineDisks(
   { path, newUuid, prunes = false }: Context,
   specs: NonNullable<InstanceSpec["disks"]>,
   instance?: Instance,
 ): Instance["disks"] {
-  const existing = instance?.disks ?? [];
+  const existing = withoutVolumes(instance?.disks ?? []);
   const listed = specs.map(parseDisk);
   const matches = matchDevices<Omit<Disk, "uuid">, Disk>(listed, existing, {
     path: [...path, "disks"],

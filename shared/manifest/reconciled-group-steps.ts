@@ -33,7 +33,7 @@ export interface GroupRequest {
 export function definitionSteps(
   request: GroupRequest,
   desired: ScalingGroup,
-  { isUnfinished = false } = {},
+  { isUnfinished = false, prunesVolumes = false } = {},
 ): readonly StepSpec[] {
   const { view, owner, action } = request;
   const existing = view.registry.elasticClusters.get(owner.id);
@@ -67,6 +67,7 @@ export function definitionSteps(
         policies: bindings.flatMap(({ creation: policy }) => policy ?? []),
       },
       rolls_out: isUnfinished,
+      ...(prunesVolumes && { prunes_volumes: true }),
     },
     timeout_s,
   );

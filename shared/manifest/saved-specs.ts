@@ -12,6 +12,7 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { describeInstance } from "./instance-spec.ts";
 import { compact, formatSize, isSame, tagCommands } from "./section.ts";
+import { hasVolumes, volumeSizesOf } from "#shared/registry/queries/instance-volumes.ts";
 
 // An export or a backup keeps an instance's spec in two parts. The public part creates the new instance. The settings
 // are stored beside the disks, and the new instance's host applies them when the disks have arrived.
@@ -22,7 +23,7 @@ const REPORTED_FIELDS = fieldsWith("exported", "report");
 const SETTINGS_FIELDS = fieldsWith("exported", "files");
 
 /** Describes an instance for a file or a report. Its NICs name their networks by UUID. */
-function savedSpecOf(instance: Instance): InstanceSpec {
+function savedSpecOf(instance: Instance): InstanceSpec & SavedSettings {
   const described = describeInstance({ registry: { networks: new Map() } }, instance);
   return Object.fromEntries(Object.entries(described).filter(([, value]) => value !== null));
 }
@@ -38,6 +39,7 @@ export function exportOf(instance: Instance): InstanceExport {
     ...pickFields(instance, ["name", "system", "kind", "diskTemplate", "diskFormat"]),
     ...pickFields(instance, ["memory", "vcpus", "spindles"]),
     disks: instance.disks.map(({ size }) => size),
+    ...(hasVolumes(instance) && { mounts: Object.keys(volumeSizesOf(instance.disks)) }),
     networks: instance.nics.map(({ network }) => network),
     ...firmwareOf(instance.params),
     ...(hasUnprefixedVariables(instance.env) && { needsIsolation: true }),
@@ -56,16 +58,20 @@ export function specOfExport(found: InstanceExport): InstanceSpec {
   const { system, memory, vcpus, spindles, disks, networks, diskTemplate, diskFormat, firmware } = found;
   const parsed = tryParseJson(found.spec ?? "{}");
   const reported = checkDocument(InstanceSpec, isRecord(parsed) ? pickFields(parsed, REPORTED_FIELDS) : {});
+  const { mounts = [] } = found;
+  const firstVolume = disks.length - mounts.length;
   return {
     image: system,
     memory: formatSize(memory.max),
     ...(memory.min !== memory.max && { min_memory: formatSize(memory.min) }),
     vcpus,
     spindles,
-    disks: disks.map(formatSize),
+    disks: disks.slice(0, firstVolume).map(formatSize),
+    volumes: Object.fromEntries(mounts.map((mount, at) => [mount, formatSize(disks[firstVolume + at] ?? 0)])),
     disk_template: diskTemplate,
     ...(diskFormat && { disk_format: diskFormat }),
     nics: networks.map((network) => compact({ network })),
+    container_port: 0,
     auto_balance: true,
     // The other parameters arrive with the disks, but the image is installed before that.
     ...(firmware && { params: { firmware } }),

@@ -34,6 +34,7 @@ import { ownedId } from "#shared/registry/queries/reconciled-groups.ts";
 import { RECONCILED_SINCE, type UpdateSettings } from "#shared/registry/records/desired-state.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import { asPolicies, shortened, withPortPolicy } from "./group-shorthand.ts";
+import { isSet } from "#shared/model/instance-fields.ts";
 
 // Converts between an elastic cluster with its profile and policies, and its description as a scaling group.
 
@@ -145,6 +146,8 @@ export function defineScalingGroup(
     return [name, { ...typed, ...(!enabled && { enabled }) }] as const;
   });
   requireSharableFields(view, path, spec);
+  if (!reconciles && isSet(spec.volumes))
+    throw invalid([...path, "volumes"], "needs a native scaling group, because Senlin's actions erase disks");
   const typed = validated(
     path,
     profileSpecOf(spec),

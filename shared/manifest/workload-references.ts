@@ -1,18 +1,24 @@
 import type { DocumentPath } from "#shared/contract/check-document.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
-import { databasesIn, secretsIn, type Environment } from "#shared/model/instance-environment.ts";
+import { databasesIn, secretsIn } from "#shared/model/instance-environment.ts";
 import { findImageVersion } from "#shared/registry/queries/images.ts";
 import { invalid } from "./draft.ts";
+import type { InstanceSpec } from "#shared/contract/manifest-fields.ts";
 
-/** Throws unless every secret and database that the variables name exists, or is about to be created. */
+/** Throws unless every secret and database that the variables and files name exists, or is about to be created. */
 export function requireReferences(
   { registry }: ClusterView,
   path: DocumentPath,
-  env: Environment = {},
+  { env = {}, files = {} }: Pick<InstanceSpec, "env" | "files">,
   newDatabases: ReadonlySet<string> = new Set(),
 ): void {
-  for (const [variable, value] of Object.entries(env)) {
-    const at = [...path, "env", variable];
+  const references = [
+    ...Object.entries(env).map(([name, value]) => [[...path, "env", name], value] as const),
+    ...Object.entries(files).flatMap(([name, file]) =>
+      typeof file === "object" && "secret" in file ? [[[...path, "files", name], file] as const] : [],
+    ),
+  ];
+  for (const [at, value] of references) {
     const [secret] = secretsIn({ value });
     const [database] = databasesIn({ value });
     if (secret !== undefined && !registry.secrets.has(secret))

@@ -1,4 +1,6 @@
 import { maskedText, withoutSecrets } from "#shared/lib/mask-secrets.ts";
+import { isRecord } from "#shared/lib/json.ts";
+import { maskedFiles, whyInvalidFiles } from "./container-mounts.ts";
 import { whyNoBackups } from "./instance-backups.ts";
 import { maskedEnvironment } from "./instance-environment.ts";
 import { INSTANCE_KINDS, type InstanceKind } from "./instance-reports.ts";
@@ -11,6 +13,12 @@ interface Subject {
   readonly kind: InstanceKind;
   readonly disks: readonly unknown[];
   readonly hasRegistryImage: boolean;
+}
+
+/** The other fields of a spec that a field's rule depends on. */
+interface Related {
+  readonly volumes?: unknown;
+  readonly nics?: unknown;
 }
 
 export interface FieldTraits {
@@ -29,7 +37,7 @@ export interface FieldTraits {
   /** True if a scaling group may have the field, or else why not. */
   readonly inGroup: true | string;
   /** Returns why an instance cannot have the value, or null if it can. */
-  readonly rule?: (subject: Subject, value: never) => string | null;
+  readonly rule?: (subject: Subject, value: never, spec: Related) => string | null;
 }
 
 const CHOOSES_HOSTS = "muster spreads a scaling group's instances over hosts; `group` limits them";
@@ -40,6 +48,26 @@ function whyNoCommand({ kind, hasRegistryImage }: Subject, [program]: readonly s
   if (!hasRegistryImage)
     return "only an image in the registry takes another command, not one in a host's settings; see `muster images add`";
   return program === "" ? "must begin with a program" : null;
+}
+
+/** A file can make an image run other code, so it needs the same permission as a command. */
+function whyNoFiles(
+  { kind, hasRegistryImage }: Subject,
+  files: Readonly<Record<string, unknown>>,
+  { volumes }: Related,
+): string | null {
+  if (kind !== "container") return "only a container has files; a program takes `secret_file` variables";
+  if (!hasRegistryImage)
+    return "only an image in the registry takes files, not one in a host's settings; see `muster images add`";
+  return whyInvalidFiles(files, Object.keys(volumes ?? {}));
+}
+
+function whyNoContainerPort({ kind }: Subject, _port: number, { nics }: Related): string | null {
+  if (kind !== "container") return "only a container has a port of its own";
+  const isLinked = (nic: unknown): boolean => isRecord(nic) && Boolean(nic["network"] ?? nic["link"]);
+  return Array.isArray(nics) && nics.some(isLinked)
+    ? "a container in a network or on a bridge has its own address, where it listens on any port"
+    : null;
 }
 
 export const FIELD_TRAITS = {
@@ -56,9 +84,24 @@ export const FIELD_TRAITS = {
   vcpus: { change: "restarts-vm", secret: false, exported: "report", inGroup: true },
   spindles: { change: "live", secret: false, exported: "report", inGroup: true },
   disks: { change: "restarts-unless-vm", secret: false, exported: "report", inGroup: true },
+  volumes: {
+    change: "restarts",
+    secret: false,
+    exported: "report",
+    inGroup: true,
+    rule: ({ kind }) => (kind === "container" ? null : "only a container has volumes; use `disks`"),
+  },
   disk_template: { change: "immutable", secret: false, exported: "report", inGroup: true },
   disk_format: { change: "immutable", secret: false, exported: "report", inGroup: true },
   nics: { change: "restarts-unless-vm", secret: false, exported: "report", inGroup: true },
+  container_port: {
+    change: "restarts",
+    secret: false,
+    exported: "report",
+    inGroup: true,
+    rule: whyNoContainerPort,
+  },
+  files: { change: "restarts", secret: maskedFiles, exported: "files", inGroup: true, rule: whyNoFiles },
   env: { change: "restarts", secret: maskedEnvironment, exported: "files", inGroup: true },
   params: { change: "restarts", secret: withoutSecrets, exported: "files", inGroup: true },
   hvparams: {
@@ -124,7 +167,7 @@ export function invalidFields(
 ): readonly { readonly field: InstanceField; readonly rule: string }[] {
   const subject = { kind, disks, hasRegistryImage: images.has(system) };
   return ROWS.flatMap(([field, traits]) => {
-    const rule = isSet(spec[field]) ? (traits.rule?.(subject, spec[field] as never) ?? null) : null;
+    const rule = isSet(spec[field]) ? (traits.rule?.(subject, spec[field] as never, spec) ?? null) : null;
     return rule === null ? [] : [{ field, rule }];
   });
 }

@@ -166,6 +166,8 @@ export const InstanceExport = Type.Object({
   spindles: Count,
   /** Sizes of the exported instance's disks, in MiB. */
   disks: Type.Array(Count, { maxItems: 64 }),
+  /** The paths of a container's volumes, which are its last disks. */
+  mounts: Type.Optional(Type.Array(Type.String({ maxLength: 512 }), { maxItems: 64 })),
   /** Absent for a BIOS, and in exports from before 0.4. */
   firmware: Type.Optional(Type.Literal("uefi")),
   /** Network uuid of each NIC, or null for a NIC without a network. */
@@ -183,6 +185,8 @@ export const HostInstances = Type.Object({
   registryImages: Type.Optional(
     Type.Array(Type.Pick(OfferedSystem, ["kind", "emulated"]), { maxItems: InstanceKind.enum.length }),
   ),
+  /** Set if the host has pasta, which forwards a port to a container's `container_port`. */
+  forwardsPorts: Type.Optional(Type.Literal(true)),
   /** The CPU models that the host provides to VMs. Absent if it runs none. */
   cpu: Type.Optional(
     Type.Object({ models: Type.Array(Text, { maxItems: 64 }), emulated: Type.Optional(Type.Literal(true)) }),

@@ -90,7 +90,7 @@ export interface NativeDeps extends ApiDeps {
 
 /** muster's own API, for the CLI, probes and other agents: docs/api/native.md. */
 export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }> = async (app, deps) => {
-  trimBodies(app, { fields: ["group", "name", "to"], whole: ["manifest", "env", "params"] });
+  trimBodies(app, { fields: ["group", "name", "to"], whole: ["manifest", "env", "files", "params"] });
   registerErrorFormat(app, toNativeError, { paths: [NATIVE_PREFIX] });
   const options = { ...deps, prefix: NATIVE_PREFIX };
   await app.register(healthRoutes, options);

@@ -74,7 +74,7 @@ export const instanceRoutes = defineRoutes("Instances", (route, deps) => {
         requireRulesLevel(queries.registry, SECRETS_SINCE, "variables");
       if (spec.backup_interval_h)
         requireRulesLevel(queries.registry, INSTANCE_BACKUPS_SINCE, "backups of VMs");
-      requireReferences(queries, [], spec.env);
+      requireReferences(queries, [], spec);
       const context = { view: queries, path: [], newUuid: () => randomUUID() };
       const instance = defineInstance(context, name, spec);
       const order = creationOrder(context, instance, spec);
@@ -103,7 +103,9 @@ export const instanceRoutes = defineRoutes("Instances", (route, deps) => {
     .about(`The instance restarts if it would not see the change otherwise. ${JOB_NOTE}`)
     .handle((request) => {
       const instance = requireInstance(queries, request.params.instance);
-      const spec = { ...describeInstance(queries, instance), ...request.body };
+      // The template follows from the instance, or from its first volume.
+      const { disk_template: _kept, ...described } = describeInstance(queries, instance);
+      const spec = { ...described, ...request.body };
       return applyManifest(deps, request, { manifest: { instances: { [instance.name]: spec } } });
     });
 });

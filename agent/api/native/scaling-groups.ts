@@ -89,7 +89,7 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
       const group = defineScalingGroup(queries, [], spec, { before: null, reconciles });
       if (Object.keys(group.env ?? {}).length > 0)
         requireRulesLevel(queries.registry, SECRETS_SINCE, "variables");
-      requireReferences(queries, [], group.env);
+      requireReferences(queries, [], group);
       const owner = { id: randomUUID(), name, by: writeContext(request).by.name };
       return submit(request, reply, owner, (action) =>
         creationJob({ view: queries, owner, newUuid: randomUUID }, action, group),

@@ -1,3 +1,4 @@
+import { existsSync } from "node:fs";
 import { lstat } from "node:fs/promises";
 
 import type { Container } from "#agent/ports/privileged.ts";
@@ -6,6 +7,9 @@ import { hasProgram } from "./find-program.ts";
 
 /** Programs required to run containers, keyed by package name. */
 const REQUIRED_PROGRAMS = { catatonit: CONTAINER_INIT, fakeroot: "fakeroot", e2fsprogs: "/sbin/mke2fs" };
+
+/** Whether this host can forward a port to a container's `container_port`. The package passt provides pasta. */
+export const hasPasta = (): boolean => existsSync("/usr/bin/pasta");
 
 /** Returns the installed container runtimes. Rejects with setup instructions if a prerequisite is missing. */
 export async function findRuntimes(hasRootHelper: boolean): Promise<readonly Container["runtime"][]> {

@@ -18,7 +18,13 @@ export interface Limits {
 export interface InstancePaths {
   /** The instance's working directory. */
   readonly home: string;
-  readonly disks: readonly { readonly uuid: string; readonly path: string; readonly size: number }[];
+  readonly disks: readonly {
+    readonly uuid: string;
+    readonly path: string;
+    readonly size: number;
+    /** The path of a container's volume. */
+    readonly mount?: string;
+  }[];
   /** The disk format. Raw files if omitted. */
   readonly form?: DiskForm;
 }
@@ -53,6 +59,8 @@ export interface Provisions {
   readonly environment: Readonly<Record<string, string>>;
   /** File contents in base64, by the variable that gets the file's path. */
   readonly secretFiles: Readonly<Record<string, string>>;
+  /** The contents of a container's files in base64, by path. */
+  readonly mountedFiles?: Readonly<Record<string, string>>;
   /** Kept with the process, and returned in its `RunningStatus`. */
   readonly delivery?: Delivery;
   /** The directory to mount as /run/image. */

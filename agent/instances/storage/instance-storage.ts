@@ -20,6 +20,7 @@ import { pruneRetired, retire, RETIRED_DIRECTORY, retiredEntries } from "./disks
 import type { DiskStore, DiskOwner } from "./disks/disk-store-interface.ts";
 import { requirePlainUuid } from "#agent/instances/path-component-validation.ts";
 import { INSTALL_MARKER, readMarker, writeMarker, type InstallMarker } from "./install-marker.ts";
+import { withoutVolumes } from "#shared/registry/queries/instance-volumes.ts";
 
 const MIB = 1024 * 1024;
 const HOME = "home";
@@ -268,11 +269,11 @@ export class InstanceStorage {
     return store;
   }
 
-  /** Clears the first disk and the home directory for a reinstall. Resolves with the uuids of the data disks, which stay. */
+  /** Clears the system disk and the home directory for a reinstall. Resolves with the uuids of the disks that stay. */
   async #retireSystem(instance: StoredInstance, { installed }: InstallMarker): Promise<readonly string[]> {
     const [store, owner] = [this.#storeOf(instance), this.#ownerOf(instance)];
     const { directory } = owner;
-    const [first] = instance.disks;
+    const [first] = withoutVolumes(instance.disks);
     await this.#retireDisks({ ...instance, installed }, first ? [first.uuid] : [], [join(directory, HOME)]);
     await pruneRetired(dirname(directory), (first?.size ?? 0) * MIB);
     return [...(await store.list(owner)).keys(), ...(await RAW_FILES.list(owner)).keys()];
@@ -369,7 +370,12 @@ export class InstanceStorage {
 function pathsIn(store: DiskStore, owner: DiskOwner, disks: Instance["disks"]): InstancePaths {
   return {
     home: join(owner.directory, HOME),
-    disks: disks.map(({ uuid, size }) => ({ uuid, path: store.pathOf(owner, uuid), size })),
+    disks: disks.map(({ uuid, size, mount }) => ({
+      uuid,
+      path: store.pathOf(owner, uuid),
+      size,
+      ...(mount && { mount }),
+    })),
   };
 }
 

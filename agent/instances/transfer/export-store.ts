@@ -35,9 +35,11 @@ const MANIFEST = "instance.json";
 
 const Manifest = Type.Object({
   ...InstanceExport.properties,
+  ...SavedSettings.properties,
   /** UUIDs of the exported disks, which determine their file names. */
   files: Type.Array(PlainUuid),
-  ...SavedSettings.properties,
+  /** The setting `files`. */
+  containerFiles: SavedSettings.properties.files,
   /** Id of the cluster that wrote the export. Absent before 0.4. */
   cluster: Type.Optional(Type.String()),
   /** See `comparedSettings`. Absent before 0.4. */
@@ -155,12 +157,12 @@ export class Exports {
     const { disks, system } = requireInstance(registry, uuid);
     const arrival = { into: unfinished, disks, owner: await ownerOf(system), signal };
     await transfers.download({ kind: "export", of: name }, from, arrival);
-    const { files, settings, ...saved } = await readManifest(unfinished);
+    const { files, containerFiles = {}, settings, ...saved } = await readManifest(unfinished);
     const instance = requireInstance(registry, uuid);
     await new WorkloadPath(unfinished).below(MANIFEST).remove();
     await renameDisks(unfinished, instance.disks, files);
     await adoptDirectory(unfinished, directory, instance);
-    await applySavedSettings(registry, uuid, saved, { appendLog });
+    await applySavedSettings(registry, uuid, { ...saved, files: containerFiles }, { appendLog });
     if (saved.env === undefined) appendLog("The export does not record environment variables: check them.");
     for (const line of importDifferences(settings, requireInstance(registry, uuid))) appendLog(line);
     return null;
@@ -186,8 +188,9 @@ function manifestOf(instance: Instance): Manifest {
   const files = instance.disks.map(({ uuid }) => uuid);
   return {
     ...exportOf(instance),
-    files,
     ...settingsForExport(instance),
+    files,
+    ...(instance.files && { containerFiles: instance.files }),
     settings: comparedSettings(instance),
   };
 }

@@ -10,6 +10,7 @@ import { effectivePolicies } from "#shared/elastic/effective-policies.ts";
 import { commands, idleStep, type PlanContext } from "./action-steps.ts";
 import { drainSteps } from "./load-balancer-drain.ts";
 import { growCommand, planNewInstances } from "./new-node-instances.ts";
+import { allocationRequestOf } from "#shared/elastic/template-allocation-request.ts";
 
 // A spare is a temporary node that serves a load-balanced cluster's requests while others are replaced or moved.
 
@@ -35,7 +36,7 @@ export function planSpares<T>(
   const nodes = nodesOfCluster(registry, cluster.id);
   const growth = planNewInstances(clusterView, profile, count, { nodes, policies });
   // A spare would serve from empty disks, and whatever clients wrote to them would be deleted with it.
-  if (typeof growth === "string" || growth.template.disks.length > 0) return null;
+  if (typeof growth === "string" || allocationRequestOf(growth.template, 0).disks.length > 0) return null;
   const placed = growth.nodes.filter((one) => one.place.host !== null);
   const creation = growCommand(cluster, { ...growth, nodes: placed }, { action, profile: profile.id });
   const [grow] = creation;

@@ -13,6 +13,9 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { beginTransaction } from "#shared/registry/state-transaction.ts";
 import type { Member, Placement } from "./reconcile-group.ts";
 import { ELASTIC_CLUSTER_NODES_MAX, ELASTIC_NODES_MAX, INSTANCES_MAX } from "#shared/registry/limits.ts";
+import { hostOf, isHostResponsive } from "#shared/instances/job-steps.ts";
+import { hasVolumes } from "#shared/registry/queries/instance-volumes.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
 
 type Context = Parameters<typeof planNewInstances>[3];
 
@@ -73,7 +76,7 @@ export class GroupPlacement implements Placement {
         const anywhere = { nodes: this.#nodes.filter((one) => one !== node), policies };
         const near = { ...anywhere, spot: node };
         let planned = host === null ? "" : this.#plan(view, 1, { ...near, host });
-        for (const context of [near, anywhere])
+        for (const context of this.#staysWithVolumes(members, node, old) ? [] : [near, anywhere])
           if (typeof planned === "string") planned = this.#plan(view, 1, context);
         const [spot] = typeof planned === "string" ? [] : planned.spots;
         if (typeof planned === "string" || !spot?.place.host) {
@@ -87,6 +90,14 @@ export class GroupPlacement implements Placement {
         return { ...spot, place: { host: chosen, memory_room: room + (freed.get(chosen) ?? 0) } };
       }),
     );
+  }
+
+  /** Another host would give an instance empty volumes. Only healing accepts that, and only if its host is down. */
+  #staysWithVolumes(members: readonly Member[], { id }: ElasticNode, old: Instance | undefined): boolean {
+    if (old === undefined || !hasVolumes(old)) return false;
+    const host = hostOf(this.#view, old);
+    const isHealed = members.some((one) => one.id === id && one.due === "replace");
+    return !isHealed || (host !== null && isHostResponsive(this.#view, host));
   }
 
   removalOrder(members: readonly Member[], count: number): readonly Member[] {

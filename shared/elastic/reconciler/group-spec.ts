@@ -28,11 +28,12 @@ export function groupSpecOf(
   const { desired: size, desiredState } = group;
   const { update, rollout, stable, retries, waiting } = desiredState;
   const { balancing, health } = effectivePolicies(registry, group);
+  const request = template && allocationRequestOf(template, 0);
   const hasDisks =
-    (template?.disks.length ?? 0) > 0 ||
+    (request?.disks.length ?? 0) > 0 ||
     nodes.some(({ instance }) => registry.instances.get(instance)?.disks.length);
   // Without a load balancer, a single instance may rely on being the only one, and clients rely on a fixed port's host.
-  const hasFixedPort = template !== null && fixedPortOf(allocationRequestOf(template, 0)) !== null;
+  const hasFixedPort = request !== null && fixedPortOf(request) !== null;
   const mayOverlap = balancing !== null || (size > 1 && !hasFixedPort);
   const isReturning = isSameRelease(releaseOf(group), stable);
   const backoff = backoffMs(retries, HEAL_AFTER_MS.first, HEAL_AFTER_MS.max);

@@ -10,6 +10,7 @@ import type { GroupCommand, Spot } from "#shared/registry/reducers/scaling-group
 //   `batch` may be missing. Instances that are down for another reason are not held against that.
 // - It creates instances only up to `size`, plus one `batch` if the group surges.
 // - It discards a disk only for a new release, a smaller size, `recover`, or a health policy.
+// - It replaces an instance with volumes on its own host, which keeps them, unless it heals one whose host is down.
 
 /** Bounds a step's log entry and the time spent on placement. */
 const COMMANDS_MAX = 100;

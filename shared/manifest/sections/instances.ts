@@ -15,6 +15,7 @@ import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import { pickFields } from "#shared/lib/pick-fields.ts";
 import { invalid, type Draft } from "#shared/manifest/draft.ts";
 import {
+  changesTemplate,
   creationOrder,
   defineInstance,
   describeInstance,
@@ -39,6 +40,7 @@ import { instanceNamed, instancesByName } from "#shared/registry/queries/instanc
 import { OPTION_NAMES, type Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { lockOf } from "#shared/instances/job-steps.ts";
+import { hasOnlyVolumes } from "#shared/registry/queries/instance-volumes.ts";
 
 const isStandalone = ({ metadata }: Instance): boolean => metadata["elastic_node"] === undefined;
 const standaloneInstances = (state: Readonly<RegistryState>): readonly Instance[] =>
@@ -57,15 +59,16 @@ function planInstance(draft: Draft, name: string, spec: InstanceSpec): void {
     throw invalid([...path, "image"], `the image ${image} does not exist; see \`muster images\``);
   const context = { view, path, newUuid: options.newUuid, prunes: options.prunes };
   const desired = defineInstance(context, name, spec, existing);
-  if (desired.disks.length > (spec.disks?.length ?? 0))
-    draft.notes.push(`Instance ${name} keeps the disks that are not listed; --prune deletes them.`);
   const after = describeInstance(view, desired);
+  for (const field of ["disks", "volumes"] as const)
+    if (Object.keys(after[field]).length > Object.keys(spec[field] ?? {}).length)
+      draft.notes.push(`Instance ${name} keeps the ${field} that are not listed; --prune deletes them.`);
   const fields =
     existing === undefined
       ? diff(null, compact(after, instanceDefaults(view, after)), () => maskedSpec(after))
       : diff(describeInstance(view, existing), after, maskedSpec);
   if (fields.length === 0) return;
-  requireReferences(view, path, desired.env, draft.newDatabases);
+  requireReferences(view, path, desired, draft.newDatabases);
   const change = { kind: "instance", name, fields, path };
   if (existing === undefined) {
     draft.add({
@@ -78,13 +81,20 @@ function planInstance(draft: Draft, name: string, spec: InstanceSpec): void {
   if (existing.kind !== desired.kind)
     throw invalid([...path, "image"], `must be of the kind ${existing.kind}, like the instance`);
   const from = { ...describeInstance(view, existing), disk_format: existing.diskFormat ?? "raw" };
+  if (newTemplateOf(existing, desired) !== undefined) from.disk_template = desired.diskTemplate;
   const to = { ...after, disk_format: desired.diskFormat ?? "raw" };
   for (const field of fieldsWith("change", "immutable"))
     requireUnchanged([...path, field], from[field], to[field]);
   const locks = [lockOf(existing.uuid)];
   const steps = changeSteps(draft, existing, desired);
-  draft.add({ ...change, action: "change", steps, locks, needsForce: needsReinstall(existing, desired) });
+  const needsForce = needsReinstall(existing, desired) && !hasOnlyVolumes(existing);
+  draft.add({ ...change, action: "change", steps, locks, needsForce });
 }
+
+const newTemplateOf = (before: Instance, { disks, diskTemplate }: DefinedInstance) =>
+  changesTemplate(before, disks) && (diskTemplate === "file" || diskTemplate === "diskless")
+    ? diskTemplate
+    : undefined;
 
 /** A guest runs from its first disk, so only a reinstall gives it another image. */
 const needsReinstall = (before: Instance, { system }: DefinedInstance): boolean =>
@@ -100,7 +110,9 @@ function changeSteps({ view }: Draft, before: Instance, desired: DefinedInstance
   const { system, memory, vcpus, spindles, disks, params, autoBalance, wanted: state } = desired;
   const reinstalls = needsReinstall(before, desired);
   const options = pickFields(to, OPTION_NAMES.filter(differs));
+  const template = newTemplateOf(before, desired);
   const changes = {
+    ...(template && { disk_template: template }),
     ...(!reinstalls && { system }),
     ...(differs("nics") && { nics }),
     ...options,
@@ -112,7 +124,8 @@ function changeSteps({ view }: Draft, before: Instance, desired: DefinedInstance
     params,
     auto_balance: autoBalance,
   };
-  const mustStop = reinstalls || (!isVm && disks.length < before.disks.length);
+  const losesDisk = before.disks.some(({ uuid }) => !disks.some((disk) => disk.uuid === uuid));
+  const mustStop = reinstalls || template !== undefined || (!isVm && losesDisk);
   const stops = before.wanted === "up" && (state !== "up" || mustStop);
   const isUp = before.wanted === "up" && !stops;
   const needsRestart = fieldsWith("change", "restarts", isVm ? "restarts-vm" : "restarts-unless-vm").some(

@@ -9,7 +9,7 @@ import {
   maskedScalingGroup,
   SCALING_GROUP_DEFAULTS,
 } from "#shared/manifest/scaling-group-spec.ts";
-import { compact, diff, sortedMap, type Section } from "#shared/manifest/section.ts";
+import { compact, diff, requireUnchanged, sortedMap, type Section } from "#shared/manifest/section.ts";
 import { requireReferences, shortImageName } from "#shared/manifest/workload-references.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
@@ -18,6 +18,9 @@ import { asPolicies, shortened } from "#shared/manifest/group-shorthand.ts";
 import { definitionSteps } from "#shared/manifest/reconciled-group-steps.ts";
 import { ScriptedGroupPlan } from "#shared/manifest/scripted-group-steps.ts";
 import { isReconcilable, ownedId, unusedSpecsOf } from "#shared/registry/queries/reconciled-groups.ts";
+import { defineVolumes, parseVolumes } from "#shared/manifest/instance-spec.ts";
+import { isSet } from "#shared/model/instance-fields.ts";
+import { hasVolumes } from "#shared/registry/queries/instance-volumes.ts";
 
 const KIND = "scaling group";
 
@@ -32,7 +35,19 @@ function planGroup(draft: Draft, name: string, spec: ScalingGroupSpec): void {
   if (others.length > 0) throw invalid(path, "several scaling groups have this name");
   const before = existing === undefined ? null : describeScalingGroup(draft.before, existing);
   const reconciles = isReconcilable(state, existing);
-  const desired = defineScalingGroup(view, path, spec, { before, reconciles });
+  const volumes = defineVolumes(
+    { path, prunes: options.prunes },
+    spec.volumes,
+    parseVolumes(before?.volumes),
+  );
+  if (Object.keys(volumes).length > Object.keys(spec.volumes ?? {}).length)
+    draft.notes.push(`Scaling group ${name} keeps the volumes that are not listed; --prune deletes them.`);
+  const desired = defineScalingGroup(
+    view,
+    path,
+    { ...spec, ...compact({ volumes }) },
+    { before, reconciles },
+  );
   const outdated = existing === undefined ? 0 : countOutdated(state, existing);
   const shown = shortened(desired);
   const fields = [
@@ -44,8 +59,13 @@ function planGroup(draft: Draft, name: string, spec: ScalingGroupSpec): void {
   if (fields.length === 0) return;
   const template = instanceTemplateOf(view, desired);
   if (typeof template === "string") throw invalid([...path, desired.profile ? "profile" : "image"], template);
-  requireReferences(view, path, desired.env, draft.newDatabases);
+  requireReferences(view, path, desired, draft.newDatabases);
   const id = existing?.id ?? options.newUuid();
+  const instances = nodesOfCluster(state, id).flatMap(({ instance }) => state.instances.get(instance) ?? []);
+  const prunesVolumes = options.prunes && instances.some(hasVolumes);
+  if (isSet(volumes))
+    for (const { diskTemplate } of instances.filter(hasVolumes))
+      requireUnchanged([...path, "disk_template"], diskTemplate, template.disk_template);
   const request = {
     view,
     path,
@@ -55,13 +75,11 @@ function planGroup(draft: Draft, name: string, spec: ScalingGroupSpec): void {
   };
   const script = new ScriptedGroupPlan(request, desired);
   const steps = reconciles
-    ? definitionSteps(request, desired, { isUnfinished: outdated > 0 })
+    ? definitionSteps(request, desired, { isUnfinished: outdated > 0, prunesVolumes })
     : existing === undefined || before === null
       ? script.creation()
       : script.change(existing, before, outdated > 0);
-  const needsForce = nodesOfCluster(state, id).some(
-    ({ instance }) => state.instances.get(instance)?.disks.length,
-  );
+  const needsForce = instances.some(({ disks }) => disks.length > 0);
   draft.add({ action: existing ? "change" : "create", kind: KIND, name, fields, path, steps, needsForce });
   if (reconciles) draft.awaitedGroups.set(id, name);
   else removeUnusedSpecs(draft, id);

@@ -2,6 +2,7 @@ import { byText } from "#shared/lib/canonical-json.ts";
 import { isRecord } from "#shared/lib/json.ts";
 import { databasesIn, secretsIn, type Environment } from "#shared/model/instance-environment.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { withSecretFiles, type ContainerFiles } from "#shared/model/container-mounts.ts";
 
 // Which instances and scaling groups need an image, a secret or a database. Reducers use these functions: they are
 // rules of level 4.
@@ -18,14 +19,19 @@ export const usersOfDatabases = (state: State) => usersBy(state, ({ env }) => da
 function usersBy(state: State, referencesOf: References): ReadonlyMap<string, readonly string[]> {
   const instances = [...state.instances.values()]
     .filter(({ deleting }) => deleting === undefined)
-    .map(({ name, system, env = {}, metadata }) => {
+    .map(({ name, system, metadata, ...own }) => {
+      const env = withSecretFiles(own);
       const node = state.elasticNodes.get(metadata["elastic_node"] ?? "");
       return { name: state.elasticClusters.get(node?.cluster ?? "")?.name ?? name, image: system, env };
     });
   const groups = [...state.elasticClusters.values()].map(({ name, profile }) => {
     const properties = state.profiles.get(profile)?.spec["properties"];
-    const { system, image = system, env } = isRecord(properties) ? properties : {};
-    return { name, image: String(image), env: isRecord(env) ? (env as Environment) : {} };
+    const { system, image = system, env, files } = isRecord(properties) ? properties : {};
+    const own = {
+      env: isRecord(env) ? (env as Environment) : {},
+      files: isRecord(files) ? (files as ContainerFiles) : {},
+    };
+    return { name, image: String(image), env: withSecretFiles(own) };
   });
   const pairs = [...instances, ...groups].flatMap((one) =>
     referencesOf(one).map((reference) => ({ reference, name: one.name })),

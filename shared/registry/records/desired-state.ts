@@ -82,6 +82,8 @@ export const DesiredState = Type.Object({
       hasMixedChecks: Type.Boolean(),
       /** Set for a mere restart, which discards no disk even if an instance has another profile. */
       keepsProfiles: Type.Boolean(),
+      /** Set if instances lose the volumes that the release lacks. Otherwise they keep them. */
+      prunesVolumes: Type.Optional(Type.Literal(true)),
       /** Why the rollout is returning to the stable release by itself; null if it is not. */
       failure: Nullable(Type.String()),
     }),

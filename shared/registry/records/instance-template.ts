@@ -18,6 +18,7 @@ import {
   OPTION_LEVELS,
 } from "./instance.ts";
 import { Tags } from "./shared-field-schemas.ts";
+import { byMountPath } from "#shared/model/container-mounts.ts";
 
 /** The rules level from which a template has more than an image, sizes, parameters and variables. */
 const FULL_TEMPLATES_SINCE = 5;
@@ -36,6 +37,11 @@ export const TemplateSettings = Type.Partial(
       maxItems: INSTANCE_DISKS_MAX,
       description: "The name of each disk, or null.",
     }),
+    volumes: byMountPath(
+      Type.Integer({ minimum: 1, maximum: INSTANCE_MIB_MAX }),
+      INSTANCE_DISKS_MAX,
+      "Sizes of a container's volumes in MiB, by path.",
+    ),
     disk_format: Type.With(DiskFormat, { description: "qcow2 for a VM's disk files. Default: raw." }),
     nics: Type.Array(
       Type.Partial(

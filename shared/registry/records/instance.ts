@@ -20,13 +20,27 @@ import { SECRETS_SINCE } from "./secret.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import { Environment } from "#shared/model/instance-environment.ts";
 import { BackupInterval } from "#shared/model/instance-backups.ts";
+import { CONTAINER_FIELDS_SINCE, ContainerFiles, MountPath } from "#shared/model/container-mounts.ts";
 
 // All sizes in MiB, as in Ganeti's remote API.
 
 const Mib = Type.Integer({ minimum: 0, maximum: INSTANCE_MIB_MAX });
 const Text = Type.String({ maxLength: INSTANCE_TEXT_CHARS_MAX });
 
-const InstanceDisk = Type.Object({ uuid: Uuid, name: Nullable(Text), size: Mib });
+const InstanceDisk = relaxedSince(
+  {
+    level: CONTAINER_FIELDS_SINCE,
+    what: "a volume",
+    before: Type.Object({ mount: Type.Optional(Type.Never()) }),
+  },
+  Type.Object({
+    uuid: Uuid,
+    name: Nullable(Text),
+    size: Mib,
+    /** Makes the disk a container's volume; see shared/registry/queries/instance-volumes.ts. */
+    mount: Type.Optional(MountPath),
+  }),
+);
 
 /** A NIC as requested; null fields were not specified. */
 export const InstanceNic = Type.Object({
@@ -89,6 +103,15 @@ const OPTIONS = {
       description: "Replaces the command of a program or container whose image is in the registry.",
     }),
   },
+  container_port: {
+    since: CONTAINER_FIELDS_SINCE,
+    schema: Type.Integer({
+      minimum: 0,
+      maximum: 65_535,
+      description: "The port on which a container listens. Its port on the host is forwarded there.",
+    }),
+  },
+  files: { since: CONTAINER_FIELDS_SINCE, schema: ContainerFiles },
   env: { since: SECRETS_SINCE, schema: GatedEnvironment },
   hvparams: { since: 3, schema: Type.With(InstanceTexts, { description: "Hypervisor parameters of a VM." }) },
 };

@@ -38,6 +38,8 @@ import { newSince, ruleSince, type EntryContext } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { pickFields } from "#shared/lib/pick-fields.ts";
 import { BackupInterval, INSTANCE_BACKUPS_SINCE } from "#shared/model/instance-backups.ts";
+import { CONTAINER_FIELDS_SINCE } from "#shared/model/container-mounts.ts";
+import { hasVolumes, whyInvalidVolumes } from "#shared/registry/queries/instance-volumes.ts";
 
 const Name = Type.String({ pattern: `^[\\w-][\\w.-]{0,${INSTANCE_NAME_CHARS_MAX - 1}}$` });
 const GraceS = Type.Integer({ minimum: 0, maximum: INSTANCE_GRACE_S_MAX });
@@ -89,7 +91,7 @@ const create = ruleSince(
     if (state.instances.size >= INSTANCES_MAX)
       return refuse("limit_reached", { what: "instances", limit: INSTANCES_MAX });
     const error =
-      validateInstance(state, { uuid, ...spec }) ??
+      validateInstance(state, { uuid, kind, ...spec }) ??
       checkAddresses(state, { uuid, name, nics: command.nics }) ??
       validateMirroring(state, command);
     if (error !== null) return error;
@@ -145,6 +147,8 @@ const change = ruleSince(
     ...GATED_OPTIONS,
     backup_interval_h: backupInterval(),
     auto_balance: Type.Optional(Type.Boolean()),
+    /** For a stopped container that gets its first volume, or loses its last. */
+    disk_template: newSince(CONTAINER_FIELDS_SINCE, Type.Optional(Type.Enum(["diskless", "file"]))),
   },
   (state, command, entry) => {
     const { uuid, auto_balance } = command;
@@ -153,14 +157,21 @@ const change = ruleSince(
     const autoBalance = auto_balance ?? existing.autoBalance;
     const { backupIntervalH: before, ...unscheduled } = existing;
     const backupIntervalH = command.backup_interval_h ?? before;
+    const { disk_template: diskTemplate = existing.diskTemplate } = command;
+    const isConverted = diskTemplate !== existing.diskTemplate;
+    if (isConverted && existing.wanted === "up") return desiredStateConflict(existing, "change the disks of");
+    if (isConverted && diskTemplate === "file" && existing.diskTemplate !== "diskless")
+      return refuse("bad_request", { field: "disk_template", rule: "cannot be changed" });
     const changed = {
       ...pickFields(command, COPIED_FIELDS),
+      ...(isConverted && { diskTemplate, made: false, source: null }),
       autoBalance,
       ...(backupIntervalH && { backupIntervalH }),
     };
     const next: Instance = withRoundedDiskSizes({ ...unscheduled, ...changed });
     const error =
-      validateInstance(state, next) ?? (command.nics === undefined ? null : checkAddresses(state, next));
+      validateInstance(state, next, existing.disks) ??
+      (command.nics === undefined ? null : checkAddresses(state, next));
     if (error !== null) return error;
     for (const { uuid: disk, size } of existing.disks) {
       const updatedDisk = next.disks.find((one) => one.uuid === disk);
@@ -221,8 +232,8 @@ const restart = ruleSince(
 );
 
 /**
- * Installs the current or a new system on the first disk. With `keep_data`, an instance with more disks stays `made`,
- * so that neither a move nor a failover leaves them behind.
+ * Installs the current or a new system on the first disk. With `keep_data`, an instance with more disks or a volume
+ * stays `made`, so that neither a move nor a failover leaves them behind.
  */
 const reinstall = ruleSince(
   2,
@@ -237,7 +248,8 @@ const reinstall = ruleSince(
     if (existing === undefined) return instanceNotFound(uuid);
     if (existing.wanted === "up") return desiredStateConflict(existing, "reinstall");
     const replica = existing.replica && { replica: newReplica(existing.replica.host, entry) };
-    const emptied = keepsData && existing.disks.length > 1 ? {} : { made: false, source: null };
+    const emptied =
+      keepsData && (existing.disks.length > 1 || hasVolumes(existing)) ? {} : { made: false, source: null };
     const reinstalled = { installed: entry.index, ...emptied, ...replica };
     const { system: newSystem = existing.system, params: newParams = existing.params } = changes;
     return putInstance(state, { ...existing, system: newSystem, params: newParams, ...reinstalled }, entry);
@@ -399,7 +411,14 @@ export function checkCanMoveTo(state: RegistryState, instance: Instance, peer: M
 
 function validateInstance(
   { level }: RegistryState,
-  { uuid, memory, disks, diskTemplate }: Pick<Instance, "uuid" | "memory" | "disks" | "diskTemplate">,
+  {
+    uuid,
+    kind,
+    memory,
+    disks,
+    diskTemplate,
+  }: Pick<Instance, "uuid" | "kind" | "memory" | "disks" | "diskTemplate">,
+  before?: Instance["disks"],
 ) {
   if (level >= 3 && ![uuid, ...disks.map((disk) => disk.uuid)].every((one) => PLAIN_UUID.test(one)))
     return refuse("bad_request", { field: "uuid", rule: "must be of letters, digits, _ and -" });
@@ -409,7 +428,8 @@ function validateInstance(
     return refuse("bad_request", { field: "disks", rule: "a diskless instance has none" });
   if (new Set(disks.map(({ uuid }) => uuid)).size < disks.length)
     return refuse("bad_request", { field: "disks", rule: "each needs a uuid of its own" });
-  return null;
+  const rule = whyInvalidVolumes({ kind, disks }, before);
+  return rule === null ? null : refuse("bad_request", { field: "disks", rule });
 }
 
 /** Rechecks NIC addresses at apply time, since two instances may request the same one concurrently. */

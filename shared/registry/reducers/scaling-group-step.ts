@@ -29,12 +29,14 @@ import { ElasticName } from "./elastic-profile-and-policy.ts";
 import {
   NodePlacement,
   putCluster,
+  putFailed,
   putNode,
   runInstanceCommand,
   voidPlannedSteps,
 } from "./elastic-state-updates.ts";
 import { done, type Outcome, type Touched } from "./result-types.ts";
 import { changeableGroup } from "./scaling-group.ts";
+import { renewNodeInstance } from "./elastic-node-instance.ts";
 
 // Applies what shared/elastic/reconciler/reconcile-group.ts decides, by means of the commands that Senlin's actions use.
 
@@ -49,7 +51,7 @@ export type Spot = Readonly<Static<typeof Spot>>;
 const GroupCommand = Type.Union([
   /** A spare stands in for an instance that moves. */
   Type.Object({ do: Type.Literal("create"), spot: Spot, isSpare: Type.Boolean() }),
-  /** Gives a stopped node a new instance with empty disks. */
+  /** Gives a stopped node a new instance with empty disks. On its own host, it keeps its volumes. */
   Type.Object({ do: Type.Literal("recreate"), node: Uuid, spot: Spot }),
   /** `drain` takes a node out of the load balancers. `mark` leaves it in until it has a successor. */
   Type.Object({ do: Type.Enum(["drain", "mark"]), node: Uuid, due: Type.Optional(NodeDue) }),
@@ -235,11 +237,20 @@ function apply({ state, id, template, entry }: StepContext, command: GroupComman
       );
     case "recreate": {
       if (template === undefined) return [];
+      const work = node.profile === profile ? "recover" : "update";
+      const { prunesVolumes = false, failure = null } = group.desiredState?.rollout ?? {};
+      const renewal = { template, host: command.spot.place.host, prunes: prunesVolumes && failure === null };
+      const renewed = renewNodeInstance(state, node, renewal, entry);
+      if (typeof renewed === "string")
+        return putFailed(state, { ...inService(node), action, profile }, renewed);
+      if (renewed !== null) {
+        putNode(state, { ...inService(node), profile, updatedAt: entry.at });
+        return [...renewed, ...operate(state, { nodes, action, work, operation: "reboot" }, entry)];
+      }
       // The old instance keeps its name until its host has deleted it.
       putNode(state, { ...inService(node), index, name: nodeName(group, index, node.id) });
       const counted = putCluster(state, { ...group, nextIndex: index + 1 });
       const placed = [{ ids: nodes, place: command.spot.place }];
-      const work = node.profile === profile ? "recover" : "update";
       const body = { nodes: placed, action, work, template, profile } as const;
       return [counted, ...touchedBy(elasticNodeRules["elasticnode.recreate"].reduce(state, body, entry))];
     }

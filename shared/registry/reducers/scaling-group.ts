@@ -78,6 +78,8 @@ const define = ruleSince(
     }),
     /** Whether instances of other releases are replaced even if the desired release stays the same. */
     rolls_out: Type.Boolean(),
+    /** Set if the rollout removes the volumes that the profile lacks. */
+    prunes_volumes: Type.Optional(Type.Literal(true)),
   },
   (outer, command, entry) =>
     atomically(outer, (state) => {
@@ -135,7 +137,12 @@ const define = ruleSince(
       const kind = isNew ? "create" : rollsOut || group.desired === before.desired ? "update" : "resize";
       return done([
         ...creations.flatMap((one) => (one.ok ? one.touched : [])),
-        ...request(state, group, { action, kind, ...(rollsOut && { release }) }, entry),
+        ...request(
+          state,
+          group,
+          { action, kind, ...(rollsOut && { release }), prunesVolumes: command.prunes_volumes },
+          entry,
+        ),
         ...removeUnusedSpecs(state, id),
       ]);
     }),
@@ -237,16 +244,17 @@ interface Request {
   readonly kind: keyof typeof ACTIONS;
   /** The release to roll out. It supersedes a running rollout of another. */
   readonly release?: Release;
+  readonly prunesVolumes?: true | undefined;
 }
 
 /** Stores a changed group, and lets the action's job wait for it. */
 function request(
   state: RegistryState,
   changed: ReconciledGroup,
-  { action, kind, release }: Request,
+  { action, kind, release, prunesVolumes }: Request,
   entry: EntryContext,
 ): readonly Touched[] {
-  const group = release === undefined ? changed : withRollout(changed, release);
+  const group = release === undefined ? changed : withRollout(changed, release, prunesVolumes);
   const { waiting, rollout } = group.desiredState;
   // A change of size leaves the status of a running rollout as it is.
   const shown = rollout !== null && release === undefined ? {} : ACTIONS[kind];
@@ -258,7 +266,7 @@ function request(
   );
 }
 
-function withRollout(group: ReconciledGroup, release: Release): ReconciledGroup {
+function withRollout(group: ReconciledGroup, release: Release, prunesVolumes?: true): ReconciledGroup {
   const { health, since, rollout, stable } = group.desiredState;
   const failure = rollout?.failure ?? null;
   const isJoined = failure === null && isSameRelease(release, releaseOf(group));
@@ -267,7 +275,7 @@ function withRollout(group: ReconciledGroup, release: Release): ReconciledGroup 
   const keepsProfiles = release.since > since && (rollout?.keepsProfiles ?? true);
   const hasMixedChecks = stable !== null && (rollout?.hasMixedChecks === true || health !== release.health);
   return withState(withRelease(freed, release), {
-    rollout: { hasMixedChecks, keepsProfiles, failure: null },
+    rollout: { hasMixedChecks, keepsProfiles, ...(prunesVolumes && { prunesVolumes }), failure: null },
   });
 }
 

@@ -22,6 +22,7 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import { hasEnded } from "#shared/registry/records/job.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { makeHostView, withHosts } from "#test/support/instances/instance-builders.ts";
+import type { Draft } from "#shared/manifest/draft.ts";
 
 // The leader's real controllers, planner and reducers over models of hosts, in virtual time. An instance's parameter
 // `release` decides how it behaves: `crash…` exits 4 s after each start, `deaf…` never passes a health check, and
@@ -30,6 +31,10 @@ import { makeHostView, withHosts } from "#test/support/instances/instance-builde
 const STEP_MS = 250;
 const DETECTION_MS = 3000;
 const LEASE_MS = 19_000;
+const SYSTEMS = [
+  { name: "web", kind: "process" as const },
+  { name: "box", kind: "container" as const },
+];
 
 interface Process {
   readonly host: string;
@@ -111,13 +116,18 @@ export class GroupWorld {
   }
 
   /** Submits the job for a manifest of these groups. Returns its ID, or null if nothing changes. */
-  apply(groups: Record<string, object>): number | null {
+  apply(groups: Record<string, object>, { prunes = false } = {}): number | null {
+    const draft = this.plan(groups, { prunes });
+    return draft.changes.length === 0 ? null : this.submit(applyJobSpec(draft));
+  }
+
+  plan(groups: Record<string, object>, { prunes = false } = {}): Draft {
     const planning = { clusterView: this.view, at: epochMs(this.nowMs), random: new Prng(0) };
-    const options = { by: "a", prunes: false, newUuid: this.newId } as Parameters<typeof planManifest>[2];
+    const options = { by: "a", prunes, newUuid: this.newId } as Parameters<typeof planManifest>[2];
     const steps = planManifest(planning, { scaling_groups: groups }, options);
     let next = steps.next();
     while (next.done !== true) next = steps.next();
-    return next.value.changes.length === 0 ? null : this.submit(applyJobSpec(next.value));
+    return next.value;
   }
 
   /** Submits the job that `specOf` builds for a new action. */
@@ -363,7 +373,10 @@ export class GroupWorld {
         return [{ ...common, state: "up", port: 15_000, ...(health && { health }) }];
       },
     );
-    const view = makeHostView({ instances, balancer: "0.0.0.0" }, { memory: this.#options.memory });
+    const view = makeHostView(
+      { instances, systems: SYSTEMS, balancer: "0.0.0.0" },
+      { memory: this.#options.memory },
+    );
     const { facts } = view.report ?? {};
     if (facts) Object.assign(facts.static.cpu, { cores: 1024 });
     this.#reports.set(peer, view);

@@ -10,6 +10,7 @@ import { parseDiskSize } from "./instance-spec-parser.ts";
 import { findNode } from "./name-lookup.ts";
 import type { OpcodeParams } from "./opcode-param-validation.ts";
 import { type OrFailure, unknownNode, wrongInput } from "./failing-job-steps.ts";
+import { isSet } from "#shared/model/instance-fields.ts";
 
 /** The instance export to import from, and the request parameters with the export's defaults applied. */
 interface Source {
@@ -30,6 +31,13 @@ export function resolveImportSource(queries: Queries, params: OpcodeParams): OrF
   const known = findExport(queries, name, node === undefined ? undefined : [node]);
   if (known === null) return { fails: wrongInput(`No export found for relative path ${name}`) };
   const { host, found } = known;
+  const { volumes, container_port } = specOfExport(found);
+  if (isSet(volumes) || isSet(container_port))
+    return {
+      fails: wrongInput(
+        `The export ${name} has volumes or a container port; use \`muster instances import\``,
+      ),
+    };
   const disks = disksOf(found, params["disks"] as readonly OpcodeParams[]);
   if ("fails" in disks) return disks;
   return {

@@ -40,6 +40,7 @@ import { toPolicy, toProfile, PolicyView, ProfileView } from "./response-views.t
 import { exchanges, queryOf, returnsList, returnsOne } from "./operation-docs.ts";
 import { SECRETS_SINCE } from "#shared/registry/records/secret.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
+import { maskedProfileSpec } from "#shared/elastic/instance-profile.ts";
 
 const SPEC_LISTING: Listing<Policy> = {
   id: ({ id }) => id,
@@ -234,7 +235,7 @@ export function newProfileId(
 }
 
 function redactProfile(request: FastifyRequest, profile: Profile): Profile {
-  return canSeeSecrets(request) ? profile : { ...profile, spec: withoutSecrets(profile.spec) };
+  return canSeeSecrets(request) ? profile : { ...profile, spec: maskedProfileSpec(profile.spec) };
 }
 
 /** Redacts a policy for non-administrators: the URL of a webhook is usually its only credential. */

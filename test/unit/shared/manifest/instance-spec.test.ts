@@ -44,6 +44,7 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import { createNodeInstance } from "#shared/registry/reducers/elastic-node-instance.ts";
 import { checkRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import { clusterViewOf, makeHostView, withHosts } from "#test/support/instances/instance-builders.ts";
+import { maskedProfileSpec } from "#shared/elastic/instance-profile.ts";
 
 const SECRET = "hunter2";
 const RUNS = { numRuns: 60 };
@@ -67,7 +68,7 @@ const BASE = {
           max: {
             "memory-size": 4096,
             "disk-size": 4096,
-            "disk-count": 4,
+            "disk-count": 6,
             "cpu-count": 4,
             "nic-count": 4,
             "spindle-use": 4,
@@ -77,10 +78,16 @@ const BASE = {
     },
   },
   networks: { lan: { subnet: "10.1.0.0/24" }, tiny: { subnet: "10.2.0.0/30" } },
-  images: { app: { command: ["/bin/app"] }, os: { kind: "vm", file: FILE } },
+  images: {
+    app: { command: ["/bin/app"] },
+    os: { kind: "vm", file: FILE },
+    box: { kind: "container", file: FILE },
+    box2: { kind: "container", file: FILE },
+  },
 };
 const HOST: Partial<HostInstances> = {
-  registryImages: [{ kind: "process" }, { kind: "vm" }],
+  registryImages: [{ kind: "process" }, { kind: "vm" }, { kind: "container" }],
+  forwardsPorts: true,
   shared: "shared",
   volumes: 100_000,
 };
@@ -89,12 +96,12 @@ const newUuid = (): string => crypto.randomUUID();
 const openLogins = () => expect.unreachable();
 const throughJson = (value: unknown): unknown => JSON.parse(JSON.stringify(value));
 
-function plan(clusterView: ClusterView, document: unknown): Draft {
+function plan(clusterView: ClusterView, document: unknown, prunes = false): Draft {
   const checked = checkDocument(Manifest, document);
   if ("problems" in checked) throw invalid(checked.problems[0]?.path ?? [], checked.problems[0]?.rule ?? "");
   const options = {
     by: "admin",
-    prunes: false,
+    prunes,
     newUuid,
     openLogins,
     parseSetting: () => expect.unreachable(),
@@ -149,6 +156,15 @@ const some = <T extends object>(model: { [K in keyof T]: fc.Arbitrary<T[K]> }) =
   fc.record(model, { requiredKeys: [], noNullPrototype: true });
 const oneOf = fc.constantFrom;
 
+const CONTAINER_FIELDS = {
+  volumes: some({ "/var/lib/db": oneOf("1G", 100), "/data": oneOf("2Gi") }),
+  files: some({
+    "/etc/app.conf": oneOf({ text: `key ${SECRET}\r\n` }, { text: "" }),
+    "/etc/app.bin": oneOf({ base64: "/wA=" }),
+  }),
+  container_port: oneOf(0, 80),
+};
+
 function specsOf(isVm: boolean): fc.Arbitrary<InstanceSpec> {
   const onlyIf = <T>(applies: boolean, values: fc.Arbitrary<T>) =>
     applies ? values : fc.constant(undefined);
@@ -171,13 +187,20 @@ function specsOf(isVm: boolean): fc.Arbitrary<InstanceSpec> {
     backup_interval_h: onlyIf(isVm, oneOf(0, 6)),
     tags: fc.shuffledSubarray(["a", "b", "c"]),
     auto_balance: fc.boolean(),
-  } satisfies Record<Exclude<InstanceField, "image" | "disks" | FieldWith<"exported", false>>, unknown>;
+  } satisfies Record<
+    Exclude<InstanceField, "image" | "disks" | keyof typeof CONTAINER_FIELDS | FieldWith<"exported", false>>,
+    unknown
+  >;
   return fc
     .tuple(disks, some(model))
     .map(([list, rest]) => throughJson({ image: isVm ? "os" : "app", disks: list, ...rest }) as InstanceSpec)
     .filter(({ disk_template, disk_format }) => disk_template !== "plain" || disk_format !== "qcow2");
 }
-const specs = fc.oneof(specsOf(false), specsOf(true));
+const containerSpecs = fc
+  .tuple(specsOf(false), some(CONTAINER_FIELDS))
+  .map(([spec, own]) => ({ ...spec, image: "box", ...own, ...(own.container_port && { nics: [] }) }));
+const specsOfGaneti = fc.oneof(specsOf(false), specsOf(true));
+const specs = fc.oneof(specsOf(false), specsOf(true), containerSpecs);
 
 function forRandomInstances(
   from: typeof specs,
@@ -202,7 +225,7 @@ describe("a random spec survives", () => {
     }));
 
   test("an export and an import through Ganeti's API", () =>
-    forRandomInstances(specs, (view, original) => {
+    forRandomInstances(specsOfGaneti, (view, original) => {
       const queries = withExports(view, [exportOf(original)]) as Queries;
       const request = { mode: "import", instance_name: "copy", src_path: "original", disks: [], nics: [] };
       const source = resolveImportSource(queries, request);
@@ -294,6 +317,9 @@ test.each([
   ["app", { command: ["/bin/app", "work"] }, true],
   ["app", { disks: ["2G"] }, true],
   ["app", { memory: "1G", vcpus: 2, spindles: 2, tags: ["a"], auto_balance: false }, false],
+  ["box", { volumes: { "/data": "1G" } }, true],
+  ["box", { files: { "/a": { text: "b" } } }, true],
+  ["box", { container_port: 80 }, true],
   ["os", { min_memory: "64M" }, true],
   ["os", { hvparams: { cpu_type: "host" } }, true],
   ["os", { disks: ["2G"], nics: [{}, {}], backup_interval_h: 1 }, false],
@@ -303,6 +329,94 @@ test.each([
     instances: { one: { ...spec, ...change } },
   });
   expect(named(view, "one").restarted > 0).toBe(restarts);
+});
+
+describe("a container's volumes", () => {
+  const db = { image: "box", volumes: { "/data": "1G", "/logs": "1G" } };
+  const change = (to: object, from: object = db, prunes = false) => {
+    const view = clusterWith({ instances: { db: from } });
+    const draft = plan(view, { instances: { db: to } }, prunes);
+    const [before, after] = [named(view, "db"), named(draft.view, "db")];
+    return {
+      before,
+      after,
+      notes: draft.notes,
+      losses: [...draft.losses.values()].filter(({ of }) => of !== "uptime"),
+    };
+  };
+
+  test("outlast a new image, a larger size and a further volume, without a loss", () => {
+    const { before, after, losses } = change({
+      image: "box2",
+      volumes: { "/a": "1G", "/data": "2G", "/logs": "1G" },
+    });
+    expect(after).toMatchObject({ system: "box2+1", made: true, wanted: "up" });
+    expect(after.disks.slice(1)).toEqual([{ ...before.disks[0], size: 2048 }, before.disks[1]]);
+    expect(losses).toEqual([]);
+  });
+
+  test("are deleted only with --prune", () => {
+    const fewer = { ...db, volumes: { "/logs": "1G" } };
+    const { before, after, notes } = change(fewer);
+    expect([after.disks, notes]).toEqual([before.disks, [expect.stringContaining("keeps the volumes")]]);
+    expect(change(fewer, db, true).losses).toMatchObject([
+      { of: "data", text: expect.stringMatching(/^Volume \/data of instance db .* is deleted/) },
+    ]);
+  });
+
+  test("can be added to a container without disks, and taken from it", () => {
+    expect(change(db, { image: "box" }).after).toMatchObject({ diskTemplate: "file", wanted: "up" });
+    expect(change({ image: "box" }, db, true).after).toMatchObject({ diskTemplate: "diskless", disks: [] });
+  });
+
+  test.each([
+    [{ volumes: { "/data": "512M" } }, "must be at least 1G"],
+    [{ disks: ["1G"] }, "cannot gain or lose its root disk"],
+  ])("refuse the change %j", (fields, message) => {
+    expect(() => change({ ...db, ...fields })).toThrow(message);
+  });
+});
+
+describe.each(["instances", "scaling_groups"])("a container's field in %s", (section) => {
+  test.each<readonly [object, string]>([
+    [{ image: "app", volumes: { "/data": "1G" } }, "only a container has volumes"],
+    [{ image: "app", files: { "/a": { text: "" } } }, "only a container has files"],
+    [{ image: "app", container_port: 80 }, "only a container has a port"],
+    [{ container_port: 80, nics: [{ network: "lan" }] }, "has its own address"],
+    ...["data", "/", "/data/", "/a/../b", "/a//b", "/proc/1", "/run/secrets/a", "/a\nb"].map(
+      (path) => [{ volumes: { [path]: "1G" } }, "must be an absolute path"] as const,
+    ),
+    [{ files: { "/a": "./a.conf" } }, "only `muster apply` reads"],
+    [{ files: { "/a": { text: "" } }, volumes: { "/a/b": "1G" } }, "/a is a file"],
+    [{ files: { "/a": { text: "x".repeat(50_000) } } }, "at most 48 KiB together"],
+    [{ files: { "/a": { secret: "key" } } }, "the secret key does not exist"],
+  ])("is refused in case %#", (fields, message) => {
+    expect(() => clusterWith({ [section]: { one: { image: "box", ...fields } } })).toThrow(message);
+  });
+
+  test("shows no file's content in a plan or an export, which applies without a change", () => {
+    const one = {
+      image: "box",
+      files: { "/a": { text: SECRET } },
+      volumes: { "/b": 100 },
+      container_port: 80,
+    };
+    const { view, changes } = plan(clusterWith(), { [section]: { one } });
+    const { manifest } = exportManifest(view, { showsSecrets: false, openLogins, namesOrigin: false });
+    const profiles = [...view.registry.profiles.values()].map(({ spec }) => maskedProfileSpec(spec));
+    expect(JSON.stringify([changes, manifest, profiles])).not.toContain(SECRET);
+    expect(plan(view, throughJson(manifest)).changes).toEqual([]);
+  });
+});
+
+test("a container with a port of its own goes to a host with pasta", () => {
+  const { forwardsPorts: _pasta, ...lacking } = HOST;
+  const view = withExports(clusterWith(), [], lacking);
+  const one = { image: "box", container_port: 80 };
+  expect(named(plan(view, { instances: { one } }).view, "one").host).toBe("peer-2");
+  expect(() => plan(view, { instances: { one: { ...one, host: "tnt1.public.i" } } })).toThrow(
+    "package passt",
+  );
 });
 
 describe("a command", () => {
@@ -399,6 +513,8 @@ describe("below rules level 5", () => {
     { instances: { one: { image: "app", env: { INSTANCE_ID: "1" } } } },
     { instances: { one: { image: "app", command: ["work"] } } },
     { scaling_groups: { web: { image: "app", command: ["work"] } } },
+    { instances: { one: { image: "box", volumes: { "/data": "1G" } } } },
+    { scaling_groups: { web: { image: "box", container_port: 80 } } },
     { images: { cache: { command: ["redis-server", ""] } } },
     { scaling_groups: { web: { image: "app", env: { INSTANCE_ID: "1" } } } },
     { scaling_groups: { web: { image: "app", tags: ["a"] } } },

@@ -103,3 +103,11 @@ test.each([
   const space = { totalBytes: 1000 * 2 ** 30, freeBytes: free * 2 ** 30 };
   expect(isRetiredKept(space, { ageMs: hours * 3_600_000, neededBytes: needed * 2 ** 30 })).toBe(isKept);
 });
+
+test("a reinstall keeps a volume, even if it is the first disk", async () => {
+  const withVolume = { ...instance, disks: [{ ...disk, mount: "/data" }] };
+  await storage.ensure(withVolume);
+  await writeFile(path("disk-d-1"), "rows", { flag: "r+" });
+  await storage.ensure({ ...withVolume, installed: 8 }, () => Promise.resolve());
+  expect(await readFile(path("disk-d-1"), "utf8")).toMatch(/^rows/);
+});
