@@ -10,7 +10,7 @@ import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import type { Check } from "./checks/check-interface.ts";
 import { httpCheck } from "./checks/http.ts";
-import { tcpCheck } from "./checks/tcp.ts";
+import { tcpCheck, type TcpTarget } from "./checks/tcp.ts";
 import { healthCheckOf, type HealthCheck } from "#shared/elastic/health-check.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
@@ -79,14 +79,13 @@ async function probeLocally(
 /** Checks a port of this host once. Returns why that fails, or null. Never rejects. */
 export async function runHealthCheck(
   check: HealthCheck,
-  { host, port }: { readonly host: string; readonly port: number },
+  target: TcpTarget,
   ...stopped: readonly AbortSignal[]
 ): Promise<string | null> {
   const timeout = AbortSignal.timeout(check.timeoutS * 1000);
   const failure = await checkOf(
     check,
-    host,
-    port,
+    target,
   )({ signal: AbortSignal.any([timeout, ...stopped]), begin: () => {} }).then(
     (verdict) => (verdict.state === "pass" ? null : verdict.output),
     (error: unknown) => (timeout.aborted ? "timed out" : errorMessage(error)),
@@ -94,8 +93,9 @@ export async function runHealthCheck(
   return failure && escapeControls(failure).slice(0, FAILURE_CHARS_MAX).toWellFormed();
 }
 
-function checkOf(monitor: HealthCheck, host: string, port: number): Check {
-  if (!monitor.http) return tcpCheck({ host, port });
+function checkOf(monitor: HealthCheck, target: TcpTarget): Check {
+  if (!monitor.http) return tcpCheck(target);
+  const { host, port } = target;
   const { method, path, codes } = monitor.http;
   const expected = codes.split(",").flatMap((range) => {
     const [first = 0, last = first] = range.split("-").map(Number);

@@ -6,6 +6,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { HostInstances, InstanceHealth, InstanceReport } from "#shared/model/instance-reports.ts";
 import { elasticNodeOf } from "#shared/registry/queries/elastic-clusters.ts";
 import { runHealthCheck } from "./backend-probes.ts";
+import type { TcpTarget } from "./checks/tcp.ts";
 
 /** How often an instance is checked until it has passed. The interval then grows to the check's own. */
 const STARTING_EVERY_MS = 200;
@@ -86,8 +87,9 @@ export class InstanceHealthMonitor implements LocalInstances, Disposable {
       this.#watches.get(uuid)?.stop.abort();
       const watch = { subject, stop: new AbortController() };
       this.#watches.set(uuid, watch);
+      const isForwarded = Boolean(registry.state.instances.get(uuid)?.container_port);
       // Checking ends only by an abort.
-      void this.#keepChecking(watch, check, { host, port }).catch(() => undefined);
+      void this.#keepChecking(watch, check, { host, port, isForwarded }).catch(() => undefined);
     }
     for (const uuid of unneeded) {
       this.#watches.get(uuid)?.stop.abort();
@@ -95,7 +97,7 @@ export class InstanceHealthMonitor implements LocalInstances, Disposable {
     }
   }
 
-  async #keepChecking(watch: Watch, check: HealthCheck, at: { host: string; port: number }): Promise<never> {
+  async #keepChecking(watch: Watch, check: HealthCheck, at: TcpTarget): Promise<never> {
     const { signal } = watch.stop;
     let [failures, hasPassed, startingMs] = [0, false, STARTING_EVERY_MS];
     for (;;) {

@@ -13,6 +13,7 @@ import type { ClusterView } from "./cluster-view.ts";
 import { EXPORT_TASK, RECREATE_DISKS_TASK } from "./operation-plans.ts";
 import { DELETE_BACKUP_TASK, RESTORE_TASK } from "./backup-plans.ts";
 import { hasOnlyVolumes } from "#shared/registry/queries/instance-volumes.ts";
+import { unbackedVolumesOf } from "./unbacked-volumes.ts";
 
 const MIB = 2 ** 20;
 /** The rules levels of the first agents that retain superseded files, and removed disks. */
@@ -55,9 +56,19 @@ function changeLosses(before: Instance, state: State): Loss[] {
       : `Instance ${name} is deleted with ${contentOf(disks)}.`;
     return [dataLoss(text)];
   }
-  const ofDisks = diskLosses(state, before, after);
+  const ofDisks = [...diskLosses(state, before, after), ...unbackedVolumeLosses(state, before, after)];
   if (after.installed > before.installed) return [reinstallLoss(state, before, after), ...ofDisks];
   return [...ofDisks, ...replicaLosses(state, before, after), ...downtime(before, after)];
+}
+
+/** A container's files outside its disks last only while it stays on its host, with its image. */
+function unbackedVolumeLosses(state: State, before: Instance, after: Instance): Loss[] {
+  const isMoved = assignedHostOf(after) !== assignedHostOf(before);
+  // Any other reinstall is reported as a loss already.
+  if (!isMoved && !(after.installed > before.installed && hasOnlyVolumes(before))) return [];
+  return unbackedVolumesOf(state, before).map((path) =>
+    dataLoss(`Instance ${before.name} loses its files in ${path}, a VOLUME of its image that is on no disk.`),
+  );
 }
 
 /** An instance finds its disks by position, so one that moves is no longer where the application writes. */

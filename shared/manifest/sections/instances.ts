@@ -41,6 +41,7 @@ import { OPTION_NAMES, type Instance } from "#shared/registry/records/instance.t
 import type { RegistryState } from "#shared/registry/state.ts";
 import { lockOf } from "#shared/instances/job-steps.ts";
 import { hasOnlyVolumes } from "#shared/registry/queries/instance-volumes.ts";
+import { unbackedVolumeNotes } from "#shared/instances/unbacked-volumes.ts";
 
 const isStandalone = ({ metadata }: Instance): boolean => metadata["elastic_node"] === undefined;
 const standaloneInstances = (state: Readonly<RegistryState>): readonly Instance[] =>
@@ -69,6 +70,7 @@ function planInstance(draft: Draft, name: string, spec: InstanceSpec): void {
       : diff(describeInstance(view, existing), after, maskedSpec);
   if (fields.length === 0) return;
   requireReferences(view, path, desired, draft.newDatabases);
+  draft.notes.push(...unbackedVolumeNotes(draft.state, `Instance ${name}`, desired));
   const change = { kind: "instance", name, fields, path };
   if (existing === undefined) {
     draft.add({

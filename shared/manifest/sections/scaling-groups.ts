@@ -21,6 +21,8 @@ import { isReconcilable, ownedId, unusedSpecsOf } from "#shared/registry/queries
 import { defineVolumes, parseVolumes } from "#shared/manifest/instance-spec.ts";
 import { isSet } from "#shared/model/instance-fields.ts";
 import { hasVolumes } from "#shared/registry/queries/instance-volumes.ts";
+import { allocationRequestOf } from "#shared/elastic/template-allocation-request.ts";
+import { unbackedVolumeNotes } from "#shared/instances/unbacked-volumes.ts";
 
 const KIND = "scaling group";
 
@@ -60,6 +62,7 @@ function planGroup(draft: Draft, name: string, spec: ScalingGroupSpec): void {
   const template = instanceTemplateOf(view, desired);
   if (typeof template === "string") throw invalid([...path, desired.profile ? "profile" : "image"], template);
   requireReferences(view, path, desired, draft.newDatabases);
+  draft.notes.push(...unbackedVolumeNotes(state, `Scaling group ${name}`, allocationRequestOf(template, 0)));
   const id = existing?.id ?? options.newUuid();
   const instances = nodesOfCluster(state, id).flatMap(({ instance }) => state.instances.get(instance) ?? []);
   const prunesVolumes = options.prunes && instances.some(hasVolumes);

@@ -45,6 +45,8 @@ import { createNodeInstance } from "#shared/registry/reducers/elastic-node-insta
 import { checkRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import { clusterViewOf, makeHostView, withHosts } from "#test/support/instances/instance-builders.ts";
 import { maskedProfileSpec } from "#shared/elastic/instance-profile.ts";
+import { instanceLosses } from "#shared/instances/data-loss-warnings.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
 
 const SECRET = "hunter2";
 const RUNS = { numRuns: 60 };
@@ -375,6 +377,26 @@ describe("a container's volumes", () => {
   ])("refuse the change %j", (fields, message) => {
     expect(() => change({ ...db, ...fields })).toThrow(message);
   });
+});
+
+test.each([
+  [{}, ["/data", "/var/log/"]],
+  [{ volumes: { "/var": "1G", "/data/part": "1G", "/dat": "1G" } }, ["/data"]],
+  [{ disks: ["1G"] }, []],
+])("with %j, a plan and a move warn of the image's volumes %j", (fields, paths) => {
+  const cluster = clusterWith();
+  const image = cluster.registry.images.get("box+1") ?? expect.unreachable();
+  const definition = { ...image.definition, volumes: ["/data", "/var/log/"] };
+  (cluster.registry as RegistryState).images.set(image.id, { ...image, definition });
+  const one = { image: "box", ...fields };
+  const warnings = paths.map((path) => expect.stringContaining(` ${path}, `));
+  expect(plan(cluster, { scaling_groups: { one } }).notes).toEqual(warnings);
+  const { view, notes } = plan(cluster, { instances: { one: { ...one, host: "tnt1.public.i" } } });
+  expect(notes).toEqual(warnings);
+  const before = named(view, "one");
+  run(view, { type: "instance.release", uuid: before.uuid, next: "peer-2" });
+  const losses = instanceLosses(before, view.registry).filter(({ of }) => of === "data");
+  expect(losses.map(({ text }) => text)).toEqual(warnings);
 });
 
 describe.each(["instances", "scaling_groups"])("a container's field in %s", (section) => {

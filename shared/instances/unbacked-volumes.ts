@@ -1,0 +1,27 @@
+import { isWithin } from "#shared/model/container-mounts.ts";
+import { withoutVolumes } from "#shared/registry/queries/instance-volumes.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+
+type Images = Pick<RegistryState, "images">;
+type Container = Pick<Instance, "system" | "disks">;
+
+/** Returns the paths that a container's image declares as a `VOLUME`, and that are on none of its disks. */
+export function unbackedVolumesOf({ images }: Images, { system, disks }: Container): readonly string[] {
+  const definition: { readonly kind: string; readonly volumes?: readonly string[] } | undefined =
+    images.get(system)?.definition;
+  if (withoutVolumes(disks).length > 0) return [];
+  return (definition?.volumes ?? []).filter((path) => !disks.some(({ mount = "" }) => isWithin(path, mount)));
+}
+
+/** The warnings of a plan about a container, or about a scaling group of them. */
+export function unbackedVolumeNotes(
+  registry: Images,
+  subject: string,
+  container: Container,
+): readonly string[] {
+  return unbackedVolumesOf(registry, container).map(
+    (path) =>
+      `${subject} has no volume at ${path}, where its image keeps data. A drain or a new image erases it; to keep it, add \`volumes: { ${path}: 10G }\`.`,
+  );
+}
