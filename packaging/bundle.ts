@@ -216,7 +216,6 @@ export async function bundle(
     "drivers/keep-output.sh",
     "drivers/begin.sh",
     "drivers/qemu/machine.sh",
-    "drivers/container/unpack.sh",
   ])
     await copyFile(join(ROOT, "agent/instances", name), join(out, basename(name)));
   for (const name of [

@@ -45,7 +45,7 @@ const JOURNEYS = [
 ];
 
 const VM_AND_CONTAINERS = [
-  "integration/engines/{containers,virtual-machines}",
+  "integration/engines/{containers,container-*,virtual-machines}",
   "package/systemd/{vms-and-containers,lvm-volumes}",
 ];
 const INSTANCE_DRIVERS = ["integration/engines/{*instance*,elastic-*,haproxy-*,os-definitions,process-*}"];

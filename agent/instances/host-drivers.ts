@@ -20,6 +20,7 @@ import { INSTANCE_KINDS, InstanceKind, type HostInstances } from "#shared/model/
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { ContainerDriver } from "./drivers/container/driver.ts";
 import { findWorkingRuntime } from "./drivers/container/runtime-probe.ts";
+import { UnpackedImages } from "./drivers/container/unpacked-images.ts";
 import { expandOsVariants, type OsVariant } from "./definitions/os-variants.ts";
 import { IsolatedDriver } from "./drivers/systemd-unit-driver.ts";
 import { ControlGroups } from "./drivers/control-groups.ts";
@@ -39,6 +40,7 @@ import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { cpuModelsFor, EMULATED_CPU_MODELS } from "#shared/model/cpu-models.ts";
 
 const KILL_TIMEOUT_MS = 10_000;
+const PRUNE_EVERY_MS = 600_000;
 
 type HostHypervisor = Hypervisor & Required<Pick<HostInstances, "cpu">>;
 
@@ -90,11 +92,6 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
   const { systems, variants } = await expandOsVariants(options.systems, { isService, log });
   // systemd units have their own limits, and cgroups below the agent's service would block its restart.
   const groups = isUsed && privileged === null ? await ControlGroups.open() : null;
-  const end = async (uuid: string): Promise<void> => {
-    await runTool(["bash", FENCE_FILE, directory, uuid], { timeout: KILL_TIMEOUT_MS }).catch(() => {
-      throw new Error("the instance's processes could not be killed");
-    });
-  };
   const ports = new InstancePortAllocator();
   let registryImages: HostInstances["registryImages"];
   let hypervisor: HostHypervisor | string = "this host offers no virtual machines";
@@ -118,11 +115,21 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
       return runtime;
     },
   };
-  const unisolated = new ProcessDriver({ log, uptimeMs, end, onEnd }, driverOptions);
-  const runner =
-    privileged === null
-      ? unisolated
-      : new IsolatedDriver({ privileged, unisolated, ports, onEnd }, driverOptions);
+  const runnerOf = (own: typeof driverOptions, notify: Deps["onEnd"]): Runner => {
+    const end = async (uuid: string): Promise<void> => {
+      await runTool(["bash", FENCE_FILE, own.directory, uuid], { timeout: KILL_TIMEOUT_MS }).catch(() => {
+        throw new Error("the instance's processes could not be killed");
+      });
+    };
+    const unisolated = new ProcessDriver({ log, uptimeMs, end, onEnd: notify }, own);
+    if (privileged === null) return unisolated;
+    return new IsolatedDriver({ privileged, unisolated, ports, onEnd: notify }, own);
+  };
+  const runner = runnerOf(driverOptions, onEnd);
+  // Tool containers keep their state elsewhere, or they would be taken for orphaned instances.
+  const unpackedDirectory = join(dataDir, "container-images");
+  const toolOptions = { directory: join(unpackedDirectory, "tools"), local: unpackedDirectory, homeMb: 0 };
+  const tools = runnerOf({ ...driverOptions, ...toolOptions }, () => undefined);
 
   const cache = new ImageCache(deps, { directory: join(dataDir, "images") });
   await cache.retainOnly(systems.flatMap(({ boot }) => boot?.image ?? []));
@@ -133,12 +140,29 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
   };
   const taps = new TapDevices({ privileged }, { host: self });
   const machines = new QemuDriver({ runner, images, taps, ports, rulesLevel }, driverOptions);
-  const containers = new ContainerDriver({ runner, images, taps }, driverOptions);
+  const unpacked = new UnpackedImages(
+    { runner: tools, images },
+    {
+      directory: unpackedDirectory,
+      get runtime() {
+        return runtime;
+      },
+    },
+  );
+  const containers = new ContainerDriver({ runner, images: unpacked, taps }, driverOptions);
+  const pruning = setInterval(() => {
+    containers
+      .pruneImages(Date.now())
+      .catch((err: unknown) => log.warn({ err }, "unused images were not removed"));
+  }, PRUNE_EVERY_MS).unref();
 
-  const probe = { uuid: `probe-${tag}`, local: options.local, memo: join(dataDir, "container-runtime") };
+  const probe = {
+    directory: join(unpackedDirectory, `probe-${tag}`),
+    memo: join(dataDir, "container-runtime"),
+  };
   const findRuntime = (level: "info" | "warn") =>
     findRuntimes(isService)
-      .then((found) => findWorkingRuntime(runner, found, probe))
+      .then((found) => findWorkingRuntime(tools, found, probe))
       .catch((error: unknown) => {
         log[level]({ reason: errorMessage(error) }, "containers are unavailable on this host");
         return error as Error;
@@ -200,7 +224,11 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
       const reason = `its host runs only the commands in its settings; as root, create ${IMAGES_OPT_IN_FILE}`;
       throw new AppError("change_refused", { what: "run a command in the container", reason });
     },
-    [Symbol.dispose]: () => cache[Symbol.dispose](),
+    [Symbol.dispose]() {
+      clearInterval(pruning);
+      unpacked[Symbol.dispose]();
+      cache[Symbol.dispose]();
+    },
   };
 }
 

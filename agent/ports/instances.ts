@@ -10,7 +10,9 @@ export interface Image {
   /** The image's SHA-256 or SHA-512 in hex. Null for a local file, which is used unverified. */
   readonly checksum: string | null;
   /** Set if the image is from the registry. */
-  readonly stored?: ImageFile;
+  readonly stored?: Pick<ImageFile, "checksum" | "url">;
+  /** Set if the file is the manifest of a container image: the checksums of its configuration and layers. */
+  readonly blobs?: readonly string[];
 }
 
 /** How a VM boots. With neither image nor kernel, it boots whatever is already on its disks. */

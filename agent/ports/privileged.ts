@@ -40,6 +40,11 @@ export interface Container {
   readonly hostname: string;
   /** Paths of ext4 image files. The first is the root file system. */
   readonly disks: readonly string[];
+  /**
+   * `overlay`: the first disk holds only the changes to the unpacked image in the unit's `imageDirectory`. `tools`: the
+   * container has no network, and sees the host's programs and the `imageDirectory`, both read-only.
+   */
+  readonly root?: "overlay" | "tools";
   /** The container's NICs. With none, it uses the host's network. */
   readonly cards: readonly ContainerNic[];
   /** The container's DNS servers. If empty, it uses the host's. */

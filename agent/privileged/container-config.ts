@@ -1,6 +1,8 @@
+import { existsSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 
 import {
+  IMAGE_MOUNT_POINT,
   SECRETS_MOUNT_POINT,
   type Container,
   type ContainerNic,
@@ -19,6 +21,9 @@ export const CONTAINER_INIT = "/usr/bin/catatonit";
 export const CONTAINERS_OPT_IN_FILE = "/etc/muster/allow-containers";
 /** The ids that a container's users have on its disks, its root first. The same on all hosts, as disks move. container.sh maps them to a range of its own. */
 export const CONTAINER_IDS = { first: 0x6f_ff_00_00, count: 0x1_00_00 } as const;
+/** An unpacked image is this ext4 file, and its files are in this directory of it. container.sh has both names too. */
+export const [UNPACKED_FILE, UNPACKED_TREE] = ["image.ext4", "tree"];
+const HOST_PROGRAMS = ["/usr", "/bin", "/sbin", "/lib", "/lib64"];
 const PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /** Capabilities that a container has over its own files, users and processes. */
@@ -40,7 +45,7 @@ const CLONE_NEWUSER = 0x10_00_00_00;
 
 export const mountPointOf = (index: number): string => (index === 0 ? "/" : `/mnt/disk${index}`);
 
-type Run = Pick<StartUnitRequest, "command" | "variables" | "environment" | "secretFiles">;
+type Run = Pick<StartUnitRequest, "command" | "variables" | "environment" | "secretFiles" | "imageDirectory">;
 
 /**
  * Returns the command that root executes to run `inside` in a container.
@@ -56,6 +61,8 @@ export function containerLaunchCommand(container: Container, inside: Run, owner:
       PATH,
       MUSTER_CONTAINER: JSON.stringify(configOf(container, inside)),
       MUSTER_IDS: `${CONTAINER_IDS.first} ${CONTAINER_IDS.count}`,
+      MUSTER_IMAGE: inside.imageDirectory ?? "",
+      MUSTER_ROOT: container.root ?? "",
       MUSTER_HOSTS: hostsFileOf(container),
       MUSTER_HOSTNAME: hostname,
       MUSTER_STOP_SIGNAL: image?.stopSignal ?? "TERM",
@@ -76,12 +83,20 @@ function hostsFileOf({ hostname, cards }: Container): string {
 function configOf(container: Container, { command, variables, environment: own }: Run): object {
   const { hostname, cards, process: image } = container;
   const { uid = 0, gid = 0, additionalGids = [] } = image?.user ?? {};
-  const hasNics = cards.length > 0;
+  const [hasNics, isTool] = [cards.length > 0, container.root === "tools"];
   const capabilities = (hasNics ? `${CAPABILITIES} ${NETWORK_CAPABILITIES}` : CAPABILITIES)
     .split(" ")
     .map((one) => `CAP_${one}`);
   const ids = [{ containerID: 0, hostID: CONTAINER_IDS.first, size: CONTAINER_IDS.count }];
-  const namespaces = ["user", "pid", "mount", "ipc", "uts", "cgroup", ...(hasNics ? ["network"] : [])];
+  const namespaces = [
+    "user",
+    "pid",
+    "mount",
+    "ipc",
+    "uts",
+    "cgroup",
+    ...(hasNics || isTool ? ["network"] : []),
+  ];
   const defaults = { ...variables, PATH, HOME: "/root", HOSTNAME: hostname };
   const described = Object.fromEntries(
     Object.entries(variables).filter(([name]) => INSTANCE_VARIABLE.test(name)),
@@ -110,13 +125,16 @@ function configOf(container: Container, { command, variables, environment: own }
       sysctl: hasNics ? NETWORK_SYSCTLS : {},
       uidMappings: ids,
       gidMappings: ids,
-      maskedPaths: ["/proc/keys", "/proc/timer_list", "/proc/sched_debug", "/sys/firmware", "/sys/fs"],
-      seccomp: { defaultAction: "SCMP_ACT_ALLOW", syscalls: seccompRules() },
+      maskedPaths: ["/proc/keys", "/proc/timer_list", "/proc/sched_debug", "/sys/firmware"],
+      seccomp: {
+        defaultAction: "SCMP_ACT_ALLOW",
+        syscalls: [...seccompRules(), ...(isTool ? unmappedOwnerRules() : [])],
+      },
     },
   };
 }
 
-function mountsOf({ disks, cards }: Container): readonly object[] {
+function mountsOf({ disks, cards, root }: Container): readonly object[] {
   const fresh = (type: string, destination: string, ...options: string[]): object => {
     return { type, source: type, destination, options: ["nosuid", ...options] };
   };
@@ -133,6 +151,18 @@ function mountsOf({ disks, cards }: Container): readonly object[] {
     cards.length > 0
       ? fresh("sysfs", "/sys", "nodev", "noexec", "ro")
       : bound("/sys", "/sys", "noexec", "ro"),
+    // Of /sys/fs, a container sees only its own cgroup, in which runtimes such as Java's read their limits.
+    fresh("tmpfs", "/sys/fs", "nodev", "noexec", "mode=755", "size=4k"),
+    ...(existsSync("/sys/fs/cgroup/cgroup.controllers")
+      ? [fresh("cgroup2", "/sys/fs/cgroup", "nodev", "noexec", "ro")]
+      : []),
+    ...(root === "tools"
+      ? [
+          ...HOST_PROGRAMS.filter((path) => existsSync(path)).map((path) => bound(path, path, "ro")),
+          bound("/run/input", IMAGE_MOUNT_POINT, "ro"),
+          bound("/run/image", "/mnt/image", "ro"),
+        ]
+      : []),
     bound(CONTAINER_INIT, "/dev/init", "ro"),
     bound("/run/secrets", SECRETS_MOUNT_POINT, "ro"),
     bound("/run/hosts", "/etc/hosts"),
@@ -149,6 +179,17 @@ function seccompRules(): readonly object[] {
     { names: BLOCKED_SYSCALLS.split(" "), action: "SCMP_ACT_ERRNO", errnoRet: ENOSYS },
     { names: ["clone", "unshare"], action: "SCMP_ACT_ERRNO", errnoRet: EPERM, args },
   ];
+}
+
+/** Makes it a no-op to give a file an owner or group that containers lack, so that such an image can be unpacked. */
+function unmappedOwnerRules(): readonly object[] {
+  const idArguments = { chown: [1, 2], fchown: [1, 2], lchown: [1, 2], fchownat: [2, 3] };
+  return Object.entries(idArguments).flatMap(([name, indexes]) =>
+    indexes.map((index) => {
+      const args = [{ index, value: CONTAINER_IDS.count, op: "SCMP_CMP_GE" }];
+      return { names: [name], action: "SCMP_ACT_ERRNO", errnoRet: 0, args };
+    }),
+  );
 }
 
 /** An OCI hook receives the container's state, including its PID, on stdin. */

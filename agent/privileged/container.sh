@@ -5,6 +5,7 @@
 # MUSTER_CONTAINER holds config.json; MUSTER_HOSTS, MUSTER_HOSTNAME and MUSTER_RESOLVER hold the files for /etc.
 # MUSTER_IDS holds the first ID used on the disks and the number of IDs. Each MUSTER_SECRET_NAME holds a file for
 # /run/secrets, in base64. MUSTER_STOP_SIGNAL names the signal that stops the container's program.
+# MUSTER_ROOT is the container's `root`, and MUSTER_IMAGE its image directory; see agent/ports/privileged.ts.
 set -uo pipefail
 childrenOf() { for pid; do cat /proc/"$pid"/task/*/children 2>/dev/null; done; }
 
@@ -50,20 +51,35 @@ for name in "${!MUSTER_SECRET_@}"; do
 	unset "$name"
 done
 
-place=0
-for disk; do
-	# Pin the disk with a bind mount, so that it cannot be swapped after its type and owner are checked.
-	held=/run/held-${disk##*/}
+# Arguments: file, its required owner, mount point, -r or -w, further options.
+mountFile() {
+	# Pin the file with a bind mount, so that it cannot be swapped after its type and owner are checked.
+	local held=/run/held-${1##*/}
 	: >"$held"
-	mount --bind "$disk" "$held"
-	if [ ! -f "$held" ] || { [ "$owner" != - ] && [ "$(stat --format=%u "$held")" != "$owner" ]; }; then
-		echo "$disk is not a disk of this container" >&2
+	mount --bind "$1" "$held"
+	if [ ! -f "$held" ] || { [ "$2" != - ] && [ "$(stat --format=%u "$held")" != "$2" ]; }; then
+		echo "$1 is not a disk of this container" >&2
 		exit 125
 	fi
-	mkdir "disk$place"
-	mount -w -t ext4 -o loop,nodev,discard,errors=remount-ro "$held" "disk$place"
+	mkdir -p "$3"
+	mount "$4" -t ext4 -o "loop,nodev$5" "$held" "$3"
+	mounts+=("/run/$3")
+}
+
+# An overlay's directories are on disks that the agent can write, so no link may lead out of them.
+layer=
+[ "$MUSTER_ROOT" != overlay ] || layer=,nosymfollow
+place=0 mounts=()
+for disk; do
+	mountFile "$disk" "$owner" "disk$place" -w ",discard,errors=remount-ro$([ $place != 0 ] || echo "$layer")"
 	place=$((place + 1))
 done
+mkdir input image
+if [ -n "$MUSTER_IMAGE" ]; then
+	mount --bind "$MUSTER_IMAGE" input
+	# mount(8) reuses the file's loop device, so all containers of an image share its page cache.
+	[ ! -e input/image.ext4 ] || mountFile input/image.ext4 "$(stat --format=%u input)" image -r "$layer"
+fi
 
 # No other container has the loop device of this root disk while it is mounted, so the device's number selects a free range of ids.
 # The ranges lie just below the stored one, among those that systemd's docs/UIDS-GIDS reserves for containers.
@@ -72,13 +88,24 @@ read -r stored count <<<"$MUSTER_IDS"
 device=$(findmnt --noheadings --output SOURCE --mountpoint /run/disk0)
 range=$((${device#/dev/loop} + 1))
 first=$((stored - range * count)) mapped=0
-if ((range > RANGES)); then mapped=3; else perl "${0%/*}/idmap.pl" "$stored" "$first" "$count" /run/disk[0-9]* || mapped=$?; fi
+if ((range > RANGES)); then mapped=3; else perl "${0%/*}/idmap.pl" "$stored" "$first" "$count" "${mounts[@]}" || mapped=$?; fi
 case $mapped in
 0) config=${config//\"hostID\":$stored/\"hostID\":$first} ;;
 3 | 127) echo "muster: this container shares its user ids with others: a range of its own needs Linux 5.12 and perl" >&2 ;;
 *) exit 125 ;;
 esac
 printf '%s\n' "$config" >config.json
+
+if [ "$MUSTER_ROOT" = overlay ]; then
+	mkdir -p disk0/work
+	if [ ! -e disk0/changes ]; then
+		mkdir -p disk0/new
+		chown --reference=image/tree disk0/new
+		chmod --reference=image/tree disk0/new
+		mv disk0/new disk0/changes
+	fi
+	mount -t overlay -o nodev,redirect_dir=on,index=off,metacopy=off,lowerdir=image/tree,upperdir=disk0/changes,workdir=disk0/work root disk0
+fi
 
 # Make cgroups read-only, so that the container stays in the ones used to limit and kill it.
 findmnt --noheadings --list --output TARGET --types cgroup,cgroup2 | while read -r groups; do mount -o remount,bind,ro "$groups"; done

@@ -162,7 +162,7 @@ function readPort({ bridge, vlan, mtu }: UntrustedFields): BridgePort {
 }
 
 function checkContainer(container: UntrustedFields, directories: StartUnitRequest["folders"]): void {
-  const { runtime, hostname, disks, cards, nameServers, untilS } = container;
+  const { runtime, hostname, disks, cards, nameServers, untilS, root } = container;
   const matches = (text: unknown, pattern: RegExp): text is string =>
     typeof text === "string" && pattern.test(text);
   const isAddress = (text: unknown): boolean => matches(text, /^[\da-f.:]+$/i) && isIP(text) !== 0;
@@ -172,6 +172,7 @@ function checkContainer(container: UntrustedFields, directories: StartUnitReques
     RUNTIMES.some((one) => one === runtime),
     "unknown container runtime",
   );
+  check(root === undefined || root === "overlay" || root === "tools", "bad root file system");
   check(matches(hostname, /^[\w.-]{1,64}$/), "bad hostname");
   check(
     isStringArray(disks) && disks.length > 0 && disks.every(isOwn),

@@ -140,7 +140,8 @@ export function unitCommandOf(request: StartUnitRequest): Pick<StartUnitRequest,
   const disks = container.disks.map(
     (disk) => `${fixedPath(directories.findIndex(({ path }) => path === dirname(disk)))}/${basename(disk)}`,
   );
-  return containerLaunchCommand({ ...container, disks }, request, userOf(unit));
+  const image = request.imageDirectory !== undefined && { imageDirectory: fixedPath(directories.length) };
+  return containerLaunchCommand({ ...container, disks }, { ...request, ...image }, userOf(unit));
 }
 
 interface StartContext {
@@ -179,18 +180,19 @@ function mountsOf(
   { unit, workDir, folders: directories, container, imageDirectory, secretFiles = {} }: StartUnitRequest,
   { stage, closed = [] }: StartContext,
 ): readonly string[] {
+  // The image directory is staged after the writable ones.
+  const imageAt = (path: string): readonly string[] =>
+    imageDirectory === undefined ? [] : [`BindReadOnlyPaths=${stage}/${directories.length}:${path}`];
   if (container !== undefined || isSandbox(unit))
     return [
       ...directories.map((_, index) => `BindPaths=${stage}/${index}:${fixedPath(index)}`),
+      ...imageAt(fixedPath(directories.length)),
       `WorkingDirectory=${container === undefined ? fixedPath(0) : "/"}`,
     ];
   return [
     ...closed.map((path) => `TemporaryFileSystem="${path}:ro"`),
     ...directories.map(({ path }, index) => `BindPaths=${stage}/${index}:"${path}"`),
-    // The image directory is staged after the writable ones.
-    ...(imageDirectory === undefined
-      ? []
-      : [`BindReadOnlyPaths=${stage}/${directories.length}:${IMAGE_MOUNT_POINT}`]),
+    ...imageAt(IMAGE_MOUNT_POINT),
     ...Object.keys(secretFiles).map(
       (name) => `BindReadOnlyPaths=${secretFile(stage, name)}:${SECRETS_MOUNT_POINT}/${name}`,
     ),

@@ -48,7 +48,8 @@ export function imageProcessOf(files: ImageFiles, architecture: string): ImagePr
   const { home, ...user } = resolveUser(User ?? "", files);
   const variables = (Env ?? []).filter((one) => one.indexOf("=") > 0).map((one) => one.split(/=(.*)/s, 2));
   return {
-    entrypoint: Entrypoint ?? [],
+    // `ENTRYPOINT [""]` clears the entry point of a base image.
+    entrypoint: Entrypoint?.length === 1 && Entrypoint[0] === "" ? [] : (Entrypoint ?? []),
     command: Cmd ?? [],
     environment: { HOME: home, ...(Object.fromEntries(variables) as Record<string, string>) },
     user,

@@ -6,7 +6,7 @@ import { CONTAINERS_OPT_IN_FILE, CONTAINER_INIT, RUNTIMES } from "#agent/privile
 import { hasProgram } from "./find-program.ts";
 
 /** Programs required to run containers, keyed by package name. */
-const REQUIRED_PROGRAMS = { catatonit: CONTAINER_INIT, fakeroot: "fakeroot", e2fsprogs: "/sbin/mke2fs" };
+const REQUIRED_PROGRAMS = { catatonit: CONTAINER_INIT, e2fsprogs: "/sbin/mke2fs" };
 
 /** Whether this host can forward a port to a container's `container_port`. The package passt provides pasta. */
 export const hasPasta = (): boolean => existsSync("/usr/bin/pasta");

@@ -8,6 +8,8 @@ import type { Delivery } from "./delivered-secrets.ts";
 
 /** Prefix of agent-owned temporary directories of an instance. The guest's user cannot plant files there. */
 export const SCRATCH_PREFIX = "scratch-";
+/** Prefix of the root file system of a container without a root disk. Each host makes its own, so it is never archived. */
+export const ROOT_FILE_PREFIX = "root-";
 
 /** An instance's resource limits. Memory is in MiB. */
 export interface Limits {
@@ -146,6 +148,8 @@ export interface Driver extends AsyncDisposable {
     paths: InstancePaths,
     signal: AbortSignal,
   ): Promise<void>;
+  /** Makes an image ready on this host, so that a later `install` is quick. */
+  prepareImage?(system: string, signal: AbortSignal): Promise<void>;
   /**
    * Applies disk and NIC changes to a running instance, which keeps running if this rejects. If a driver omits this,
    * changes take effect at the next start.

@@ -180,11 +180,13 @@ export class ProcessDriver implements Runner {
         ? await writeSecretFiles(this.#path(uuid, "secrets"), secretFiles, user)
         : SECRETS_MOUNT_POINT;
     const own = {
-      command: offered.command(port, secrets).map((word) => withImagePath(word, launch)),
+      command: offered.command(port, secrets).map((word) => (container ? word : withImagePath(word, launch))),
       variables: { ...instanceVariables, ...ownVariables(launch, secrets) },
     };
     const { command, variables } =
-      container === undefined ? own : containerLaunchCommand(container, { ...own, secretFiles }, null);
+      container === undefined
+        ? own
+        : containerLaunchCommand(container, { ...launch, ...own, environment: {}, secretFiles }, null);
     const program = [...(user === null ? [] : asUser(user)), ...command];
     const child = spawn("bash", [...launcher, ...program], {
       cwd: home,

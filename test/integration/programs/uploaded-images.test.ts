@@ -5,26 +5,8 @@ import { join } from "node:path";
 
 import { expect, test } from "vitest";
 
-import { unpackImage } from "#agent/instances/drivers/container/unpack-image.ts";
-import { CONTAINER_SKIP_REASON } from "#test/support/instances/container-image.ts";
-
 const canMount = spawnSync("unshare", ["--mount", "true"]).status === 0;
 const temporary = () => mkdtempDisposable(join(tmpdir(), "muster-upload-"));
-
-test.skipIf(CONTAINER_SKIP_REASON !== null)(
-  "an archive far larger than its disk is not read to its end",
-  async ({ signal }) => {
-    await using directory = await temporary();
-    const at = (name: string): string => join(directory.path, name);
-    // The archive is cut short, which tar would report at its end.
-    const script = "truncate -s 2M disk; truncate -s 64M big; tar -c big | head -c 32M | gzip >archive";
-    execFileSync("sh", ["-ec", script], { cwd: directory.path });
-    const options = { scratch: at("scratch"), signal, isUntrusted: true };
-    await expect(unpackImage(at("archive"), at("disk"), options)).rejects.toThrow(
-      "needs a larger first disk",
-    );
-  },
-);
 
 test.skipIf(!canMount).each([
   ["space", "head -c 1000K /dev/zero >big"],

@@ -1,8 +1,9 @@
-import { execFileSync, spawn } from "node:child_process";
+import { execFile, execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { existsSync } from "node:fs";
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
+import { promisify } from "node:util";
 
 export const REGISTRY_PROGRAM = "/opt/muster-tests/docker-registry";
 
@@ -75,4 +76,11 @@ export async function startRegistry(
       await exited;
     },
   };
+}
+
+/** Returns an OCI layout with the tags `nginx`, `postgres` and `python`. The first call on a machine takes minutes. */
+export async function debianImages(): Promise<string> {
+  const directory = "/var/tmp/muster-images";
+  await promisify(execFile)(join(import.meta.dirname, "debian-images.sh"), [directory]);
+  return join(directory, "layout");
 }

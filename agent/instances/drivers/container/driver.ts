@@ -1,11 +1,8 @@
 import { once } from "node:events";
-// oxlint-disable-next-line no-restricted-imports -- renames in the instance's directory, which no container sees
-import { rename } from "node:fs/promises";
 import { isIP, type Socket } from "node:net";
-import { basename, dirname, join } from "node:path";
+import { dirname } from "node:path";
 
 import { Type, type Static } from "typebox";
-import { Value } from "typebox/value";
 
 import type {
   Driver,
@@ -17,16 +14,15 @@ import type {
   RunningStatus,
 } from "#agent/instances/drivers/driver-interface.ts";
 import { hostNameServers } from "#agent/instances/drivers/guest/host-name-servers.ts";
-import type { ImageCache } from "#agent/instances/drivers/guest/image-cache.ts";
 import { GuestStateFiles } from "#agent/instances/drivers/guest/state-files.ts";
 import type { TapDevices } from "#agent/instances/drivers/guest/tap-devices.ts";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { InstanceUsage, SystemSetting } from "#agent/ports/instances.ts";
 import type { Container, ContainerNic } from "#agent/ports/privileged.ts";
 import { fixedAddressOf, nameServersOf } from "#shared/instances/nics.ts";
-import { ImageProcess } from "#shared/instances/oci-config.ts";
 import { prepareFileSystem, waitForLoopRelease } from "./ext4-disks.ts";
-import { unpackImage } from "./unpack-image.ts";
+import { RootFileSystems } from "./root-file-systems.ts";
+import type { UnpackedImages } from "./unpacked-images.ts";
 
 /** Maximum length of a container's hostname, per sethostname(2). */
 const HOSTNAME_CHARS_MAX = 64;
@@ -39,12 +35,10 @@ const ContainerState = Type.Object({
   cards: Type.Array(Type.Object({ uuid: Type.String() })),
 });
 
-type Disk = InstancePaths["disks"][number];
-
 interface Deps {
   /** Adopts the container runtime after an agent restart, applies limits, and kills it on lease expiry. */
   readonly runner: Runner;
-  readonly images: Pick<ImageCache, "find" | "scratchFor">;
+  readonly images: UnpackedImages;
   readonly taps: TapDevices;
 }
 
@@ -61,11 +55,13 @@ export class ContainerDriver implements Driver {
   readonly kind = "container";
   readonly #deps: Deps;
   readonly #options: Options;
+  readonly #roots: RootFileSystems;
   readonly #stateFiles: GuestStateFiles<typeof ContainerState>;
 
   constructor(deps: Deps, options: Options) {
     this.#deps = deps;
     this.#options = options;
+    this.#roots = new RootFileSystems(deps.images, options.directory);
     this.#stateFiles = new GuestStateFiles(options.directory, "container.json", ContainerState);
   }
 
@@ -82,19 +78,16 @@ export class ContainerDriver implements Driver {
     paths: InstancePaths,
     signal: AbortSignal,
   ): Promise<void> {
-    const { images } = this.#deps;
-    const { image } = this.#systemOf(system);
-    const [root] = disksOf(paths);
-    // A diskless container's root file system gets its name only once it is complete.
-    const disk = paths.disks.length === 0 ? `${root.path}.new` : root.path;
-    if (disk !== root.path) await WorkloadPath.entry(disk).write("");
-    const process = await unpackImage(await images.find(image, signal), disk, {
-      scratch: images.scratchFor(root.uuid),
-      signal,
-      isUntrusted: image.stored !== undefined,
-    });
-    if (process !== null) await processFile(paths).write(JSON.stringify(process), 0o644);
-    if (disk !== root.path) await rename(disk, root.path);
+    await this.#roots.install(this.#systemOf(system).image, paths, signal);
+  }
+
+  async prepareImage(system: string, signal: AbortSignal): Promise<void> {
+    await this.#deps.images.provide(this.#systemOf(system).image, signal);
+  }
+
+  /** Removes the unpacked images that no container has used for a while. */
+  pruneImages(nowMs: number): Promise<void> {
+    return this.#roots.pruneImages(nowMs);
   }
 
   async start(launch: LaunchSpec): Promise<RunningStatus> {
@@ -102,17 +95,19 @@ export class ContainerDriver implements Driver {
     const { runner, taps } = this.#deps;
     const { runtime } = this.#options;
     if (runtime instanceof Error) throw runtime;
-    // An export or a move does not include a diskless container's root file system.
-    if (launch.disks.length === 0 && (await WorkloadPath.entry(disksOf(launch)[0].path).stat()) === null)
+    if ((await this.#roots.find(launch)) === null)
       await this.install(launch, launch, AbortSignal.timeout(UNPACK_TIMEOUT_MS));
-    const process = await readProcess(launch);
+    const root = await this.#roots.find(launch);
+    if (root === null) throw new Error("the container's root file system is missing");
+    const { process, imageDirectory } = root;
     // As with `docker run`, a command replaces the image's CMD and keeps its ENTRYPOINT.
-    const [program, ...args] = [
+    const [executable, ...args] = [
       ...(process?.entrypoint ?? []),
       ...(launch.command ?? this.#systemOf(system).command ?? process?.command ?? []),
     ];
-    if (program === undefined) throw new Error(`image ${system} needs a command`);
-    const disks = disksOf(launch).map(({ path }) => path);
+    if (executable === undefined) throw new Error(`image ${system} needs a command`);
+    const files = [root.disk, ...launch.disks.filter((disk) => disk !== root.disk)];
+    const disks = files.map(({ path }) => path);
     for (const disk of disks) await prepareFileSystem(disk);
     await execSocket(disks).remove();
     const linked = launch.cards.filter(({ link }) => link !== "");
@@ -132,9 +127,16 @@ export class ContainerDriver implements Driver {
       nameServers: nameServers.length === 0 && cards.length > 0 ? await hostNameServers() : nameServers,
       untilS: untilMs === null ? null : Math.floor(untilMs / 1000),
       ...(process && { process }),
+      ...(imageDirectory !== undefined && { root: "overlay" }),
     };
-    const command = () => [program, ...args] as const;
-    return runner.start({ ...launch, disks: disksOf(launch), program: { command, user: null, container } });
+    const command = () => [executable, ...args] as const;
+    const program = { command, user: null, container };
+    return runner.start({
+      ...launch,
+      disks: files,
+      program,
+      ...(imageDirectory !== undefined && { imageDirectory }),
+    });
   }
 
   /** Connects to the process that runs further commands in a container; see agent/privileged/exec.pl. */
@@ -187,6 +189,7 @@ export class ContainerDriver implements Driver {
 
   async remove(uuid: string): Promise<void> {
     await this.#stateFiles.remove(uuid);
+    await this.#roots.remove(uuid);
     await this.#deps.runner.remove(uuid);
   }
 
@@ -206,23 +209,6 @@ export class ContainerDriver implements Driver {
   }
 }
 
-/** A diskless container's root file system is a file beside its home directory. Each host unpacks its own. */
-function disksOf({ home, disks }: InstancePaths): readonly [Disk, ...Disk[]] {
-  const uuid = basename(dirname(home));
-  const [root = { uuid, path: join(dirname(home), `root-${uuid}`), size: 0 }, ...others] = disks;
-  return [root, ...others];
-}
-
 function execSocket([root = ""]: readonly string[]): WorkloadPath {
   return new WorkloadPath(dirname(root)).below("exec.sock");
-}
-
-/** The image's settings are kept in the home directory, which moves with the disks and which the container never sees. */
-function processFile({ home }: InstancePaths): WorkloadPath {
-  return WorkloadPath.entry(home).below("image-process.json");
-}
-
-async function readProcess(paths: InstancePaths): Promise<ImageProcess | null> {
-  const file = processFile(paths);
-  return (await file.stat()) && Value.Parse(ImageProcess, JSON.parse(await file.readText()));
 }

@@ -1,5 +1,5 @@
-// oxlint-disable-next-line no-restricted-imports -- reads /sys
-import { readdir, readFile } from "node:fs/promises";
+// oxlint-disable-next-line no-restricted-imports -- reads /sys, and creates files in private directories
+import { readdir, readFile, truncate, writeFile } from "node:fs/promises";
 import { basename } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 
@@ -18,13 +18,46 @@ const E2FSCK_ERRORS_CORRECTED = 1;
 const RELEASE_TIMEOUT_MS = 60_000;
 const RELEASE_POLL_MS = 20;
 
+/** The size of a root disk that only holds mount points. */
+export const EMPTY_DISK_BYTES = 4 * 1024 * 1024;
+
+/** Creates a formatted disk in a directory that no workload can write to. It takes space only as it is filled. */
+export async function createDisk(disk: string, bytes: number, { hasJournal = true } = {}): Promise<void> {
+  await writeFile(disk, "", { mode: 0o600 });
+  await truncate(disk, bytes);
+  // A new file reads as zeros, so its journal needs no initialization.
+  await format(
+    disk,
+    ["-m", "0", "-i", "8192", ...(hasJournal ? [] : ["-O", "^has_journal"])],
+    ["lazy_journal_init"],
+  );
+}
+
+async function format(
+  disk: string,
+  options: readonly string[] = [],
+  extended: readonly string[] = [],
+): Promise<void> {
+  const owner = `root_owner=${CONTAINER_IDS.first}:${CONTAINER_IDS.first}`;
+  await runTool([
+    "/sbin/mke2fs",
+    "-q",
+    "-F",
+    "-t",
+    "ext4",
+    ...options,
+    "-E",
+    [owner, ...extended].join(","),
+    disk,
+  ]);
+}
+
 /** Formats a blank disk, or grows its ext4 file system to fill it. Other content, even if damaged, is preserved. */
 export async function prepareFileSystem(disk: string): Promise<void> {
   const { head, bytes } = await headOf(disk);
   try {
     if (head.every((byte) => byte === 0)) {
-      const owner = `root_owner=${CONTAINER_IDS.first}:${CONTAINER_IDS.first}`;
-      await runTool(["/sbin/mke2fs", "-q", "-F", "-t", "ext4", "-E", owner, disk]);
+      await format(disk);
     } else if (bytes - (ext4SizeOf(head) ?? bytes) >= UNUSED_BYTES_MIN) {
       await runTool(["/sbin/e2fsck", "-f", "-p", disk]).catch((error: unknown) => {
         if ((error as { readonly code?: unknown }).code !== E2FSCK_ERRORS_CORRECTED) throw error;

@@ -7,14 +7,26 @@ import { usableBytes } from "./image-cache.ts";
 
 const CHECK_MS = 50;
 
-/**
- * Runs a program that unpacks an uploaded file, and stops it when only the host's reserve of space or inodes is left.
- * On a host that is already that full, it may use half of the rest. Rejects with the program's output if it fails.
- */
+/** Runs a program that unpacks an uploaded file, within the host's reserve. Rejects with its output if it fails. */
 export async function expandInSandbox(
   command: readonly string[],
   { cwd, signal }: SandboxOptions,
 ): Promise<void> {
+  const { succeeded, output } = await withinDiskReserve(cwd, signal, (guarded) =>
+    runInSandbox(command, { cwd, signal: guarded }),
+  );
+  if (!succeeded) throw new Error(output.trim());
+}
+
+/**
+ * Aborts `unpack` when only the host's reserve of space or inodes is left at `cwd`. On a host that is already that full,
+ * it may use half of the rest.
+ */
+export async function withinDiskReserve<T>(
+  cwd: string,
+  signal: AbortSignal,
+  unpack: (signal: AbortSignal) => Promise<T>,
+): Promise<T> {
   const before = await statfs(cwd);
   const space = spaceOf(before);
   const bytesMin = Math.min(space.freeBytes - usableBytes(space), space.freeBytes / 2);
@@ -26,9 +38,5 @@ export async function expandInSandbox(
       full.abort(new Error("the unpacked image would fill this host's disk; free up space there"));
   };
   using _checking = setInterval(() => void check(), CHECK_MS);
-  const options = { cwd, signal: AbortSignal.any([signal, full.signal]) };
-  const { succeeded, output } = await runInSandbox(command, options).finally(() =>
-    full.signal.throwIfAborted(),
-  );
-  if (!succeeded) throw new Error(output.trim());
+  return await unpack(AbortSignal.any([signal, full.signal])).finally(() => full.signal.throwIfAborted());
 }

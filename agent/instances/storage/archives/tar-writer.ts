@@ -2,6 +2,7 @@ import { spawn, type ChildProcess } from "node:child_process";
 import { PassThrough, pipeline, type Readable } from "node:stream";
 
 import { childEnvironment } from "#agent/host/programs/child-environment.ts";
+import { ROOT_FILE_PREFIX } from "#agent/instances/drivers/driver-interface.ts";
 
 /** Marker file in an instance's directory that records which move delivered its disks. Never archived. */
 export const ARRIVAL_MARKER = "arrived";
@@ -16,7 +17,8 @@ export interface ArchiveStream {
 /** Streams a directory as a sparse tar archive. The matching parser is in tar-reader.ts. */
 export function pack(directory: string): ArchiveStream {
   const formatArgs = ["--format=gnu", "--numeric-owner", "--sparse"];
-  const args = ["-C", directory, ...formatArgs, `--exclude=./${ARRIVAL_MARKER}`, "-cf", "-", "."];
+  const excluded = [ARRIVAL_MARKER, `${ROOT_FILE_PREFIX}*`].map((name) => `--exclude=./${name}`);
+  const args = ["-C", directory, ...formatArgs, ...excluded, "-cf", "-", "."];
   const child = spawn("tar", args, { stdio: ["ignore", "pipe", "ignore"], env: childEnvironment("tool") });
   // Node discards a child process's output if the child exits before anything reads it.
   const content = pipeline(child.stdout, new PassThrough(), () => undefined);

@@ -233,6 +233,7 @@ describe("agent metrics", () => {
       flush: "writeOut",
       hotPlug: "adjust",
       inspect: "see",
+      prepareImage: "prepareImage",
       install: "install",
       kill: "kill",
       killAndKeepStopped: "end",
