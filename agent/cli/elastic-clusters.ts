@@ -259,6 +259,7 @@ async function show(target: Target, text: string, options: ConnectionOptions): P
       `${group.running_count} of ${group.size} running; at least ${min}${max === null ? "" : `, at most ${max}`}`,
     ],
     ...(group.health ? [["health check", group.health]] : []),
+    ...(group.https_host ? [["https", group.https_host]] : []),
     ...(group.exclusive ? [["exclusive", "yes"]] : []),
     ...(addresses.length === 0 ? [] : [["load balancers", formatNameList(addresses)]]),
   ]);

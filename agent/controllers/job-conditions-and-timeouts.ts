@@ -3,6 +3,13 @@ import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { busyTimeoutMs, overdueOutcome } from "#shared/databases/plans/task-timeouts.ts";
 import { SWITCHOVER_TASK } from "#shared/databases/plans/switchover.ts";
+import {
+  AWAIT_EXIT_TASK,
+  AWAIT_REFERENCES_TASK,
+  HOST_SILENCE_MS_MAX,
+  lostHostOutcome,
+} from "#shared/instances/before-release-plans.ts";
+import { nameOf } from "#shared/registry/queries/members.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import { awaitedStep, liveJobs, nextJobTransition } from "#shared/registry/queries/jobs.ts";
@@ -25,12 +32,17 @@ interface ObservedStep {
 }
 
 /**
- * Tasks that are pointless once their host is lost, because the cluster then does the same automatically. All other
- * tasks wait for the host to reboot.
+ * Tasks that are pointless once their host is lost, because the cluster then does the same automatically. Other tasks
+ * wait for the host to reboot, except those of `before_release`.
  */
 const FAIL_FAST_TASKS: readonly string[] = [SWITCHOVER_TASK, READY_TASK];
 /** How long a task that fails once its host is lost, such as a switchover, waits for a restarting agent. */
 const FAIL_FAST_GRACE_MS = 3000;
+const RELEASE_TASKS: readonly string[] = [AWAIT_REFERENCES_TASK, AWAIT_EXIT_TASK];
+const SILENCE_MS_MAX = new Map([
+  ...FAIL_FAST_TASKS.map((work) => [work, FAIL_FAST_GRACE_MS] as const),
+  ...RELEASE_TASKS.map((work) => [work, HOST_SILENCE_MS_MAX] as const),
+]);
 
 /**
  * Advances jobs whose condition is met and expires overdue steps. All other job transitions happen within the log
@@ -63,10 +75,9 @@ export class JobController implements Controller {
       const step = awaitedStep(job);
       if (areHostsAlive(step, alive)) known.lastAliveMs = nowMs;
       const limitMs = step?.do === "hosts" ? busyTimeoutMs(step) : timeoutMs;
-      const silenceMs =
-        step?.do === "hosts" && FAIL_FAST_TASKS.includes(step.work) ? FAIL_FAST_GRACE_MS : timeoutMs;
+      const silenceMs = (step?.do === "hosts" ? SILENCE_MS_MAX.get(step.work) : undefined) ?? timeoutMs;
       if (nowMs - known.sinceMs >= limitMs || nowMs - known.lastAliveMs >= silenceMs)
-        overdue ??= { command: expiryOf(state, job), isExpected: endsByTime(step) };
+        overdue ??= { command: expiryOf(state, job, alive), isExpected: endsByTime(step) };
     }
     if (this.#isChanging) return;
     if (overdue?.isExpected === false) this.#deps.log.warn({ job: overdue.command.id }, "job step timed out");
@@ -102,12 +113,16 @@ function areHostsAlive(step: JobStep | null, alive: ReadonlySet<MemberId>): bool
 }
 
 /** Returns a report for an overdue task if the registry shows its outcome, otherwise a step timeout. */
-function expiryOf(state: ClusterView["state"], job: Job): Expiry {
+function expiryOf(state: ClusterView["state"], job: Job, alive: ReadonlySet<MemberId>): Expiry {
   const { id, turn } = job;
   const step = awaitedStep(job);
   if (step?.do === "hosts")
     for (const [task, pending] of step.tasks.entries()) {
-      const outcome = pending.outcome === null ? overdueOutcome(state, id, step.work, pending) : null;
+      if (pending.outcome !== null) continue;
+      const outcome =
+        RELEASE_TASKS.includes(step.work) && !alive.has(pending.peer)
+          ? lostHostOutcome(nameOf(state, pending.peer), pending.params)
+          : overdueOutcome(state, id, step.work, pending);
       if (outcome !== null) return { type: "job.report", id, turn, task, outcome };
     }
   return { type: "job.expire", id, turn };

@@ -1,10 +1,14 @@
 import { isUtf8 } from "node:buffer";
 
+import { listenerFor, listenersOn } from "#agent/host/supervision/listening-sockets.ts";
+import type { Clock } from "#agent/ports/clock.ts";
 import type { Logins, Secrets } from "#agent/ports/database-logins.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { proxyAccessOf } from "#shared/databases/connection-url.ts";
+import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import { maskedOutput } from "#shared/lib/mask-output.ts";
 import {
+  addressesIn,
   databasesIn,
   ENVIRONMENT_BYTES_MAX,
   secretsIn,
@@ -17,6 +21,8 @@ import { deliveryOf, gotAnother, type Delivery, type SecretValue } from "./drive
 import type { Provisions } from "./drivers/driver-interface.ts";
 
 const DELIVERED_MAX = 1024;
+const BALANCER_START_MS_MAX = 15_000;
+const BALANCER_POLL_MS = 50;
 
 interface Deps {
   readonly registry: Pick<Registry, "state">;
@@ -24,6 +30,9 @@ interface Deps {
   readonly openLogins: Logins["open"];
   /** The address at which this host's instances reach its database proxy. */
   readonly proxyAddress: () => string;
+  /** This host's address in the cluster, at which its load balancers serve `{ address: NAME }`. */
+  readonly ownAddress: () => string;
+  readonly clock: Pick<Clock, "sleep" | "monotonicMs">;
 }
 
 type Reference = Omit<SecretValue, "value">;
@@ -35,7 +44,7 @@ export function referencesIn(env: Environment | undefined): readonly Reference[]
   ];
 }
 
-/** Replaces the references in an instance's variables with secrets and database URLs. Errors never quote a value. */
+/** Replaces the references in an instance's variables with secrets, database URLs and addresses. Errors never quote a value. */
 export class EnvironmentResolver {
   readonly #deps: Deps;
   /** The latest values that instances were given. One may still run with a secret that has since been replaced. */
@@ -51,6 +60,8 @@ export class EnvironmentResolver {
     for (const [name, value] of Object.entries(env)) {
       if (typeof value === "string") variables.push([name, value]);
       else if ("database" in value) variables.push([name, this.#database(value.database).url]);
+      else if ("address" in value)
+        variables.push([name, `${hostInUrl(this.#deps.ownAddress())}:${this.#portOf(value.address)}`]);
       else if ("secret" in value) variables.push([name, this.#secretText(value.secret)]);
       else files.push([name, this.#secret(value.secret_file).toString("base64")]);
     }
@@ -68,6 +79,21 @@ export class EnvironmentResolver {
       secretFiles: Object.fromEntries(files),
       delivery: deliveryOf(values, this.#deps.registry.state.index),
     };
+  }
+
+  /** Waits for the load balancers behind an instance's addresses, which start when it is assigned to this host. */
+  async untilServed(env: Environment | undefined, signal: AbortSignal): Promise<void> {
+    const { clock, ownAddress } = this.#deps;
+    for (const name of addressesIn(env)) {
+      const [port, deadlineMs] = [this.#portOf(name), clock.monotonicMs() + BALANCER_START_MS_MAX];
+      while (listenerFor(await listenersOn(port), ownAddress()) === null) {
+        if (clock.monotonicMs() >= deadlineMs)
+          throw new Error(
+            `no load balancer serves the address of ${name} on port ${port}; install haproxy, or see the agent's log`,
+          );
+        await clock.sleep(BALANCER_POLL_MS, signal);
+      }
+    }
   }
 
   /** Returns which of a process's values have been replaced, or null if none is known to be. */
@@ -129,6 +155,12 @@ export class EnvironmentResolver {
       ...passwords,
       ...passwords.map(encodeURIComponent),
     ];
+  }
+
+  #portOf(name: string): number {
+    const address = this.#deps.registry.state.addresses.get(name);
+    if (address === undefined) throw new Error(`no port is left for the address of ${name}`);
+    return address.port;
   }
 
   #secret(name: string): Buffer {

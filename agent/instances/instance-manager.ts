@@ -33,6 +33,7 @@ import {
   type HostInstances,
   type InstanceExport,
   type InstanceKind,
+  type InstanceReport,
 } from "#shared/model/instance-reports.ts";
 import { needsFence } from "#shared/registry/queries/fencing.ts";
 import { GatedInstanceKind } from "#shared/registry/records/instance.ts";
@@ -44,6 +45,8 @@ import { DiskSpaceMonitor, onePathPerDevice } from "#agent/instances/storage/dis
 import { openDrivers, type HostDrivers } from "./host-drivers.ts";
 import { Exports } from "#agent/instances/transfer/export-store.ts";
 import { InstanceReconciler } from "./instance-reconciler.ts";
+import { withSecretFiles } from "#shared/model/container-mounts.ts";
+import { trimOutputTail } from "./reconcile-outcome.ts";
 import { InstanceLeases } from "./leases.ts";
 import { MeshUsage } from "./resource-usage-rpc.ts";
 import { Migrations } from "./live-migration.ts";
@@ -350,6 +353,17 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
         return backupError === undefined ? report : { ...report, backupError };
       }),
     };
+  }
+
+  reportOf(uuid: string): InstanceReport | null {
+    return this.#reconcilers.get(uuid)?.report ?? null;
+  }
+
+  /** Returns the last lines of an instance's output, with its secrets masked. */
+  async lastOutputOf(uuid: string): Promise<string> {
+    const { data } = await this.#drivers.process.readOutput(uuid, null);
+    const instance = requireInstance(this.#deps.registry, uuid);
+    return trimOutputTail(this.#provisioning.redact(withSecretFiles(instance), data.toString()));
   }
 
   get balancerOffer(): BalancerOffer {

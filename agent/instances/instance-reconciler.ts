@@ -39,6 +39,7 @@ export class InstanceReconciler implements AsyncDisposable {
     this.#steps = new ReconcileSteps(this.#deps, uuid, {
       isHeld: () => this.#holders.size > 0,
       reportedState: () => this.#report?.state,
+      reportedFailure: () => this.#report?.why ?? "",
       reportMaking: () => this.#updateReport({ state: "making", settled: false, waitMs: 0 }),
     });
     this.#loop = new Loop(deps, (signal) => this.#enqueue(() => this.#reconcile(signal)));

@@ -49,6 +49,7 @@ export function provisioningOf({ registry, images, environment }: Deps, host: Ho
         throw new Error(`this host does not allow ${what}; as root, create ${IMAGES_OPT_IN_FILE}`);
       }
       const imageDirectory = isStored ? await images?.directoryFor(uuid, system, signal) : undefined;
+      await environment?.untilServed(env, signal);
       const resolved = environment?.resolve(withSecretFiles({ env, files })) ?? {
         environment: {},
         secretFiles: {},

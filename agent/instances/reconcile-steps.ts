@@ -5,6 +5,7 @@ import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { consecutiveExits, restartDelayMs } from "#agent/host/supervision/restart-delay.ts";
 import { isKind } from "#shared/errors/app-error.ts";
+import { ONE_OFF_STARTED, oneOffOwnerOf } from "#shared/model/before-release.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import {
   exitReasonOf,
@@ -24,6 +25,7 @@ import type { OsInstaller } from "./definitions/os-installer.ts";
 import type {
   Driver,
   Drivers,
+  DriverStatus,
   ExitedStatus,
   InstancePaths,
   RunningStatus,
@@ -86,6 +88,8 @@ export interface StepDeps {
 interface StepOwner {
   isHeld(): boolean;
   reportedState(): InstanceReport["state"] | undefined;
+  /** Why the last iteration failed. Empty if it did not. */
+  reportedFailure(): string;
   /** Reports that disks are being fetched or installed, which may take long. */
   reportMaking(): void;
 }
@@ -109,6 +113,8 @@ export class ReconcileSteps {
   lastExit: InstanceExit | null = null;
   /** Aborts an installation in progress, since an image download may take hours. */
   #installing: AbortController | null = null;
+  /** Whether this agent may have recorded a one-off instance's start, and has not tried to start it yet. */
+  #isClaiming = false;
 
   constructor(deps: StepDeps, uuid: string, owner: StepOwner) {
     this.#deps = deps;
@@ -200,6 +206,7 @@ export class ReconcileSteps {
   async #ensureRunning(instance: Instance, signal: AbortSignal): Promise<ReconcileOutcome> {
     const driver = this.#driverOf(instance);
     const status = await driver.inspect(this.#uuid);
+    if (oneOffOwnerOf(instance) !== undefined) return this.#runOnce(instance, driver, status, signal);
     const requestedRun = Math.max(instance.started, instance.restarted);
     if (status.state === "up") {
       if (status.run >= instance.restarted) return this.#reconcileRunning(instance, driver, status);
@@ -234,6 +241,42 @@ export class ReconcileSteps {
       if (waitMs > 0) return { state: "failed", why, hasRun: true, settled: true, waitMs };
     }
     return this.#start(instance, driver, signal);
+  }
+
+  /** A one-off instance starts at most once, and stays `ended` whatever its exit code. */
+  async #runOnce(
+    instance: Instance,
+    driver: Driver,
+    status: DriverStatus,
+    signal: AbortSignal,
+  ): Promise<ReconcileOutcome> {
+    if (status.state === "up") return this.#reconcileRunning(instance, driver, status);
+    const mayHaveRun = instance.metadata[ONE_OFF_STARTED] !== undefined && !this.#isClaiming;
+    if (status.state === "absent" && !mayHaveRun) return this.#start(instance, driver, signal);
+    await driver.kill(this.#uuid);
+    const why = this.#owner.reportedFailure() || "its host has no record of how it ended";
+    this.lastExit ??= this.#toExitReport(status.state === "ended" ? status : { why });
+    return this.#settle("ended");
+  }
+
+  /** Records in the registry that a one-off instance starts, since a power loss may erase the host's own record. */
+  async #claimRun(): Promise<void> {
+    const { registry } = this.#deps;
+    const [uuid, { metadata = {} } = {}] = [this.#uuid, this.#instance];
+    if (metadata[ONE_OFF_STARTED] !== undefined && !this.#isClaiming) throw new StaleRegistryError();
+    const wasClaiming = this.#isClaiming;
+    // A claim whose response is lost may have committed.
+    this.#isClaiming = true;
+    const { result } = await registry.submit(
+      { type: "instance.change", uuid, metadata: { ...metadata, [ONE_OFF_STARTED]: "true" } },
+      {
+        by: "agent",
+        timeoutMs: QUORUM_TIMEOUT_MS,
+        expect: { topic: "instances", id: uuid, version: versionOf(registry.state, "instances", uuid) },
+      },
+    );
+    this.#isClaiming = wasClaiming && !result.ok;
+    if (!result.ok) throw new StaleRegistryError();
   }
 
   async #start(instance: Instance, driver: Driver, signal: AbortSignal): Promise<ReconcileOutcome> {
@@ -274,6 +317,7 @@ export class ReconcileSteps {
       await claimDisks(storage.directoryOf(current), current, registry.state);
     const run = Math.max(instance.started, instance.restarted);
     const desired = desiredInstanceOf(registry.state, self, current);
+    if (oneOffOwnerOf(current) !== undefined) await this.#claimRun();
     const up = await driver.start({ ...desired, run, ...paths, ...provisions, untilMs });
     timings.endPhase("program");
     this.startTimings = timings;
@@ -497,7 +541,12 @@ export class ReconcileSteps {
     return true;
   }
 
-  #toExitReport({ why, code, at = this.#deps.clock.now(), outputTail = "" }: ExitedStatus): InstanceExit {
+  #toExitReport({
+    why,
+    code,
+    at = this.#deps.clock.now(),
+    outputTail = "",
+  }: Omit<ExitedStatus, "state" | "run" | "well">): InstanceExit {
     const redacted =
       this.#deps.provisioning?.redact(withSecretFiles(this.#instance ?? {}), outputTail) ?? outputTail;
     return { why, at, said: trimOutputTail(redacted), ...(code === undefined ? {} : { code }) };

@@ -45,7 +45,7 @@ export class InstanceHealthMonitor implements LocalInstances, Disposable {
         this.#notify();
       }),
     );
-    this.#stack.use(registry.watch(["elasticClusters"], () => this.#updateWatches()));
+    this.#stack.use(registry.watch(["elasticClusters", "addresses"], () => this.#updateWatches()));
   }
 
   reports(): HostInstances {

@@ -109,7 +109,7 @@ async function build(settings: LiveSettings, options: StartOptions, from?: Hando
   const cluster = await startClusterComponents(base, host);
   let isRestartingInProcess = false;
   const willRestart = async () => isRestartingInProcess || isRestarting();
-  const { instances, reports, ...files } = await openInstances(base, cluster);
+  const { instances, reports, releaseTasks, ...files } = await openInstances(base, cluster);
   const balancers = await openBalancers(base, cluster, instances);
   const databases = await openDatabases(base, cluster, { willRestart, files: files.imageFiles });
   const services = await openServices(base, host, cluster, databases);
@@ -133,7 +133,7 @@ async function build(settings: LiveSettings, options: StartOptions, from?: Hando
   startHostReporting(base, cluster, api, { host, databases, services, reports, sentinel, proxy });
   stack.defer(() => cluster.replica.transferLeadership(LEADER_TRANSFER_TIMEOUT_MS));
   const restart = restartTriggers(base, cluster, api.bootstrap, from?.job ?? null);
-  await startWorkloads(base, cluster, { ...options, databases, instances, balancers, restart });
+  await startWorkloads(base, cluster, { ...options, databases, instances, balancers, releaseTasks, restart });
   await stack.use(sentinel).start();
   serveHealth(base, cluster, api, databases);
   api.onCertificate((tls) => proxy.secure(tls));
@@ -230,12 +230,14 @@ async function startWorkloads(
     databases,
     instances,
     balancers,
+    releaseTasks,
     restart,
     taskHandlers = () => [],
   }: {
     readonly databases: Databases;
     readonly instances: InstanceManager;
     readonly balancers: Balancers;
+    readonly releaseTasks: readonly TaskHandler[];
     readonly restart: { readonly handler: TaskHandler };
     readonly taskHandlers?: BuildTaskHandlers;
   },
@@ -256,6 +258,7 @@ async function startWorkloads(
     ...databases.taskHandlers,
     ...databaseCreator.taskHandlers,
     ...instances.taskHandlers,
+    ...releaseTasks,
     ...lvm,
     deletionHook,
     restart.handler,

@@ -1,6 +1,7 @@
 import { join } from "node:path";
 
 import { Balancers } from "#agent/instances/balancers/host-balancers.ts";
+import { beforeReleaseHandlers } from "#agent/instances/before-release-tasks.ts";
 import { InstanceManager } from "#agent/instances/instance-manager.ts";
 import { addressOfMultiaddr } from "#agent/cluster/bootstrap/preflight/host-addresses.ts";
 import type { ClusterComponents } from "./cluster.ts";
@@ -12,6 +13,7 @@ import { instanceMetrics } from "#agent/telemetry/metrics/instance-metrics.ts";
 import { ProxyManager } from "#agent/databases/proxy/proxy-manager.ts";
 import { HealthChecks } from "#agent/databases/discovery/load-balancer-health-endpoint.ts";
 import { Sentinel } from "#agent/databases/discovery/sentinel-server.ts";
+import { tcpCheck } from "#agent/services/checks/tcp.ts";
 import { Services } from "#agent/services/service-manager.ts";
 import { Databases } from "#agent/databases/host-databases.ts";
 import { EnvironmentResolver } from "#agent/instances/environment-resolver.ts";
@@ -76,10 +78,10 @@ export async function openServices(
   return services;
 }
 
-/** Opens this host's load balancers for elastic clusters without starting them. */
+/** Opens this host's load balancers without starting them. */
 export function openBalancers(
   { config, clock, part }: WiringContext,
-  { replica, membership, mesh, openRequests }: ClusterComponents,
+  { replica, membership, mesh, openRequests, logins }: ClusterComponents,
   host: InstanceManager,
 ): Promise<Balancers> {
   const deps = {
@@ -87,6 +89,7 @@ export function openBalancers(
     registry: replica,
     membership,
     openRequests,
+    secrets: logins.secrets,
     clock,
     log: part("balancers"),
     self: mesh.self,
@@ -100,8 +103,9 @@ export async function openInstances(base: WiringContext, cluster: ClusterCompone
   const { replica, leaseManager, membership, mesh, logins } = cluster;
   const common = { registry: replica, clock, log: part("instances"), transport: mesh };
   const listen = settings.options(({ database }) => ({ addresses: database.portListen }));
+  const ownAddress = (): string => replica.state.members.get(mesh.self)?.addr ?? "";
   const proxyAddress = (): string => {
-    const own = replica.state.members.get(mesh.self)?.addr ?? "";
+    const own = ownAddress();
     const isServed = listen.addresses.some((one) => [own, "0.0.0.0", "::"].includes(one));
     return isServed ? own : (listen.addresses[0] ?? own);
   };
@@ -119,6 +123,7 @@ export async function openInstances(base: WiringContext, cluster: ClusterCompone
       secrets: logins.secrets,
       openLogins: logins.open,
       proxyAddress,
+      ownAddress,
     }),
   };
   const apiAddresses = config.api.listen.flatMap((at) => (at.type === "tcp" ? at.address : []));
@@ -138,7 +143,23 @@ export async function openInstances(base: WiringContext, cluster: ClusterCompone
   );
   timings.add(instanceMetrics(() => opened.usage));
   const reports = new InstanceHealthMonitor({ ...common, instances: opened, self: mesh.self });
-  return { instances: opened, reports, images, imageFiles: images.files, storeBackups: archive };
+  const releaseTasks = beforeReleaseHandlers({
+    ...common,
+    membership,
+    proxyAddress,
+    instances: opened,
+    self: mesh.self,
+    probe: ({ address: host, port }, signal) =>
+      tcpCheck({ host, port, isForwarded: true })({ signal, begin: () => {} }),
+  });
+  return {
+    instances: opened,
+    reports,
+    releaseTasks,
+    images,
+    imageFiles: images.files,
+    storeBackups: archive,
+  };
 }
 
 /** Creates the Sentinel server, through which Redis clients find the primary. Does not listen yet. */

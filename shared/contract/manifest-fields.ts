@@ -74,7 +74,7 @@ export type ImageSpec = Static<typeof ImageSpec>;
 const Variables = Type.Record(
   VariableName,
   Type.Union([VariableText, ...VARIABLE_REFERENCES], {
-    description: "text, or a map with one of secret, secret_file and database",
+    description: "text, or a map with one of secret, secret_file, database and address",
   }),
   {
     additionalProperties: false,

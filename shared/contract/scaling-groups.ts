@@ -1,5 +1,6 @@
 import { Type, type Static } from "typebox";
 
+import { Https } from "#shared/model/https.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import * as limits from "#shared/registry/limits.ts";
 import { about, byName, fields, Name, TEMPLATE_SPEC } from "./manifest-fields.ts";
@@ -26,6 +27,7 @@ const SCALING_GROUP_SPEC = {
     maximum: 65_535,
     description: "The port at which the load balancers serve the group over HTTP.",
   }),
+  https: Https,
   health: about(HealthPath, "a path such as /health, at which a healthy instance returns 2xx or 3xx"),
   update: UpdateSettings,
   exclusive: Type.Boolean({
@@ -73,6 +75,8 @@ export const ScalingGroupDetail = Type.Object({
   health: Type.Optional(Nullable(Text)),
   /** Whether the group asks for its instances to be fenced. */
   exclusive: Type.Optional(Type.Boolean()),
+  /** The host name under which the load balancers serve the group on port 443. */
+  https_host: Type.Optional(Nullable(Text)),
   /** `HOST:PORT` of the group's load balancers. */
   addresses: Type.Array(Text),
   instances: Type.Array(

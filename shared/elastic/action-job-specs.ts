@@ -91,10 +91,11 @@ const KINDS = {
     planForCluster: initialNodesPlan,
   }),
   delete: clusterKind({
-    body: Type.Object({ isForced: Type.Boolean() }),
+    /** With `evenIfUsed`, the job also deletes the workloads that use the group's address. */
+    body: Type.Object({ isForced: Type.Boolean(), evenIfUsed: Type.Optional(Type.Literal(true)) }),
     name: () => "CLUSTER_DELETE",
     isConcurrent: true,
-    planForCluster: (context, cluster, { isForced }) => deletePlan(context, cluster, isForced),
+    planForCluster: deletePlan,
   }),
   update: clusterKind({
     body: Type.Object({

@@ -10,13 +10,17 @@ import {
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { Policy } from "#shared/registry/records/elastic-profile-and-policy.ts";
 import { IMAGES_OPT_IN_FILE } from "#shared/model/images.ts";
-import { balancerBindingOf, listenAddressOf } from "./balancer-hosts.ts";
+import { addressOfGroup } from "#shared/registry/queries/addresses.ts";
+import { HTTPS_PORT } from "#shared/model/https.ts";
+import { ANY_HOSTS, balancerBindingOf, listenAddressOf } from "./balancer-hosts.ts";
 import { effectivePolicies } from "./effective-policies.ts";
 import { parseBalancerSettings, type BalancerSettings } from "./balancer-policy-settings.ts";
 import { isFailureUnseen } from "./node-status.ts";
 import { policyType, propertiesOf } from "./profile-policy-validation.ts";
 import { isLeaving } from "#shared/registry/queries/reconciled-groups.ts";
 import { balancerOf } from "./health-check.ts";
+
+const INSTALL_HAPROXY = `install haproxy on a host that allows images (${IMAGES_OPT_IN_FILE}) or sets balancer_listen to an address`;
 
 type Hosts = Pick<Binding, "usesDefaultHosts">;
 
@@ -60,7 +64,7 @@ function isInZone({ registry }: ClusterView, peer: MemberId, zone: string | null
  * is none, failed nodes are tried too: instances keep running while their agent restarts, and the leader records their
  * recovery only after the agent is back. A node that failed a rollout's health check stays excluded.
  */
-function backendsOf(view: ClusterView, cluster: ElasticCluster): readonly Backend[] {
+export function backendsOf(view: ClusterView, cluster: ElasticCluster): readonly Backend[] {
   const { registry } = view;
   const all = nodesOfCluster(registry, cluster.id).flatMap((node) => {
     const backend = backendOf(registry, node);
@@ -100,17 +104,32 @@ export function resolveVipAddress(
     if (effectivePolicies(registry, other).balancing?.port === balancing.port)
       return `Port ${balancing.port} is already used by scaling group ${other.name}; choose another 'protocol_port' for 'vip'.`;
   }
+  const address = registry.addresses.values().find(({ port }) => port === balancing.port);
+  if (address !== undefined) return `Port ${address.port} is the address of ${address.name}; choose another.`;
+  const site = registry.elasticClusters
+    .values()
+    .find((one) => one.id !== cluster.id && one.desiredState?.https);
+  if (site !== undefined && balancing.port === HTTPS_PORT)
+    return `Port ${HTTPS_PORT} is already used for the https of scaling group ${site.name}; choose another.`;
   // A changed load balancer stays on the hosts that it has.
   const former = balancerBindingOf(registry.elasticClusters.get(cluster.id));
   const isDefault = former === undefined ? registry.level >= DEFAULT_HOSTS_SINCE : former.usesDefaultHosts;
   const hosts: Hosts = isDefault === true ? { usesDefaultHosts: true } : {};
   const [first] = listenersOf(view, balancing, hosts);
   if (first !== undefined) return { address: balancing.address ?? first.address, ...hosts };
-  const remedy =
-    isDefault === true
-      ? `install haproxy on a host that allows images (${IMAGES_OPT_IN_FILE}) or sets balancer_listen to an address`
-      : "install haproxy and set balancer_listen";
+  const remedy = isDefault === true ? INSTALL_HAPROXY : "install haproxy and set balancer_listen";
   return `No host ${balancing.zone === null ? "" : `in host group ${balancing.zone} `}has a load balancer; ${remedy}.`;
+}
+
+/** Returns why a group cannot be served on port 443, or null if it can. */
+export function whyNoHttps(view: ClusterView, { id }: Pick<ElasticCluster, "id">): string | null {
+  const { registry } = view;
+  for (const other of registry.elasticClusters.values())
+    if (other.id !== id && effectivePolicies(registry, other).balancing?.port === HTTPS_PORT)
+      return `port ${HTTPS_PORT} is already the port of scaling group ${other.name}`;
+  return listenersOf(view, { zone: null }, ANY_HOSTS).length > 0
+    ? null
+    : `no host has a load balancer; ${INSTALL_HAPROXY}`;
 }
 
 /** Returns where clients reach a scaling group's load balancers: at its floating address, or on each host that runs one. */
@@ -124,15 +143,17 @@ export function balancerAddressesOf(view: ClusterView, cluster: ElasticCluster):
   return addresses.map((address) => ({ address, port: balancing.port }));
 }
 
-/** Returns the responsive hosts that run a load balancer for a cluster. */
+/** Returns the responsive hosts that may run a load balancer for a cluster. */
 export function balancerHostsOf(view: ClusterView, cluster: ElasticCluster): readonly MemberId[] {
+  if (addressOfGroup(view.registry, cluster) !== undefined)
+    return listenersOf(view, { zone: null }, ANY_HOSTS).map(({ peer }) => peer);
   const { balancing } = effectivePolicies(view.registry, cluster);
   return balancing === null
     ? []
     : listenersOf(view, balancing, balancerBindingOf(cluster)).map(({ peer }) => peer);
 }
 
-function listenersOf(view: ClusterView, { zone }: BalancerSettings, hosts: Hosts | undefined) {
+function listenersOf(view: ClusterView, { zone }: Pick<BalancerSettings, "zone">, hosts: Hosts | undefined) {
   return [...view.registry.members.values()].flatMap(({ peer, addr }) => {
     const listenAddress = listenAddressOf(liveReportOf(view, peer)?.instances, hosts);
     if (listenAddress === null || !isInZone(view, peer, zone)) return [];

@@ -7,6 +7,9 @@ import type { Binding, ElasticCluster } from "#shared/registry/records/elastic-c
 /** The value of `balancer_listen` with which a host runs no load balancer. */
 export const BALANCERS_OFF = "off";
 
+/** Stands for the binding of an address or of `https`, which every host with a load balancer serves. */
+export const ANY_HOSTS = { usesDefaultHosts: true } as const;
+
 export type BalancerOffer = Pick<HostInstances, "balancer" | "defaultBalancer">;
 
 interface Host {

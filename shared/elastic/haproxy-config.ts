@@ -11,6 +11,7 @@ import type { BalancerSettings } from "./balancer-policy-settings.ts";
 const SOCKET_MODE = "666";
 
 export const ADMIN_SOCKET = "admin";
+export const ADMIN_SOCKET_LINE = `stats socket unix@${ADMIN_SOCKET} mode ${SOCKET_MODE} level admin`;
 export const MASTER_SOCKET = "master";
 export const CONFIG_FILE = "haproxy.cfg";
 /** The backends' health, which a new worker takes over. */
@@ -25,18 +26,30 @@ export const HAPROXY_ARGUMENTS = [
   CONFIG_FILE,
 ];
 /** HAProxy's default connection limit. Its service may open 65,536 files, and each connection takes two. */
-const CONNECTIONS_MAX = 8000;
+export const CONNECTIONS_MAX = 8000;
 
 /** The port of a server slot that has never had a backend. */
 const UNUSED_PORT = 1;
 
-const TUNNEL_IDLE_TIMEOUT_MS = 3_600_000;
+export const TUNNEL_IDLE_TIMEOUT_MS = 3_600_000;
+
+/** A connection whose peer has vanished is closed after about a minute. */
+const KEEPALIVES = ["clitcpka", "srvtcpka"].flatMap((side) => [
+  `option ${side}`,
+  `${side}-idle 30s`,
+  `${side}-intvl 10s`,
+  `${side}-cnt 3`,
+]);
+/** Longer than HTTP clients keep an idle connection, so that they close it first. */
+const INTERNAL_HTTP = ["timeout http-keep-alive 2m"];
 
 export interface HaproxySpec {
   readonly balancing: BalancerSettings;
   readonly listen: string;
   /** Equal on all hosts, so that their persistence cookies match. */
   readonly key: string;
+  /** Set if the clients are the cluster's own. Their requests pass unchanged. */
+  readonly isInternal?: true;
 }
 
 /** Returns the text by which a worker reports which spec it runs: the port and a hash. */
@@ -49,7 +62,7 @@ export function descriptionOf(spec: HaproxySpec): string {
  * @param servers The backend of each server slot. Null gives the file of a standalone HAProxy, exactly as 0.4 wrote it.
  */
 export function haproxyConfig(spec: HaproxySpec, servers: readonly (Backend | null)[] | null): string {
-  const { listen, key, balancing } = spec;
+  const { listen, key, balancing, isInternal } = spec;
   const { port, connectionsMax, clientMs, nodeMs, isHttp, method, cookie, monitor } = balancing;
   const tunnelMs = Math.max(TUNNEL_IDLE_TIMEOUT_MS, nodeMs);
   const unused = `127.0.0.1:${UNUSED_PORT} disabled`;
@@ -61,7 +74,7 @@ export function haproxyConfig(spec: HaproxySpec, servers: readonly (Backend | nu
       : ` check inter ${monitor.everyS}s fastinter 1s downinter 1s fall ${monitor.fall} rise 1${monitor.isTls ? " check-ssl verify none" : ""}`;
   return sections({
     global: [
-      `stats socket unix@${ADMIN_SOCKET} mode ${SOCKET_MODE} level admin${servers === null ? "" : " expose-fd listeners"}`,
+      `${ADMIN_SOCKET_LINE}${servers === null ? "" : " expose-fd listeners"}`,
       `maxconn ${maxConnections}`,
       "no strict-limits",
       ...(servers === null
@@ -81,7 +94,10 @@ export function haproxyConfig(spec: HaproxySpec, servers: readonly (Backend | nu
       // Retry on another node if one does not respond.
       "retries 3",
       "option redispatch 1",
-      ...(isHttp ? ["option forwardfor", "timeout http-request 10s"] : []),
+      ...(isHttp
+        ? [...(isInternal ? INTERNAL_HTTP : ["option forwardfor"]), "timeout http-request 10s"]
+        : []),
+      ...(isInternal ? KEEPALIVES : []),
       // An old worker that closed an idle connection could cross with the client's next request.
       ...(isHttp && servers !== null ? ["option idle-close-on-response"] : []),
     ],
@@ -128,7 +144,7 @@ export function haproxyConfig(spec: HaproxySpec, servers: readonly (Backend | nu
   });
 }
 
-function sections(all: Readonly<Record<string, readonly string[]>>): string {
+export function sections(all: Readonly<Record<string, readonly string[]>>): string {
   const lines = Object.entries(all).flatMap(([name, own]) => [name, ...own.map((line) => `  ${line}`)]);
   return `${["# Made by muster, which makes it anew.", ...lines].join("\n")}\n`;
 }

@@ -1,5 +1,6 @@
 import { canonicalJson } from "#shared/lib/canonical-json.ts";
 import { fnv1a52 } from "#shared/registry/fnv-hash.ts";
+import { addressOfGroup } from "#shared/registry/queries/addresses.ts";
 import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
@@ -9,7 +10,7 @@ import { effectivePolicies } from "./effective-policies.ts";
 
 // Which health check applies to a scaling group's instances. Their hosts run it, and so do its load balancers.
 
-type State = Pick<RegistryState, "policies" | "elasticClusters">;
+type State = Pick<RegistryState, "policies" | "elasticClusters" | "addresses">;
 
 /** With these values, a hung instance counts as failing after about 20 s, and one that refuses connections after 6 s. */
 const CONNECT: HealthMonitor = { everyS: 2, timeoutS: 5, fall: 3, isTls: false, http: null };
@@ -33,7 +34,8 @@ export function healthCheckOf(
   const monitor = monitorOf(cluster, balancing);
   // An outdated instance may not have the new release's health path.
   const isOutdated = hasMixedChecks(cluster) && node.profile !== cluster.profile;
-  if (balancing === null && (monitor === null || isOutdated)) return null;
+  const isBalanced = balancing !== null || addressOfGroup(state, cluster) !== undefined;
+  if (!isBalanced && (monitor === null || isOutdated)) return null;
   const { http, isTls, ...timing } = monitor === null || isOutdated ? CONNECT : monitor;
   const id = fnv1a52(canonicalJson([http, isTls]));
   return { ...timing, http, isTls, id, isContinuous: isReconciled(cluster) && monitor !== null };
@@ -42,10 +44,16 @@ export function healthCheckOf(
 /** Returns a cluster's load balancer with its health check, or null if it has none. */
 export function balancerOf(state: Pick<State, "policies">, cluster: ElasticCluster): BalancerSettings | null {
   const { balancing } = effectivePolicies(state, cluster);
-  if (balancing === null) return null;
+  return balancing && { ...balancing, monitor: balancerMonitorOf(cluster, balancing) };
+}
+
+/** All backends share one check, so it only connects while releases have different ones. */
+export function balancerMonitorOf(
+  cluster: ElasticCluster,
+  balancing: BalancerSettings | null,
+): HealthMonitor | null {
   const monitor = monitorOf(cluster, balancing);
-  // All backends share one check, so it only connects while releases have different ones.
-  return { ...balancing, monitor: monitor && hasMixedChecks(cluster) ? { ...monitor, http: null } : monitor };
+  return monitor && hasMixedChecks(cluster) ? { ...monitor, http: null } : monitor;
 }
 
 function monitorOf(

@@ -113,7 +113,7 @@ export function validateProfile({ name }: Pick<ProfileType, "name">, properties:
     return "Both template and template_url are not specified.";
   const { env = null } = properties;
   if (env !== null && !Value.Check(Environment, env))
-    return "Each entry of 'env' must be a variable name with a string, a secret, a secret_file or a database.";
+    return "Each entry of 'env' must be a variable name with a string, a secret, a secret_file, a database or an address.";
   const settings = PROFILE_PARSERS.get(name)?.(properties);
   if (settings === undefined || typeof settings === "string") return null;
   return validateParams(settings.params) ?? validateProfileOptions(settings.options ?? {});

@@ -76,7 +76,9 @@ export function sendInstance(
   if (host === null) return noHostFailure(instance);
   if (!isHostResponsive(view, host)) return unreachableFailure(host);
   const send = hostTaskStep(SEND_INSTANCE_TASK, host, { uuid, ...to, leaves }, DISK_TASK_TIMEOUT_MS);
-  return instancePlan(uuid, host, [send, ...(leaves ? deleteInstance(view, instance).steps : [])]);
+  const deletion = leaves ? deleteInstance(view, instance) : null;
+  // A refused deletion must not leave the instance in both clusters.
+  return deletion?.host === null ? deletion : instancePlan(uuid, host, [send, ...(deletion?.steps ?? [])]);
 }
 
 /** Plans receiving an instance from another cluster. It is created only once it has fully arrived. */

@@ -1,5 +1,5 @@
 import { IMAGES_OPT_IN_FILE } from "#shared/model/images.ts";
-import { hasUnprefixedVariables } from "#shared/model/instance-environment.ts";
+import { addressesIn, hasUnprefixedVariables } from "#shared/model/instance-environment.ts";
 import type { HostInstances, InstanceKind } from "#shared/model/instance-reports.ts";
 import { findImageVersion } from "#shared/registry/queries/images.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
@@ -52,6 +52,8 @@ export function offerFor(
     return `does not offer image ${system} (${kind})`;
   if (container_port && host?.forwardsPorts === undefined)
     return "does not have pasta, which container_port needs (install the package passt)";
+  if (addressesIn(env).length > 0 && (host?.balancer ?? host?.defaultBalancer) === undefined)
+    return "does not run load balancers, which an address needs (install haproxy, and allow images or set balancer_listen)";
   if (kind === "fake" || (own !== undefined && !hasUnprefixedVariables(env))) return own ?? {};
   if (host?.registryImages === undefined) {
     const what = own === undefined ? "images from the registry" : "variables without the prefix OSP_";

@@ -7,6 +7,8 @@ import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { Peer, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { InstanceNic, type Instance } from "#shared/registry/records/instance.ts";
 import { instanceRules } from "#shared/registry/reducers/instance.ts";
+import { oneOffOwnerOf } from "#shared/model/before-release.ts";
+import { awaitOneOff, runBeforeRelease } from "./before-release-plans.ts";
 import type { PlacementConstraints } from "./host-selection.ts";
 import { awaitDeparture, moveInstance } from "./move-plans.ts";
 import { receiveInstance } from "./cross-cluster-moves.ts";
@@ -69,6 +71,11 @@ const KINDS = {
     body: Type.Object(NewInstanceFields),
     plan: (view, { wish: spec }, constraints) => createInstance(view, spec, constraints),
   }),
+  run_before_release: kind({
+    body: Type.Object({ wish: NewInstanceSchema, where: PlacementRequest, timeout_s: Type.Integer() }),
+    plan: (view, { wish: spec, timeout_s }, constraints) =>
+      runBeforeRelease(view, spec, timeout_s, constraints),
+  }),
   import_instance: kind({
     body: Type.Object({
       ...NewInstanceFields,
@@ -93,11 +100,12 @@ const KINDS = {
       from: Type.Optional(Peer),
     }),
     plan: (view, { instance, migration, from }, constraints) =>
-      withInstance(view, instance, (known) =>
-        from === undefined || assignedHostOf(known) === from
+      withInstance(view, instance, (known) => {
+        if (oneOffOwnerOf(known) !== undefined) return awaitOneOff(known);
+        return from === undefined || assignedHostOf(known) === from
           ? moveInstance(view, known, { ...constraints, ...(migration && { migration }) })
-          : awaitDeparture(known, from),
-      ),
+          : awaitDeparture(known, from);
+      }),
   }),
   replace_disks: kind({
     body: Type.Object({ instance: Uuid, where: PlacementRequest, mode: Type.Enum([...REPLACE_DISKS_MODES]) }),

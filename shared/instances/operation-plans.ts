@@ -1,6 +1,7 @@
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
+import { whyAddressIsNeeded } from "#shared/registry/queries/addresses.ts";
 import { volumeGroupUsageOf } from "#shared/registry/queries/instance-disks.ts";
 import {
   hasLocalDisks,
@@ -195,6 +196,8 @@ export function beforeReinstall(plan: InstancePlan): InstancePlan {
 /** Plans renaming an instance, which must be stopped. */
 export function renameInstance(view: ClusterView, instance: Instance, name: string): InstancePlan {
   const { uuid } = instance;
+  const inUse = name === instance.name ? null : whyAddressIsNeeded(view.registry, instance);
+  if (inUse !== null) return refusedPlan(`rename ${instance.name}`, inUse);
   return instancePlan(uuid, hostOf(view, instance), [commands({ type: "instance.rename", uuid, name })]);
 }
 
@@ -354,11 +357,19 @@ export function recreateDisks(
   return instancePlan(uuid, place.host, steps, place.log);
 }
 
-/** Plans stopping an instance and deleting its disks. `force` allows an unresponsive host, whose files then remain. */
+interface Deletion {
+  readonly graceS?: number;
+  /** Allows an unresponsive host, whose files then remain. The instance's address may then be in use. */
+  readonly force?: boolean;
+  /** Set if the job also deletes the workloads that use the instance's address. */
+  readonly evenIfUsed?: boolean;
+}
+
+/** Plans stopping an instance and deleting its disks. */
 export function deleteInstance(
   view: ClusterView,
   instance: Instance,
-  { graceS = DEFAULT_GRACE_S, force = false }: { readonly graceS?: number; readonly force?: boolean } = {},
+  { graceS = DEFAULT_GRACE_S, force = false, evenIfUsed = false }: Deletion = {},
 ): InstancePlan {
   const { uuid } = instance;
   const host = hostOf(view, instance);
@@ -371,6 +382,8 @@ export function deleteInstance(
     if (!force) return unreachableFailure(host);
     return instancePlan(uuid, host, [...unmirrored, commands({ type: "instance.delete", uuid, force })]);
   }
+  const inUse = evenIfUsed ? null : whyAddressIsNeeded(view.registry, instance);
+  if (inUse !== null) return refusedPlan(`delete ${instance.name}`, inUse);
   const gone: StepSpec = {
     do: "until",
     conditions: [{ topic: "instances", id: uuid, is: { gone: true } }],

@@ -3,6 +3,7 @@ import type { ManifestChange } from "#shared/contract/manifest.ts";
 import type { DatabaseReports } from "#shared/databases/data-loss-warnings.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { Refusal } from "#shared/errors/kinds.ts";
+import { whyReleaseIsBusy } from "#shared/instances/before-release-plans.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import type { JobSpec, StepSpec } from "#shared/jobs/job-spec.ts";
 import type { Loss } from "#shared/model/data-loss-warning.ts";
@@ -60,6 +61,9 @@ export class Draft {
   readonly notes: string[] = [];
   /** Names of the databases to create. Only hosts can do that, so the draft's registry lacks them. */
   readonly newDatabases = new Set<string>();
+  /** The images of the manifest's workloads, by name. An address may name one that is planned later. */
+  readonly listedInstances = new Map<string, string | undefined>();
+  readonly listedGroups = new Map<string, string | undefined>();
   /** The names of the changed scaling groups that the job must wait for, by ID. They roll out side by side. */
   readonly awaitedGroups = new Map<string, string>();
   readonly #planning: PlanningContext;
@@ -76,6 +80,26 @@ export class Draft {
 
   /** Adds a change as a stage of the job. Throws `bad_request` if the cluster would refuse it. */
   add({ path, steps, untriedSteps = [], locks = [], needsForce = false, ...change }: PlannedChange): void {
+    this.#try(path, steps, needsForce);
+    this.changes.push(change);
+    this.stages.push({
+      text: `${change.action} ${change.kind} ${change.name}`.trim(),
+      steps: [...steps, ...untriedSteps],
+    });
+    for (const { object } of locks) this.locks.add(object);
+  }
+
+  /** Adds the stage that precedes a workload's change, if it has steps. Throws while an earlier one is running. */
+  addBeforeRelease(path: DocumentPath, name: string, steps: readonly StepSpec[]): void {
+    const busy = whyReleaseIsBusy(this.view, name);
+    if (busy !== null) throw invalid(path, busy);
+    if (steps.length === 0) return;
+    this.#try([...path, "before_release"], steps, false);
+    this.stages.push({ text: `run before_release of ${name}`, steps: [...steps] });
+    this.notes.push(`The before_release of ${name} runs first; if it fails, the later changes are not made.`);
+  }
+
+  #try(path: DocumentPath, steps: readonly StepSpec[], needsForce: boolean): void {
     for (const step of steps) {
       const job = { ops: [{ name: "APPLY", params: { id: this.action }, steps: [step] }] };
       const planned = step.do === "plan" ? simulateJob(this.#planning, job, (_, expanded) => expanded) : job;
@@ -86,12 +110,6 @@ export class Draft {
       const refusal = this.#run(planned.ops.flatMap((op) => op.steps));
       if (refusal !== null) throw invalid(path, this.#explain(refusal));
     }
-    this.changes.push(change);
-    this.stages.push({
-      text: `${change.action} ${change.kind} ${change.name}`.trim(),
-      steps: [...steps, ...untriedSteps],
-    });
-    for (const { object } of locks) this.locks.add(object);
   }
 
   /** Adds housekeeping to the last change. */

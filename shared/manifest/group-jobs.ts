@@ -15,6 +15,7 @@ import { RECONCILED_SINCE } from "#shared/registry/records/desired-state.ts";
 import { ROLLOUTS_SINCE, type ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import { STAGES_SINCE } from "#shared/registry/records/job.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
+import { beforeReleaseSteps } from "./before-release.ts";
 import { definitionSteps, shrinksByScript, type GroupRequest } from "./reconciled-group-steps.ts";
 import { groupCreation, previousProfileCreation, type ScalingGroup } from "./scaling-group-spec.ts";
 import { ScriptedGroupPlan } from "./scripted-group-steps.ts";
@@ -34,7 +35,11 @@ export function creationJob(
   const request = { ...context, path: [], action: action.action };
   const subject = clusterSubject({ ...owner, timeoutS: group.timeout_s });
   if (isReconcilable(view.registry, undefined)) {
-    const steps = [...definitionSteps(request, group), waitStep(action.action, [owner.id])];
+    const steps = [
+      ...beforeReleaseSteps(request, owner.name, group),
+      ...definitionSteps(request, group),
+      waitStep(action.action, [owner.id]),
+    ];
     return actionJobSpec(action, "CLUSTER_CREATE", subject, steps);
   }
   if (Object.keys(group.policies).length === 0)

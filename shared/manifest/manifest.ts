@@ -24,6 +24,7 @@ import { instancesSection } from "./sections/instances.ts";
 import { networksSection } from "./sections/networks.ts";
 import { scalingGroupsSection } from "./sections/scaling-groups.ts";
 import { usersSection } from "./sections/users.ts";
+import { applyWorkloads, requireTargetsStay } from "./workload-order.ts";
 import { waitStep } from "#shared/elastic/reconciler/group-orders.ts";
 import { awaitedStep } from "#shared/registry/queries/jobs.ts";
 import { groupWaitOf } from "#shared/registry/queries/reconciled-groups.ts";
@@ -47,7 +48,7 @@ const SECTIONS: readonly Section[] = [
   imagesSection,
   databasesSection,
   instancesSection,
-  scalingGroupsSection,
+  { ...scalingGroupsSection, apply: applyWorkloads },
   usersSection,
 ];
 
@@ -58,7 +59,7 @@ export function* planManifest(
   options: ApplyOptions,
 ): Steps<Draft> {
   const draft = new Draft(planning, options);
-  for (const section of SECTIONS) yield* section.apply(draft, manifest);
+  for (const section of SECTIONS) yield* section.apply?.(draft, manifest) ?? [];
   const { action, awaitedGroups: groups } = draft;
   if (groups.size > 0)
     draft.stages.push({
@@ -67,6 +68,7 @@ export function* planManifest(
     });
   for (const section of SECTIONS.toReversed())
     if (options.prunes && manifest[section.key] !== undefined) yield* section.prune?.(draft, manifest) ?? [];
+  if (options.prunes) requireTargetsStay(draft);
   guardOtherCluster(draft, manifest);
   draft.notes.push(...outdatedSecretNotes(draft));
   if (draft.locks.size <= LOCKS_MAX) return draft;

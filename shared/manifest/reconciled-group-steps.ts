@@ -1,11 +1,13 @@
 import type { DocumentPath } from "#shared/contract/check-document.ts";
 import { clusterOrderStep } from "#shared/elastic/action-job-specs.ts";
-import { resolveVipAddress } from "#shared/elastic/balancer-backends.ts";
+import { resolveVipAddress, whyNoHttps } from "#shared/elastic/balancer-backends.ts";
 import { effectivePolicies } from "#shared/elastic/effective-policies.ts";
 import { changeStep } from "#shared/elastic/reconciler/group-orders.ts";
 import { exactSize } from "#shared/elastic/resize-calculation.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
+import { standaloneNamed } from "#shared/registry/queries/addresses.ts";
+import { usersOfAddresses } from "#shared/registry/queries/workload-references.ts";
 import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import { invalid } from "./draft.ts";
@@ -38,6 +40,7 @@ export function definitionSteps(
   const { view, owner, action } = request;
   const existing = view.registry.elasticClusters.get(owner.id);
   const { size, min, max, timeout_s, metadata, config, health = null, update = {} } = desired;
+  requireAddressable(request, desired, existing);
   const { type: _type, ...creation } = profileCreation(owner, desired);
   const known = existing === undefined ? undefined : profileLike(view, existing, desired);
   const bindings = bindingsOf(request, desired, existing);
@@ -61,6 +64,7 @@ export function definitionSteps(
       ...(movesHealth && { former_health: formerHealth }),
       update,
       ...(desired.exclusive && { exclusive: true }),
+      ...(desired.https && { https: desired.https }),
       policies: bindings.map(({ binding }) => binding),
       specs: {
         profiles: (known ?? creation.id) === creation.id ? [creation] : [],
@@ -74,6 +78,24 @@ export function definitionSteps(
   if (existing === undefined || !shrinksByScript(view, existing, size)) return [definition];
   const sizes = { ...exactSize(size), minSize: min, maxSize: max ?? -1 };
   return [clusterOrderStep(existing, { what: "resize", wish: sizes }), definition];
+}
+
+/** Throws if a new group would take over an instance's address, or if the load balancers cannot serve a new `https`. */
+function requireAddressable(
+  { view, path, owner }: GroupRequest,
+  { https }: ScalingGroup,
+  existing?: ElasticCluster,
+): void {
+  const { registry } = view;
+  const { name } = owner;
+  if (existing === undefined && standaloneNamed(registry, name) && usersOfAddresses(registry).has(name))
+    throw invalid(
+      path,
+      `the instance ${name} is in use as an address, so a scaling group needs another name`,
+    );
+  if (https === undefined || isSame(https, existing?.desiredState?.https)) return;
+  const rule = whyNoHttps(view, owner);
+  if (rule !== null) throw invalid([...path, "https"], rule);
 }
 
 /** Whether a smaller size needs Senlin's script, for a deletion policy's hook, grace period or detaching. */

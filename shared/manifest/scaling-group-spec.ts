@@ -12,6 +12,7 @@ import { checkSizeLimits } from "#shared/elastic/resize-calculation.ts";
 import { SpecValidationError } from "#shared/elastic/spec-property-resolver.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { isSecret, withoutSecrets } from "#shared/lib/mask-secrets.ts";
+import { HTTPS_PORT, HTTPS_SINCE, type Https } from "#shared/model/https.ts";
 import { type Environment } from "#shared/model/instance-environment.ts";
 import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
@@ -44,6 +45,7 @@ export type ScalingGroup = GroupTemplate & {
   readonly health?: string;
   readonly update?: UpdateSettings;
   readonly exclusive?: true;
+  readonly https?: Https;
   readonly size: number;
   readonly min: number;
   readonly max: number | null;
@@ -83,6 +85,7 @@ export function describeScalingGroup(view: ClusterView, cluster: ElasticCluster)
     ...(profile && describeProfile(view, typedSpecOf(profile))),
     ...compact({ health: cluster.desiredState?.health, update: cluster.desiredState?.update }),
     ...(cluster.desiredState?.isExclusive && { exclusive: true }),
+    ...compact({ https: cluster.desiredState?.https }),
     size: cluster.desired,
     min: cluster.minSize,
     max: cluster.maxSize < 0 ? null : cluster.maxSize,
@@ -159,6 +162,7 @@ export function defineScalingGroup(
   const short = {
     ...describeProfile(view, typed),
     ...compact({ port: spec.port, health: spec.health, update: spec.update }),
+    ...(spec.https && { https: { ...spec.https, host: spec.https.host.toLowerCase() } }),
     // The instances of any other group are always fenced.
     ...(reconciles && spec.exclusive === true && { exclusive: spec.exclusive }),
     size,
@@ -169,8 +173,15 @@ export function defineScalingGroup(
     config,
     policies: sortedMap(policies),
   };
-  if (spec.health !== undefined && short.image !== undefined && pinImage(view, short.image).kind === "vm")
-    throw invalid([...path, "health"], "is for programs and containers, since a VM has no port on its host");
+  for (const field of ["health", "https"] as const)
+    if (spec[field] !== undefined && short.image !== undefined && pinImage(view, short.image).kind === "vm")
+      throw invalid([...path, field], "is for programs and containers, since a VM has no port on its host");
+  if (spec.https !== undefined) {
+    requireRulesLevel(view.registry, HTTPS_SINCE, "https");
+    if (!reconciles) throw invalid([...path, "https"], "is not for a group that Senlin's actions manage");
+    if (spec.port === HTTPS_PORT)
+      throw invalid([...path, "port"], `must not be ${HTTPS_PORT}, which https uses`);
+  }
   // Ignoring the field would leave the group unfenced once the reconciler adopts it.
   if (spec.exclusive === true) requireRulesLevel(view.registry, RECONCILED_SINCE, "exclusive scaling groups");
   const group = reconciles ? withPortPolicy(short) : asPolicies(short);

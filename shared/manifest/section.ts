@@ -27,8 +27,8 @@ export interface ExportContext {
 export interface Section {
   readonly key: keyof Manifest;
   export(context: ExportContext): Values;
-  /** Plans creations and changes. */
-  apply(draft: Draft, manifest: Manifest): Steps<void>;
+  /** Plans creations and changes. Those of instances and scaling groups are in ./workload-order.ts. */
+  apply?(draft: Draft, manifest: Manifest): Steps<void>;
   /** Plans deletions. Called only with `prunes`, if the manifest has this section. */
   prune?(draft: Draft, manifest: Manifest): Steps<void>;
 }

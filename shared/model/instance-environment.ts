@@ -15,7 +15,11 @@ export const VariableName = Type.String({ pattern: `^(?!(?:${RESERVED})$)[A-Za-z
 export const VariableText = Type.String({ maxLength: 4096, pattern: "^[^\\u0000]*$" });
 
 const closed = { additionalProperties: false };
-export const VARIABLE_REFERENCES = [
+export const AddressReference = Type.Object(
+  { address: Type.String({ minLength: 1, maxLength: 255 }) },
+  { ...closed, description: "HOST:PORT of a scaling group or a standalone instance." },
+);
+const SECRET_REFERENCES = [
   Type.Object({ secret: SecretName }, { ...closed, description: "The value of a secret." }),
   Type.Object({ secret_file: SecretName }, { ...closed, description: "The path of a file with a secret." }),
   Type.Object(
@@ -23,17 +27,22 @@ export const VARIABLE_REFERENCES = [
     { ...closed, description: "The URL of a database, with its password." },
   ),
 ] as const;
+export const VARIABLE_REFERENCES = [...SECRET_REFERENCES, AddressReference] as const;
+
+/** Builds the schema of an instance's variables, so that the registry can gate `address` by its rules level. */
+export const environmentWith = (address: typeof AddressReference) =>
+  Type.Record(VariableName, Type.Union([VariableText, ...SECRET_REFERENCES, address]), {
+    ...closed,
+    maxProperties: ENVIRONMENT_VARIABLES_MAX,
+  });
 
 /** An instance's environment variables. Its host resolves the references at each start, so no record holds a secret. */
-export const Environment = Type.Record(VariableName, Type.Union([VariableText, ...VARIABLE_REFERENCES]), {
-  ...closed,
-  maxProperties: ENVIRONMENT_VARIABLES_MAX,
-});
+export const Environment = environmentWith(AddressReference);
 export type Environment = Static<typeof Environment>;
 
 export function secretsIn(environment: Environment = {}): readonly string[] {
   return Object.values(environment).flatMap((value) => {
-    if (typeof value === "string" || "database" in value) return [];
+    if (typeof value === "string" || "database" in value || "address" in value) return [];
     return "secret" in value ? value.secret : value.secret_file;
   });
 }
@@ -41,6 +50,12 @@ export function secretsIn(environment: Environment = {}): readonly string[] {
 export function databasesIn(environment: Environment = {}): readonly string[] {
   return Object.values(environment).flatMap((value) =>
     typeof value !== "string" && "database" in value ? value.database : [],
+  );
+}
+
+export function addressesIn(environment: Environment = {}): readonly string[] {
+  return Object.values(environment).flatMap((value) =>
+    typeof value !== "string" && "address" in value ? value.address : [],
   );
 }
 

@@ -70,15 +70,17 @@ function whyNoContainerPort({ kind }: Subject, _port: number, { nics }: Related)
     : null;
 }
 
+const COMMAND = {
+  secret: (command: readonly string[]) => command.map(maskedText),
+  exported: "files",
+  inGroup: true,
+  rule: whyNoCommand,
+} as const;
+
 export const FIELD_TRAITS = {
   image: { change: "restarts", secret: false, exported: "report", inGroup: true },
-  command: {
-    change: "restarts",
-    secret: (command: readonly string[]) => command.map(maskedText),
-    exported: "files",
-    inGroup: true,
-    rule: whyNoCommand,
-  },
+  command: { change: "restarts", ...COMMAND },
+  before_release: { change: "live", ...COMMAND },
   memory: { change: "restarts-vm", secret: false, exported: "report", inGroup: true },
   min_memory: { change: "restarts-vm", secret: false, exported: "report", inGroup: true },
   vcpus: { change: "restarts-vm", secret: false, exported: "report", inGroup: true },

@@ -1,6 +1,7 @@
 import type { Static, TObject } from "typebox";
 
 import { SUPPORTED_LEVEL } from "./rules-level.ts";
+import { ADDRESSES_SINCE, WorkloadAddress } from "#shared/registry/records/address.ts";
 import { AUDIT_SINCE, AuditEntry } from "#shared/registry/records/audit.ts";
 import { ConfigVersion } from "#shared/registry/records/database-config.ts";
 import { PendingNodeRemoval } from "#shared/registry/records/pending-elastic-node-removal.ts";
@@ -135,6 +136,7 @@ const TABLES = {
   secrets: { record: Secret, key: "name", unique: [], since: SECRETS_SINCE },
   jobStages: { record: JobStages, key: "job", unique: [], since: STAGES_SINCE },
   removedImages: { record: RemovedImageVersion, key: "id", unique: [], since: REMOVED_IMAGES_SINCE },
+  addresses: { record: WorkloadAddress, key: "name", unique: ["port"], since: ADDRESSES_SINCE },
 } as const satisfies Record<string, Table>;
 
 type Tables = typeof TABLES;

@@ -69,7 +69,7 @@ export interface NativeDeps extends ApiDeps {
   readonly services: LocalServices;
   readonly settings: ClusterSettings;
   readonly imageFiles: ImageFiles;
-  readonly secrets: Pick<Secrets, "encrypt">;
+  readonly secrets: Pick<Secrets, "encrypt" | "open">;
   readonly issues: Issues;
   readonly diagnostics: Diagnostics;
   /** Access to instance consoles. If absent, the console routes are disabled. */

@@ -17,6 +17,8 @@ import {
   visibleParamsOf,
   type InstanceView,
 } from "#shared/instances/status-views.ts";
+import { requireAddressTargets } from "#shared/manifest/address-targets.ts";
+import { beforeReleaseSteps } from "#shared/manifest/before-release.ts";
 import { creationOrder, defineInstance, describeInstance } from "#shared/manifest/instance-spec.ts";
 import { requireReferences } from "#shared/manifest/workload-references.ts";
 import { maskedEnvironment } from "#shared/model/instance-environment.ts";
@@ -75,6 +77,7 @@ export const instanceRoutes = defineRoutes("Instances", (route, deps) => {
       if (spec.backup_interval_h)
         requireRulesLevel(queries.registry, INSTANCE_BACKUPS_SINCE, "backups of VMs");
       requireReferences(queries, [], spec);
+      requireAddressTargets(queries, [], spec.env);
       const context = { view: queries, path: [], newUuid: () => randomUUID() };
       const instance = defineInstance(context, name, spec);
       const order = creationOrder(context, instance, spec);
@@ -89,9 +92,10 @@ export const instanceRoutes = defineRoutes("Instances", (route, deps) => {
               from: { peer: backup.peer, name: backup.id, isBackup: true },
             },
       );
+      const first = beforeReleaseSteps(context, name, spec);
       const params = { instance_name: name, os_type: spec.image };
       const job = await jobs.submit(
-        { ops: [{ name: "OP_INSTANCE_CREATE", params, steps }], locks },
+        { ops: [{ name: "OP_INSTANCE_CREATE", params, steps: [...first, ...steps] }], locks },
         writeContext(request),
       );
       reply.code(202);

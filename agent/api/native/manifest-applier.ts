@@ -14,10 +14,12 @@ import { Prng } from "#shared/lib/prng.ts";
 import { runTimeSliced } from "#shared/lib/time-slicing.ts";
 import { invalid, type Draft } from "#shared/manifest/draft.ts";
 import { APPLY_OPERATION, applyJobSpec, isApplying, planManifest } from "#shared/manifest/manifest.ts";
+import { isSame } from "#shared/manifest/section.ts";
 import { configurationLosses } from "#shared/planner/configuration-losses.ts";
 import { STAGES_SINCE } from "#shared/registry/records/job.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
+import { requireCertificate } from "./https-certificates.ts";
 import { missingFiles, requireFiles } from "./images.ts";
 import type { NativeDeps } from "./index.ts";
 
@@ -81,6 +83,9 @@ async function plan(deps: Deps, { by }: WriteContext, input: Input): Promise<Dra
     openLogins: queries.logins.open,
   });
   const draft = await runTimeSliced(steps, clock);
+  for (const { id, name, desiredState: { https } = {} } of draft.state.elasticClusters.values())
+    if (https && !isSame(https, draft.before.registry.elasticClusters.get(id)?.desiredState?.https))
+      requireCertificate(deps, ["scaling_groups", name], https);
   await validateSettingsIn(
     deps,
     { before: draft.before.registry, after: draft.state },

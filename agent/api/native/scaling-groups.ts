@@ -22,7 +22,9 @@ import {
   namedBindings,
   patchedScalingGroup,
 } from "#shared/manifest/scaling-group-spec.ts";
+import { requireAddressTargets } from "#shared/manifest/address-targets.ts";
 import { requireReferences } from "#shared/manifest/workload-references.ts";
+import { whyAddressIsNeeded } from "#shared/registry/queries/addresses.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
@@ -31,6 +33,7 @@ import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import { SECRETS_SINCE } from "#shared/registry/records/secret.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
+import { requireCertificate } from "./https-certificates.ts";
 import { JOB_NOTE } from "./jobs.ts";
 import { applyManifest } from "./manifest-applier.ts";
 import { defineRoutes, OPERATE, READ_CLUSTER, WRITE } from "./route-access.ts";
@@ -90,6 +93,8 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
       if (Object.keys(group.env ?? {}).length > 0)
         requireRulesLevel(queries.registry, SECRETS_SINCE, "variables");
       requireReferences(queries, [], group);
+      requireAddressTargets(queries, [], group.env);
+      if (group.https !== undefined) requireCertificate(deps, [], group.https);
       const owner = { id: randomUUID(), name, by: writeContext(request).by.name };
       return submit(request, reply, owner, (action) =>
         creationJob({ view: queries, owner, newUuid: randomUUID }, action, group),
@@ -156,6 +161,8 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
           what: `the scaling group ${group.name}`,
           by: `the profiles ${profiles.join(", ")}`,
         });
+      const reason = whyAddressIsNeeded(queries.registry, group);
+      if (reason !== null) throw new AppError("change_refused", { what: `delete ${group.name}`, reason });
       const submitted = await submit(request, reply, group, (action) =>
         orderJobSpec(action, clusterSubject(group), { what: "delete", isForced: false }),
       );
@@ -247,6 +254,7 @@ function toDetail(queries: Queries, group: ElasticCluster): ScalingGroupDetail {
     previous_image: imageOf(queries, group.previous),
     health: healthCheckOf(registry, { cluster: group.id, profile: group.profile })?.http?.path ?? null,
     exclusive: group.desiredState?.isExclusive === true,
+    https_host: group.desiredState?.https?.host ?? null,
     addresses: balancerAddressesOf(queries, group).map(
       ({ address, port }) => `${hostInUrl(address)}:${port}`,
     ),

@@ -9,6 +9,7 @@ import { usersOfSecrets } from "#shared/registry/queries/workload-references.ts"
 import { secretContext, SECRETS_SINCE } from "#shared/registry/records/secret.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
+import { requireFitsSites } from "./https-certificates.ts";
 import { defineRoutes, READ_CLUSTER, WRITE } from "./route-access.ts";
 
 const SECRETS = { topic: "secrets", id: "" } as const;
@@ -19,7 +20,8 @@ const READ_SECRETS: FastifyContextConfig = {
 const SECRET_PATH = { pathParams: { name: "Name of a secret." } };
 
 /** Routes for secrets. No route returns a value: only an instance gets one. */
-export const secretRoutes = defineRoutes("Images and secrets", (route, { commands, queries, secrets }) => {
+export const secretRoutes = defineRoutes("Images and secrets", (route, deps) => {
+  const { commands, queries, secrets } = deps;
   const requireSupport = (): void => requireRulesLevel(queries.registry, SECRETS_SINCE, "secrets");
   const list = (): Secret[] => {
     const users = usersOfSecrets(queries.registry);
@@ -42,7 +44,9 @@ export const secretRoutes = defineRoutes("Images and secrets", (route, { command
 
   route("PUT /secrets/:name", WRITE)
     .describe("setSecret", "Create or replace a secret", SECRET_PATH)
-    .about("A running instance keeps the former value until it restarts.")
+    .about(
+      "A running instance keeps the former value until it restarts. Load balancers take a new certificate at once.",
+    )
     .handle(async (request) => {
       requireSupport();
       const { name } = request.params;
@@ -52,6 +56,7 @@ export const secretRoutes = defineRoutes("Images and secrets", (route, { command
         throw new AppError("bad_request", { field: "secret", rule: "is not in base64" });
       if (value.length > SECRET_BYTES_MAX)
         throw new AppError("too_large", { what: "the secret", limit_bytes: SECRET_BYTES_MAX });
+      requireFitsSites(deps, name, value);
       const ciphertext = await secrets.encrypt(value.toString("base64"), secretContext(name));
       await commands.submit({ type: "secret.set", name, ciphertext }, writeContext(request, SECRETS));
       const stored = list().find((one) => one.name === name);

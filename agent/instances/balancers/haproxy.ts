@@ -8,18 +8,15 @@ import { portBindError } from "#agent/host/supervision/port-bind-check.ts";
 import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Backend } from "#shared/elastic/balancer-backends.ts";
+import type { Routes } from "#shared/elastic/address-balancers.ts";
 import {
   CONFIG_FILE,
-  descriptionOf,
   HAPROXY_ARGUMENTS,
-  haproxyConfig,
   parseReloads,
-  serverStateFile,
   slotUpdateCommands,
-  STATE_FILE,
-  type HaproxySpec,
   type Slot,
 } from "#shared/elastic/haproxy-config.ts";
+import type { HaproxySetup } from "./haproxy-setup.ts";
 import { askMaster, findWorkers, type Worker } from "./haproxy-sockets.ts";
 
 export const HAPROXY_PROGRAM = "haproxy";
@@ -39,9 +36,9 @@ interface Deps {
 export class Haproxy {
   readonly #deps: Deps;
   readonly #directory: string;
-  /** The description of the spec that `serve` was last given. */
+  /** The description of the setup that `serve` was last given. */
   #description: string | null = null;
-  /** The spec and the backends that the files hold, as JSON. */
+  /** The description and the backends that the files hold, as JSON. */
   #written: string | null = null;
 
   constructor(deps: Deps, options: { readonly directory: string }) {
@@ -50,26 +47,26 @@ export class Haproxy {
   }
 
   /**
-   * Resolves once HAProxy runs this spec and routes to exactly these backends. Rejects if it cannot be configured yet;
-   * a running HAProxy then keeps its former spec, with these backends.
+   * Resolves once HAProxy runs this setup and routes to exactly its backends. Rejects if it cannot be configured yet;
+   * a running HAProxy then keeps its former settings, with these backends.
    */
-  async serve(spec: HaproxySpec, backends: readonly Backend[]): Promise<void> {
-    const description = descriptionOf(spec);
+  async serve(setup: HaproxySetup): Promise<void> {
+    const { description, routes } = setup;
     const hasChanged = description !== (this.#description ?? description);
     this.#description = description;
-    this.#supervise(spec, backends);
+    this.#supervise(setup);
     const [worker] = await findWorkers(this.#directory);
     if (worker === undefined) {
-      // A changed spec may be the remedy for a failing start, so it does not wait for the restart delay.
-      if (hasChanged) await this.#restart(spec, backends);
+      // A changed setup may be the remedy for a failing start, so it does not wait for the restart delay.
+      if (hasChanged) await this.#restart(setup);
       throw new Error("HAProxy is not running");
     }
-    const slots = await route(worker, backends);
-    if (worker.pid === null) return this.#replaceIfOutdated(spec, backends);
+    const slots = routes === null ? [] : await route(worker, routes);
+    if (worker.pid === null) return this.#replaceIfOutdated(setup);
     const running = await worker.description();
-    if (running !== description) await this.#reload(spec, slots, Number(running?.split(" ")[0]));
+    if (running !== description) await this.#reload(setup, slots, Number(running?.split(" ")[0]));
     // systemd may restart the unit with these files, which must not name former backends.
-    await this.#writeFiles(spec, serversOf(slots));
+    await this.#writeFiles(setup, serversOf(slots));
   }
 
   /**
@@ -98,12 +95,12 @@ export class Haproxy {
   }
 
   /** Adopts or starts HAProxy, and sets what it starts with next time. */
-  #supervise(spec: HaproxySpec, backends: readonly Backend[]): void {
+  #supervise(setup: HaproxySetup): void {
     const { supervisor, onStart } = this.#deps;
     const command = [HAPROXY_PROGRAM, ...HAPROXY_ARGUMENTS] as const;
     const prepare = async (): Promise<readonly string[]> => {
       this.#written = null;
-      await this.#writeFiles(spec, backends);
+      await this.#writeFiles(setup, setup.routes?.backends ?? []);
       return [];
     };
     const directories = [{ path: this.#directory }];
@@ -111,24 +108,24 @@ export class Haproxy {
     supervisor.run({ command, workDir: this.#directory, prepare, isolated }, { started: onStart });
   }
 
-  async #restart(spec: HaproxySpec, backends: readonly Backend[]): Promise<void> {
+  async #restart(setup: HaproxySetup): Promise<void> {
     await this.#deps.supervisor.end(this.#directory, { timeoutMs: STOP_TIMEOUT_MS });
-    this.#supervise(spec, backends);
+    this.#supervise(setup);
   }
 
   /** A standalone HAProxy can neither reload nor pass on its listening socket, so a change restarts it. */
-  async #replaceIfOutdated(spec: HaproxySpec, backends: readonly Backend[]): Promise<void> {
+  async #replaceIfOutdated(setup: HaproxySetup): Promise<void> {
     const config = await this.#file(CONFIG_FILE).readText();
-    if (config === haproxyConfig(spec, null)) return;
-    await this.#requireBindable(spec, Number(/^ +bind \S+:(\d+)/m.exec(config)?.[1]));
-    await this.#restart(spec, backends);
+    if (config === setup.standaloneConfig?.()) return;
+    await this.#requireBindable(setup, Number(/^ +bind \S+:(\d+)/m.exec(config)?.[1]));
+    await this.#restart(setup);
   }
 
   /** Starts a new worker. The old one finishes its connections and exits. */
-  async #reload(spec: HaproxySpec, slots: readonly Slot[], runningPort: number): Promise<void> {
+  async #reload(setup: HaproxySetup, slots: readonly Slot[], runningPort: number): Promise<void> {
     const { clock } = this.#deps;
-    await this.#requireBindable(spec, runningPort);
-    await this.#writeFiles(spec, serversOf(slots), slots);
+    await this.#requireBindable(setup, runningPort);
+    await this.#writeFiles(setup, serversOf(slots), slots);
     const reloads = async (): Promise<number> => parseReloads(await askMaster(this.#directory, "show proc"));
     const before = await reloads();
     // The master may close the connection without a reply, and refuses others until it has finished.
@@ -137,12 +134,12 @@ export class Haproxy {
     while (!((await reloads().catch(() => before)) > before) && clock.monotonicMs() < deadlineMs)
       await clock.sleep(RELOAD_POLL_MS);
     const [worker] = await findWorkers(this.#directory);
-    if ((await worker?.description()) !== descriptionOf(spec))
+    if ((await worker?.description()) !== setup.description)
       throw new Error("HAProxy did not load its new configuration");
   }
 
   /** Rejects if HAProxy could not listen. It would pause the old worker's listener for seconds while it retries. */
-  async #requireBindable({ listen, balancing: { port } }: HaproxySpec, runningPort: number): Promise<void> {
+  async #requireBindable({ listen, port }: HaproxySetup, runningPort: number): Promise<void> {
     let error = await portBindError(port === runningPort ? 0 : port, listen);
     // Unlike the agent, an isolated HAProxy may bind ports below 1024.
     if (error === "EACCES" && (await readPidFile(this.#directory))?.unit !== undefined)
@@ -154,16 +151,17 @@ export class Haproxy {
   }
 
   async #writeFiles(
-    spec: HaproxySpec,
+    { description, files }: HaproxySetup,
     servers: readonly (Backend | null)[],
     health: readonly Slot[] = [],
   ): Promise<void> {
-    const state = serverStateFile(health);
-    const content = JSON.stringify([spec, servers, state]);
+    const content = JSON.stringify([description, servers, health]);
     if (content === this.#written) return;
     this.#written = null;
-    await this.#writeReadable(STATE_FILE, state);
-    await this.#writeReadable(CONFIG_FILE, haproxyConfig(spec, servers));
+    const contents = files(servers, health);
+    for (const [name, text] of Object.entries(contents)) await this.#writeReadable(name, text);
+    for (const name of await WorkloadPath.entry(this.#directory).list())
+      if (name.endsWith(".pem") && !Object.hasOwn(contents, name)) await this.#file(name).remove();
     this.#written = content;
   }
 
@@ -180,8 +178,9 @@ export class Haproxy {
 }
 
 /** Makes a worker route to exactly these backends, and returns its slots. */
-async function route(worker: Worker, backends: readonly Backend[]): Promise<readonly Slot[]> {
+async function route(worker: Worker, { backends: known, unheard }: Routes): Promise<readonly Slot[]> {
   const slots = await worker.slots();
+  const backends = [...known, ...slots.filter(({ isOpen, address }) => isOpen && address === unheard)];
   if (slotUpdateCommands(slots, backends).length === 0) return slots;
   await worker.send(slotUpdateCommands(slots, backends, await worker.busyAmongClosed(slots)));
   return worker.slots();

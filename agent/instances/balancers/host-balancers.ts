@@ -1,33 +1,49 @@
 import { readdir } from "node:fs/promises";
 
+import type { Clock } from "#agent/ports/clock.ts";
+import type { Secrets } from "#agent/ports/database-logins.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { findPrivileged, type Privileged } from "#agent/host/supervision/root-helper-client.ts";
 import { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import { PLAIN_UUID } from "#shared/registry/records/shared-field-schemas.ts";
 import type { Topic } from "#shared/registry/tables.ts";
-import { Balancer, desiredBalancer, type BalancerDeps, type BalancerOptions } from "./balancer.ts";
+import { Balancer } from "./balancer.ts";
+import { DesiredBalancers, type BalancerOptions, type DesiredBalancerDeps } from "./desired-balancers.ts";
 import type { OpenRequests } from "./open-requests.ts";
 
-/** Registry topics that determine the balancers' backends. */
-const TOPICS: readonly Topic[] = ["elasticClusters", "elasticNodes", "instances", "members"];
+/** Registry topics that determine the balancers and their backends. */
+const TOPICS: readonly Topic[] = [
+  "elasticClusters",
+  "elasticNodes",
+  "instances",
+  "members",
+  "addresses",
+  "secrets",
+];
 
-interface Deps extends Omit<BalancerDeps, "supervisor" | "registry" | "membership"> {
+interface Deps extends DesiredBalancerDeps {
+  readonly clock: Clock;
+  readonly secrets: Pick<Secrets, "open" | "onKey">;
   readonly registry: Registry;
   readonly membership: Membership;
-  readonly host: BalancerDeps["host"] & { onChange(listener: () => void): Disposable };
+  readonly host: DesiredBalancerDeps["host"] & { onChange(listener: () => void): Disposable };
   readonly openRequests: Pick<OpenRequests, "local">;
 }
 
-/** Reconciles this host's load balancers: one per elastic cluster that has a load-balancing policy. */
+/** Reconciles this host's load balancers. */
 export class Balancers implements AsyncDisposable {
-  readonly #deps: Deps & Pick<BalancerDeps, "supervisor">;
+  readonly #deps: Deps & { readonly supervisor: Supervisor; readonly desired: DesiredBalancers };
   readonly #options: BalancerOptions;
   readonly #balancers = new Map<string, Balancer>();
   readonly #stack = new AsyncDisposableStack();
 
   private constructor(deps: Deps & { readonly privileged: Privileged | null }, options: BalancerOptions) {
-    this.#deps = { ...deps, supervisor: this.#stack.use(new Supervisor(deps)) };
+    this.#deps = {
+      ...deps,
+      desired: new DesiredBalancers(deps, options),
+      supervisor: this.#stack.use(new Supervisor(deps)),
+    };
     this.#options = options;
   }
 
@@ -36,9 +52,16 @@ export class Balancers implements AsyncDisposable {
   }
 
   async start(): Promise<void> {
-    const { registry, membership, host } = this.#deps;
+    const { registry, membership, host, secrets, desired } = this.#deps;
     const reconcile = (): void => this.#reconcile();
-    this.#stack.use(registry.watch(TOPICS, reconcile));
+    desired.noteInstances(null);
+    this.#stack.use(
+      registry.watch(TOPICS, (changes) => {
+        desired.noteInstances(changes?.flatMap(({ topic, id }) => (topic === "instances" ? id : [])) ?? null);
+        reconcile();
+      }),
+    );
+    this.#stack.use(secrets.onKey(reconcile));
     this.#stack.use(membership.onChange(() => this.#wake()));
     let offer = JSON.stringify(host.balancerOffer);
     this.#stack.use(
@@ -49,11 +72,12 @@ export class Balancers implements AsyncDisposable {
       }),
     );
     // Adopt the balancers of the previous agent run, including those that are no longer needed.
-    for (const cluster of await readdir(this.#options.directory).catch(() => []))
-      this.#ensureBalancer(cluster);
+    for (const key of await readdir(this.#options.directory).catch(() => [])) this.#ensureBalancer(key);
     reconcile();
-    this.#deps.openRequests.local = async (cluster) =>
-      (await this.#balancers.get(cluster)?.busyBackends()) ?? [];
+    this.#deps.openRequests.local = async (cluster) => {
+      const balancers = desired.keysOfGroup(cluster).flatMap((key) => this.#balancers.get(key) ?? []);
+      return (await Promise.all(balancers.map((one) => one.busyBackends()))).flat();
+    };
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -62,8 +86,7 @@ export class Balancers implements AsyncDisposable {
   }
 
   #reconcile(): void {
-    for (const id of this.#deps.registry.state.elasticClusters.keys())
-      if (!this.#balancers.has(id) && desiredBalancer(this.#deps, id) !== null) this.#ensureBalancer(id);
+    for (const key of this.#deps.desired.keysBesides(this.#balancers)) this.#ensureBalancer(key);
     this.#wake();
   }
 
@@ -71,14 +94,14 @@ export class Balancers implements AsyncDisposable {
     for (const balancer of this.#balancers.values()) balancer.wake();
   }
 
-  #ensureBalancer(cluster: string): void {
-    // The cluster ID becomes a directory name, and a member could have written anything to the registry.
-    if (this.#balancers.has(cluster) || !PLAIN_UUID.test(cluster)) return;
+  #ensureBalancer(key: string): void {
+    // The key becomes a directory name, and a member could have written anything to the registry.
+    if (this.#balancers.has(key) || !PLAIN_UUID.test(key)) return;
     const onGone = (): void => {
-      const balancer = this.#balancers.get(cluster);
-      this.#balancers.delete(cluster);
+      const balancer = this.#balancers.get(key);
+      this.#balancers.delete(key);
       void balancer?.[Symbol.asyncDispose]();
     };
-    this.#balancers.set(cluster, new Balancer({ ...this.#deps, onGone }, this.#options, cluster));
+    this.#balancers.set(key, new Balancer({ ...this.#deps, onGone }, this.#options, key));
   }
 }

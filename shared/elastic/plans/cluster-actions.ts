@@ -3,6 +3,7 @@ import { instanceViews, isRunning } from "#shared/instances/status-views.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
 import { JOBS_RUNNING_MAX } from "#shared/registry/limits.ts";
+import { whyAddressIsNeeded } from "#shared/registry/queries/addresses.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 import { ROLLOUTS_SINCE, type ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
@@ -41,9 +42,11 @@ export function initialNodesPlan(context: PlanContext, cluster: ElasticCluster):
 export function deletePlan(
   context: PlanContext,
   cluster: ElasticCluster,
-  isForced = false,
+  { isForced, evenIfUsed }: { readonly isForced: boolean; readonly evenIfUsed?: true },
 ): readonly StepSpec[] {
   const name = "CLUSTER_DELETE";
+  const inUse = evenIfUsed ? null : whyAddressIsNeeded(context.clusterView.registry, cluster);
+  if (inUse !== null) return failureSteps(`The scaling group ${cluster.name} cannot be deleted: ${inUse}.`);
   const nodes = nodesOfCluster(context.clusterView.registry, cluster.id);
   const deletions = deleteNodeCommands(context, nodes, isForced);
   const begin: ActionStart = { name, status: "deleting", reason: "Deletion in progress", force: true };
@@ -81,6 +84,9 @@ export function updatePlan(
   const { registry } = context.clusterView;
   const { id } = cluster;
   const begin: ActionStart = { name, status: "updating", reason: "Update in progress" };
+  const noRename = whyNoRename(registry, cluster, changes.name ?? cluster.name);
+  if (noRename !== null)
+    return failureSteps(`The scaling group ${cluster.name} cannot be renamed: ${noRename}.`);
   const { profile: desired, ...others } = changes;
   const profile = desired === undefined ? undefined : registry.profiles.get(desired);
   const skipsUpdated = rolling || desired === cluster.profile;
@@ -116,6 +122,18 @@ export function updatePlan(
   // Switch the cluster's profile last, so that future nodes only use one that has proven to work.
   const adoptProfile = commands({ type: "elasticcluster.set", id, profile: profile.id });
   return [...withDraining(context, cluster, steps), adoptProfile];
+}
+
+/** An address leads to a name. */
+function whyNoRename(
+  registry: ClusterView["registry"],
+  cluster: ElasticCluster,
+  name: string,
+): string | null {
+  if (name === cluster.name || cluster.desiredState === undefined) return null;
+  if (cluster.desiredState.https !== undefined) return "remove its https first";
+  if (registry.addresses.has(name)) return `${name} is in use as an address`;
+  return whyAddressIsNeeded(registry, cluster);
 }
 
 /**

@@ -3,6 +3,7 @@ import { fixedPortOf } from "#shared/instances/fixed-ports.ts";
 import { allocationRequestOf } from "#shared/elastic/template-allocation-request.ts";
 import { batchSizeOf } from "#shared/elastic/update-batches.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
+import { addressOfGroup } from "#shared/registry/queries/addresses.ts";
 import {
   isSameRelease,
   releaseOf,
@@ -34,7 +35,8 @@ export function groupSpecOf(
     nodes.some(({ instance }) => registry.instances.get(instance)?.disks.length);
   // Without a load balancer, a single instance may rely on being the only one, and clients rely on a fixed port's host.
   const hasFixedPort = request !== null && fixedPortOf(request) !== null;
-  const mayOverlap = balancing !== null || (size > 1 && !hasFixedPort);
+  const isBalanced = balancing !== null || addressOfGroup(registry, group) !== undefined;
+  const mayOverlap = isBalanced || (size > 1 && !hasFixedPort);
   const isReturning = isSameRelease(releaseOf(group), stable);
   const backoff = backoffMs(retries, HEAL_AFTER_MS.first, HEAL_AFTER_MS.max);
   return {

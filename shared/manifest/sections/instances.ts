@@ -13,6 +13,8 @@ import {
 } from "#shared/instances/operation-plans.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import { pickFields } from "#shared/lib/pick-fields.ts";
+import { requireAddressTargets } from "#shared/manifest/address-targets.ts";
+import { beforeReleaseSteps } from "#shared/manifest/before-release.ts";
 import { invalid, type Draft } from "#shared/manifest/draft.ts";
 import {
   changesTemplate,
@@ -36,18 +38,17 @@ import {
 import { requireReferences, shortImageName } from "#shared/manifest/workload-references.ts";
 import { fieldsWith, maskedSpec } from "#shared/model/instance-fields.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
-import { instanceNamed, instancesByName } from "#shared/registry/queries/instances.ts";
+import { instanceNamed, instancesByName, isStandalone } from "#shared/registry/queries/instances.ts";
 import { OPTION_NAMES, type Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { lockOf } from "#shared/instances/job-steps.ts";
 import { hasOnlyVolumes } from "#shared/registry/queries/instance-volumes.ts";
 import { unbackedVolumeNotes } from "#shared/instances/unbacked-volumes.ts";
 
-const isStandalone = ({ metadata }: Instance): boolean => metadata["elastic_node"] === undefined;
 const standaloneInstances = (state: Readonly<RegistryState>): readonly Instance[] =>
   instancesByName(state).filter((one) => isStandalone(one) && !one.deleting);
 
-function planInstance(draft: Draft, name: string, spec: InstanceSpec): void {
+export function planInstance(draft: Draft, name: string, spec: InstanceSpec): void {
   const { view, options } = draft;
   const path = ["instances", name];
   const existing = instanceNamed(draft.state, name);
@@ -71,6 +72,10 @@ function planInstance(draft: Draft, name: string, spec: InstanceSpec): void {
   if (fields.length === 0) return;
   requireReferences(view, path, desired, draft.newDatabases);
   draft.notes.push(...unbackedVolumeNotes(draft.state, `Instance ${name}`, desired));
+  requireAddressTargets(view, path, desired.env, draft);
+  const known = existing === undefined ? [] : [describeInstance(view, existing)];
+  const workload = { ...after, ...pickFields(spec, ["host", "group"]) };
+  draft.addBeforeRelease(path, name, beforeReleaseSteps(context, name, workload, known));
   const change = { kind: "instance", name, fields, path };
   if (existing === undefined) {
     draft.add({
@@ -169,15 +174,12 @@ export const instancesSection: Section = {
         ];
       }),
     ),
-  *apply(draft, { instances = {} }) {
-    for (const [name, spec] of Object.entries(instances)) yield planInstance(draft, name, spec);
-  },
   *prune(draft, { instances = {} }) {
     const listed = new Set(Object.keys(instances).map((name) => name.toLowerCase()));
     for (const instance of standaloneInstances(draft.state)) {
       const { name } = instance;
       if (listed.has(name.toLowerCase())) continue;
-      const { steps, locks } = deleteInstance(draft.view, instance);
+      const { steps, locks } = deleteInstance(draft.view, instance, { evenIfUsed: true });
       yield draft.add({
         action: "delete",
         kind: "instance",

@@ -1,6 +1,8 @@
 import type { ScalingGroupSpec } from "#shared/contract/scaling-groups.ts";
 import { clusterOrderStep } from "#shared/elastic/action-job-specs.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
+import { requireAddressTargets } from "#shared/manifest/address-targets.ts";
+import { beforeReleaseSteps } from "#shared/manifest/before-release.ts";
 import { invalid, type Draft } from "#shared/manifest/draft.ts";
 import {
   defineScalingGroup,
@@ -30,7 +32,7 @@ const KIND = "scaling group";
 const clustersByName = ({ elasticClusters }: Readonly<RegistryState>) =>
   Map.groupBy(elasticClusters.values(), ({ name }) => name);
 
-function planGroup(draft: Draft, name: string, spec: ScalingGroupSpec): void {
+export function planGroup(draft: Draft, name: string, spec: ScalingGroupSpec): void {
   const { view, state, options } = draft;
   const path = ["scaling_groups", name];
   const [existing, ...others] = clustersByName(state).get(name) ?? [];
@@ -76,6 +78,12 @@ function planGroup(draft: Draft, name: string, spec: ScalingGroupSpec): void {
     action: draft.action,
     newUuid: options.newUuid,
   };
+  requireAddressTargets(view, path, desired.env, draft);
+  // A return to the stable release is a rollback.
+  const known = [existing?.profile, existing?.desiredState?.stable?.profile].flatMap((profile) =>
+    existing && profile ? describeScalingGroup(draft.before, { ...existing, profile }) : [],
+  );
+  draft.addBeforeRelease(path, name, beforeReleaseSteps(request, name, desired, known));
   const script = new ScriptedGroupPlan(request, desired);
   const steps = reconciles
     ? definitionSteps(request, desired, { isUnfinished: outdated > 0, prunesVolumes })
@@ -133,13 +141,10 @@ export const scalingGroupsSection: Section = {
     });
     return sortedMap(entries);
   },
-  *apply(draft, { scaling_groups: groups = {} }) {
-    for (const [name, spec] of Object.entries(groups)) yield planGroup(draft, name, spec);
-  },
   *prune(draft, { scaling_groups: groups = {} }) {
     for (const [name, [cluster, other]] of clustersByName(draft.state)) {
       if (cluster === undefined || other !== undefined || Object.hasOwn(groups, name)) continue;
-      const steps = [clusterOrderStep(cluster, { what: "delete", isForced: false })];
+      const steps = [clusterOrderStep(cluster, { what: "delete", isForced: false, evenIfUsed: true })];
       draft.add({ action: "delete", kind: KIND, name, fields: [], path: ["scaling_groups"], steps });
       yield removeUnusedSpecs(draft, cluster.id);
     }

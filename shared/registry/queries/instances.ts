@@ -1,3 +1,4 @@
+import { oneOffOwnerOf } from "#shared/model/before-release.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import { DISK_TEMPLATES } from "#shared/model/instance-reports.ts";
@@ -17,6 +18,10 @@ export function instanceNamed({ instances }: State, name: string): Instance | un
     if (one.name.length === lowerName.length && one.name.toLowerCase() === lowerName) return one;
   return undefined;
 }
+
+/** Whether an instance belongs to no scaling group, and is no one-off instance. */
+export const isStandalone = (instance: Instance): boolean =>
+  instance.metadata["elastic_node"] === undefined && oneOffOwnerOf(instance) === undefined;
 
 /** Finds an instance by name, UUID or unambiguous short name (`web` for `web.example.com`). */
 export function resolveInstance(state: State, text: string): Instance | undefined {

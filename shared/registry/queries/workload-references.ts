@@ -1,10 +1,10 @@
 import { byText } from "#shared/lib/canonical-json.ts";
 import { isRecord } from "#shared/lib/json.ts";
-import { databasesIn, secretsIn, type Environment } from "#shared/model/instance-environment.ts";
+import { addressesIn, databasesIn, secretsIn, type Environment } from "#shared/model/instance-environment.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { withSecretFiles, type ContainerFiles } from "#shared/model/container-mounts.ts";
 
-// Which instances and scaling groups need an image, a secret or a database. Reducers use these functions: they are
+// Which instances and scaling groups need an image, a secret, a database or an address. Reducers use these functions: they are
 // rules of level 4.
 
 type State = Pick<RegistryState, "instances" | "elasticClusters" | "elasticNodes" | "profiles">;
@@ -12,8 +12,17 @@ type References = (workload: { readonly image: string; readonly env: Environment
 
 /** Maps `NAME+VERSION`, or the name of an image from a host's settings, to the workloads that run it. */
 export const usersOfImages = (state: State) => usersBy(state, ({ image }) => [image]);
-export const usersOfSecrets = (state: State) => usersBy(state, ({ env }) => secretsIn(env));
 export const usersOfDatabases = (state: State) => usersBy(state, ({ env }) => databasesIn(env));
+export const usersOfAddresses = (state: State) => usersBy(state, ({ env }) => addressesIn(env));
+
+export function usersOfSecrets(state: State): ReadonlyMap<string, readonly string[]> {
+  const users = new Map(usersBy(state, ({ env }) => secretsIn(env)));
+  for (const { name, desiredState } of state.elasticClusters.values()) {
+    const secret = desiredState?.https?.certificate.secret;
+    if (secret !== undefined) users.set(secret, [...new Set(users.get(secret)).add(name)].toSorted(byText));
+  }
+  return users;
+}
 
 /** The instances of a scaling group count under the group's name. */
 function usersBy(state: State, referencesOf: References): ReadonlyMap<string, readonly string[]> {

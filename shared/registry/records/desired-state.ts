@@ -1,5 +1,6 @@
 import { Type, type Static } from "typebox";
 
+import { Https } from "#shared/model/https.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import { ELASTIC_CLUSTER_NODES_MAX } from "#shared/registry/limits.ts";
 import { Count, Id } from "./shared-field-schemas.ts";
@@ -71,6 +72,7 @@ export const DesiredState = Type.Object({
   update: UpdateSettings,
   /** Set if the group asks for its instances to be fenced; see `needsFence`. */
   isExclusive: Type.Optional(Type.Literal(true)),
+  https: Type.Optional(Https),
   /** The last release that all instances ran while healthy; null if there has been none. */
   stable: Nullable(Release),
   /** The health check that belongs to the group's `previous` profile. */

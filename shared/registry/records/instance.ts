@@ -18,7 +18,9 @@ import { pickFields } from "#shared/lib/pick-fields.ts";
 import { isSet } from "#shared/model/instance-fields.ts";
 import { SECRETS_SINCE } from "./secret.ts";
 import { Nullable } from "#shared/model/nullable.ts";
-import { Environment } from "#shared/model/instance-environment.ts";
+import { BEFORE_RELEASE_SINCE } from "#shared/model/before-release.ts";
+import { ADDRESSES_SINCE } from "./address.ts";
+import { AddressReference, environmentWith } from "#shared/model/instance-environment.ts";
 import { BackupInterval } from "#shared/model/instance-backups.ts";
 import { CONTAINER_FIELDS_SINCE, ContainerFiles, MountPath } from "#shared/model/container-mounts.ts";
 
@@ -88,8 +90,13 @@ const GatedEnvironment = relaxedSince(
     what: "a variable with the prefix MUSTER_, INSTANCE_, DISK_ or NIC_",
     before: Type.Object({}, { propertyNames: { pattern: "^(?!(?:MUSTER|INSTANCE|DISK|NIC)_)" } }),
   },
-  Environment,
+  environmentWith(
+    relaxedSince({ level: ADDRESSES_SINCE, what: "an address", before: Type.Never() }, AddressReference),
+  ),
 );
+
+const commandLine = (description: string) =>
+  Type.Array(Type.String({ maxLength: 4096, pattern: "^[^\\u0000]*$" }), { maxItems: 64, description });
 
 /**
  * The optional fields that have the same name and form in specs, commands, templates and records, with the rules levels
@@ -98,10 +105,13 @@ const GatedEnvironment = relaxedSince(
 const OPTIONS = {
   command: {
     since: 5,
-    schema: Type.Array(Type.String({ maxLength: 4096, pattern: "^[^\\u0000]*$" }), {
-      maxItems: 64,
-      description: "Replaces the command of a program or container whose image is in the registry.",
-    }),
+    schema: commandLine("Replaces the command of a program or container whose image is in the registry."),
+  },
+  before_release: {
+    since: BEFORE_RELEASE_SINCE,
+    schema: commandLine(
+      "A command, such as a migration, that must succeed once before a new release starts.",
+    ),
   },
   container_port: {
     since: CONTAINER_FIELDS_SINCE,

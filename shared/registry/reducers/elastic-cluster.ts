@@ -1,5 +1,6 @@
 import { Type } from "typebox";
 
+import { updateAddresses } from "./address-ports.ts";
 import {
   ELASTIC_BINDINGS_MAX,
   ELASTIC_CLUSTER_NODES_MAX,
@@ -262,13 +263,16 @@ const leave = ruleSince(2, { id: Uuid, nodes: Nodes }, (state, { id, nodes }, { 
 const remove = ruleSince(2, { id: Uuid }, (state, { id }) => {
   if ([...state.elasticNodes.values()].some(({ cluster }) => cluster === id))
     return refuse("elastic_refused", { reason: "Failed in deleting nodes." });
-  if (!state.elasticClusters.delete(id)) return clusterNotFound(id);
+  const existing = state.elasticClusters.get(id);
+  if (existing === undefined) return clusterNotFound(id);
+  state.elasticClusters.delete(id);
   const receivers = [...state.receivers.values()].filter(({ cluster }) => cluster === id);
   for (const { key } of receivers) state.receivers.delete(key);
   const departures = [...state.departures.values()].filter(({ cluster }) => cluster === id);
   for (const departure of departures) state.departures.delete(departure.id);
   return done([
     recordDeleted("elasticClusters", id),
+    ...updateAddresses(state, [existing.name], []),
     ...receivers.map(({ key }) => recordDeleted("receivers", key)),
     ...departures.map((one) => recordDeleted("departures", one.id)),
   ]);

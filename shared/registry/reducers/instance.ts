@@ -34,6 +34,8 @@ import {
   type Replica,
 } from "#shared/registry/records/instance.ts";
 import { done, refuse, recordSet, recordDeleted, type Refused, type Done } from "./result-types.ts";
+import { updateAddresses } from "./address-ports.ts";
+import { addressesIn } from "#shared/model/instance-environment.ts";
 import { newSince, ruleSince, type EntryContext } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { pickFields } from "#shared/lib/pick-fields.ts";
@@ -102,7 +104,7 @@ const create = ruleSince(
       return refuse("no_host_fits", { instance: name, reasons: [reason] });
     }
     const { index, at } = entry;
-    state.instances.set(uuid, {
+    return storeInstance(state, {
       uuid,
       name,
       kind,
@@ -127,7 +129,6 @@ const create = ruleSince(
       createdAt: at,
       changedAt: at,
     });
-    return done([recordSet("instances", uuid)]);
   },
 );
 
@@ -460,13 +461,20 @@ function memoryOn({ instances }: RegistryState, host: MemberId): number {
 }
 
 export function putInstance(state: RegistryState, instance: Instance, { at }: EntryContext): Done {
-  state.instances.set(instance.uuid, { ...instance, changedAt: at });
-  return done([recordSet("instances", instance.uuid)]);
+  return storeInstance(state, { ...instance, changedAt: at });
+}
+
+function storeInstance(state: RegistryState, instance: Instance): Done {
+  const { uuid, env } = instance;
+  const before = addressesIn(state.instances.get(uuid)?.env);
+  state.instances.set(uuid, instance);
+  return done([recordSet("instances", uuid), ...updateAddresses(state, before, addressesIn(env))]);
 }
 
 function remove(state: RegistryState, uuid: string): Done {
+  const before = addressesIn(state.instances.get(uuid)?.env);
   state.instances.delete(uuid);
-  return done([recordDeleted("instances", uuid)]);
+  return done([recordDeleted("instances", uuid), ...updateAddresses(state, before, [])]);
 }
 
 export function instanceNotFound(instance: string): Refused {

@@ -22,6 +22,8 @@ import { Address, Count, UserName, Uuid } from "#shared/registry/records/shared-
 import type { RegistryState } from "#shared/registry/state.ts";
 import { beginTransaction } from "#shared/registry/state-transaction.ts";
 import { Nullable } from "#shared/model/nullable.ts";
+import { Https } from "#shared/model/https.ts";
+import { updateAddresses } from "./address-ports.ts";
 import { ruleSince, type EntryContext } from "./define-command.ts";
 import {
   putGroup,
@@ -62,6 +64,7 @@ const define = ruleSince(
     former_health: Type.Optional(HealthPath),
     update: UpdateSettings,
     exclusive: Type.Optional(Type.Literal(true)),
+    https: Type.Optional(Https),
     policies: Type.Array(
       Type.Object({
         id: Uuid,
@@ -103,7 +106,7 @@ const define = ruleSince(
       if (!state.profiles.has(profile)) return refuse("not_found", { what: `the profile ${profile}` });
       const missing = command.policies.find(({ policy }) => !state.policies.has(policy));
       if (missing !== undefined) return refuse("not_found", { what: `the policy ${missing.policy}` });
-      const { isExclusive: _former, ...desiredState } = before.desiredState;
+      const { isExclusive: _former, https: _formerHttps, ...desiredState } = before.desiredState;
       const { stable } = desiredState;
       const { former_health: formerHealth } = command;
       const group = withState(
@@ -124,13 +127,15 @@ const define = ruleSince(
         {
           update,
           ...(command.exclusive && { isExclusive: true }),
+          ...(command.https && { https: command.https }),
           ...(formerHealth && {
             health: formerHealth,
             stable: stable && { ...stable, health: formerHealth },
           }),
         },
       );
-      const error = checkFreeFormSize({ metadata, config }) ?? validateSizes(group);
+      const error =
+        checkFreeFormSize({ metadata, config }) ?? validateSizes(group) ?? validateHttps(state, group);
       if (error !== null) return error;
       const release = { ...releaseOf(group), profile, health };
       const rollsOut = isNew || command.rolls_out || !isSameRelease(release, releaseOf(group));
@@ -144,6 +149,7 @@ const define = ruleSince(
           entry,
         ),
         ...removeUnusedSpecs(state, id),
+        ...updateAddresses(state, [group.name], command.https ? [group.name] : []),
       ]);
     }),
 );
@@ -230,6 +236,21 @@ export const scalingGroupRules = {
   "scalinggroup.recover": recover,
   "scalinggroup.adopt": adopt,
 };
+
+function validateHttps(
+  state: RegistryState,
+  { id, desiredState: { https } }: ReconciledGroup,
+): Refused | null {
+  if (https === undefined) return null;
+  const { secret } = https.certificate;
+  if (!state.secrets.has(secret)) return refuse("not_found", { what: `the secret ${secret}` });
+  for (const other of state.elasticClusters.values())
+    if (other.id !== id && other.desiredState?.https?.host === https.host)
+      return refuse("elastic_refused", {
+        reason: `scaling group ${other.name} already serves ${https.host}`,
+      });
+  return null;
+}
 
 export function changeableGroup({ elasticClusters }: RegistryState, id: string): ReconciledGroup | Refused {
   const group = elasticClusters.get(id);

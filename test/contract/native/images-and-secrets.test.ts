@@ -16,7 +16,10 @@ const create = async (spec: object) =>
 
 beforeEach(async () => {
   cluster = await ManifestCluster.start({
-    secrets: { encrypt: async (secret, what) => key.encrypt(secret, secretLocation(what)) },
+    secrets: {
+      encrypt: async (secret, what) => key.encrypt(secret, secretLocation(what)),
+      open: (text, what) => key.decrypt(text, secretLocation(what)),
+    },
   });
 });
 afterEach(() => cluster[Symbol.asyncDispose]());

@@ -155,7 +155,10 @@ let api: FakeApi;
 beforeEach(async () => {
   api = new FakeApi(
     {},
-    { settings: SETTINGS_STUB, secrets: { encrypt: async (text) => Buffer.from(text).toString("hex") } },
+    {
+      settings: SETTINGS_STUB,
+      secrets: { encrypt: async (text) => Buffer.from(text).toString("hex"), open: () => null },
+    },
   );
   await api.createCluster();
   await api.addViewer();

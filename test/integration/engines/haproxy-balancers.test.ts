@@ -122,7 +122,10 @@ afterEach(async () => {
 
 async function start(): Promise<void> {
   const deps = { registry, membership, clock: new NoResyncClock(), log, self: SELF, openRequests };
-  balancers = await Balancers.open({ ...deps, host }, { directory });
+  balancers = await Balancers.open(
+    { ...deps, host, secrets: { open: () => null, onKey: () => new DisposableStack() } },
+    { directory },
+  );
   await balancers.start();
 }
 
@@ -248,8 +251,8 @@ test("logs a port conflict, and listens once the port is free", async () => {
   const other = createServer().listen(port, "127.0.0.1");
   await once(other, "listening");
   await attach();
-  await vi.waitFor(() => expect(log.matching("failed to configure the load balancer")).toHaveLength(1), LONG);
-  expect(JSON.stringify(log.matching("failed to configure the load balancer"))).toContain(
+  await vi.waitFor(() => expect(log.matching("failed to configure a load balancer")).toHaveLength(1), LONG);
+  expect(JSON.stringify(log.matching("failed to configure a load balancer"))).toContain(
     "Address already in use",
   );
   other.close();
@@ -351,7 +354,7 @@ test("the old port serves until the new one is free, and then finishes its reque
   const other = createServer().listen(next, "127.0.0.1");
   await once(other, "listening");
   await change({ vip: { protocol_port: next } });
-  await vi.waitFor(() => expect(log.matching("failed to configure the load balancer")).toHaveLength(1), LONG);
+  await vi.waitFor(() => expect(log.matching("failed to configure a load balancer")).toHaveLength(1), LONG);
   expect(await stopLoad()).toEqual(["200 0", "200 1", "200 2"]);
   reportStates("up", "failed");
   await untilServedBy("0", "2");

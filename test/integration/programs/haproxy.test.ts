@@ -5,6 +5,8 @@ import { join } from "node:path";
 
 import { afterAll, expect, test } from "vitest";
 
+import { isRefusedByHaproxy } from "#agent/instances/balancers/certificate-trial.ts";
+import { issueTestCertificate } from "#test/support/certificates.ts";
 import { haproxyConfig } from "#shared/elastic/haproxy-config.ts";
 import { sessionPersistence, parseBalancingPolicy } from "#test/support/instances/load-balancing-policy.ts";
 
@@ -48,4 +50,10 @@ test.each([
   expect(config).toContain(line);
   writeFileSync(join(directory, "haproxy.cfg"), config);
   execFileSync("haproxy", ["-c", "-q", "-f", join(directory, "haproxy.cfg")]);
+});
+
+test("a trial finds the certificate that HAProxy would not start with", async () => {
+  const [own, other] = [await issueTestCertificate({ name: "a" }), await issueTestCertificate({ name: "b" })];
+  expect(await isRefusedByHaproxy(directory, own.certificate + own.key)).toBe(false);
+  expect(await isRefusedByHaproxy(directory, own.certificate + other.key)).toBe(true);
 });

@@ -5,7 +5,7 @@ const unused = (): Promise<never> => Promise.reject(new Error("this test has no 
 /** For tests of other routes. */
 export const IMAGES_AND_SECRETS_STUB: Pick<RestApiDeps, "imageFiles" | "secrets"> = {
   imageFiles: { write: unused, read: unused, exists: async () => false },
-  secrets: { encrypt: unused },
+  secrets: { encrypt: unused, open: () => null },
 };
 
 /** For tests of a host's databases that move no RDB file. */

@@ -169,3 +169,24 @@ test.each([
   await settled();
   await vi.waitFor(() => expect(reconciler.report).toMatchObject({ state, end: { why: "exited" } }));
 });
+
+describe("a one-off instance", () => {
+  const fields = { metadata: { before_release: "api" } };
+
+  test("is not restarted after a failure", async () => {
+    const runs: FakeRuns = new Map();
+    const { uuid, settled, reconciler } = await startReconciler({ fields, runs });
+    expect(await settled()).toBe("up");
+    runs.set(uuid, { state: "ended", run: 0, well: false, why: "exited with code 3", code: 3 });
+    expect([await settled(), await settled(), reconciler.report?.end?.code]).toEqual(["ended", "ended", 3]);
+  });
+
+  test("is not started again if its host has lost the record of its run", async () => {
+    const runs: FakeRuns = new Map();
+    const { settled, reconciler } = await startReconciler({ fields, runs });
+    expect(await settled()).toBe("up");
+    runs.clear();
+    expect([await settled(), runs.size]).toEqual(["ended", 0]);
+    expect(reconciler.report?.end?.why).toMatch("no record");
+  });
+});

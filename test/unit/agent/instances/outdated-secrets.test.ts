@@ -61,6 +61,8 @@ function startAgent() {
     secrets: { open: (text) => (hasKey ? Buffer.from(text.slice(3), "hex").toString("base64") : null) },
     openLogins: (node) => node as never,
     proxyAddress: () => "10.0.0.1",
+    ownAddress: () => "10.0.0.1",
+    clock: new SystemClock(),
   });
   const provisioning = provisioningOf(
     { registry, environment },

@@ -1,5 +1,6 @@
 import { expect, test } from "vitest";
 
+import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { EnvironmentResolver } from "#agent/instances/environment-resolver.ts";
 import { provisioningOf } from "#agent/instances/provisioning.ts";
 import { MASK } from "#shared/lib/mask-secrets.ts";
@@ -16,6 +17,8 @@ const environment = new EnvironmentResolver({
   secrets: { open: (ciphertext) => ciphertext },
   openLogins: () => expect.unreachable(),
   proxyAddress: () => "10.0.0.1",
+  ownAddress: () => "10.0.0.1",
+  clock: new SystemClock(),
 });
 
 function provide(system: string, env: Environment, isAllowed: boolean, command: string[] = []) {

@@ -173,6 +173,7 @@ function specsOf(isVm: boolean): fc.Arbitrary<InstanceSpec> {
   const disks = fc.subarray(["1G", 100, { name: "data", size: "2Gi" }], { minLength: Number(isVm) });
   const model = {
     command: onlyIf(!isVm, oneOf(["/bin/app", "work", ""], ["/bin/app", `pg://app:${SECRET}@db`])),
+    before_release: onlyIf(!isVm, oneOf(["/bin/app", "migrate"], ["/bin/app", `pg://app:${SECRET}@db`])),
     memory: oneOf("256M", 300, "1Gi"),
     min_memory: oneOf("64M", 128),
     vcpus: oneOf(1, 2),

@@ -1,0 +1,107 @@
+import type { StepSpec } from "#shared/jobs/job-spec.ts";
+import { INSTANCE_LEASE_MS } from "#shared/lib/limits.ts";
+import { oneOffOwnerOf } from "#shared/model/before-release.ts";
+import { addressesIn, databasesIn } from "#shared/model/instance-environment.ts";
+import { JOB_STEP_MS_MAX } from "#shared/registry/limits.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import type { TaskOutcome } from "#shared/registry/records/job.ts";
+import type { Member } from "#shared/registry/records/member.ts";
+import type { ClusterView } from "./cluster-view.ts";
+import type { PlacementConstraints } from "./host-selection.ts";
+import {
+  commands,
+  DISK_TASK_TIMEOUT_MS,
+  hostTaskStep,
+  instancePlan,
+  noCapacityFailure,
+  refusedPlan,
+  type InstancePlan,
+} from "./job-steps.ts";
+import { placeNewInstances, type NewInstance } from "./operation-plans.ts";
+
+export const AWAIT_REFERENCES_TASK = "instances.await-references";
+export const AWAIT_EXIT_TASK = "instances.await-exit";
+/** How long those tasks wait for a silent host. By then, its lease has ended, and the command with it. */
+export const HOST_SILENCE_MS_MAX = 2 * INSTANCE_LEASE_MS;
+
+/** How long `before_release` waits for the databases and addresses that its variables name. */
+const REFERENCES_MS_MAX = 300_000;
+/** Lets a task report its own timeout, with the cause, before the leader ends it. */
+const REPORT_MS = 60_000;
+const STOP_GRACE_S = 10;
+const REMOVAL_MS_MAX = 30_000;
+
+export interface References {
+  readonly addresses: readonly string[];
+  readonly databases: readonly string[];
+}
+
+/** The step in which a host waits until databases and addresses accept connections. */
+export function awaitReferencesStep(
+  host: Pick<Member, "peer">,
+  params: References & { readonly name: string; readonly timeout_ms: number },
+): StepSpec {
+  return hostTaskStep(AWAIT_REFERENCES_TASK, host, { ...params }, params.timeout_ms + REPORT_MS);
+}
+
+/** Plans running a one-off instance to its end, and removing it whatever the outcome. */
+export function runBeforeRelease(
+  view: ClusterView,
+  spec: NewInstance,
+  timeoutS: number,
+  constraints: PlacementConstraints,
+): InstancePlan {
+  const { uuid, env } = spec;
+  const name = oneOffOwnerOf(spec) ?? "";
+  const busy = whyReleaseIsBusy(view, name);
+  if (busy !== null) return refusedPlan(`release ${name}`, busy);
+  const [found] = placeNewInstances(view, [spec], constraints);
+  if (found === undefined || found.host === null)
+    return noCapacityFailure(spec.name, found ?? { host: null, reasons: [] });
+  const { host, create, log } = found;
+  const references = { addresses: addressesIn(env), databases: databasesIn(env) };
+  const removal = {
+    do: "commands",
+    commands: [
+      { type: "instance.stop", uuid, grace_s: STOP_GRACE_S },
+      { type: "instance.delete", uuid },
+    ],
+  } as const;
+  const gone = { ...untilGone(uuid, REMOVAL_MS_MAX), lenient: true } as const;
+  // The command's time limit does not include the download of its image.
+  const limitMs = Math.min(timeoutS * 1000 + DISK_TASK_TIMEOUT_MS, JOB_STEP_MS_MAX);
+  const steps: readonly StepSpec[] = [
+    commands(create),
+    awaitReferencesStep(host, { ...references, name, timeout_ms: REFERENCES_MS_MAX }),
+    commands({ type: "instance.start", uuid }),
+    hostTaskStep(AWAIT_EXIT_TASK, host, { uuid, name, timeout_s: timeoutS }, limitMs),
+    { ...removal, only: "rollback" },
+    { ...gone, only: "rollback" },
+    removal,
+    gone,
+  ];
+  return instancePlan(uuid, host, steps, log);
+}
+
+/** A move would end the command, so a drain waits until the instance is gone. */
+export function awaitOneOff({ uuid }: Pick<Instance, "uuid">): InstancePlan {
+  return instancePlan(uuid, null, [untilGone(uuid, DISK_TASK_TIMEOUT_MS)]);
+}
+
+function untilGone(uuid: string, timeout_ms: number): Extract<StepSpec, { do: "until" }> {
+  return { do: "until", conditions: [{ topic: "instances", id: uuid, is: { gone: true } }], timeout_ms };
+}
+
+/** Returns the outcome of a task of `before_release` whose host is lost. The command is not run elsewhere. */
+export function lostHostOutcome(host: string, { name }: Readonly<Record<string, unknown>>): TaskOutcome {
+  const reason = `${host} was lost during its before_release, which may have run in part`;
+  return { ok: false, error: { kind: "change_refused", facts: { what: `release ${String(name)}`, reason } } };
+}
+
+/** Returns why a group or instance cannot get another release now, or null if it can. */
+export function whyReleaseIsBusy({ registry }: ClusterView, name: string): string | null {
+  const running = registry.instances.values().find((one) => oneOffOwnerOf(one) === name && !one.deleting);
+  return running === undefined
+    ? null
+    : `its before_release is still running as ${running.name}; wait for that job, or cancel it`;
+}

@@ -1,0 +1,96 @@
+import { basename } from "node:path";
+
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+
+import { issueTestCertificate } from "#test/support/certificates.ts";
+
+import { SystemdHosts } from "./hosts.ts";
+import { uncompressedPackage } from "./package-setup.ts";
+import { untilAlive } from "./wait-for-members.ts";
+
+// `https`, `{ address: NAME }` and `before_release` under the package, where HAProxy and the programs are isolated.
+
+const deb = uncompressedPackage();
+const APP = new URL("../../support/instances/stack-app.py", import.meta.url).pathname;
+const manifestOf = (release: string) => `images:
+  app: { file: stack-app.py, command: [python3, /run/image/stack-app.py, api] }
+instances:
+  db: { image: app, command: [python3, /run/image/stack-app.py, database] }
+scaling_groups:
+  api:
+    image: app
+    health: /health
+    update: { min_healthy_s: 1 }
+    env: { DATABASE: { address: db }, RELEASE: ${release}, KEY: users, GATES: /nowhere }
+    before_release: [python3, /run/image/stack-app.py, migrate]
+    https: { host: shop.example.com, certificate: { secret: cert } }
+    timeout_s: ${release === "slow" ? 3 : 600}`;
+const CURL = "curl -sS -m 20 --cacert /srv/ca.pem --connect-to ::h1:";
+const SHOP = "https://shop.example.com";
+/** Records the statuses of requests over new and kept connections. */
+const LOAD = `while [ ! -e /srv/stop ]; do
+  for version in --http1.1 --http2; do
+    ${CURL} $version -X POST -w '\\nstatus %{http_code}\\n' ${SHOP}/{a,b} || echo status failed
+  done
+done | grep ^status | sort -u`;
+
+describe.skipIf(deb === "")("a group with https on a packaged host", { timeout: 300_000 }, () => {
+  let hosts: SystemdHosts;
+  const ca = issueTestCertificate({ name: "ca", ca: true });
+  const run = (script: string) => hosts.run("h1", `cd /srv; ${script}`);
+  const apply = (release: string) =>
+    run(`cat >stack.yaml <<'END'\n${manifestOf(release)}\nEND\nmuster apply -f stack.yaml`);
+  async function setCertificate(name: string): Promise<void> {
+    const { certificate, key } = await issueTestCertificate({
+      name,
+      hosts: ["shop.example.com"],
+      issuer: await ca,
+    });
+    await run(`muster secrets set cert <<'END'\n${certificate}${key}END`);
+  }
+
+  beforeAll(async () => {
+    hosts = await SystemdHosts.boot(1);
+    for (const file of [deb, APP]) await hosts.put("h1", file, "/srv");
+    await run(`apt-get install -y ./${basename(deb)}; muster up --hosts 1 --allow-images`);
+    await untilAlive(hosts, 1);
+    await run(`cat >ca.pem <<'END'\n${(await ca).certificate}END`);
+    await setCertificate("first");
+    await apply("one");
+    await run(`${CURL} -f --retry 30 --retry-delay 1 --retry-all-errors ${SHOP}`);
+  }, 600_000);
+  afterAll(() => hosts?.[Symbol.asyncDispose]());
+
+  test("a release and a new certificate drop no request", async () => {
+    const statuses = run(`rm -f stop; ${LOAD}`);
+    try {
+      await apply("two");
+      await setCertificate("second");
+      await run(`timeout 60 sh -c 'until ${CURL} -v ${SHOP} 2>&1 | grep -q CN=second; do sleep 0.2; done'`);
+    } finally {
+      await run("touch stop");
+    }
+    expect([await statuses, await run(`${CURL} ${SHOP}/rows`)]).toEqual(["status 200\n", "rows:one,two"]);
+  });
+
+  test("a failed or overdue migration shows its output", async () => {
+    await expect(apply("broken")).rejects.toThrow(/exited with code 1[^]*no such table: users/);
+    await expect(apply("slow")).rejects.toThrow(/within 3 s[^]*migrating to slow/);
+  });
+
+  test("the key is neither in the journal nor readable for other users", async () => {
+    const [file, ...others] = (await run("grep -rl 'PRIVATE KEY' /var/lib/muster/balancers"))
+      .trim()
+      .split("\n");
+    expect(others).toEqual([]);
+    await expect(run(`runuser -u nobody cat ${file}`)).rejects.toThrow("Permission denied");
+    expect(await run(`stat -c %a $(dirname ${file})`)).toBe("1770\n");
+    expect(await run("journalctl --no-pager")).not.toContain("PRIVATE KEY");
+  });
+
+  test("it is served without the agent, and after a reboot", async () => {
+    await run(`systemctl stop muster; ${CURL} -f ${SHOP}`);
+    await hosts.reboot("h1");
+    await run(`${CURL} -f --retry 60 --retry-delay 1 --retry-all-errors ${SHOP}/rows`);
+  });
+});

@@ -1,0 +1,287 @@
+import { describe, expect, test } from "vitest";
+
+import { checkDocument } from "#shared/contract/check-document.ts";
+import { Manifest } from "#shared/contract/manifest.ts";
+import { addressBalancerOf } from "#shared/elastic/address-balancers.ts";
+import { balancerHostsOf } from "#shared/elastic/balancer-backends.ts";
+import { healthCheckOf } from "#shared/elastic/health-check.ts";
+import { updatePlan } from "#shared/elastic/plans/cluster-actions.ts";
+import { groupSpecOf } from "#shared/elastic/reconciler/group-spec.ts";
+import type { ClusterView } from "#shared/instances/cluster-view.ts";
+import { deleteInstance, renameInstance } from "#shared/instances/operation-plans.ts";
+import { Prng } from "#shared/lib/prng.ts";
+import type { EpochMs } from "#shared/lib/time.ts";
+import { invalid, type Draft } from "#shared/manifest/draft.ts";
+import { exportManifest, planManifest } from "#shared/manifest/manifest.ts";
+import type { HostInstances } from "#shared/model/instance-reports.ts";
+import { addressTargetOf } from "#shared/registry/queries/addresses.ts";
+import { instanceNamed } from "#shared/registry/queries/instances.ts";
+import { usersOfSecrets } from "#shared/registry/queries/workload-references.ts";
+import { clusterViewOf, makeHostView, withHosts } from "#test/support/instances/instance-builders.ts";
+
+// How `{ address: NAME }`, `before_release` and `https` are planned. test/e2e/instances/stack.test.ts runs them.
+
+const FILE = { checksum: "a".repeat(64) };
+const IMAGES = {
+  app: { command: ["/app"] },
+  box: { kind: "container", file: FILE },
+  os: { kind: "vm", file: FILE },
+};
+const NO_HAPROXY: Partial<HostInstances> = {
+  registryImages: [{ kind: "process" }, { kind: "vm" }, { kind: "container" }],
+};
+const HOST = { ...NO_HAPROXY, defaultBalancer: "0.0.0.0" };
+const openLogins = () => expect.unreachable();
+
+const APP = { image: "app" };
+const using = (...names: string[]) => ({
+  ...APP,
+  env: Object.fromEntries(names.map((address) => [address.toUpperCase(), { address }])),
+});
+const migrating = (spec: object) => ({ ...spec, before_release: ["/app", "migrate"] });
+const secured = (host: string) => ({ ...APP, https: { host, certificate: { secret: "cert" } } });
+
+function plan(clusterView: ClusterView, document: unknown, prunes = false): Draft {
+  const checked = checkDocument(Manifest, document);
+  if ("problems" in checked) throw invalid(checked.problems[0]?.path ?? [], checked.problems[0]?.rule ?? "");
+  const steps = planManifest({ clusterView, at: 0 as EpochMs, random: new Prng(0) }, checked.value, {
+    by: "admin",
+    prunes,
+    newUuid: () => crypto.randomUUID(),
+    openLogins,
+    parseSetting: () => expect.unreachable(),
+    reports: { statusOf: () => expect.unreachable(), isInGrace: () => false },
+  });
+  for (let step = steps.next(); ; step = steps.next()) if (step.done) return step.value;
+}
+
+function clusterWith(
+  manifest: object = {},
+  { host = HOST, level = 5 }: { readonly host?: Partial<HostInstances>; readonly level?: 4 | 5 } = {},
+) {
+  const log = withHosts(2, { level });
+  log.must({ type: "secret.set", name: "cert", ciphertext: "x" });
+  const { view } = plan(clusterViewOf(log, [makeHostView(host), makeHostView(host)]), { images: IMAGES });
+  return plan(view, manifest).view;
+}
+
+const stagesOf = (view: ClusterView, manifest: object) =>
+  plan(view, manifest).stages.map(({ text }) => text.replace(/ (?:scaling group|instance)/, ""));
+const groupOf = ({ registry }: ClusterView, name: string) => {
+  const target = addressTargetOf(registry, name);
+  return target !== null && "group" in target ? target.group : expect.unreachable();
+};
+
+const STACK = {
+  scaling_groups: {
+    proxy: { ...using("api"), ...secured("Shop.example.com") },
+    worker: using("db"),
+    api: migrating(using("db")),
+  },
+  instances: { db: APP },
+};
+
+test("an export of a stack changes nothing", () => {
+  const view = clusterWith(STACK);
+  const { manifest } = exportManifest(view, { showsSecrets: false, namesOrigin: true, openLogins });
+  expect(manifest["scaling_groups"]).toMatchObject({
+    ...STACK.scaling_groups,
+    proxy: {
+      ...using("api"),
+      https: { host: "shop.example.com" },
+      image: "app",
+    },
+  });
+  expect([plan(view, manifest, true).stages, plan(view, STACK).stages]).toEqual([[], []]);
+});
+
+test.each([
+  [{ instances: { db: APP, app: using("db") } }, "an address"],
+  [{ scaling_groups: { app: using("app") } }, "an address"],
+  [{ instances: { app: migrating(APP) } }, "before_release"],
+  [{ scaling_groups: { app: migrating(APP) } }, "before_release"],
+  [{ scaling_groups: { app: secured("a.test") } }, "https"],
+])("%j needs rules level 5", (manifest, needs) => {
+  expect(() => clusterWith(manifest, { level: 4 })).toThrow(
+    expect.objectContaining({ kind: "upgrade_required", message: expect.stringContaining(needs) }),
+  );
+});
+
+describe("an address", () => {
+  test("has its target started first, whatever the order of the file", () => {
+    expect(stagesOf(clusterWith(), STACK)).toEqual([
+      "create db",
+      "run before_release of api",
+      "create api",
+      "wait for api",
+      "create proxy",
+      "wait for db",
+      "create worker",
+      "wait for api, proxy, worker",
+    ]);
+  });
+
+  test("may be mutual, and then neither side waits", () => {
+    const mutual = { instances: { a: using("b") }, scaling_groups: { b: using("a", "b") } };
+    expect(stagesOf(clusterWith(), mutual)).toEqual(["create b", "create a", "wait for b"]);
+    expect(plan(clusterWith(mutual), { instances: {}, scaling_groups: {} }, true).state.instances.size).toBe(
+      0,
+    );
+  });
+
+  test("keeps its port while it is used, and makes a single instance surge, drain and be checked", () => {
+    const traitsOf = (view: ClusterView) => {
+      const group = groupOf(view, "api");
+      return [
+        groupSpecOf(view.registry, group, { template: null, nodes: [] }).surges,
+        balancerHostsOf(view, group).length,
+        healthCheckOf(view.registry, { cluster: group.id, profile: group.profile }) !== null,
+      ];
+    };
+    const used = clusterWith({
+      scaling_groups: { api: APP },
+      instances: { a: using("api"), b: using("api") },
+    });
+    const address = used.registry.addresses.get("api");
+    const { view: once } = plan(used, { instances: { a: APP } });
+    expect([once.registry.addresses.get("api"), traitsOf(once)]).toEqual([address, [true, 2, true]]);
+    const { view: unused } = plan(once, { instances: { b: APP } });
+    expect([unused.registry.addresses.size, traitsOf(unused)]).toEqual([0, [false, 0, false]]);
+  });
+
+  test("shares no port with a group", () => {
+    const manifest = { instances: { db: APP, app: using("db") } };
+    const { port } = clusterWith(manifest).registry.addresses.get("db") ?? expect.unreachable();
+    const taking = { scaling_groups: { web: { ...APP, port } } };
+    expect(() => plan(clusterWith(manifest), taking)).toThrow("is the address of db");
+    expect(plan(clusterWith(taking), manifest).state.addresses.get("db")?.port).not.toBe(port);
+  });
+
+  test("of an instance lets connections idle, and keeps its backend while the host says nothing", () => {
+    const view = clusterWith({ instances: { db: APP } });
+    const instance = instanceNamed(view.registry, "db") ?? expect.unreachable();
+    const { addr } = view.registry.members.get(instance.host ?? "") ?? expect.unreachable();
+    const given = (state: "up" | "stopping") => {
+      const instances = [{ uuid: instance.uuid, state, port: 15_000, memory: 0, vcpus: 1, why: "" }];
+      return addressBalancerOf({ ...view, membership: { view: () => makeHostView({ instances }) } }, 1, {
+        instance,
+      });
+    };
+    const { balancing, backends } = given("up");
+    expect([backends, given("stopping").backends]).toEqual([[{ address: addr, port: 15_000 }], []]);
+    expect(Math.min(balancing.clientMs, balancing.nodeMs)).toBeGreaterThan(7 * 86_400_000);
+    expect(addressBalancerOf(view, 1, { instance })).toMatchObject({ backends: [], unheard: addr });
+  });
+
+  test.each([
+    [
+      { instances: { app: using("db") } },
+      "instances/app/env/DB: there is no scaling group or standalone instance db",
+    ],
+    [{ instances: { db: APP, app: using("db") }, scaling_groups: { db: APP } }, "db is both"],
+    [{ instances: { app: using("db"), db: { image: "os", disks: ["1G"] } } }, "a VM has no port"],
+  ])("is refused in %j", (manifest, message) => {
+    expect(() => clusterWith(manifest)).toThrow(message);
+  });
+
+  test("needs a host with HAProxy", () => {
+    expect(() => clusterWith({ instances: { db: APP, app: using("db") } }, { host: NO_HAPROXY })).toThrow(
+      /do not run load balancers.*install haproxy/,
+    );
+  });
+
+  test("keeps its target from being deleted, renamed or displaced", () => {
+    const view = clusterWith(STACK);
+    const db = instanceNamed(view.registry, "db") ?? expect.unreachable();
+    const context = { clusterView: view, action: "a", random: new Prng(0) };
+    const renaming = updatePlan(context, groupOf(view, "api"), {
+      changes: { name: "x" },
+      profileOnly: false,
+    });
+    for (const steps of [deleteInstance(view, db).steps, renameInstance(view, db, "x").steps, renaming])
+      expect(JSON.stringify(steps)).toMatch(/^\[\{"do":"fail".*its address is used by/);
+    expect(() => plan(view, { instances: {} }, true)).toThrow(
+      "cannot delete db: its address is used by api, worker",
+    );
+    expect(() => plan(view, { scaling_groups: { db: APP } })).toThrow(
+      "the instance db is in use as an address",
+    );
+  });
+});
+
+describe("before_release", () => {
+  const RUN = "run before_release of app";
+
+  describe.each(["instances", "scaling_groups"])("of %s", (section) => {
+    const manifest = (more: object) => ({ [section]: { app: { ...migrating(APP), ...more } } });
+
+    test.each([
+      [{ env: { MODE: "new" } }, true],
+      [{ command: ["/app", "new"] }, true],
+      [{ before_release: ["/app", "other"] }, true],
+      [{ memory: "1G" }, false],
+      [section === "instances" ? { state: "down" } : { size: 2 }, false],
+    ])("after the change %j runs: %s", (change, runs) => {
+      expect(stagesOf(clusterWith(manifest({})), manifest(change)).includes(RUN)).toBe(runs);
+    });
+
+    test.each([
+      [{ image: "os", disks: ["1G"] }, "a VM has no command"],
+      [{ image: "web" }, "only an image in the registry"],
+    ])("is refused with %j", (more, message) => {
+      expect(() => clusterWith(manifest(more))).toThrow(new RegExp(`before_release: ${message}`));
+    });
+  });
+
+  test("precedes every workload with the new image, even one whose address it uses", () => {
+    const groups = { other: APP, worker: APP, app: migrating(using("worker")) };
+    const release = { images: { app: { command: ["/new"] } }, scaling_groups: groups };
+    expect(stagesOf(clusterWith({ scaling_groups: groups }), release).slice(1, 3)).toEqual([
+      RUN,
+      "change app",
+    ]);
+  });
+
+  test("gets the release's files, but not its volumes or its fixed port", () => {
+    const files = { "/etc/app.conf": { text: "x" } };
+    const app = migrating({
+      image: "box",
+      files,
+      volumes: { "/data": "1G" },
+      params: { port: "80", a: "b" },
+    });
+    const [stage] = plan(clusterWith(), { instances: { app } }).stages;
+    const request = { system: "box+1", command: ["/app", "migrate"], files, disks: [], auto_balance: false };
+    expect(stage?.steps).toMatchObject([{ order: { wish: request } }]);
+    expect(stage?.steps[0]).toHaveProperty("order.wish.params", { a: "b" });
+  });
+});
+
+describe("https", () => {
+  test.each([
+    [{ a: secured("shop.test"), b: secured("SHOP.test") }, "scaling group a already serves shop.test"],
+    [{ a: secured("shop.test"), b: { ...APP, port: 443 } }, "used for the https of scaling group a"],
+    [{ a: { ...APP, port: 443 }, b: secured("shop.test") }, "already the port of scaling group a"],
+    [{ a: secured("shop.test }\n") }, "must be a host name"],
+    [{ a: { ...APP, https: { host: "a.test", certificate: { secret: "other" } } } }, "the secret other"],
+  ])("is refused in %j", (groups, message) => {
+    expect(() => clusterWith({ scaling_groups: groups })).toThrow(message);
+  });
+
+  test("needs a load balancer", () => {
+    expect(() => clusterWith({ scaling_groups: { a: secured("a.test") } }, { host: NO_HAPROXY })).toThrow(
+      "no host has a load balancer",
+    );
+  });
+
+  test("holds its secret and an address until it is removed", () => {
+    const held = ({ registry }: ClusterView) => [
+      usersOfSecrets(registry).get("cert"),
+      registry.addresses.size,
+    ];
+    const view = clusterWith({ scaling_groups: { a: secured("a.test") } });
+    expect(held(view)).toEqual([["a"], 1]);
+    for (const groups of [{ a: APP }, {}])
+      expect(held(plan(view, { scaling_groups: groups }, true).view)).toEqual([undefined, 0]);
+  });
+});
