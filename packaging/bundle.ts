@@ -221,6 +221,7 @@ export async function bundle(
   for (const name of [
     "fence-units.sh",
     "container.sh",
+    "container-port.sh",
     "definition.sh",
     "volume.sh",
     "pin.sh",

@@ -1,6 +1,6 @@
 import { access, constants } from "node:fs/promises";
 
-import { findRuntimes } from "#agent/host/programs/container-runtimes.ts";
+import { findRuntimes, hasPasta } from "#agent/host/programs/container-runtimes.ts";
 import { requireRunnableDefinition } from "#agent/host/programs/os-definition-checks.ts";
 import { findQemu, whyEmulated } from "#agent/host/programs/qemu-detection.ts";
 import { requireVolumeSupport, createVolumeRequester } from "#agent/host/programs/lvm-requests.ts";
@@ -41,6 +41,8 @@ export async function checkGuestPrerequisites(
   const isContainer = ({ kind, command }: SystemFiles): boolean =>
     kind === "container" || Array.isArray(command);
   if (guests.some(isContainer)) await findRuntimes(isService).catch(note);
+  if (guests.some(isContainer) && !hasPasta())
+    printLine("containers with a container_port cannot run here; run `apt-get install passt`");
   if (!guests.every(isContainer)) {
     await findQemu().catch(note);
     const slow = await whyEmulated(isService);

@@ -45,6 +45,12 @@ export interface Container {
    * container has no network, and sees the host's programs and the `imageDirectory`, both read-only.
    */
   readonly root?: "overlay" | "tools";
+  /** The paths at which the last disks are mounted as volumes. */
+  readonly volumes?: readonly string[];
+  /** Read-only files that are kept in memory: their content in base64, by path. */
+  readonly files?: Readonly<Record<string, string>>;
+  /** Gives a container without NICs its own network, and forwards the unit's `PORT` to this port in it. */
+  readonly port?: number;
   /** The container's NICs. With none, it uses the host's network. */
   readonly cards: readonly ContainerNic[];
   /** The container's DNS servers. If empty, it uses the host's. */

@@ -54,7 +54,10 @@ type Run = Pick<StartUnitRequest, "command" | "variables" | "environment" | "sec
  */
 export function containerLaunchCommand(container: Container, inside: Run, owner: number | null): Run {
   const { runtime, untilS, disks, hostname, nameServers, process: image } = container;
+  const { volumes = [], files = {}, port } = container;
   const secrets = Object.entries(inside.secretFiles ?? {});
+  const numbered = (prefix: string, values: readonly string[], first = 0) =>
+    Object.fromEntries(values.map((value, index) => [`${prefix}${first + index}`, value]));
   return {
     command: ["bash", LAUNCHER, String(untilS ?? "-"), runtime, String(owner ?? "-"), ...disks],
     variables: {
@@ -63,6 +66,10 @@ export function containerLaunchCommand(container: Container, inside: Run, owner:
       MUSTER_IDS: `${CONTAINER_IDS.first} ${CONTAINER_IDS.count}`,
       MUSTER_IMAGE: inside.imageDirectory ?? "",
       MUSTER_ROOT: container.root ?? "",
+      MUSTER_USER: `${image?.user.uid ?? 0}:${image?.user.gid ?? 0}`,
+      MUSTER_PORTS: port === undefined ? "" : `${Number(inside.variables["PORT"])}:${port}`,
+      ...numbered("MUSTER_VOLUME_", volumes, disks.length - volumes.length),
+      ...numbered("MUSTER_FILE_", Object.values(files)),
       MUSTER_HOSTS: hostsFileOf(container),
       MUSTER_HOSTNAME: hostname,
       MUSTER_STOP_SIGNAL: image?.stopSignal ?? "TERM",
@@ -81,7 +88,7 @@ function hostsFileOf({ hostname, cards }: Container): string {
 }
 
 function configOf(container: Container, { command, variables, environment: own }: Run): object {
-  const { hostname, cards, process: image } = container;
+  const { hostname, cards, port, process: image } = container;
   const { uid = 0, gid = 0, additionalGids = [] } = image?.user ?? {};
   const [hasNics, isTool] = [cards.length > 0, container.root === "tools"];
   const capabilities = (hasNics ? `${CAPABILITIES} ${NETWORK_CAPABILITIES}` : CAPABILITIES)
@@ -101,7 +108,14 @@ function configOf(container: Container, { command, variables, environment: own }
   const described = Object.fromEntries(
     Object.entries(variables).filter(([name]) => INSTANCE_VARIABLE.test(name)),
   );
-  const environment = { ...defaults, ...image?.environment, ...described, container: "muster", ...own };
+  const environment = {
+    ...defaults,
+    ...image?.environment,
+    ...described,
+    ...(port && { PORT: String(port) }),
+    container: "muster",
+    ...own,
+  };
   const hooks = cards
     .flatMap(nicSetupCommands)
     .map((args) => ({ path: "/usr/bin/env", args: ["env", ...args] }));
@@ -134,13 +148,14 @@ function configOf(container: Container, { command, variables, environment: own }
   };
 }
 
-function mountsOf({ disks, cards, root }: Container): readonly object[] {
+function mountsOf({ disks, volumes = [], files = {}, cards, root }: Container): readonly object[] {
   const fresh = (type: string, destination: string, ...options: string[]): object => {
     return { type, source: type, destination, options: ["nosuid", ...options] };
   };
   const bound = (source: string, destination: string, ...options: string[]): object => {
     return { type: "bind", source, destination, options: ["rbind", "nosuid", "nodev", ...options] };
   };
+  const firstVolume = disks.length - volumes.length;
   return [
     fresh("proc", "/proc", "nodev", "noexec"),
     fresh("tmpfs", "/dev", "mode=755", "size=64m"),
@@ -163,12 +178,16 @@ function mountsOf({ disks, cards, root }: Container): readonly object[] {
           bound("/run/image", "/mnt/image", "ro"),
         ]
       : []),
+    ...disks.slice(1).map((_, at) => {
+      const [index, volume] = [at + 1, volumes[at + 1 - firstVolume]];
+      return bound(volume ? `/run/disk${index}/data` : `/run/disk${index}`, volume ?? mountPointOf(index));
+    }),
     bound(CONTAINER_INIT, "/dev/init", "ro"),
     bound("/run/secrets", SECRETS_MOUNT_POINT, "ro"),
     bound("/run/hosts", "/etc/hosts"),
     bound("/run/hostname", "/etc/hostname"),
     bound("/run/resolv.conf", "/etc/resolv.conf"),
-    ...disks.map((_, index) => bound(`/run/disk${index}`, mountPointOf(index))).slice(1),
+    ...Object.keys(files).map((path, index) => bound(`/run/files/${index}`, path, "ro")),
   ];
 }
 

@@ -6,6 +6,8 @@
 # MUSTER_IDS holds the first ID used on the disks and the number of IDs. Each MUSTER_SECRET_NAME holds a file for
 # /run/secrets, in base64. MUSTER_STOP_SIGNAL names the signal that stops the container's program.
 # MUSTER_ROOT is the container's `root`, and MUSTER_IMAGE its image directory; see agent/ports/privileged.ts.
+# Each MUSTER_FILE_N holds a file in base64. Each MUSTER_VOLUME_N holds the path at which disk N is mounted, and
+# MUSTER_USER the program's UID and GID. With MUSTER_PORTS, see container-port.sh.
 set -uo pipefail
 childrenOf() { for pid; do cat /proc/"$pid"/task/*/children 2>/dev/null; done; }
 
@@ -38,8 +40,18 @@ shift 3
 umask 022
 resolver=$(cat /etc/resolv.conf 2>/dev/null || true)
 [ -z "$MUSTER_RESOLVER" ] || resolver=$(printf '%s\n' "$MUSTER_RESOLVER" && sed -nE '/^(search|domain)\s/p' <<<"$resolver")
+if [ -n "$MUSTER_PORTS" ]; then
+	user=${owner/#-/65534}
+	# shellcheck source=container-port.sh
+	. "${0%/*}/container-port.sh"
+fi
 mount -t tmpfs -o mode=755 bundle /run
 cd /run
+if [ -n "$MUSTER_PORTS" ]; then
+	: >network
+	mount --no-canonicalize --bind "/proc/self/fd/$network" network
+	exec {network}<&-
+fi
 printf '%s\n' "$MUSTER_HOSTS" >hosts
 printf '%s\n' "$MUSTER_HOSTNAME" >hostname
 printf '%s\n' "$resolver" >resolv.conf
@@ -107,12 +119,51 @@ if [ "$MUSTER_ROOT" = overlay ]; then
 	mount -t overlay -o nodev,redirect_dir=on,index=off,metacopy=off,lowerdir=image/tree,upperdir=disk0/changes,workdir=disk0/work root disk0
 fi
 
+((mapped == 0)) || first=$stored
+mkdir files
+for name in "${!MUSTER_FILE_@}"; do
+	file=files/${name#MUSTER_FILE_}
+	printf %s "${!name}" | base64 --decode >"$file"
+	unset "$name"
+	chown "$first:$first" "$file"
+	if printf '#!' | cmp --silent --bytes=2 - "$file"; then chmod 555 "$file"; else chmod 444 "$file"; fi
+done
+
+# A volume is a directory of its disk, because programs such as initdb refuse one with lost+found in it.
+for name in "${!MUSTER_VOLUME_@}"; do
+	volume=disk${name#MUSTER_VOLUME_}/data
+	if [ ! -e "$volume" ] && [ ! -L "$volume" ]; then
+		# As under Docker, it is like the image's directory. But a program that is not root must own it, or could not write.
+		read -r uid gid mode < <(perl -e 'chroot shift and chdir "/" or exit; my @is = stat shift;
+			printf "%d %d %o\n", @is[4, 5], $is[2] & 07777 | 0700 if -d _' disk0 "${!name}") || uid=0 gid=0 mode=755
+		((uid >= first && uid < first + count && gid >= first && gid < first + count)) || uid=$first gid=$first
+		[ "${MUSTER_USER%:*}" = 0 ] || uid=$((first + ${MUSTER_USER%:*})) gid=$((first + ${MUSTER_USER#*:}))
+		rm -rf "$volume.new"
+		install --directory --owner="$uid" --group="$gid" --mode="$mode" "$volume.new"
+		mv "$volume.new" "$volume"
+	fi
+	# A disk may have been imported, and a link would lead to the host's files.
+	if [ -L "$volume" ] || [ ! -d "$volume" ]; then
+		echo "muster: the disk of ${!name} holds no volume" >&2
+		exit 125
+	fi
+done
+
 # Make cgroups read-only, so that the container stays in the ones used to limit and kill it.
 findmnt --noheadings --list --output TARGET --types cgroup,cgroup2 | while read -r groups; do mount -o remount,bind,ro "$groups"; done
 case $runtime in
 runc) run=(runc --root /run/state --rootless=true) ;;
 crun) run=(crun --root /run/state --cgroup-manager=disabled) ;;
 esac
+if [ -n "$MUSTER_PORTS" ]; then
+	# The container inherits the namespace, since `runc exec` could not join it from the container's user namespace.
+	run=(nsenter --net=/run/network "${run[@]}")
+	{
+		tail --pid="$pasta" --follow /dev/null
+		echo "muster: pasta has exited, so the container has no network" >&2
+		until "${run[@]}" kill guest KILL 2>/dev/null; do sleep 1; done
+	} &
+fi
 perl "${0%/*}/exec.pl" "${1%/*}" "${run[@]}" &
 # Many images log to /dev/stdout. They can open a pipe with this mode, but not the journal's socket.
 { chmod 666 /proc/self/fd/1 && exec "${run[@]}" run --no-new-keyring guest; } 2>&1 | cat

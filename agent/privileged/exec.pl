@@ -80,8 +80,8 @@ sub serve {
 	my $command = fork // return;
 	if (!$command) {
 		open(STDIN, '<&', $ends[0]) && open(STDOUT, '>&', $ends[1]) && open(STDERR, '>&', $ends[2]) or exit 125;
-		# The runtime reads no option after the container's name.
-		exec(@runtime, 'exec', $isTerminal ? '--tty' : (), 'guest', split(/\0/, $words, -1)) or exit 125;
+		# The runtime reads no option after the container's name. Without a user, crun would choose root.
+		exec(@runtime, 'exec', "--user=$ENV{MUSTER_USER}", $isTerminal ? '--tty' : (), 'guest', split(/\0/, $words, -1)) or exit 125;
 	}
 	close $_ for @ends;
 	$SIG{PIPE} = 'IGNORE';

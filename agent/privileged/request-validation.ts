@@ -178,6 +178,16 @@ function checkContainer(container: UntrustedFields, directories: StartUnitReques
     isStringArray(disks) && disks.length > 0 && disks.every(isOwn),
     "a container needs disks in its own directories",
   );
+  const { volumes = [], files = {}, port } = container;
+  const isMountPoint = (path: string): boolean => ANY_PATH.test(path) && !path.includes("\n");
+  check(
+    isStringArray(volumes) && volumes.length < disks.length && volumes.every(isMountPoint),
+    "bad volume list",
+  );
+  const isFile = ([path, data]: [string, unknown]): boolean =>
+    isMountPoint(path) && matches(data, /^[A-Za-z0-9+/=]*$/);
+  check(typeof files === "object" && files !== null && Object.entries(files).every(isFile), "bad file list");
+  check(port === undefined || (isUint16(port) && port > 0), "bad container port");
   check(isStringArray(nameServers) && nameServers.every(isAddress), "bad name server list");
   check(untilS === null || Number.isSafeInteger(untilS), "bad lease deadline");
   if (container["process"] !== undefined) checkProcess(container["process"] as UntrustedFields);

@@ -160,6 +160,7 @@ export function startArguments(request: StartUnitRequest, context: StartContext)
   const properties = [
     ...COMMON_PROPERTIES,
     ...(container === undefined ? unprivilegedProperties(request, host) : CONTAINER_PROPERTIES),
+    ...(container?.port === undefined ? [] : ["DeviceAllow=/dev/net/tun rwm"]),
     ...(isSandbox(unit) ? SANDBOX_PROPERTIES : []),
     ...mountsOf(request, context),
     `SyslogIdentifier=${basename(program).replaceAll(/[^\w.+-]/g, "_")}`,

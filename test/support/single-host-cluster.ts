@@ -34,7 +34,7 @@ interface Options {
   /** Directory for instance disks. Defaults to a temporary one. */
   readonly directory?: string;
   /** The cluster's rules level. Defaults to 2. */
-  readonly level?: 3;
+  readonly level?: 3 | 5;
   readonly jobTimeoutMs?: number;
 }
 
@@ -56,7 +56,11 @@ export class SingleHostCluster implements AsyncDisposable {
 
   static async create(options: Options): Promise<SingleHostCluster> {
     const host = new SingleHostCluster(await mkdtemp(join(tmpdir(), "muster-host-")), options);
-    const member = makeMember(1, { peer: SELF, addr: "127.0.0.1", software_version: "0.3.0" });
+    const member = makeMember(1, {
+      peer: SELF,
+      addr: "127.0.0.1",
+      software_version: options.level === 5 ? "0.5.0" : "0.3.0",
+    });
     await host.registry.submit(makeCluster(member), { by: "agent" });
     for (let to = 2; to <= (options.level ?? 2); to += 1)
       await host.registry.submit({ type: "level.raise", to }, { by: "agent" });

@@ -66,8 +66,8 @@ export function instanceEnvironment(
   { directory, port }: { readonly directory: string; readonly port: number },
 ): Record<string, string> {
   const devices = [
-    ...disks.flatMap(({ path, size }, i) => [
-      [`DISK_${i}_PATH`, program?.container === undefined ? path : mountPointOf(i)],
+    ...disks.flatMap(({ path, size, mount }, i) => [
+      [`DISK_${i}_PATH`, program?.container === undefined ? path : (mount ?? mountPointOf(i))],
       [`DISK_${i}_SIZE`, String(size)],
     ]),
     ...nics.flatMap(({ mac, ip }, i) => [

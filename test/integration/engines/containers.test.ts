@@ -100,7 +100,7 @@ describe.skipIf(CONTAINER_SKIP_REASON !== null)(CONTAINER_SKIP_REASON ?? "contai
         systemOf("text", { image: join(directory, "text") }),
         systemOf("layers", { image: join(directory, "layers.tar") }),
       ];
-      host = await SingleHostCluster.create({ systems, level: 3 });
+      host = await SingleHostCluster.create({ systems, level: 5 });
       expect(await create(1)).toMatchObject({ status: "success" });
     });
     afterEach(() => host[Symbol.asyncDispose]());
@@ -189,6 +189,33 @@ describe.skipIf(CONTAINER_SKIP_REASON !== null)(CONTAINER_SKIP_REASON ?? "contai
       );
       const script = "dd if=/dev/zero of=/big bs=1M count=40 2>/dev/null && echo fits >$DISK_1_PATH/note";
       expect(await runInContainer(`${script}; rm /big; cat /mnt/disk1/note`)).toBe("fits");
+    });
+
+    test("a volume starts empty, and outlasts a reinstall that resets the rest", async () => {
+      const volumes = ["/etc/new", "/var/lib/db"].map((mount, at) => ({ ...diskOf(at + 5), mount }));
+      const run =
+        "cd /var/lib/db; found=$(ls -A . /left); touch row /left; echo found $found in $DISK_2_PATH; exec sleep 100000";
+      expect(await create(3, { disks: volumes, params: { do: `exec 2>&-; ${run}` } })).toMatchObject({
+        status: "success",
+      });
+      const output = () => readFile(join(host.root, "instances", "i-3", "output.log"), "utf8");
+      await vi.waitFor(async () => expect(await output()).toContain("found .: in /var/lib/db\n"), LONG);
+      await succeeds(stopInstance(host.clusterView, container(3)));
+      await succeeds(reinstallInstance(host.clusterView, container(3)));
+      await succeeds(startInstance(host.clusterView, container(3)));
+      await vi.waitFor(async () => expect(await output()).toContain("found .: row in /var/lib/db\n"), LONG);
+
+      // An imported disk can hold anything.
+      await succeeds(stopInstance(host.clusterView, container(3)));
+      const disk = join(host.root, "disks", "i-3", `disk-${diskOf(5).uuid}`);
+      const input = `rmdir data\nsymlink data ${directory}\n`;
+      execFileSync("/sbin/debugfs", ["-w", "-f", "-", disk], { input, stdio: "pipe" });
+      await host.runJob(startInstance(host.clusterView, container(3)));
+      await vi.waitFor(
+        async () => expect(await output()).toContain("the disk of /etc/new holds no volume"),
+        LONG,
+      );
+      await succeeds(deleteInstance(host.clusterView, container(3), { graceS: 0 }));
     });
 
     test("a stop sends SIGTERM, and writes made during shutdown persist", async () => {

@@ -13,6 +13,7 @@ import type { Image } from "#agent/ports/instances.ts";
 import { ImageProcess } from "#shared/instances/oci-config.ts";
 import { createDisk } from "./ext4-disks.ts";
 import type { UnpackedImages } from "./unpacked-images.ts";
+import { withoutVolumes } from "#shared/registry/queries/instance-volumes.ts";
 
 /** What a container without a root disk may write, beyond its image's size. */
 const SPARE_BYTES = 2 ** 30;
@@ -87,7 +88,7 @@ export class RootFileSystems {
 }
 
 function rootDiskOf({ disks }: InstancePaths): InstancePaths["disks"][number] | undefined {
-  return disks[0];
+  return withoutVolumes(disks)[0];
 }
 
 /** The file beside a container's home directory that holds its copy of its image, or its changes to the image `key`. */

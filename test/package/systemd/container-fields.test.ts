@@ -1,0 +1,167 @@
+import { execFileSync } from "node:child_process";
+import { mkdtempDisposable } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { basename, join } from "node:path";
+
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+
+import { CONTAINER_SKIP_REASON } from "#test/support/instances/container-image.ts";
+import { makeOciLayout, OCI_SKIP_REASON } from "#test/support/instances/oci-images.ts";
+
+import { SystemdHosts } from "./hosts.ts";
+import { uncompressedPackage } from "./package-setup.ts";
+import { untilAlive } from "./wait-for-members.ts";
+
+// Tests a container's volumes, files and port under the installed package. h1 has runc, and h2 has crun.
+
+const deb = uncompressedPackage();
+const HOSTS = ["h1", "h2"] as const;
+/** Answers every query with 10.88.0.77, on the host's loopback. */
+const NAME_SERVER = String.raw`
+import socket
+server = socket.socket(type=socket.SOCK_DGRAM)
+server.bind(("127.0.0.53", 53))
+while True:
+    query, client = server.recvfrom(512)
+    answer = bytes.fromhex("c00c 0001 0001 00000001 0004 0a58004d")
+    server.sendto(query[:2] + bytes.fromhex("8180 0001 0001 0000 0000") + query[12:] + answer, client)`;
+/** The image's user is `app`. It listens late, so that a health check of pasta alone would pass too early. */
+const SERVE = "#!/bin/sh\nsleep 3\nexec httpd -f -p 80 -h /www\n";
+const WEB = {
+  image: "one",
+  command: ["/serve"],
+  container_port: 80,
+  files: { "/serve": { text: SERVE }, "/www/bytes": "./bytes", "/www/key": { secret: "key" } },
+  volumes: { "/www/data": "1G" },
+};
+
+describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== null)(
+  "a container's fields",
+  () => {
+    let hosts: SystemdHosts;
+    const run = async (script: string, host = "h1"): Promise<string> =>
+      (await hosts.run(host, script)).trim();
+    const apply = (manifest: object, flags = ""): Promise<string> =>
+      run(`cat >/srv/m.json <<'END'\n${JSON.stringify(manifest)}\nEND\nmuster apply -f /srv/m.json ${flags}`);
+    const inside = (name: string, script: string) =>
+      run(`muster instances exec ${name} -- sh -c '${script}' </dev/null`);
+    const until = (script: string): string =>
+      `for _ in $(seq 150); do (${script}) 2>/dev/null && exit 0; sleep 0.2; done
+ journalctl -n 20 -u 'muster-instance-*'; ${script}`;
+    const addressOf = async (name: string): Promise<string> => {
+      const fields = `python3 -c 'import json, sys; it = json.load(sys.stdin); print("%s:%d" % (it["host"], it["port"]))'`;
+      return run(
+        until(
+          `curl -sf --unix-socket /run/muster/muster.sock http://localhost/muster/v1/instances/${name} | ${fields}`,
+        ),
+      );
+    };
+    const get = async (name: string, path: string) =>
+      run(until(`curl -sSf -m 5 ${await addressOf(name)}/${path}`));
+
+    beforeAll(async () => {
+      await using directory = await mkdtempDisposable(join(tmpdir(), "muster-fields-"));
+      const script = String.raw`
+      umoci config --image layout:1 --clear=config.entrypoint --config.stopsignal SIGTERM --tag one
+      umoci config --image layout:one --config.user 0 --tag root
+      umoci config --image layout:one --config.env MODE=two --tag two
+      for tag in one two root; do skopeo copy --quiet oci:layout:$tag oci-archive:$tag.tar; done`;
+      makeOciLayout(directory.path);
+      execFileSync("sh", ["-ec", script], { cwd: directory.path });
+      hosts = await SystemdHosts.boot(HOSTS.length);
+      await Promise.all(
+        HOSTS.map(async (host) => {
+          for (const file of [
+            deb,
+            ...["one", "two", "root"].map((tag) => join(directory.path, `${tag}.tar`)),
+          ])
+            await hosts.put(host, file, "/srv");
+          await run(
+            `mkdir -p /etc/muster; touch /etc/muster/allow-{containers,images}
+           mknod /dev/loop-control c 10 237; for n in $(seq 0 127); do mknod /dev/loop$n b 7 $n; done
+           ${host === "h2" ? "dpkg --remove runc; chmod 600 /dev/net/tun" : "chmod 666 /dev/net/tun"}
+           rm -f /etc/resolv.conf; echo nameserver 127.0.0.53 >/etc/resolv.conf
+           echo '${NAME_SERVER}' >/srv/dns.py; systemd-run --quiet python3 /srv/dns.py
+           apt-get install -y /srv/${basename(deb)}`,
+            host,
+          );
+        }),
+      );
+      const [, joining = ""] = /^sudo (muster join .*)$/m.exec(await run("muster up")) ?? [];
+      await run(joining, "h2");
+      await untilAlive(hosts, HOSTS.length);
+      await run(String.raw`printf '\xef\xbb\xbf\xff\x00a\r\n' >/srv/bytes; echo -n s3cret | muster secrets set key
+      for tag in one two root; do muster images add $tag --kind container --file /srv/$tag.tar; done`);
+      await apply({
+        instances: { a: { ...WEB, host: "h1" }, b: { ...WEB, host: "h1" }, c: { ...WEB, host: "h2" } },
+      });
+    });
+    afterAll(() => hosts?.[Symbol.asyncDispose]());
+
+    test.each(["a", "b", "c"])(
+      "%s serves its read-only files from port 80, and reaches DNS and both hosts",
+      async (name) => {
+        expect(await get(name, "key")).toBe("s3cret");
+        await run(`curl -sf ${await addressOf(name)}/bytes | cmp - /srv/bytes`);
+        const fetches = await Promise.all(
+          ["b", "c"].map(
+            async (other) => `wget -qO- ${(await addressOf(other)).replace("h", "10.88.0.")}/key; echo`,
+          ),
+        );
+        await Promise.all(["b", "c"].map((other) => get(other, "key")));
+        const script = `echo $PORT $(id -u); ${fetches.join("; ")}; nslookup -type=a db.test | grep -o 10.88.0.77`;
+        expect(await inside(name, script)).toBe("80 1000\ns3cret\ns3cret\n10.88.0.77");
+        expect(await inside(name, "grep /www/key /proc/mounts")).toMatch(/ ro,/);
+      },
+    );
+
+    test("pasta is not root, opens one port, and ends its container if it dies", async () => {
+      const [, port] = (await addressOf("c")).split(":");
+      expect(await run("ss -Hlntp | grep pas | awk '{ print $4 }'", "h2")).toBe(`0.0.0.0:${port}`);
+      expect(await run(`ss -Hlnu sport = ${port}`, "h2")).toBe("");
+      const [pid, uid] = (await run("ps -o pid=,uid= $(pgrep '^pas(ta|st)')", "h2")).split(/ +/);
+      expect(uid).not.toBe("0");
+      await run(`kill -KILL ${pid}`, "h2");
+      await run(until("muster instances show c | grep 'pasta has exited'"));
+      expect(await get("c", "key")).toBe("s3cret");
+      await run("muster instances stop c");
+      expect(await run("pgrep -c '^pas(ta|st)' || true", "h2")).toBe("0");
+    });
+
+    test("a volume starts empty, and outlasts a new image, a larger size, a move and an export", async () => {
+      expect(await inside("a", "cd /www/data; ls -A; stat -c %u:%g .; echo kept >row")).toBe("1000:1001");
+      await apply({ instances: { a: { ...WEB, image: "two", volumes: { "/www/data": "2G" } } } });
+      expect(await get("a", "data/row")).toBe("kept");
+      expect(await inside("a", "echo $MODE; df -m /www/data")).toMatch(/^two\n.* (19|20)\d\d /s);
+      await run("muster instances move a --to h2");
+      expect(await get("a", "data/row")).toBe("kept");
+      await run("muster instances export a --to h1; muster instances import copy --from a");
+      expect([await get("copy", "data/row"), await get("copy", "key")]).toEqual(["kept", "s3cret"]);
+      expect(await run("muster export >/srv/all.yaml; muster apply -f /srv/all.yaml")).toBe(
+        "nothing to change",
+      );
+    });
+
+    test("a running container gets its first volume, which is like its image's directory", async () => {
+      const plain = { image: "root", command: ["sleep", "99999"] };
+      await apply({ instances: { plain } });
+      await apply({ instances: { plain: { ...plain, volumes: { "/run/shop": "1G", "/new": "1G" } } } });
+      const stat = "muster instances exec plain -- stat -c %u /run/shop /new </dev/null";
+      expect(await run(until(stat))).toBe("1000\n0");
+    });
+
+    test("a scaling group rolls out a file, and rolls back, onto the same volume", async () => {
+      const web = (page: string) => {
+        const files = { ...WEB.files, "/www/page": { text: page } };
+        return { scaling_groups: { web: { ...WEB, files, port: 8080, update: { min_healthy_s: 0 } } } };
+      };
+      const pages = () => run(until("curl -sSf -m 5 h1:8080/page h1:8080/data/row"));
+      await apply(web("one,"));
+      await inside("web-1", "wget -qO- 127.0.0.1/page && echo kept >/www/data/row");
+      await apply(web("two,"));
+      expect(await pages()).toBe("two,kept");
+      await run("muster scaling-groups rollback web");
+      expect(await pages()).toBe("one,kept");
+    });
+  },
+);
