@@ -178,10 +178,10 @@ function checkContainer(container: UntrustedFields, directories: StartUnitReques
     isStringArray(disks) && disks.length > 0 && disks.every(isOwn),
     "a container needs disks in its own directories",
   );
-  const { volumes = [], files = {}, port } = container;
+  const { volumes: mounts = [], files = {}, port } = container;
   const isMountPoint = (path: string): boolean => ANY_PATH.test(path) && !path.includes("\n");
   check(
-    isStringArray(volumes) && volumes.length < disks.length && volumes.every(isMountPoint),
+    isStringArray(mounts) && mounts.length < disks.length && mounts.every(isMountPoint),
     "bad volume list",
   );
   const isFile = ([path, data]: [string, unknown]): boolean =>

@@ -7,7 +7,7 @@ type Disk = Instance["disks"][number];
 /** Sizes in MiB, by mount path. */
 export type VolumeSizes = Readonly<Record<string, number>>;
 
-export const isVolume = ({ mount }: Pick<Disk, "mount">): boolean => mount !== undefined;
+const isVolume = ({ mount }: Pick<Disk, "mount">): boolean => mount !== undefined;
 export const hasVolumes = ({ disks }: Pick<Instance, "disks">): boolean => disks.some(isVolume);
 export const withoutVolumes = <T extends Pick<Disk, "mount">>(disks: readonly T[]): T[] =>
   disks.filter((disk) => !isVolume(disk));

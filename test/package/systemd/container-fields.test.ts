@@ -16,7 +16,7 @@ import { untilAlive } from "./wait-for-members.ts";
 
 const deb = uncompressedPackage();
 const HOSTS = ["h1", "h2"] as const;
-/** Answers every query with 10.88.0.77, on the host's loopback. */
+/** Resolves every name to 10.88.0.77, on the host's loopback. */
 const NAME_SERVER = String.raw`
 import socket
 server = socket.socket(type=socket.SOCK_DGRAM)

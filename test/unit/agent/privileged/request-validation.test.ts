@@ -233,6 +233,11 @@ test.each([
   ["a host NIC", { cards: [{ ...NIC, name: "eth0" }] }],
   ["extra `ip` arguments", { cards: [{ ...NIC, address: "10.0.0.2/24 dev lo" }] }],
   ["arguments after its gateway", { cards: [{ ...NIC, gateway: "fe80::1%a b" }] }],
+  ["its root disk as a volume", { volumes: ["/data"] }],
+  ["a volume outside its root", { disks: ["/srv/cache/disk-1", "/srv/cache/disk-2"], volumes: ["/../etc"] }],
+  ["a file outside its root", { files: { "../etc/passwd": "" } }],
+  ["a file that is not base64", { files: { "/etc/a": "a\nb" } }],
+  ["further ports", { port: "80,22" }],
 ])("rejects a container with %s", (_what, change) => {
   const order = { ...START, container: CONTAINER };
   expect(parseHelperRequest(JSON.stringify(order))).toEqual(order);
