@@ -143,6 +143,8 @@ const CONDITIONS: Readonly<Record<string, string>> = {
 
 export const TASK_DESCRIPTIONS: Readonly<Record<string, string>> = {
   "instances.settle": "create, start or stop the instance",
+  "instances.await-references": "wait for addresses and databases to accept connections",
+  "instances.await-exit": "run before_release",
   "instances.migrate": "migrate the VM",
   "instances.catch-up": "resync the disk replica",
   "instances.verify": "validate the OS parameters",

@@ -30,7 +30,7 @@ const hasDatabases = ({ replicaSets }: State): boolean => replicaSets.size > 0;
 const hasBackups = (state: State): boolean =>
   hasDatabases(state) || state.instances.values().some((one) => one.backupIntervalH);
 const hasBalancers = (state: State): boolean =>
-  state.elasticClusters.keys().some((id) => balancingOf(state, id) !== null);
+  state.addresses.size > 0 || state.elasticClusters.keys().some((id) => balancingOf(state, id) !== null);
 
 const BACKUP_LOCATION: Rule = {
   matters: hasBackups,
@@ -104,6 +104,7 @@ const RULES: Readonly<Record<string, Rule>> = {
         const binding = balancerBindingOf(cluster);
         return binding === undefined ? [] : [binding.usesDefaultHosts === true];
       });
+      if (state.addresses.size > 0) byDefault.push(true);
       // Without the setting, a host runs only the load balancers that use default hosts.
       const before = from ?? (byDefault.includes(true) ? undefined : BALANCERS_OFF);
       const after = to ?? (byDefault.includes(false) ? BALANCERS_OFF : undefined);

@@ -163,6 +163,24 @@ describe.runIf(process.getuid?.() === 0)("a stack from one manifest", { timeout:
     expect([await migrations(), await uuids()]).toEqual([[...before, "broken", "broken"], running]);
   });
 
+  test.each(["instances", "elastic-clusters"])(
+    "POST /%s creates nothing if its migration fails",
+    async (path) => {
+      const running = await uuids();
+      const { env, before_release } = manifestOf("broken").scaling_groups.api;
+      const { json } = await first.post(`/muster/v1/${path}`, {
+        name: "new",
+        image: "app",
+        env,
+        before_release,
+      });
+      expect((await muster("jobs", "wait", String(json.job))).err).toMatch(
+        /cannot release new[^]*no such table/,
+      );
+      expect(await uuids()).toEqual(running);
+    },
+  );
+
   test("a migration that passes its deadline is stopped", async () => {
     const running = await uuids();
     const { code, err } = await apply(manifestOf("slow-forever", { timeout_s: 3 }));
@@ -172,6 +190,8 @@ describe.runIf(process.getuid?.() === 0)("a stack from one manifest", { timeout:
 
   test("a new certificate is served without a dropped request, and an unfit one is refused", async () => {
     expect((await setCertificate("unfit", [SHOP])).json.error.message).toContain(`not valid for ${API}`);
+    const https = { host: "other.example.com", certificate: { secret: "cert" } };
+    expect((await apply(manifestOf(current, { https }))).err).toContain("not valid for other.example.com");
     const subjectAt = async ({ address: host }: AgentProcess) => {
       const socket = connect({ host, port: 443, servername: SHOP, rejectUnauthorized: false });
       await once(socket, "secureConnect");

@@ -1,8 +1,11 @@
-import { basename } from "node:path";
+import { mkdtempDisposable } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { basename, join } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
 import { issueTestCertificate } from "#test/support/certificates.ts";
+import { makeRootArchive } from "#test/support/instances/container-image.ts";
 
 import { SystemdHosts } from "./hosts.ts";
 import { uncompressedPackage } from "./package-setup.ts";
@@ -14,6 +17,8 @@ const deb = uncompressedPackage();
 const APP = new URL("../../support/instances/stack-app.py", import.meta.url).pathname;
 const manifestOf = (release: string) => `images:
   app: { file: stack-app.py, command: [python3, /run/image/stack-app.py, api] }
+databases:
+  cache: {}
 instances:
   db: { image: app, command: [python3, /run/image/stack-app.py, database] }
 scaling_groups:
@@ -21,7 +26,7 @@ scaling_groups:
     image: app
     health: /health
     update: { min_healthy_s: 1 }
-    env: { DATABASE: { address: db }, RELEASE: ${release}, KEY: users, GATES: /nowhere }
+    env: { DATABASE: { address: db }, CACHE: { database: cache }, RELEASE: ${release}, KEY: users, GATES: /nowhere }
     before_release: [python3, /run/image/stack-app.py, migrate]
     https: { host: shop.example.com, certificate: { secret: cert } }
     timeout_s: ${release === "slow" ? 3 : 600}`;
@@ -52,7 +57,11 @@ describe.skipIf(deb === "")("a group with https on a packaged host", { timeout: 
   beforeAll(async () => {
     hosts = await SystemdHosts.boot(1);
     for (const file of [deb, APP]) await hosts.put("h1", file, "/srv");
-    await run(`apt-get install -y ./${basename(deb)}; muster up --hosts 1 --allow-images`);
+    await run(
+      `mkdir -p /etc/muster; touch /etc/muster/allow-{images,containers}
+       mknod /dev/loop-control c 10 237; for n in $(seq 0 127); do mknod /dev/loop$n b 7 $n; done
+       apt-get install -y ./${basename(deb)}; muster up --hosts 1`,
+    );
     await untilAlive(hosts, 1);
     await run(`cat >ca.pem <<'END'\n${(await ca).certificate}END`);
     await setCertificate("first");
@@ -62,6 +71,7 @@ describe.skipIf(deb === "")("a group with https on a packaged host", { timeout: 
   afterAll(() => hosts?.[Symbol.asyncDispose]());
 
   test("a release and a new certificate drop no request", async () => {
+    const before = await run(`${CURL} ${SHOP}/rows`);
     const statuses = run(`rm -f stop; ${LOAD}`);
     try {
       await apply("two");
@@ -70,12 +80,32 @@ describe.skipIf(deb === "")("a group with https on a packaged host", { timeout: 
     } finally {
       await run("touch stop");
     }
-    expect([await statuses, await run(`${CURL} ${SHOP}/rows`)]).toEqual(["status 200\n", "rows:one,two"]);
+    expect([await statuses, await run(`${CURL} ${SHOP}/rows`)]).toEqual([
+      "status 200\n",
+      `${before},two`.replace(":,", ":"),
+    ]);
   });
 
   test("a failed or overdue migration shows its output", async () => {
     await expect(apply("broken")).rejects.toThrow(/exited with code 1[^]*no such table: users/);
     await expect(apply("slow")).rejects.toThrow(/within 3 s[^]*migrating to slow/);
+  });
+
+  test("a container with a volume migrates in a container without it", async () => {
+    await using directory = await mkdtempDisposable(join(tmpdir(), "muster-root-"));
+    await hosts.put("h1", makeRootArchive(directory.path), "/srv");
+    const migration = 'test ! -e /data && (cat /etc/row; sleep 1) | nc -w 2 "${DB%:*}" "${DB#*:}"';
+    const box = {
+      image: "box",
+      volumes: { "/data": "1G" },
+      files: { "/etc/row": { text: "box\n" } },
+      env: { DB: { address: "db" } },
+      before_release: ["sh", "-c", migration],
+    };
+    const images = { box: { kind: "container", file: "root.tar.gz", command: ["sleep", "100000"] } };
+    await run(`cat >box.json <<'END'\n${JSON.stringify({ images, instances: { box } })}\nEND`);
+    await run("muster apply -f box.json");
+    expect(await run(`${CURL} ${SHOP}/rows`)).toMatch(/box$/);
   });
 
   test("the key is neither in the journal nor readable for other users", async () => {

@@ -14,6 +14,9 @@ import type { EpochMs } from "#shared/lib/time.ts";
 import { invalid, type Draft } from "#shared/manifest/draft.ts";
 import { exportManifest, planManifest } from "#shared/manifest/manifest.ts";
 import type { HostInstances } from "#shared/model/instance-reports.ts";
+import { settingLosses } from "#shared/planner/setting-losses.ts";
+import { ruleOf } from "#shared/registry/command-catalog.ts";
+import { cloneState } from "#shared/registry/state-transaction.ts";
 import { addressTargetOf } from "#shared/registry/queries/addresses.ts";
 import { instanceNamed } from "#shared/registry/queries/instances.ts";
 import { usersOfSecrets } from "#shared/registry/queries/workload-references.ts";
@@ -182,6 +185,14 @@ describe("an address", () => {
     [{ instances: { app: using("db"), db: { image: "os", disks: ["1G"] } } }, "a VM has no port"],
   ])("is refused in %j", (manifest, message) => {
     expect(() => clusterWith(manifest)).toThrow(message);
+  });
+
+  test("makes turning the load balancers off a loss", () => {
+    const { registry: before } = clusterWith({ instances: { db: APP, app: using("db") } });
+    const after = cloneState(before);
+    const changes = [{ scope: "cluster", key: "balancer_listen", value: "off" }];
+    ruleOf("settings.change")?.reduce(after, { changes }, { index: 1000, at: before.at, by: "admin" });
+    expect(settingLosses(before, after, () => false)).toHaveLength(1);
   });
 
   test("needs a host with HAProxy", () => {
