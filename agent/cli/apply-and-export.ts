@@ -5,7 +5,8 @@ import type { Command } from "commander";
 
 import { parsePath } from "#shared/contract/check-document.ts";
 import { needsConfirmation } from "#shared/contract/dry-run.ts";
-import { IMAGE_FILE_FIELDS } from "#shared/contract/images-and-secrets.ts";
+import { IMAGE_FILE_FIELDS, IMAGE_REFERENCE } from "#shared/contract/images-and-secrets.ts";
+import type { ImageSpec } from "#shared/contract/manifest-fields.ts";
 import type { ManifestDiff, Manifest, ManifestChange } from "#shared/contract/manifest.ts";
 import { forcedIf, nativeRequest, type NativeRequest } from "#shared/contract/native-request.ts";
 import type { NativeEndpoint } from "#shared/contract/native-routes.ts";
@@ -20,6 +21,7 @@ import { waitForJobSuccess } from "./jobs.ts";
 import type { MergedManifest } from "./manifest-merge.ts";
 import { printError, printLine } from "./terminal-output.ts";
 import { withFileContents } from "./container-files.ts";
+import { fetchStoredImages } from "./stored-images.ts";
 
 /** Planning thousands of objects yields to the agent's other work. */
 const PLAN_TIMEOUT_MS = 300_000;
@@ -60,9 +62,11 @@ async function apply(options: ApplyOptions): Promise<void> {
   // The YAML library is loaded only by the commands that need it.
   const { readManifests } = await import("./manifest-merge.ts");
   const source = await readManifests(options.file);
-  await using files = new LocalImageFiles(".");
+  await using files = new LocalImageFiles(".", async () => fetchStoredImages(await targetOf(options)));
+  const pulled = await pullWorkloadImages(source, files);
   const body = {
     manifest: await withChecksums({ ...source, manifest: await withFileContents(source) }, files),
+    ...(Object.keys(pulled).length > 0 && { pulled }),
     prune: options.prune,
     skip_unreachable: options.skipUnreachable,
   };
@@ -113,6 +117,20 @@ async function withChecksums(
   return manifest.images === undefined ? manifest : { ...manifest, images };
 }
 
+/** Pulls the images that instances and scaling groups name by their source. */
+async function pullWorkloadImages({ manifest, locate, directoryOf }: MergedManifest, files: LocalImageFiles) {
+  const pulled: Record<string, ImageSpec> = {};
+  for (const section of ["instances", "scaling_groups"] as const)
+    for (const [name, { image = "" }] of Object.entries(manifest[section] ?? {})) {
+      const path = [section, name, "image"];
+      const onError = (_field: string, error: unknown) =>
+        new CliError(locate({ path, rule: errorMessage(error) }));
+      if (IMAGE_REFERENCE.test(image))
+        pulled[image] ??= await files.describeImage({ file: image }, onError, () => directoryOf(path));
+    }
+  return pulled;
+}
+
 function formatDiff({ changes, losses, notes }: ManifestDiff): string {
   const paragraphs = [changes.flatMap(formatChange), losses.map(({ text }) => text), notes];
   return paragraphs.flatMap((lines) => lines.map(escapeControls).join("\n") || []).join("\n\n");
@@ -138,7 +156,7 @@ async function exportCluster(options: ExportOptions): Promise<void> {
     query: { with_origin: true, with_secrets: options.withSecrets },
   });
   const stored = Object.values((manifest as Manifest).images ?? {})
-    .flatMap((image) => IMAGE_FILE_FIELDS.map((field) => image[field]))
+    .flatMap((image) => [...IMAGE_FILE_FIELDS.map((field) => image[field]), ...(image.blobs ?? [])])
     .flatMap((file) => (typeof file === "object" && file.url === undefined ? [file] : []));
   if (options.files !== undefined) await downloadFiles(target, stored, options.files);
   else if (stored.length > 0) notes.push("Image files are omitted; --files downloads them.");

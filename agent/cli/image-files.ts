@@ -3,28 +3,42 @@ import { createReadStream } from "node:fs";
 import { mkdtemp, open, rename, rm, stat } from "node:fs/promises";
 import { basename, join, resolve } from "node:path";
 
-import { IMAGE_CHUNK_BYTES, IMAGE_FILE_FIELDS } from "#shared/contract/images-and-secrets.ts";
+import {
+  filesOf,
+  IMAGE_CHUNK_BYTES,
+  IMAGE_FILE_FIELDS,
+  type Image,
+} from "#shared/contract/images-and-secrets.ts";
 import type { FileSource, ImageSpec } from "#shared/contract/manifest-fields.ts";
 import { nativeRequest } from "#shared/contract/native-request.ts";
 
 import { callApi, CliError, sendRequest, type Target } from "./api-client.ts";
 import { withProgress } from "./progress-line.ts";
-import { pinImage, pullImage, referenceOf } from "./pull-image.ts";
+import { pinImage, pullArchive, pullLayers, referenceOf } from "./pull-image.ts";
+import type { StoredImages } from "./stored-images.ts";
 import { unreadable } from "./read-text-file.ts";
 
 /** The hosts sync a whole file after its last chunk. */
 const CHUNK_TIMEOUT_MS = 150_000;
 
+const NONE_STORED: StoredImages = { images: [], storesLayers: false, has: () => Promise.resolve(false) };
+
 /** Turns the local files that images name into checksums, and uploads them on request. */
 export class LocalImageFiles implements AsyncDisposable {
   readonly #directory: string;
   readonly #paths = new Map<string, string>();
+  readonly #fetchStored: () => Promise<StoredImages>;
+  #stored: StoredImages | null = null;
   /** Holds the images that were pulled. */
   #scratch: string | null = null;
 
-  /** @param directory What relative paths start from. */
-  constructor(directory: string) {
+  /**
+   * @param directory What relative paths start from.
+   * @param fetchStored Called at the first pull. Without it, every pull is complete, and gives one archive.
+   */
+  constructor(directory: string, fetchStored = (): Promise<StoredImages> => Promise.resolve(NONE_STORED)) {
     this.#directory = directory;
+    this.#fetchStored = fetchStored;
   }
 
   get checksums(): readonly string[] {
@@ -42,25 +56,43 @@ export class LocalImageFiles implements AsyncDisposable {
     directoryOf = (_field: string) => this.#directory,
   ): Promise<ImageSpec> {
     const described = { ...image };
+    const at = <T>(field: string, pending: Promise<T>): Promise<T> =>
+      pending.catch((error: unknown) => {
+        throw onError(field, error);
+      });
     for (const field of IMAGE_FILE_FIELDS) {
       const source = image[field];
       if (source === undefined) continue;
       const directory = directoryOf(field);
       const reference = field === "file" && typeof source === "string" && referenceOf(source, directory);
-      if (reference) described.kind ??= "container";
-      described[field] = await (reference ? this.#pull(reference) : this.describe(source, directory)).catch(
-        (error: unknown) => {
-          throw onError(field, error);
-        },
-      );
+      if (reference)
+        Object.assign(described, await at(field, this.#pull(reference)), { kind: image.kind ?? "container" });
+      else described[field] = await at(field, this.describe(source, directory));
     }
-    return described;
+    if (image.blobs === undefined) return described;
+    const blobs = [];
+    for (const blob of image.blobs) blobs.push(await at("blobs", this.describe(blob, directoryOf("blobs"))));
+    return { ...described, blobs };
   }
 
-  async #pull(reference: string): Promise<FileSource> {
+  /** An image is identified by its digest, so one that the cluster has is described as it is stored. */
+  async #pull(reference: string): Promise<ImageSpec> {
     // An image may be larger than /tmp, which is often in memory.
     this.#scratch ??= await mkdtemp(join(process.env["TMPDIR"] ?? "/var/tmp", "muster-pull-"));
-    return this.describe({ path: await pullImage(await pinImage(reference), this.#scratch) });
+    const directory = await mkdtemp(join(this.#scratch, "image-"));
+    const { images, architecture, storesLayers, has } = (this.#stored ??= await this.#fetchStored());
+    const pinned = await pinImage(reference, directory, architecture);
+    const known = images.findLast(({ file }) => file?.name.includes(`@${pinned.digest}`));
+    if (
+      known !== undefined &&
+      (await Promise.all(filesOf(known).map((one) => has(one.checksum)))).every(Boolean)
+    )
+      return pulledSpecOf(known);
+    if (known === undefined ? !storesLayers : known.blobs === undefined)
+      return { file: await this.describe({ path: await pullArchive(pinned, directory) }) };
+    const { manifest, paths, ...layered } = await pullLayers(pinned, directory, has);
+    for (const [checksum, path] of paths) this.#paths.set(checksum, path);
+    return pulledSpecOf({ file: { name: known?.file?.name ?? pinned.name, checksum: manifest }, ...layered });
   }
 
   /** Returns a file's description for the API. Rejects with `CliError`. */
@@ -83,6 +115,19 @@ export class LocalImageFiles implements AsyncDisposable {
       if (checksums.includes(checksum))
         await withProgress((report) => upload(target, path, checksum, report));
   }
+}
+
+function pulledSpecOf(
+  image: Partial<Readonly<Record<"blobs" | "volumes", readonly string[]>>> &
+    Pick<Image, "file" | "architecture">,
+): ImageSpec {
+  const { file, blobs, architecture, volumes = [] } = image;
+  return {
+    ...(file && { file }),
+    ...(blobs && { blobs: blobs.map((checksum) => ({ checksum })) }),
+    ...(architecture && { architecture }),
+    ...(volumes.length > 0 && { volumes: [...volumes] }),
+  };
 }
 
 async function checksumOf(path: string): Promise<string> {

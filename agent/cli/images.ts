@@ -18,6 +18,7 @@ import {
 import { formatTime, table } from "./format-table.ts";
 import { LocalImageFiles } from "./image-files.ts";
 import { reviewLosses } from "./confirm-data-loss.ts";
+import { fetchStoredImages } from "./stored-images.ts";
 
 interface AddOptions extends ConnectionOptions, Partial<Record<(typeof IMAGE_FILE_FIELDS)[number], string>> {
   readonly kind?: ImageSpec["kind"];
@@ -50,7 +51,8 @@ export function imageCommands(program: Command): void {
     .option("--initrd <file>", "initial RAM disk for the kernel")
     .option("--kernel-args <text>", "arguments for the kernel")
     .action(async (name: string, command: readonly string[], options: AddOptions) => {
-      await using files = new LocalImageFiles(".");
+      const target = await targetOf(options);
+      await using files = new LocalImageFiles(".", () => fetchStoredImages(target));
       const { kind, file, checksum, kernel, initrd, kernelArgs } = options;
       const image = await files.describeImage({
         ...(kind !== undefined && { kind }),
@@ -58,7 +60,6 @@ export function imageCommands(program: Command): void {
         ...(kernel !== undefined && { kernel }),
         ...(initrd !== undefined && { initrd }),
       });
-      const target = await targetOf(options);
       await files.upload(target, files.checksums);
       const body = { name, ...image, ...(command.length > 0 && { command }), kernel_args: kernelArgs };
       const added = await callApi(target, "POST /images", { body });
@@ -66,15 +67,14 @@ export function imageCommands(program: Command): void {
     });
 
   clientCommand(images, "upload", "upload the file of an existing image again, after the hosts have lost it")
-    .argument("<file>", "the same file that the image was added with")
+    .argument("<file>", "the same file or source that the image was added with")
     .action(async (file: string, options: ConnectionOptions) => {
-      await using files = new LocalImageFiles(".");
-      await files.describeImage({ file });
       const target = await targetOf(options);
+      await using files = new LocalImageFiles(".", () => fetchStoredImages(target));
+      const { file: described } = await files.describeImage({ file });
+      const checksum = typeof described === "object" ? described.checksum : undefined;
       const ids = (await callApi(target, "GET /images")).images
-        .filter((one) =>
-          IMAGE_FILE_FIELDS.some((field) => files.checksums.includes(one[field]?.checksum ?? "")),
-        )
+        .filter((one) => IMAGE_FILE_FIELDS.some((field) => one[field]?.checksum === checksum))
         .map(({ id }) => id);
       if (ids.length === 0)
         throw new CliError(`no image has a file with the contents of ${file}; use \`muster images add\``);

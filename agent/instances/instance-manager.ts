@@ -26,7 +26,13 @@ import {
   SEND_INSTANCE_TASK,
 } from "#shared/instances/cross-cluster-moves.ts";
 import { CATCH_UP_TASK, SETTLE_TASK } from "#shared/instances/job-steps.ts";
-import { EXPORT_TASK, IMPORT_TASK, RECREATE_DISKS_TASK } from "#shared/instances/operation-plans.ts";
+import {
+  EXPORT_TASK,
+  ImageTaskParams,
+  IMPORT_TASK,
+  PREPARE_IMAGE_TASK,
+  RECREATE_DISKS_TASK,
+} from "#shared/instances/operation-plans.ts";
 import {
   INSTANCES_PER_HOST_MAX,
   INSTANCES_WITH_OUTPUT_MAX,
@@ -72,6 +78,9 @@ import { provisioningOf, type Provisioning } from "./provisioning.ts";
 import type { BackupStoreSetting } from "#agent/ports/backup-store.ts";
 import { InstanceBackups } from "./backups/instance-backups.ts";
 import { hasPasta } from "#agent/host/programs/container-runtimes.ts";
+import { NextImages } from "./images/next-images.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 
 const InstanceTaskParams = Type.Object({ uuid: PlainUuid });
 const RecreateDisksParams = Type.Object({
@@ -160,6 +169,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
   #diskCapacity: number | null = null;
   #exported: readonly InstanceExport[] = [];
   readonly #changes: Debouncer;
+  readonly #nextImages: NextImages;
   readonly #cleaner: LeftoverCleaner;
 
   private constructor(
@@ -176,6 +186,11 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       for (const listener of this.#listeners) listener();
     };
     this.#changes = new Debouncer(deps, notify, { afterMs: NOTIFY_DELAY_MS, everyMs: NOTIFY_INTERVAL_MS });
+    this.#nextImages = new NextImages({
+      registry: deps.registry,
+      prepare: (image) => this.#prepareImage(image, this.#stopped.signal),
+      onChange: () => this.#changes.schedule(),
+    });
     this.#capabilities = capabilities;
     this.#balancers = options.balancers ?? { setting: BALANCERS_OFF, apiAddresses: [] };
     const { signal: stopped } = this.#stopped;
@@ -295,6 +310,11 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       }),
     );
     this.#stack.use(registry.watch(["elasticClusters", "elasticNodes"], () => this.#wakeMisfenced()));
+    this.#stack.use(
+      registry.watch(["elasticClusters", "elasticNodes"], () =>
+        this.#nextImages.update(this.#reconcilers.keys()),
+      ),
+    );
     this.#stack.use(registry.watch(["secrets", "nodes"], () => this.#wakeAll()));
     this.#stack.use(
       registry.watch(["cluster"], () => {
@@ -350,7 +370,11 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       ...(this.#hostDrivers.cpu && { cpu: this.#hostDrivers.cpu }),
       instances: reports.slice(0, INSTANCES_PER_HOST_MAX).map((report) => {
         const backupError = this.backups.schedule.errorOf(report.uuid);
-        return backupError === undefined ? report : { ...report, backupError };
+        return {
+          ...report,
+          ...this.#nextImages.reportFor(report.uuid),
+          ...(backupError !== undefined && { backupError }),
+        };
       }),
     };
   }
@@ -411,6 +435,20 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       },
       ...this.backups.taskHandlers,
       { name: VERIFY_OS_TASK, execute: (task) => this.#osInstaller.verify(task) },
+      {
+        name: PREPARE_IMAGE_TASK,
+        execute: async ({ params, signal }) => {
+          await this.#prepareImage(parseOrBadRequest(ImageTaskParams, params).image, signal).catch(
+            (error: unknown) => {
+              throw new AppError("change_refused", {
+                what: "prepare the new image",
+                reason: errorMessage(error),
+              });
+            },
+          );
+          return null;
+        },
+      },
       { name: MIGRATE_TASK, execute: (task) => this.#migrations.send(task) },
       { name: RECREATE_DISKS_TASK, execute: (task) => this.#recreateDisks(task) },
       {
@@ -468,6 +506,10 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     return null;
   }
 
+  async #prepareImage(image: string, signal: AbortSignal): Promise<void> {
+    await this.#drivers.container.prepareImage?.(image, signal);
+  }
+
   #holdToReplace(uuid: string, signal: AbortSignal): Promise<Disposable> {
     return holdToReplace(this.#deps, this.#ensureReconciler(uuid), { uuid, signal });
   }
@@ -489,6 +531,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
   #wakeAll(): void {
     for (const reconciler of this.#reconcilers.values()) reconciler.wake();
     for (const uuid of this.#deps.registry.state.instances.keys()) this.#wake(uuid);
+    this.#nextImages.update(this.#reconcilers.keys());
   }
 
   /** Wakes the running instances whose fence no longer matches their group, such as after a resize. */

@@ -4,7 +4,14 @@ import { ImageDefinition, ImageName } from "#shared/model/images.ts";
 import { SECRET_BYTES_MAX } from "#shared/model/instance-environment.ts";
 import { ImageSpec } from "./manifest-fields.ts";
 
-export { IMAGE_CHUNK_BYTES, IMAGE_FILE_FIELDS, IMAGES_OPT_IN_FILE } from "#shared/model/images.ts";
+export {
+  filesOf,
+  IMAGE_CHUNK_BYTES,
+  IMAGE_FILE_FIELDS,
+  IMAGE_REFERENCE,
+  LAYERS_SINCE,
+  IMAGES_OPT_IN_FILE,
+} from "#shared/model/images.ts";
 export { SECRET_BYTES_MAX };
 
 const Names = Type.Array(Type.String());
@@ -28,6 +35,8 @@ export const ImageList = Type.Object({
   host_images: Type.Array(Type.Object({ name: Type.String(), kind: Type.String(), hosts: Names })),
   /** The hosts that are up and run no images from the registry, because root has not allowed them. */
   refusing_hosts: Names,
+  /** The CPU architecture of most hosts that run containers, such as `amd64`. */
+  architecture: Type.Optional(Type.String()),
 });
 export type ImageList = Static<typeof ImageList>;
 

@@ -1,6 +1,14 @@
 import { Type, type Static, type TNever, type TProperties, type TSchema, type TString } from "typebox";
 
-import { ImageCommand, ImageFile, ImageUrl, KernelArgs } from "#shared/model/images.ts";
+import {
+  IMAGE_BLOBS_MAX,
+  IMAGE_REFERENCE,
+  ImageCommand,
+  ImageFile,
+  ImageUrl,
+  KernelArgs,
+  LAYERED_FIELDS,
+} from "#shared/model/images.ts";
 import {
   ENVIRONMENT_VARIABLES_MAX,
   VARIABLE_REFERENCES,
@@ -42,7 +50,10 @@ export const Size = Type.Union(
 );
 export const Name = Type.String({ minLength: 1, maxLength: 253 });
 const Text = Type.String({ minLength: 1, maxLength: limits.INSTANCE_TEXT_CHARS_MAX });
-const ImageReference = about(INSTANCE_FIELDS.system, "the name of an image, or NAME+VERSION");
+const ImageReference = Type.String({
+  pattern: String.raw`^[\w.+-]{1,64}$|${IMAGE_REFERENCE.source}.{1,1024}$`,
+  description: "the name of an image, NAME+VERSION, or a source such as docker://nginx:1.27",
+});
 
 const FileSource = Type.Union(
   [
@@ -68,6 +79,13 @@ export const ImageSpec = fields({
   kernel: FileSource,
   initrd: FileSource,
   kernel_args: about(KernelArgs, "printable ASCII text"),
+  ...LAYERED_FIELDS,
+  blobs: Type.Array(FileSource, {
+    minItems: 1,
+    maxItems: IMAGE_BLOBS_MAX,
+    description:
+      "The configuration and layers of a pulled image, whose file is its OCI manifest. An export writes this.",
+  }),
 });
 export type ImageSpec = Static<typeof ImageSpec>;
 

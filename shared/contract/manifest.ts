@@ -143,6 +143,12 @@ export const MANIFEST_SCHEMA = {
 export const ManifestRequest = Type.Object(
   {
     manifest: Type.Unknown({ description: "See `GET /muster/v1/manifest/schema`." }),
+    pulled: Type.Optional(
+      Type.Record(Type.String(), ImageSpec, {
+        description:
+          "The images that the manifest's workloads name by a source, such as docker://nginx:1.27.",
+      }),
+    ),
     prune: Type.Optional(Type.Boolean({ description: "Delete what the manifest's sections do not list." })),
     skip_unreachable: Type.Optional(
       Type.Boolean({ description: "Do not wait for hosts to validate settings." }),

@@ -78,6 +78,13 @@ export function resolveTemplate(
     : withProfileOptions(view.registry, buildTemplate({ ...basic, ...image }), options);
 }
 
+/** Returns the name of a profile's image, or null if the profile is invalid. */
+export function imageOfProfile({ type, spec }: Pick<Profile, "type" | "spec">): string | null {
+  const known = profileType(type);
+  const settings = known && PROFILE_PARSERS.get(known.name)?.(propertiesOf(known, spec));
+  return typeof settings === "object" ? settings.system : null;
+}
+
 /** The rules level from which agents read long instance parameters from the profile. */
 const LONG_PARAMS_SINCE = 3;
 

@@ -20,7 +20,7 @@ import type { InstancePolicy } from "#shared/registry/records/instance-policy.ts
 import type { Member } from "#shared/registry/records/member.ts";
 import { utilization, hostCapacityOf, type HostCapacity } from "./host-capacity.ts";
 import { liveReportOf, whyUnschedulable, type ClusterView } from "./cluster-view.ts";
-import { offerFor } from "./image-offers.ts";
+import { offerFor, whyWrongArchitecture } from "./image-offers.ts";
 import { lacksCpuModel } from "./cpu-selection.ts";
 import { fixedPortOf, portUsersOf } from "./fixed-ports.ts";
 
@@ -233,6 +233,8 @@ function evaluateHost(
   const offer = liveReportOf(view, host.peer)?.instances;
   const offered = offerFor(view.registry, offer, guest);
   if (typeof offered === "string") return offered;
+  const mismatch = whyWrongArchitecture(view, host.peer, guest.system);
+  if (mismatch !== null) return mismatch;
   const kvm = guest.hvparams?.["kvm_flag"];
   if (offered.emulated && kvm === "enabled") return "has no KVM";
   if (lacksCpuModel(offer ?? {}, guest))

@@ -6,6 +6,8 @@ import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { liveReportOf, type ClusterView } from "./cluster-view.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { ociArchitectureOf } from "#shared/model/architectures.ts";
 
 // An image comes from a host's settings or from the registry. As with every setting, the host's own wins.
 
@@ -64,4 +66,17 @@ export function offerFor(
     host.registryImages.find((one) => one.kind === kind) ??
     `cannot run images of the kind ${kind} (the agent's log has the reason)`
   );
+}
+
+/** Returns a host's CPU architecture as container images name it, if the host has reported it. */
+export function architectureOf({ membership }: ClusterView, peer: MemberId): string | undefined {
+  const reported = membership.view(peer).report?.facts.static.cpu.architecture;
+  return reported ? ociArchitectureOf(reported) : undefined;
+}
+
+/** Returns why a host's CPUs cannot run an image, as a phrase to follow the host's name, or null if they can. */
+export function whyWrongArchitecture(view: ClusterView, peer: MemberId, system: string): string | null {
+  const needed = view.registry.images.get(system)?.definition.architecture;
+  const own = needed && architectureOf(view, peer);
+  return own === undefined || own === needed ? null : `is ${own}, but the image is built for ${needed}`;
 }

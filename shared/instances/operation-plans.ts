@@ -1,3 +1,5 @@
+import { Type } from "typebox";
+
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
@@ -58,6 +60,9 @@ export type NewInstance = Omit<
 export const EXPORT_TASK = "instances.export";
 export const IMPORT_TASK = "instances.import";
 export const RECREATE_DISKS_TASK = "instances.remake";
+export const PREPARE_IMAGE_TASK = "instances.prepare-image";
+export const ImageTaskParams = Type.Object({ image: Type.String() });
+const PREPARE_IMAGE_SINCE = 5;
 
 const DEFAULT_GRACE_S = 120;
 
@@ -164,6 +169,15 @@ export function restartInstance(
 ): InstancePlan {
   const restart: Command = { type: "instance.restart", uuid: instance.uuid, grace_s: graceS };
   return commandAndSettle(view, instance, restart, START_MS_MAX + graceS * 1000);
+}
+
+/** Has a container's host unpack its next image. A running container is then down only briefly, or not at all if that fails. */
+export function prepareImageSteps(view: ClusterView, instance: Instance, image: string): readonly StepSpec[] {
+  const host = hostOf(view, instance);
+  if (instance.kind !== "container" || view.registry.level < PREPARE_IMAGE_SINCE) return [];
+  return host === null || !isHostResponsive(view, host)
+    ? []
+    : [hostTaskStep(PREPARE_IMAGE_TASK, host, { image }, DISK_TASK_TIMEOUT_MS)];
 }
 
 /** Installs the system on the first disk again, and keeps the other disks. The instance has to be down. */

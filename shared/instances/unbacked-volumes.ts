@@ -8,8 +8,7 @@ type Container = Pick<Instance, "system" | "disks">;
 
 /** Returns the paths that a container's image declares as a `VOLUME`, and that are on none of its disks. */
 export function unbackedVolumesOf({ images }: Images, { system, disks }: Container): readonly string[] {
-  const definition: { readonly kind: string; readonly volumes?: readonly string[] } | undefined =
-    images.get(system)?.definition;
+  const { definition } = images.get(system) ?? {};
   if (withoutVolumes(disks).length > 0) return [];
   return (definition?.volumes ?? []).filter((path) => !disks.some(({ mount = "" }) => isWithin(path, mount)));
 }

@@ -74,7 +74,9 @@ function lostImageFiles(context: IssueContext): DetectedIssue[] {
   const lost = new Map(reported(context, "image_file_lost").map((one) => [one.of, one]));
   return [...lost.values()].flatMap(({ of: checksum, why, since }): DetectedIssue[] => {
     const uses = [...context.registry.images.values()].flatMap(({ id, definition }) =>
-      filesOf(definition).flatMap((file) => (file.checksum === checksum ? { id, file } : [])),
+      filesOf(definition).flatMap((file) =>
+        file.checksum === checksum ? { id, file, isPulled: definition.blobs !== undefined } : [],
+      ),
     );
     const [first] = uses;
     if (first === undefined) return [];
@@ -86,8 +88,8 @@ function lostImageFiles(context: IssueContext): DetectedIssue[] {
         since,
         summary: `No host has the file ${first.file.name} of image ${formatNameList(uses.map(({ id }) => id))}${why && `: ${why}`}`,
         meaning: "Instances of the image cannot start.",
-        remedy: `If nothing needs the image, run \`muster images remove ${first.id}\`. Otherwise upload the same file again, from its directory:`,
-        command: `muster images upload ${shellQuote(`./${first.file.name}`)}`,
+        remedy: `If nothing needs the image, run \`muster images remove ${first.id}\`. Otherwise ${first.isPulled ? "pull it again, with its registry before the name" : "upload the same file again, from its directory"}:`,
+        command: `muster images upload ${shellQuote(`${first.isPulled ? "docker://" : "./"}${first.file.name}`)}`,
       },
     ];
   });

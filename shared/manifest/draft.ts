@@ -16,11 +16,14 @@ import type { Stage } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { cloneState } from "#shared/registry/state-transaction.ts";
 import { isChangeStep } from "#shared/elastic/reconciler/group-orders.ts";
+import type { ImageSpec } from "#shared/contract/manifest-fields.ts";
 
 export interface ApplyOptions {
   /** The user who applies the manifest. */
   readonly by: string;
   readonly prunes: boolean;
+  /** The images that the CLI has pulled, by their source. */
+  readonly pulled?: Readonly<Record<string, ImageSpec>>;
   readonly newUuid: () => string;
   /** Returns a setting's name and value as the registry stores them. Throws `bad_request`. */
   readonly parseSetting: (name: string, value: unknown) => Pick<SettingChange, "key" | "value">;

@@ -29,6 +29,7 @@ import { waitStep } from "#shared/elastic/reconciler/group-orders.ts";
 import { awaitedStep } from "#shared/registry/queries/jobs.ts";
 import { groupWaitOf } from "#shared/registry/queries/reconciled-groups.ts";
 import { hasEnded, type Job } from "#shared/registry/records/job.ts";
+import { addPulledImages } from "./pulled-images.ts";
 
 // Turns a manifest into one job, whose stages hold the same commands and orders that the APIs submit one by one.
 
@@ -55,10 +56,11 @@ const SECTIONS: readonly Section[] = [
 /** Tries a manifest on a copy of the registry. Throws `bad_request` with the path of what the cluster would refuse. */
 export function* planManifest(
   planning: PlanningContext,
-  manifest: Manifest,
+  given: Manifest,
   options: ApplyOptions,
 ): Steps<Draft> {
   const draft = new Draft(planning, options);
+  const manifest = addPulledImages(draft, given);
   for (const section of SECTIONS) yield* section.apply?.(draft, manifest) ?? [];
   const { action, awaitedGroups: groups } = draft;
   if (groups.size > 0)

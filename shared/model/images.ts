@@ -31,6 +31,22 @@ export const ImageFile = Type.Object({
 });
 export type ImageFile = Readonly<Static<typeof ImageFile>>;
 
+/** The first rules level at which a container image is stored as its layers. */
+export const LAYERS_SINCE = 5;
+/** Docker allows 127 layers. */
+export const IMAGE_BLOBS_MAX = 256;
+
+/** The fields of a container image that is stored as its layers. Its `file` is then its OCI manifest. */
+export const LAYERED_FIELDS = {
+  blobs: Type.Optional(Type.Array(Sha256, { minItems: 1, maxItems: IMAGE_BLOBS_MAX })),
+  architecture: Type.Optional(
+    Type.String({ pattern: "^[a-z0-9]{1,16}$", description: "a CPU architecture such as amd64 or arm64" }),
+  ),
+  volumes: Type.Optional(
+    Type.Array(Type.String({ maxLength: 512 }), { maxItems: 64, description: "The paths of its VOLUMEs." }),
+  ),
+};
+
 export const ImageDefinition = Type.Object({
   kind: InstanceKind,
   command: Type.Optional(ImageCommand),
@@ -39,13 +55,30 @@ export const ImageDefinition = Type.Object({
   kernel: Type.Optional(ImageFile),
   initrd: Type.Optional(ImageFile),
   kernel_args: Type.Optional(KernelArgs),
+  ...LAYERED_FIELDS,
 });
 export type ImageDefinition = Readonly<Static<typeof ImageDefinition>>;
 
 export const IMAGE_FILE_FIELDS = ["file", "kernel", "initrd"] as const;
 
 export function filesOf(definition: ImageDefinition): readonly ImageFile[] {
-  return IMAGE_FILE_FIELDS.flatMap((field) => definition[field] ?? []);
+  const { file, blobs = [] } = definition;
+  const parts = blobs.map((checksum) => ({ name: file?.name ?? checksum, checksum }));
+  return [...IMAGE_FILE_FIELDS.flatMap((field) => definition[field] ?? []), ...parts];
+}
+
+/** The start of a container image's source: those of containers-transports(5) that are not a single file. */
+export const IMAGE_REFERENCE = /^(?:docker:\/\/|oci:|docker-daemon:|containers-storage:)/;
+
+/** Keeps the images that `image: docker://…` adds from becoming versions of a user's own. */
+const PULLED_PREFIX = "oci.";
+const REPOSITORY_CHARS_MAX = 50;
+
+/** Names an image after its repository, as `oci.nginx` for `docker://docker.io/library/nginx:1.27`. */
+export function pulledImageName(reference: string): string {
+  const repository = (reference.replace(IMAGE_REFERENCE, "").split("/").at(-1) ?? "").replace(/[:@].*/s, "");
+  const words = repository.slice(0, REPOSITORY_CHARS_MAX).match(/[A-Za-z0-9]+/g) ?? ["image"];
+  return `${PULLED_PREFIX}${words.join("-")}`;
 }
 
 /** Names one version of an image, in Ganeti's notation for the variants of an OS. */

@@ -148,6 +148,10 @@ export const InstanceReport = Type.Object({
   outdated: Type.Optional(OutdatedSecrets),
   /** Absent without a health check, and before its first result. */
   health: Type.Optional(InstanceHealth),
+  /** Set once the host has tried to unpack the image that a rollout is about to give the container. `why` is its error. */
+  nextImage: Type.Optional(
+    Type.Object({ image: Text, why: Type.String({ maxLength: INSTANCE_WHY_CHARS_MAX }) }),
+  ),
   /** Why the VM's last scheduled backup failed. Absent if it did not. */
   backupError: Type.Optional(Type.String({ maxLength: INSTANCE_WHY_CHARS_MAX })),
 });

@@ -16,6 +16,7 @@ import { IMAGES_SINCE } from "#shared/registry/records/image.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
 import { ADMIN_READ, defineRoutes, READ_CLUSTER, WRITE } from "./route-access.ts";
+import { architectureOf } from "#shared/instances/image-offers.ts";
 
 const READ_IMAGES: FastifyContextConfig = {
   ...READ_CLUSTER,
@@ -121,12 +122,18 @@ function listImages({ registry }: Queries, showsSecrets: boolean): Image[] {
 function describeHosts(queries: Queries): Omit<ImageList, "images"> {
   const reports = membersByUid(queries.registry).flatMap(({ peer, name: host }) => {
     const report = liveReportOf(queries, peer)?.instances;
-    return report === undefined ? [] : [{ host, report }];
+    return report === undefined ? [] : [{ peer, host, report }];
   });
   const offers = reports.flatMap(({ host, report }) =>
     report.systems.map(({ name, kind }) => ({ name, kind, host })),
   );
+  const architectures = reports
+    .filter(({ report }) => report.registryImages?.some(({ kind }) => kind === "container"))
+    .flatMap(({ peer }) => architectureOf(queries, peer) ?? []);
+  const [architecture] =
+    [...Map.groupBy(architectures, String).values()].toSorted((a, b) => b.length - a.length)[0] ?? [];
   return {
+    ...(architecture !== undefined && { architecture }),
     host_images: [...Map.groupBy(offers, ({ name }) => name)]
       .toSorted(([a], [b]) => byText(a, b))
       .map(([name, all]) => ({ name, kind: all[0]?.kind ?? "", hosts: all.map(({ host }) => host) })),

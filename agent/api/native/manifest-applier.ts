@@ -22,6 +22,7 @@ import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts"
 import { requireCertificate } from "./https-certificates.ts";
 import { missingFiles, requireFiles } from "./images.ts";
 import type { NativeDeps } from "./index.ts";
+import type { ImageSpec } from "#shared/contract/manifest-fields.ts";
 
 const BARRIER_MS_MAX = 10_000;
 /** How often a submission is repeated because another job took its ID. */
@@ -31,6 +32,7 @@ type Deps = NativeDeps & { readonly jobs: Jobs };
 
 interface Input {
   readonly manifest: unknown;
+  readonly pulled?: Readonly<Record<string, ImageSpec>>;
   readonly prune?: boolean;
   readonly skip_unreachable?: boolean;
   /** Set if the manifest only changes one reconciled scaling group. That needs no other manifest to have ended. */
@@ -77,6 +79,7 @@ async function plan(deps: Deps, { by }: WriteContext, input: Input): Promise<Dra
   const steps = planManifest({ clusterView, at: clock.now(), random: new Prng(0) }, checked.value, {
     by: by.name,
     prunes: input.prune ?? false,
+    pulled: input.pulled ?? {},
     newUuid: () => randomUUID(),
     parseSetting: (name, value) => settings.parse(name, value),
     reports,

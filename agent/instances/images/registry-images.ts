@@ -145,10 +145,12 @@ function mountedFilesOf({ kind, file, kernel, initrd }: ImageDefinition): readon
 }
 
 function toSystemSetting({ id, definition }: ImageVersion): SystemSetting {
-  const { kind, file, kernel, initrd, kernel_args: args = "" } = definition;
+  const { kind, file, blobs, kernel, initrd, kernel_args: args = "" } = definition;
   const command = (definition.command ?? null) as SystemSetting["command"];
   const image =
-    file === undefined ? null : { source: file.url ?? file.name, checksum: file.checksum, stored: file };
+    file === undefined
+      ? null
+      : { source: file.url ?? file.name, checksum: file.checksum, stored: file, ...(blobs && { blobs }) };
   const direct = kernel && {
     path: `${IMAGE_MOUNT_POINT}/kernel`,
     initrd: initrd === undefined ? null : `${IMAGE_MOUNT_POINT}/initrd`,

@@ -1,5 +1,5 @@
 import { whyNoFailover } from "#shared/instances/failover.ts";
-import { isRunning } from "#shared/instances/status-views.ts";
+import { isRunning, type InstanceView } from "#shared/instances/status-views.ts";
 import { healthOf, lastExitOf } from "#shared/elastic/node-observations.ts";
 import type { NodeCondition } from "#shared/elastic/node-status.ts";
 import { nodeReasonOf } from "#shared/elastic/plain-reasons.ts";
@@ -15,6 +15,7 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import type { GroupSpec, Member } from "./reconcile-group.ts";
+import { nextImageOf } from "#shared/elastic/next-image.ts";
 
 // Describes a group's nodes as the members that the reconciler compares with its spec.
 
@@ -91,10 +92,20 @@ export function observedMember(
     failedForMs: isInGracePeriod ? 0 : nowMs - (seen.failedSinceMs ?? nowMs),
     failure: health === "stranded" ? "Its host does not respond." : detail || recorded.failure,
     isRunning: runs,
+    ...(view !== undefined &&
+      health === "ready" &&
+      recorded.phase === "serving" &&
+      pendingImageOf(registry, view)),
     phase: recorded.phase === "stopped" && (runs || awaitsAgent) ? "stopping" : recorded.phase,
     // A new health check is tried on the instances that already run.
     isAwaited: recorded.isAwaited || (isOnTrial && rollout.hasMixedChecks),
   };
+}
+
+function pendingImageOf(registry: State, { instance, report }: InstanceView): Pick<Member, "nextImage"> {
+  const image = nextImageOf(registry, instance);
+  const result = report?.nextImage?.image === image ? report.nextImage : undefined;
+  return image === null || result?.why === "" ? {} : { nextImage: { failure: result?.why ?? "" } };
 }
 
 function healthFrom(

@@ -8,6 +8,7 @@ import type { GroupCommand, Spot } from "#shared/registry/reducers/scaling-group
 //
 // - It stops a ready instance only if `size` others are ready. If new instances cannot start beside the old ones, one
 //   `batch` may be missing. Instances that are down for another reason are not held against that.
+// - If a container must stop before its successor starts, its host first unpacks the new image.
 // - It creates instances only up to `size`, plus one `batch` if the group surges.
 // - It discards a disk only for a new release, a smaller size, `recover`, or a health policy.
 // - It replaces an instance with volumes on its own host, which keeps them, unless it heals one whose host is down.
@@ -49,6 +50,8 @@ export interface Member {
   readonly phase: "serving" | "draining" | "drained" | "stopping" | "stopped" | "deleting";
   /** What it needs besides healing. `update` means another release, and `move` is carried out by a job. */
   readonly due: NodeDue | "update" | "move" | null;
+  /** Set while its host is not ready to run the image of its update: `failure` is empty until unpacking has failed. */
+  readonly nextImage?: { readonly failure: string };
   readonly hasDisks: boolean;
   readonly isSpare: boolean;
   /** Whether a job waits for this member to become ready, and fails if it does not. */
@@ -85,6 +88,13 @@ export function reconcileGroup(spec: GroupSpec, members: readonly Member[], plac
   const culprit = kept.find(failsChange);
   if (culprit !== undefined)
     return { commands: [], reason: reasonOf(spec, live), failure: `${culprit.name}: ${culprit.failure}` };
+  const unprepared = spec.surges ? undefined : kept.find(({ nextImage }) => nextImage?.failure);
+  if (unprepared !== undefined)
+    return {
+      commands: [],
+      reason: reasonOf(spec, live),
+      failure: `${unprepared.name}: ${unprepared.nextImage?.failure}`,
+    };
 
   const missing = spec.size - kept.length;
   const present = members.filter((one) => one.phase !== "deleting" || !isHostDown(one));
@@ -204,7 +214,10 @@ interface Retirement {
 function retire({ live, surplus, minReady, mustFit }: Retirement, placement: Placement) {
   const isSurplus = new Set(surplus);
   const others = live.filter(
-    (one) => one.due !== null && !isSurplus.has(one) && !(mustFit && one.due === "spread"),
+    (one) =>
+      one.due !== null &&
+      !isSurplus.has(one) &&
+      !(mustFit && (one.due === "spread" || one.nextImage?.failure === "")),
   );
   const candidates = [...surplus, ...others]
     .filter(({ phase }) => phase === "serving")

@@ -4,13 +4,14 @@ import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { hostsDefining } from "#shared/instances/image-offers.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import { MASK, maskedText } from "#shared/lib/mask-secrets.ts";
-import { invalid } from "#shared/manifest/draft.ts";
+import { invalid, type Draft } from "#shared/manifest/draft.ts";
 import { compact, diff, isSame, stepsOf, unmask, type Section } from "#shared/manifest/section.ts";
 import {
   IMAGE_FILE_FIELDS,
   IMAGE_MOUNT_POINT,
   imageId,
   isArchive,
+  pulledImageName,
   type ImageDefinition,
   type ImageFile,
 } from "#shared/model/images.ts";
@@ -69,7 +70,14 @@ function parseDefinition(path: DocumentPath, spec: ImageSpec): ImageDefinition {
   if (kind !== "vm" && kernel !== undefined) throw invalid([...path, "kernel"], "only a VM has a kernel");
   if (kernel === undefined && (initrd ?? kernel_args) !== undefined)
     throw invalid(path, "initrd and kernel_args need a kernel");
-  return { kind, ...compact({ command, file, kernel, initrd, kernel_args }) };
+  const { architecture, volumes } = spec;
+  const blobs = spec.blobs?.map((blob, index) => parseFile([...path, "blobs", String(index)], blob));
+  if (kind !== "container" && (blobs ?? architecture ?? volumes) !== undefined)
+    throw invalid(path, "only a container image has blobs, architecture and volumes");
+  if (blobs !== undefined && [file, ...blobs].some((one) => one?.url !== undefined))
+    throw invalid(path, "an image with blobs takes no URLs");
+  const layered = { blobs: blobs?.map(({ checksum }) => checksum), architecture, volumes };
+  return { kind, ...compact({ command, file, kernel, initrd, kernel_args, ...layered }) };
 }
 
 /** Returns the command that adds an image. It names an existing version if that has the same definition. */
@@ -98,16 +106,23 @@ export function imageAddition(
   return addition;
 }
 
+export function planImage(draft: Draft, path: DocumentPath, command: CommandOf<"image.add">): void {
+  const name = imageId(command.name, command.version);
+  if (isSame(draft.state.images.get(name)?.definition, command.definition)) return;
+  const before = findImageVersion(draft.state, command.name)?.definition ?? null;
+  const fields = diff(before, command.definition, maskedDefinition).filter(({ field }) => field !== "blobs");
+  draft.add({ action: "create", kind: "image", name, fields, path, steps: stepsOf([command]) });
+}
+
 /** `NAME` stands for an image's newest version, and `NAME+N` for one that never changes. */
 export const imagesSection: Section = {
   key: "images",
   export({ view: { registry }, showsSecrets }) {
     const entries = allImageVersions(registry).map(({ id, name, version, definition }) => {
       const isOnly = version === 1 && versionsOfImage(registry, name).length === 1;
-      return [
-        isOnly ? name : id,
-        compact(showsSecrets ? definition : maskedDefinition(definition), { kind: "process" }),
-      ];
+      const shown = showsSecrets ? definition : maskedDefinition(definition);
+      const blobs = definition.blobs?.map((checksum) => ({ checksum }));
+      return [isOnly ? name : id, compact({ ...shown, blobs }, { kind: "process" })];
     });
     return Object.fromEntries(entries) as Record<string, unknown>;
   },
@@ -117,27 +132,13 @@ export const imagesSection: Section = {
     );
     for (const [text, spec] of numberedFirst) {
       const path = ["images", text];
-      const command = imageAddition(draft.view, path, text, spec);
-      const name = imageId(command.name, command.version);
-      if (isSame(draft.state.images.get(name)?.definition, command.definition)) continue;
-      const fields = diff(
-        findImageVersion(draft.state, command.name)?.definition ?? null,
-        command.definition,
-        maskedDefinition,
-      );
-      yield draft.add({
-        action: "create",
-        kind: "image",
-        name,
-        fields,
-        path,
-        steps: stepsOf([command]),
-      });
+      yield planImage(draft, path, imageAddition(draft.view, path, text, spec));
     }
   },
   *prune(draft, { images = {} }) {
+    const pulled = new Set(Object.keys(draft.options.pulled ?? {}).map(pulledImageName));
     for (const { id, name } of allImageVersions(draft.state)) {
-      if (Object.hasOwn(images, id) || Object.hasOwn(images, name)) continue;
+      if (Object.hasOwn(images, id) || Object.hasOwn(images, name) || pulled.has(name)) continue;
       const steps = stepsOf([{ type: "image.remove", ids: [id] }]);
       yield draft.add({
         action: "delete",

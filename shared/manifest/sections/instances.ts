@@ -6,6 +6,7 @@ import {
   beforeReinstall,
   changeInstance,
   deleteInstance,
+  prepareImageSteps,
   reinstallInstance,
   restartInstance,
   startInstance,
@@ -143,6 +144,7 @@ function changeSteps({ view }: Draft, before: Instance, desired: DefinedInstance
     changeInstance(view, before, changes),
   ];
   const plans = [
+    reinstalls && { steps: prepareImageSteps(view, before, system) },
     ...preparation.map((plan) => (plan && reinstalls ? beforeReinstall(plan) : plan)),
     reinstalls && reinstallInstance(view, { ...before, ...options }, { system, params }),
     stops && state === "up" && { steps: [startAfterFailure(before)] },

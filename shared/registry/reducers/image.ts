@@ -1,7 +1,14 @@
 import { Type } from "typebox";
 
 import { byText, canonicalJson } from "#shared/lib/canonical-json.ts";
-import { ImageDefinition, imageId, ImageName, ImageVersionNumber } from "#shared/model/images.ts";
+import {
+  ImageDefinition,
+  imageId,
+  ImageName,
+  ImageVersionNumber,
+  LAYERED_FIELDS,
+  LAYERS_SINCE,
+} from "#shared/model/images.ts";
 import {
   IMAGE_VERSIONS_MAX,
   REFUSAL_NAMES_MAX,
@@ -20,13 +27,23 @@ import { ruleSince } from "./define-command.ts";
 import { relaxedSince } from "./level-gated-values.ts";
 import { done, recordDeleted, recordSet, refuse, type Touched } from "./result-types.ts";
 
+const GATED_LAYERED_FIELDS = Object.fromEntries(
+  Object.entries(LAYERED_FIELDS).map(([name, schema]) => [
+    name,
+    relaxedSince(
+      { level: LAYERS_SINCE, what: "an image that is stored as layers", before: Type.Never() },
+      schema,
+    ),
+  ]),
+) as typeof LAYERED_FIELDS;
+
 const GatedDefinition = relaxedSince(
   {
     level: 5,
     what: "an empty argument",
     before: Type.Object({ command: Type.Optional(Type.Array(Type.String({ minLength: 1 }))) }),
   },
-  ImageDefinition,
+  Type.Object({ ...ImageDefinition.properties, ...GATED_LAYERED_FIELDS }),
 );
 
 const addImage = ruleSince(

@@ -4,7 +4,6 @@ import { join } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 
-import { LocalImageFiles } from "#agent/cli/image-files.ts";
 import type { InstanceDetail } from "#shared/contract/workloads.ts";
 import {
   formCluster,
@@ -14,7 +13,7 @@ import {
 } from "#test/support/fleet/agent-processes.ts";
 import { runShellOn, terminalOn } from "#test/support/host-shell.ts";
 import { CONTAINER_SKIP_REASON } from "#test/support/instances/container-image.ts";
-import { makeOciLayout, OCI_SKIP_REASON, startRegistry } from "#test/support/instances/oci-images.ts";
+import { makeOciLayout, OCI_SKIP_REASON } from "#test/support/instances/oci-images.ts";
 import { mentioned } from "#test/support/manual/doc-commands.ts";
 
 // Tests OCI images, and the CLI's commands on their containers. Images from the cluster's registry need the systemd
@@ -28,7 +27,6 @@ describe.skipIf(SKIP_REASON !== null)(SKIP_REASON ?? "OCI images", () => {
   let agents: AgentProcess[];
   let own: AgentProcess;
   let root: string;
-  let layout: string;
 
   const typed = (script: string) => runShellOn(own, script, root);
   const inside = (script: string) =>
@@ -48,7 +46,7 @@ describe.skipIf(SKIP_REASON !== null)(SKIP_REASON ?? "OCI images", () => {
   beforeAll(async () => {
     const fleet = stack.use(await TestFleet.create());
     ({ root } = fleet);
-    layout = makeOciLayout(root);
+    const layout = makeOciLayout(root);
     execFileSync("skopeo", ["copy", `oci:${layout}:1`, `docker-archive:${root}/saved.tar:shop:1`]);
     execFileSync("tar", ["-czf", "oci.tgz", "-C", layout, "."], { cwd: root });
     execFileSync("sh", ["-c", "head -c 20000 oci.tgz >truncated.tgz"], { cwd: root });
@@ -65,23 +63,6 @@ describe.skipIf(SKIP_REASON !== null)(SKIP_REASON ?? "OCI images", () => {
     await typed(`muster instances create shop1 --image shop --on ${agents[2]?.name}`);
   });
   afterAll(() => stack.disposeAsync());
-
-  test("a registry's image is pulled with a login, named by its digest, and always packed alike", async () => {
-    await using registry = await startRegistry(root);
-    const file = `docker://${registry.address}/team/shop:1`;
-    vi.stubEnv("REGISTRY_AUTH_FILE", join(root, "auth.json"));
-    await using files = new LocalImageFiles(root);
-    await expect(files.describeImage({ file })).rejects.toThrow(/cannot be pulled.*skopeo login/);
-    const skopeo = (...args: string[]) => execFileSync("skopeo", args, { input: "s3cret", encoding: "utf8" });
-    skopeo("login", "--tls-verify=false", "--username", "ci", "--password-stdin", registry.address);
-    skopeo("copy", "--dest-tls-verify=false", `oci:${layout}:1`, file);
-    const digest = skopeo("inspect", "--tls-verify=false", "--format", "{{.Digest}}", file).trim();
-    const pulled = await files.describeImage({ file });
-    expect(pulled).toMatchObject({ kind: "container", file: { name: `shop:1@${digest}.tar` } });
-    expect(await files.describeImage({ file })).toEqual(pulled);
-    expect(await files.describeImage({ file: "layout" })).toMatchObject({ kind: "container" });
-    await expect(files.describeImage({ file: `${file}0` })).rejects.toThrow("manifest unknown");
-  });
 
   test("a container runs as its image says, and a command replaces only CMD", async () => {
     await untilPrinted("shop1", "runs serve as 1000:1001 50 in /opt/shop for live at /srv/app");

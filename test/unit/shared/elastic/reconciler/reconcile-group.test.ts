@@ -45,6 +45,8 @@ const WORDS: Readonly<Record<string, Partial<Member>>> = {
   drained: { phase: "drained" },
   stopped: { phase: "stopped" },
   deleting: { phase: "deleting" },
+  unpacking: { nextImage: { failure: "" } },
+  broken: { nextImage: { failure: "no layer" } },
   disks: { hasDisks: true },
   spare: { isSpare: true },
   awaited: { isAwaited: true },
@@ -116,6 +118,24 @@ test.each<[string, string, string, Partial<GroupSpec>?, Partial<Placement>?]>([
   ],
 
   ["updates one batch in place", "old, old", "rolling_out: drain a", { ...IN_PLACE, rollout: "rolling_out" }],
+  [
+    "waits for its host to unpack the image",
+    "old unpacking, old unpacking",
+    "rolling_out: ",
+    { ...IN_PLACE, rollout: "rolling_out" },
+  ],
+  [
+    "takes one whose host has",
+    "old unpacking, old",
+    "rolling_out: drain b",
+    { ...IN_PLACE, rollout: "rolling_out" },
+  ],
+  [
+    "stops none for an image that fails",
+    "old, old broken",
+    "failure b: no layer",
+    { ...IN_PLACE, rollout: "rolling_out" },
+  ],
   ["stops it first", "old drained, old", "rolling_out: stop a", { ...IN_PLACE, rollout: "rolling_out" }],
   [
     "then recreates it",
