@@ -174,7 +174,7 @@ describe.runIf(process.getuid?.() === 0)("a stack from one manifest", { timeout:
         env,
         before_release,
       });
-      expect((await muster("jobs", "wait", String(json.job))).err).toMatch(
+      expect((await muster("jobs", "wait", String(json.job))).out).toMatch(
         /cannot release new[^]*no such table/,
       );
       expect(await uuids()).toEqual(running);

@@ -1,5 +1,5 @@
 """The programs of a small stack. The first argument selects one."""
-import http.client, http.server as web, os, socket, socketserver, sys, threading, time
+import http.client, http.server as web, os, random, socket, socketserver, sys, threading, time
 
 role, release = sys.argv[1], os.environ.get("RELEASE", "")
 own = (os.environ.get("INSTANCE_ADDRESS", ""), int(os.environ["PORT"]))
@@ -29,7 +29,7 @@ class Database(socketserver.StreamRequestHandler):
 
 
 class Api(web.BaseHTTPRequestHandler):
-    """A POST takes a second, and no load balancer would repeat it. SIGTERM ends all requests at once."""
+    """A POST takes seconds, and no load balancer would repeat it. SIGTERM ends all requests at once."""
     protocol_version = "HTTP/1.1"
 
     def respond(self, status, text):
@@ -46,7 +46,7 @@ class Api(web.BaseHTTPRequestHandler):
         self.respond(200, " ".join(forwarded) if self.path == "/forwarded" else release)
 
     def do_POST(self):
-        time.sleep(1)
+        time.sleep(random.uniform(2, 5))
         self.do_GET()
 
     def log_message(self, *all):
