@@ -46,7 +46,7 @@ const JOURNEYS = [
 
 const VM_AND_CONTAINERS = [
   "integration/engines/{containers,container-*,virtual-machines}",
-  "package/systemd/{vms-and-containers,container-fields,lvm-volumes}",
+  "package/systemd/{vms-and-containers,compose-stack,container-fields,lvm-volumes}",
 ];
 const INSTANCE_DRIVERS = ["integration/engines/{*instance*,elastic-*,haproxy-*,os-definitions,process-*}"];
 const VM_JOURNEYS = ["{e2e/instances,faults/netns}/{virtual-machines,vm-*,container-*}"];

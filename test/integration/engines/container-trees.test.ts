@@ -75,7 +75,7 @@ describe.skipIf(SKIP_REASON !== null)(SKIP_REASON ?? "a container's files", () =
     }, LONG);
     return {
       remove,
-      stop: () => driver.kill(uuid),
+      stop: () => driver.kill(uuid).then(() => driver.clearState(uuid)),
       list: async () => (await run(`nsenter --user --target ${pid} ${LIST} /proc/${pid}/root`)).split("\n"),
       inside: (script: string) =>
         run(`nsenter --user --target ${pid} sh -ec 'cd /proc/${pid}/root; ${script}'`),
