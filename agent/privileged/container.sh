@@ -116,7 +116,9 @@ if [ "$MUSTER_ROOT" = overlay ]; then
 		chmod --reference=image/tree disk0/new
 		mv disk0/new disk0/changes
 	fi
-	mount -t overlay -o nodev,redirect_dir=on,index=off,metacopy=off,lowerdir=image/tree,upperdir=disk0/changes,workdir=disk0/work root disk0
+	# As on a disk, directories can be renamed, and all files have one device number.
+	mount -t overlay -o nodev,redirect_dir=on,xino=on,index=off,metacopy=off \
+		-o lowerdir=image/tree,upperdir=disk0/changes,workdir=disk0/work root disk0
 fi
 
 ((mapped == 0)) || first=$stored

@@ -130,6 +130,7 @@ describe.skipIf(SKIP_REASON !== null)(SKIP_REASON ?? "a container's files", () =
     const [one, two] = await Promise.all([start("one"), start("two")]);
     await one.inside("echo changed >linked; mv old renamed");
     expect([await two.inside("cat linked"), await unpacked()]).toEqual(["linked", [expect.any(String)]]);
+    expect(await one.inside("stat -c %d . linked noted | uniq | wc -l")).toBe("1\n");
     await one.stop();
     await two.remove();
     await driver.pruneImages(Date.now() + 2 * HOUR_MS);
