@@ -28,6 +28,7 @@ import { reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
 import { patchAsManifest } from "./instance-changes.ts";
 import { keyValueTable, table } from "./format-table.ts";
 import { policiesWith, type Policies } from "#shared/contract/scaling-group-policies.ts";
+import { imageName } from "./images.ts";
 
 const GROUP_HELP = "scaling group name or ID";
 const size = wholeNumber(0, 1000);
@@ -135,7 +136,7 @@ export function elasticCommands(program: Command): void {
     clientCommand(elastic, "create", "create a scaling group, and wait until its instances are healthy"),
   )
     .argument("<name>")
-    .requiredOption("--image <name>", IMAGE_HELP)
+    .requiredOption("--image <name>", IMAGE_HELP, imageName)
     .option("--size <n>", "number of instances", size, 1)
     .option("--min <n>", "minimum number of instances", size)
     .option("--max <n>", "maximum number of instances", size)
@@ -151,7 +152,7 @@ export function elasticCommands(program: Command): void {
     clientCommand(elastic, "update", "roll out a change batch by batch, and undo it if it fails"),
   )
     .argument("<group>", GROUP_HELP)
-    .option("--image <name>", IMAGE_HELP)
+    .option("--image <name>", IMAGE_HELP, imageName)
     .option("--no-exclusive", "keep instances running on a host without quorum")
     .addOption(listOption("--unset <names>", "environment variables to remove"))
     .option("--force", FORCE_HELP)

@@ -1,6 +1,6 @@
-import { Option, type Command } from "commander";
+import { InvalidArgumentError, Option, type Command } from "commander";
 
-import { IMAGE_FILE_FIELDS, type ImageList } from "#shared/contract/images-and-secrets.ts";
+import { IMAGE_FILE_FIELDS, IMAGE_REFERENCE, type ImageList } from "#shared/contract/images-and-secrets.ts";
 import { ImageSpec, type FileSource } from "#shared/contract/manifest-fields.ts";
 import { nativeRequest } from "#shared/contract/native-request.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
@@ -92,6 +92,14 @@ export function imageCommands(program: Command): void {
       const result = await sendRequest(target, request);
       print(options, result, () => `removed ${escapeControls(result.removed.join(", ")) || "nothing"}`);
     });
+}
+
+/** Parses the value of `--image`. */
+export function imageName(text: string): string {
+  if (!IMAGE_REFERENCE.test(text)) return text;
+  throw new InvalidArgumentError(
+    "Add it with `muster images add NAME --file SOURCE`, or name it in a manifest.",
+  );
 }
 
 function sourceOf(given: string, checksum: string | undefined): FileSource {

@@ -20,6 +20,7 @@ import {
 import { fetchInstance, INSTANCE_HELP } from "./instances-client.ts";
 import { runJob, waitForJobSuccess } from "./jobs.ts";
 import { backupIntervalOption } from "./instance-backups.ts";
+import { imageName } from "./images.ts";
 
 type Assignments = Readonly<Record<string, string>>;
 
@@ -64,7 +65,7 @@ export function instanceChangeCommands(instances: Command): void {
 
   clientCommand(instances, "reinstall", "replace an instance's first disk with a fresh copy of an image")
     .argument("<instance>", INSTANCE_HELP)
-    .option("--image <name>", "another image than the current one")
+    .option("--image <name>", "another image than the current one", imageName)
     .option("--force", "confirm the operation without a prompt")
     .action(
       async (

@@ -32,6 +32,7 @@ import { bytes, table, keyValueTable } from "./format-table.ts";
 import { printError } from "./terminal-output.ts";
 import { backupIntervalOption, instanceBackupCommands } from "./instance-backups.ts";
 import { runJob } from "./jobs.ts";
+import { imageName } from "./images.ts";
 
 const MIB = 1024 * 1024;
 
@@ -91,7 +92,7 @@ export function instanceCommands(program: Command): void {
 
   clientCommand(instances, "create", "create and start an instance")
     .argument("<name>")
-    .option("--image <name>", "image to run; see `muster images`")
+    .option("--image <name>", "image to run; see `muster images`", imageName)
     .option("--from <backup>", "restore a VM's backup, by ID, or by the VM's name for its latest")
     .option("--memory <size>", "memory limit, such as 512M")
     .option("--vcpus <n>", "number of vCPUs", wholeNumber(1, 4096))

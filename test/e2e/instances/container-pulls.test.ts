@@ -103,6 +103,13 @@ describe.skipIf(OCI_SKIP_REASON !== null)(OCI_SKIP_REASON ?? "pulled images", ()
     );
   });
 
+  test.each(["instances create d", "scaling-groups create d --size 1"])(
+    "`%s` says how to run a registry's image",
+    async (command) => {
+      await expect(typed(`muster ${command} --image ${shop}:1`)).rejects.toThrow("muster images add");
+    },
+  );
+
   test("an image of the Docker daemon is read with Docker's own client", async () => {
     await typed(`mkdir bin; cat >bin/docker <<'END'\n#!/bin/sh
       [ "$1 $5" = "save shop:1" ] && exec skopeo copy --quiet oci:layout:1 docker-archive:$3:shop:1

@@ -64,7 +64,11 @@ describe
     /** Expects that no order fails during `work`. */
     async function underLoad(work: () => Promise<unknown>): Promise<void> {
       const statuses = run(`rm -f stop; ${LOAD}`);
-      await work().finally(() => run("touch stop"));
+      try {
+        await work();
+      } finally {
+        await run("touch stop");
+      }
       expect(await statuses).toMatch(/^\d+ 200$/);
       orders += Number.parseInt(await statuses, 10);
     }

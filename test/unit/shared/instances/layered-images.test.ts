@@ -23,7 +23,9 @@ test.each([
   log.must(addition(architecture));
   const view = clusterViewOf(log, [makeHostView({ registryImages: [{ kind: "container" }] })]);
   const spec = makeInstanceSpec(1, { kind: "container", system: "shop+1" });
-  expect(allocate(view, [{ ...spec, diskTemplate: "diskless", nics: [] }], { ignorePolicy: true })).toMatchObject([result]);
+  expect(
+    allocate(view, [{ ...spec, diskTemplate: "diskless", nics: [] }], { ignorePolicy: true }),
+  ).toMatchObject([result]);
 });
 
 test("an image is not stored as layers while a host may run 0.4", () => {
