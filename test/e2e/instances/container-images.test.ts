@@ -117,12 +117,13 @@ describe.skipIf(SKIP_REASON !== null)(SKIP_REASON ?? "OCI images", () => {
   });
 
   test("a manifest or a reinstall repairs a container whose image could not be unpacked", async () => {
-    const apply = (image: string) =>
-      `echo 'instances: {app: {image: ${image}, disks: [1G]}}' | muster apply -f - --force`;
-    for (const repair of [apply("shop"), "muster instances reinstall app --image shop --force"]) {
-      await expect(typed(apply("broken"))).rejects.toThrow("desired state");
+    const apply = (name: string, image: string) =>
+      `echo 'instances: {${name}: {image: ${image}, disks: [1G]}}' | muster apply -f - --force`;
+    const repairs = { app: apply("app", "shop"), web: "muster instances reinstall web --image shop --force" };
+    for (const [name, repair] of Object.entries(repairs)) {
+      await expect(typed(apply(name, "broken"))).rejects.toThrow("desired state");
       await typed(repair);
-      await vi.waitFor(async () => expect((await shown("app")).status).toBe("running"), LONG);
+      await vi.waitFor(async () => expect((await shown(name)).status).toBe("running"), LONG);
     }
   });
 
