@@ -483,8 +483,8 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
     const credential = "cat /sys/firmware/qemu_fw_cfg/by_name/opt/io.systemd.credentials/API_KEY/raw";
     expect(await hosts.run("h1", inGuest(credential, "guest"))).toContain("said:hunter2:");
     expect(await hosts.run("h1", inGuest("head -c 8 /dev/vda", "guest"))).toContain("said:uploaded:");
-    // The archives of `app` and `jail`, and the disk of `guest`.
-    expect(await hosts.run("h2", "journalctl --output=cat | grep -c '^Started muster-sandbox-'")).toBe("3\n");
+    // The archive of `app`, and the disk of `guest`.
+    expect(await hosts.run("h2", "journalctl --output=cat | grep -c '^Started muster-sandbox-'")).toBe("2\n");
     const visible =
       "ps -eww -o args=; journalctl --no-pager -u muster; grep -rsa hunte[r]2 /run/muster-privileged /var/lib/muster/*.json || true";
     expect(await hosts.run("h2", visible)).not.toContain("hunter2");
