@@ -7,7 +7,8 @@ import { currentBoot } from "#agent/host/supervision/process-identity.ts";
 import { createDisk, EMPTY_DISK_BYTES } from "./ext4-disks.ts";
 import { clearToolContainer, runToolContainer, toolDisk } from "./tool-container.ts";
 
-const PROBE_TIMEOUT_MS = 15_000;
+/** Includes the start of the unit, which is slow on a host that is still booting. */
+const PROBE_TIMEOUT_MS = 30_000;
 
 /**
  * Returns the first runtime that can actually run a container on this host. If none can, rejects with the first
