@@ -7,6 +7,7 @@ import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import { forecast, type HostReports, type Intent } from "#shared/planner/data-loss-forecast.ts";
+import { runTimeSliced } from "#shared/lib/time-slicing.ts";
 
 const BARRIER_MS_MAX = 10_000;
 /** The origins of a setting that take precedence over the registry. */
@@ -45,16 +46,22 @@ async function review(deps: Deps, intent: Intent, context: WriteContext): Promis
   await registry.readBarrier({ timeoutMs: BARRIER_MS_MAX, ...(signal && { signal }) });
   const { losses, refusal } = await withHostReports(deps, (reports) => {
     const clusterView = { registry: registry.state, membership: queries.membership };
-    return forecast({ clusterView, at: clock.now(), random: new Prng(0) }, intent, reports);
+    return runTimeSliced(
+      forecast({ clusterView, at: clock.now(), random: new Prng(0) }, intent, reports),
+      clock,
+    );
   });
   if (context.review === "dry_run" && refusal !== null) throw AppError.of(refusal);
   enforceReview(context, { cluster: registry.state.cluster, losses });
 }
 
 /** Runs a forecast. A first pass finds the reports that it reads, so that only their hosts are asked. */
-export async function withHostReports<T>(deps: Deps, run: (reports: HostReports) => T): Promise<T> {
+export async function withHostReports<T>(
+  deps: Deps,
+  run: (reports: HostReports) => T | Promise<T>,
+): Promise<T> {
   const [nodes, hosts] = [new Set<string>(), new Set<string>()];
-  const first = run({
+  const first = await run({
     isInGrace: (node, login) => isInGrace(deps, node, login),
     statusOf: (node) => void nodes.add(node),
     isOverridden(host) {

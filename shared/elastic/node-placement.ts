@@ -43,11 +43,7 @@ export function placeNodes(
   const all = new Map<string, PlacedNodes>();
   for (const { region, zone, count: groupSize } of plan) {
     const desired = { region: region ?? spot.region, zone: zone ?? affinity?.zone ?? spot.zone };
-    const allowed = hostConstraints(view, desired, colocateWith);
-    const among =
-      host === undefined
-        ? allowed
-        : { ...allowed, among: new Set(allowed.among?.has(host) === false ? [] : [host]) };
+    const among = hostConstraints(view, desired, { colocateWith, host });
     for (const place of allocateHosts(view, template, groupSize, { affinity, among, taken })) {
       const key = canonicalJson({ region, zone, place });
       all.set(key, { region, zone, place, count: (all.get(key)?.count ?? 0) + 1 });
@@ -90,13 +86,6 @@ function allocateHosts(
   { affinity, among, taken }: HostChoice,
 ): readonly NodePlacement[] {
   const guests = Array.from({ length: count }, (_, i) => allocationRequestOf(template, i));
-  if (affinity?.rule === "anti-affinity") {
-    return guests.map((guest) => {
-      const [found] = allocate(view, [guest], { ...among, without: new Set(taken) });
-      if (found?.host) taken.push(found.host.peer);
-      return toPlacement(found);
-    });
-  }
   if (affinity?.rule === "affinity" || affinity?.rule === "soft-affinity") {
     const first = taken[0] ?? allocate(view, guests.slice(0, 1), among)[0]?.host?.peer;
     const sameHost = first === undefined ? among : { ...among, among: new Set([first]) };
@@ -104,7 +93,11 @@ function allocateHosts(
     if (affinity.rule === "affinity" || together.every(({ host }) => host !== null))
       return together.map(toPlacement);
   }
-  return allocate(view, guests, { ...among, spreadFrom: taken }).map((found) => {
+  const apart =
+    affinity?.rule === "anti-affinity"
+      ? { without: new Set(taken), onePerHost: true }
+      : { spreadFrom: taken };
+  return allocate(view, guests, { ...among, ...apart }).map((found) => {
     if (found.host !== null) taken.push(found.host.peer);
     return toPlacement(found);
   });
@@ -120,13 +113,15 @@ function toPlacement(found: ReturnType<typeof allocate>[number] | undefined): No
 function hostConstraints(
   view: ClusterView,
   spot: RegionAndZone,
-  colocateWith: Options["colocateWith"],
+  { colocateWith, host }: Pick<Options, "colocateWith" | "host">,
 ): PlacementConstraints {
   const { registry } = view;
   // The instance policy is meant for Ganeti-style instances with disks and NICs, so it is ignored.
   const any = { ignorePolicy: true };
-  if (spot.region === null && spot.zone === null && colocateWith === null) return any;
-  const inside = [...registry.members.values()].filter((member) => isMemberLocatedIn(registry, member, spot));
+  if (spot.region === null && spot.zone === null && colocateWith === null && host === undefined) return any;
+  const members =
+    host === undefined ? [...registry.members.values()] : [registry.members.get(host) ?? []].flat();
+  const inside = members.filter((member) => isMemberLocatedIn(registry, member, spot));
   const own = colocateWith === null ? null : new Set(hostsOf(view, colocateWith));
   const peers = inside.map(({ peer }) => peer).filter((peer) => own === null || own.has(peer));
   return { ...any, among: new Set(peers) };

@@ -115,7 +115,9 @@ function observeNodes(clusterView: ClusterView, observations: Map<string, NodeOb
   const { registry, membership } = clusterView;
   const { elasticNodes } = registry;
   for (const id of observations.keys()) if (!elasticNodes.has(id)) observations.delete(id);
-  const views = new Map(instanceViews(clusterView).map((view) => [view.instance.uuid, view]));
+  const views = new Map(
+    instanceViews(clusterView, [...registry.instances.values()]).map((view) => [view.instance.uuid, view]),
+  );
   const checks = new Map<string, HealthCheck | null>();
   const conditions = new Map<string, NodeCondition>();
   for (const node of elasticNodes.values()) {

@@ -1,4 +1,4 @@
-import { type AllocationRequest } from "#shared/instances/host-selection.ts";
+import { type AllocationRequest } from "#shared/instances/host-evaluation.ts";
 import type { NodeTemplate } from "#shared/registry/records/instance-template.ts";
 import { volumeDisks } from "#shared/registry/queries/instance-volumes.ts";
 

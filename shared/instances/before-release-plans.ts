@@ -18,6 +18,7 @@ import {
   type InstancePlan,
 } from "./job-steps.ts";
 import { placeNewInstances, type NewInstance } from "./operation-plans.ts";
+import { defineIndex } from "#shared/lib/indexed-map.ts";
 
 export const AWAIT_REFERENCES_TASK = "instances.await-references";
 export const AWAIT_EXIT_TASK = "instances.await-exit";
@@ -100,8 +101,10 @@ export function lostHostOutcome(host: string, { name }: Readonly<Record<string, 
 
 /** Returns why a group or instance cannot get another release now, or null if it can. */
 export function whyReleaseIsBusy({ registry }: ClusterView, name: string): string | null {
-  const running = registry.instances.values().find((one) => oneOffOwnerOf(one) === name && !one.deleting);
+  const [running] = oneOffsByOwner(registry.instances).get(name);
   return running === undefined
     ? null
     : `its before_release is still running as ${running.name}; wait for that job, or cancel it`;
 }
+
+const oneOffsByOwner = defineIndex((one: Instance) => (one.deleting ? [] : [oneOffOwnerOf(one)]));

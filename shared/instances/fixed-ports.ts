@@ -1,6 +1,7 @@
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { defineIndex } from "#shared/lib/indexed-map.ts";
 
 /** Returns the port that an instance's `port` parameter asks for, or null if it leaves the choice to its host. */
 export function requestedPortOf({ params }: Partial<Pick<Instance, "params">>): number | null {
@@ -19,18 +20,33 @@ export function fixedPortOf(
   return sharesHostNetwork ? requestedPortOf(instance) : null;
 }
 
-/** Returns the hosts on which other instances need a port, and whether some of them already share it. */
-export function portUsersOf(
-  { instances }: Pick<RegistryState, "instances">,
+type State = Pick<RegistryState, "instances">;
+
+/** The instances that need a fixed port, under `PORT` and under `PORT HOST`. */
+const byPort = defineIndex((one: Instance) => {
+  const port = one.wanted === "offline" ? null : fixedPortOf(one);
+  return port === null
+    ? []
+    : [String(port), `${port} ${assignedHostOf(one)}`, one.migration && `${port} ${one.migration.to}`];
+});
+
+/** Whether another instance needs this port of a host. */
+export function isPortInUse(
+  { instances }: State,
   { uuid }: Pick<Instance, "uuid">,
+  peer: string,
   port: number,
-) {
-  const users = [...instances.values()].filter(
-    (one) => one.uuid !== uuid && one.wanted !== "offline" && fixedPortOf(one) === port,
-  );
-  const running = users.filter((one) => one.wanted === "up").map(assignedHostOf);
-  return {
-    hosts: new Set(users.flatMap((one) => [assignedHostOf(one), one.migration?.to])),
-    isShared: new Set(running).size < running.length,
-  };
+): boolean {
+  return byPort(instances)
+    .get(`${port} ${peer}`)
+    .values()
+    .some((one) => one.uuid !== uuid);
+}
+
+/** Whether some running instances already share this port on one host. */
+export function isPortShared({ instances }: State, port: number): boolean {
+  const hosts = [...byPort(instances).get(String(port))]
+    .filter((one) => one.wanted === "up")
+    .map(assignedHostOf);
+  return new Set(hosts).size < hosts.length;
 }

@@ -1,7 +1,7 @@
 import { hostParametersOf } from "#shared/registry/queries/instance-policy.ts";
-import type { HostLoad } from "#shared/registry/queries/instances.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { liveReportOf, type ClusterView } from "./cluster-view.ts";
+import type { HostUsage } from "#shared/registry/queries/host-load.ts";
 
 const MIB = 1024 * 1024;
 
@@ -33,7 +33,7 @@ export function hostCapacityOf(view: ClusterView, member: Member): HostCapacity 
 }
 
 /** Returns the utilization of a host's scarcest resource, from 0 (unused) to 1 (full). */
-export function utilization(capacity: HostCapacity, load: HostLoad, vcpuRatio: number): number {
+export function utilization(capacity: HostCapacity, load: HostUsage, vcpuRatio: number): number {
   const parts = [
     [load.memory, capacity.memory],
     [load.disk, capacity.disk],

@@ -1,12 +1,7 @@
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
-import {
-  diskOwnerOf,
-  instancesByName,
-  isPinned,
-  assignedHostOf,
-} from "#shared/registry/queries/instances.ts";
+import { diskOwnerOf, isPinned, assignedHostOf } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { allocate, type PlacementConstraints } from "./host-selection.ts";
@@ -26,6 +21,7 @@ import {
   type InstancePlan,
 } from "./job-steps.ts";
 import { instanceView } from "./status-views.ts";
+import { instancesOn } from "#shared/registry/queries/host-load.ts";
 
 // Plans moves of instances between hosts.
 
@@ -71,7 +67,7 @@ export function evacuateHost(
   peer: MemberId,
   constraints: PlacementConstraints = {},
 ): readonly { readonly instance: Instance; readonly work: InstancePlan }[] {
-  const instances = instancesByName(view.registry).filter((one) => assignedHostOf(one) === peer);
+  const instances = instancesOn(view.registry, peer).instances.filter((one) => assignedHostOf(one) === peer);
   const plans = moveAll(view, instances, constraints);
   return instances.map((instance, i) => ({ instance, work: plans[i] as InstancePlan }));
 }

@@ -60,13 +60,13 @@ export function nameServersOf(params: Instance["params"]): readonly string[] {
 
 /** Gives each NIC that lacks a MAC address an unused one, derived from its UUID. */
 export function withMacs(
-  { instances }: Pick<RegistryState, "instances">,
+  registry: Pick<RegistryState, "instances">,
   nics: readonly NicRequest[],
 ): InstanceNic[] {
-  const taken = new Set([...instances.values()].flatMap((one) => one.nics.map(({ mac }) => mac)));
+  const taken: string[] = [];
   return nics.map((nic) => {
-    const mac = nic.mac?.toLowerCase() ?? freeMac(nic.uuid, taken);
-    taken.add(mac);
+    const mac = nic.mac?.toLowerCase() ?? freeMac(registry, nic.uuid, taken);
+    taken.push(mac);
     return { ...nic, mac };
   });
 }

@@ -5,12 +5,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
 import { whyAddressIsNeeded } from "#shared/registry/queries/addresses.ts";
 import { volumeGroupUsageOf } from "#shared/registry/queries/instance-disks.ts";
-import {
-  hasLocalDisks,
-  hasLostDisks,
-  hostLoads,
-  hasUnreplicatedData,
-} from "#shared/registry/queries/instances.ts";
+import { hasLocalDisks, hasLostDisks, hasUnreplicatedData } from "#shared/registry/queries/instances.ts";
 import { invalidFields } from "#shared/model/instance-fields.ts";
 import { optionsOf, type Instance, type InstanceOptions } from "#shared/registry/records/instance.ts";
 import { ROLLBACK_SINCE } from "#shared/registry/records/job.ts";
@@ -18,7 +13,6 @@ import type { Member } from "#shared/registry/records/member.ts";
 import {
   allocate,
   type Allocation,
-  type AllocationRequest,
   type AllocationFailure,
   type PlacementConstraints,
 } from "./host-selection.ts";
@@ -48,6 +42,8 @@ import { RESTORE_TASK } from "./backup-plans.ts";
 import { findExport } from "./export-lookup.ts";
 import { sharedCpuModel } from "./cpu-selection.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
+import { hostLoad } from "#shared/registry/queries/host-load.ts";
+import type { AllocationRequest } from "./host-evaluation.ts";
 
 // Plans every instance operation. All dialects use these plans and add their own operation names and parameters.
 
@@ -235,7 +231,7 @@ export function changeInstance(
     volumeGroupUsageOf(instance);
   if (host !== null && growthMib > 0) {
     // Check capacity first: a disk cannot shrink again, and the VM would not start without its full size.
-    const taken = hostLoads(view.registry).get(host.peer)?.volumes ?? 0;
+    const taken = hostLoad(view.registry, host.peer).volumes;
     const free = Math.max(0, (liveReportOf(view, host.peer)?.instances?.volumes ?? 0) - taken);
     if (!isHostResponsive(view, host)) return unreachableFailure(host);
     const reason = `the volume group of ${host.name} has only ${free} MiB free`;

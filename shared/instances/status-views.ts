@@ -28,13 +28,16 @@ export interface InstanceView {
   readonly report: InstanceReport | null;
 }
 
-export function instanceViews(clusterView: ClusterView): InstanceView[] {
+export function instanceViews(
+  clusterView: ClusterView,
+  instances: readonly Instance[] = instancesByName(clusterView.registry),
+): InstanceView[] {
   const reports = new ReportIndex(clusterView);
-  return instancesByName(clusterView.registry).map((instance) => viewOf(clusterView, reports, instance));
+  return instances.map((instance) => viewOf(clusterView, reports, instance));
 }
 
 export function instanceView(clusterView: ClusterView, instance: Instance): InstanceView {
-  return viewOf(clusterView, new ReportIndex(clusterView), instance);
+  return viewOf(clusterView, new ReportIndex(clusterView, instance.uuid), instance);
 }
 
 /** Returns whether the instance's host reports it as running, or null without a report. */
@@ -52,9 +55,10 @@ export function visibleParamsOf({ kind, params }: Instance, showsSecrets: boolea
 class ReportIndex {
   readonly #byInstance = new Map<string, { readonly peer: MemberId; readonly report: InstanceReport }[]>();
 
-  constructor(clusterView: ClusterView) {
+  constructor(clusterView: ClusterView, only?: string) {
     for (const peer of clusterView.registry.members.keys()) {
       for (const report of liveReportOf(clusterView, peer)?.instances?.instances ?? []) {
+        if (only !== undefined && report.uuid !== only) continue;
         const known = this.#byInstance.get(report.uuid);
         if (known === undefined) this.#byInstance.set(report.uuid, [{ peer, report }]);
         else known.push({ peer, report });

@@ -6,7 +6,6 @@ import {
   cliNameOrId,
 } from "#shared/lib/human-readable-format.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
-import { hostLoads } from "#shared/registry/queries/instances.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
@@ -20,6 +19,7 @@ import {
   type IssueContext,
 } from "./rule-types.ts";
 import { undrain } from "./remedies.ts";
+import { instancesOn } from "#shared/registry/queries/host-load.ts";
 
 const AGENT_LOG = "journalctl -u muster -p warning -n 30 --no-pager";
 
@@ -81,11 +81,10 @@ function hostDownIssues(
     return hostView.liveness !== "unknown" || failedAt !== null;
   });
   if (unresponsive.length === 0) return [];
-  const loads = hostLoads(registry);
   return unresponsive.map((member) => {
     const { peer, name, failedAt, engines = [] } = member;
     const { lastSeenMsAgo, liveness } = membership.view(peer);
-    const instances = (loads.get(peer)?.instances ?? []).map((one) => one.name);
+    const instances = instancesOn(registry, peer).instances.map((one) => one.name);
     const affected = [
       ...(engines.length === 0
         ? []

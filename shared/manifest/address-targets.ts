@@ -7,6 +7,7 @@ import { standaloneNamed } from "#shared/registry/queries/addresses.ts";
 import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import { ADDRESS_PORTS } from "#shared/registry/records/address.ts";
 import { invalid, type Draft } from "./draft.ts";
+import { clustersNamed } from "#shared/registry/queries/elastic-clusters.ts";
 
 type Listed = Pick<Draft, "listedGroups" | "listedInstances">;
 const NONE: Listed = { listedGroups: new Map(), listedInstances: new Map() };
@@ -30,8 +31,8 @@ function whyNoAddress(
   name: string,
   { listedGroups, listedInstances }: Listed,
 ): string | null {
-  const { elasticClusters, profiles, addresses } = view.registry;
-  const groups = [...elasticClusters.values()].filter((one) => one.name === name);
+  const { profiles, addresses } = view.registry;
+  const groups = clustersNamed(view.registry, name);
   const [group, instance] = [groups.find(isReconciled), standaloneNamed(view.registry, name)];
   const isGroup = group !== undefined || listedGroups.has(name);
   const isInstance = instance !== undefined || listedInstances.has(name);

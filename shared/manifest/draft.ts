@@ -7,16 +7,18 @@ import { whyReleaseIsBusy } from "#shared/instances/before-release-plans.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import type { JobSpec, StepSpec } from "#shared/jobs/job-spec.ts";
 import type { Loss } from "#shared/model/data-loss-warning.ts";
-import { forecastWorkloads } from "#shared/planner/data-loss-forecast.ts";
-import { simulateJob, type PlanningContext } from "#shared/planner/job-planner.ts";
+import { forecastJob } from "#shared/planner/data-loss-forecast.ts";
+import { type PlanningContext } from "#shared/planner/job-planner.ts";
 import { ruleOf, type Command } from "#shared/registry/command-catalog.ts";
 import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
 import type { SettingChange } from "#shared/registry/queries/settings.ts";
 import type { Stage } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { cloneState } from "#shared/registry/state-transaction.ts";
-import { isChangeStep } from "#shared/elastic/reconciler/group-orders.ts";
 import type { ImageSpec } from "#shared/contract/manifest-fields.ts";
+import { runToCompletion, type Steps } from "#shared/lib/time-slicing.ts";
+import { deletingInstances } from "#shared/registry/queries/instances.ts";
+import { busyNodesOf } from "#shared/registry/queries/elastic-clusters.ts";
 
 export interface ApplyOptions {
   /** The user who applies the manifest. */
@@ -82,8 +84,20 @@ export class Draft {
   }
 
   /** Adds a change as a stage of the job. Throws `bad_request` if the cluster would refuse it. */
-  add({ path, steps, untriedSteps = [], locks = [], needsForce = false, ...change }: PlannedChange): void {
-    this.#try(path, steps, needsForce);
+  add(change: PlannedChange): void {
+    runToCompletion(this.addInSteps(change));
+  }
+
+  /** Like `add`, for a change that may concern many instances. */
+  *addInSteps({
+    path,
+    steps,
+    untriedSteps = [],
+    locks = [],
+    needsForce = false,
+    ...change
+  }: PlannedChange): Steps<void> {
+    yield* this.#try(path, steps, needsForce);
     this.changes.push(change);
     this.stages.push({
       text: `${change.action} ${change.kind} ${change.name}`.trim(),
@@ -97,20 +111,18 @@ export class Draft {
     const busy = whyReleaseIsBusy(this.view, name);
     if (busy !== null) throw invalid(path, busy);
     if (steps.length === 0) return;
-    this.#try([...path, "before_release"], steps, false);
+    runToCompletion(this.#try([...path, "before_release"], steps, false));
     this.stages.push({ text: `run before_release of ${name}`, steps: [...steps] });
     this.notes.push(`The before_release of ${name} runs first; if it fails, the later changes are not made.`);
   }
 
-  #try(path: DocumentPath, steps: readonly StepSpec[], needsForce: boolean): void {
+  *#try(path: DocumentPath, steps: readonly StepSpec[], needsForce: boolean): Steps<void> {
     for (const step of steps) {
       const job = { ops: [{ name: "APPLY", params: { id: this.action }, steps: [step] }] };
-      const planned = step.do === "plan" ? simulateJob(this.#planning, job, (_, expanded) => expanded) : job;
-      // Running the reconciler ahead is costly, and its losses follow from its commands alone.
-      const intent = { job: isChangeStep(step) ? planned : job };
-      for (const loss of forecastWorkloads(this.#planning, intent, this.options.reports).losses)
+      const { losses, planned } = yield* forecastJob(this.#planning, job, this.options.reports);
+      for (const loss of losses)
         this.losses.set(loss.text, needsForce && loss.of === "data" ? { ...loss, needs_force: true } : loss);
-      const refusal = this.#run(planned.ops.flatMap((op) => op.steps));
+      const refusal = yield* this.#run(planned);
       if (refusal !== null) throw invalid(path, this.#explain(refusal));
     }
   }
@@ -119,7 +131,7 @@ export class Draft {
   extendLastStage(all: readonly Command[]): void {
     const last = this.stages.at(-1);
     const step = { do: "commands", commands: all } as const;
-    if (all.length > 0 && this.#run([step]) === null) last?.steps.push(step);
+    if (all.length > 0 && runToCompletion(this.#run([step])) === null) last?.steps.push(step);
   }
 
   /** A scaling group's action only reports that it failed. Its nodes have the reason. */
@@ -130,17 +142,18 @@ export class Draft {
     return failed?.reason ?? AppError.of(refusal).message;
   }
 
-  #run(steps: readonly StepSpec[]): Refusal | null {
+  *#run(steps: readonly StepSpec[]): Steps<Refusal | null> {
     const { state } = this;
     for (const step of steps) {
       if (step.do === "fail") return step.error;
       if (step.do === "until") this.#finishWork();
-      if (step.do !== "commands" || step.only !== undefined) continue;
+      if (step.do !== "commands") continue;
       for (const command of step.commands) {
         state.index += 1;
         const entry = { index: state.index, at: this.#planning.at, by: this.options.by };
         const outcome = ruleOf(command.type)?.reduce(state, command, entry);
         if (outcome?.ok === false) return outcome.refusal;
+        yield;
       }
     }
     return null;
@@ -149,11 +162,10 @@ export class Draft {
   /** Stands in for the hosts and the leader, which a waiting job relies on. */
   #finishWork(): void {
     const { instances, elasticNodes } = this.state;
-    for (const [uuid, { deleting }] of instances) if (deleting) instances.delete(uuid);
-    for (const [id, node] of elasticNodes) {
-      if (node.work === null || node.action !== this.action) continue;
-      if (node.work === "delete") elasticNodes.delete(id);
-      else elasticNodes.set(id, { ...node, work: null });
+    for (const { uuid } of deletingInstances(this.state)) instances.delete(uuid);
+    for (const node of busyNodesOf(this.state, this.action)) {
+      if (node.work === "delete") elasticNodes.delete(node.id);
+      else elasticNodes.set(node.id, { ...node, work: null });
     }
   }
 }

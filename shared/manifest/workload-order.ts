@@ -25,7 +25,7 @@ interface Workload {
   readonly name: string;
   readonly isGroup: boolean;
   readonly spec: Pick<InstanceSpec, "image" | "env" | "before_release">;
-  readonly plan: () => void;
+  readonly plan: () => Steps<void>;
 }
 
 export function* applyWorkloads(
@@ -37,7 +37,9 @@ export function* applyWorkloads(
       name,
       spec,
       isGroup: false,
-      plan: () => planInstance(draft, name, spec),
+      *plan() {
+        yield planInstance(draft, name, spec);
+      },
     })),
     ...Object.entries(groups).map(([name, spec]) => ({
       name,
@@ -61,7 +63,7 @@ export function* applyWorkloads(
   const starting = new Set<Workload>();
   for (const one of inPostorder([...all.filter(hasCommand), ...all], prerequisitesOf)) {
     const at = draft.stages.length;
-    one.plan();
+    yield* one.plan();
     if (draft.stages.length > at) {
       // `before_release` waits by itself. Workloads that use each other would wait in vain.
       const awaited = (hasCommand(one) ? [] : targetsOf(one)).filter(

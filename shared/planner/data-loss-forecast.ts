@@ -16,7 +16,7 @@ import {
 import { commands } from "#shared/instances/job-steps.ts";
 import type { JobSpec, StepSpec } from "#shared/jobs/job-spec.ts";
 import { distinctLosses, requestedLoss, type Loss } from "#shared/model/data-loss-warning.ts";
-import { ruleOf, type Command } from "#shared/registry/command-catalog.ts";
+import { tryCommand, type Command } from "#shared/registry/command-catalog.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { checkRulesLevel } from "#shared/registry/rules-level-requirements.ts";
@@ -24,7 +24,8 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { beginTransaction, cloneState } from "#shared/registry/state-transaction.ts";
 import { configurationLosses } from "./configuration-losses.ts";
 import type { IsOverridden } from "./setting-losses.ts";
-import { simulateJob, type PlanningContext } from "./job-planner.ts";
+import { expandJob, type PlanningContext } from "./job-planner.ts";
+import type { Steps } from "#shared/lib/time-slicing.ts";
 
 // Forecasts a request's data loss by dry-running the real plan and reducers, and comparing the state before and after.
 // So all API dialects agree, whichever commands they use.
@@ -48,40 +49,42 @@ export interface HostReports extends DatabaseReports {
 type Compare = (after: Readonly<RegistryState>) => readonly Loss[];
 
 /** Returns the data, writes or uptime that a request would cost if it were carried out now. */
-export function forecast(planning: PlanningContext, intent: Intent, reports: HostReports): Forecast {
-  const before = cloneState(planning.clusterView.registry);
-  return forecastWorkloads(planning, intent, reports, (after) =>
-    configurationLosses(before, after, reports.isOverridden),
-  );
+export function* forecast(given: PlanningContext, intent: Intent, reports: HostReports): Steps<Forecast> {
+  const before = cloneState(given.clusterView.registry);
+  yield;
+  const registry = cloneState(before);
+  const planning = { ...given, clusterView: { ...given.clusterView, registry } };
+  const compare: Compare = (after) => configurationLosses(before, after, reports.isOverridden);
+  if ("job" in intent) return yield* forecastJob(planning, intent.job, reports, compare);
+  const facts = factsOf(registry, reports);
+  if ("command" in intent) return yield* simulateCommands(planning, facts, [intent.command], compare);
+  const { departure: peer } = intent;
+  return {
+    losses: [...hostRemovalLosses(facts, peer), ...instanceDepartureLosses(registry, peer)],
+    refusal: null,
+  };
 }
 
-/** Like `forecast`, for databases and instances only. `compare` finds further losses in the resulting state. */
-export function forecastWorkloads(
+/**
+ * Forecasts a job's losses of databases and instances on a copy of the registry, and also returns its expanded steps.
+ * `compare` finds further losses in the resulting state.
+ */
+export function* forecastJob(
   planning: PlanningContext,
-  intent: Intent,
+  job: JobSpec,
   reports: DatabaseReports,
   compare: Compare = () => [],
-): Forecast {
+): Steps<Forecast & { readonly planned: readonly StepSpec[] }> {
   const { clusterView } = planning;
-  const { registry } = clusterView;
-  const facts = { registry, places: nodeLocationsOf(registry), ...reports };
-  if ("command" in intent) return simulateCommands(planning, facts, [intent.command], compare);
-  if ("departure" in intent) {
-    const { departure: peer } = intent;
-    return {
-      losses: [...hostRemovalLosses(facts, peer), ...instanceDepartureLosses(registry, peer)],
-      refusal: null,
-    };
-  }
-  const ops = intent.job.ops.map((op) => ({ ...op, steps: op.steps.flatMap(withPrecondition) }));
-  const planned = simulateJob(planning, { ops }, (_state, job) =>
-    job.ops.flatMap((op) => op.steps).filter((step) => !("only" in step)),
-  );
+  const facts = factsOf(clusterView.registry, reports);
+  const ops = job.ops.map((op) => ({ ...op, steps: op.steps.flatMap(withPrecondition) }));
+  const expanded = yield* expandJob(planning, { ops });
+  const planned = expanded.ops.flatMap((op) => op.steps).filter((step) => !("only" in step));
   const failure = planned.find((step) => step.do === "fail");
   // A job is not a transaction: the steps before a failure take effect.
   const steps = failure === undefined ? planned : planned.slice(0, planned.indexOf(failure));
   const onHosts = steps.filter((step) => step.do === "hosts");
-  const simulated = simulateCommands(
+  const simulated = yield* simulateCommands(
     planning,
     facts,
     steps.flatMap((step) => (step.do === "commands" ? step.commands : [])),
@@ -92,9 +95,13 @@ export function forecastWorkloads(
     ...taskLosses(facts, onHosts),
     ...onHosts.flatMap((step) => instanceTaskLosses(clusterView, step)),
   ];
-  if (all.length === 0) return { losses: [], refusal: failure?.error ?? simulated.refusal };
+  if (all.length === 0) return { losses: [], refusal: failure?.error ?? simulated.refusal, planned };
   if (ops.some((op) => op.steps.some(choosesVictims))) all.push(OTHER_VICTIMS);
-  return { losses: distinctLosses(all), refusal: null };
+  return { losses: distinctLosses(all), refusal: null, planned };
+}
+
+function factsOf(registry: Readonly<RegistryState>, reports: DatabaseReports): DatabaseFacts {
+  return { registry, places: nodeLocationsOf(registry), ...reports };
 }
 
 const OTHER_VICTIMS = requestedLoss(
@@ -116,26 +123,24 @@ function orderOf(step: StepSpec): { readonly what?: string; readonly instance?: 
   return step.do === "plan" ? (step.order as object) : {};
 }
 
-function simulateCommands(
+function* simulateCommands(
   { clusterView: { registry }, at }: PlanningContext,
   facts: DatabaseFacts,
   all: readonly Command[],
   compare: Compare,
-): Forecast {
-  const instances = [...registry.instances.values()];
-  const entry = { index: registry.index + 1, at, by: "agent" };
+): Steps<Forecast> {
   const transaction = beginTransaction(registry);
   let refusal: Refusal | null = null;
   let after;
   try {
     for (const command of all) {
-      const outcome = ruleOf(command.type)?.reduce(transaction.state, command, entry);
-      refusal ??=
-        checkRulesLevel(registry, command, undefined, at) ?? (outcome?.ok === false ? outcome.refusal : null);
+      const refused = tryCommand(transaction.state, command, at);
+      refusal ??= checkRulesLevel(registry, command, undefined, at) ?? refused;
+      yield;
     }
     after = {
       losses: [
-        ...instances.flatMap((instance) => instanceLosses(instance, transaction.state)),
+        ...transaction.formerInstances().flatMap((instance) => instanceLosses(instance, transaction.state)),
         ...compare(transaction.state),
       ],
       version: appliedConfiguration(transaction.state),

@@ -10,11 +10,12 @@ import { evacuateHost } from "#shared/instances/move-plans.ts";
 import type { OperationPlan } from "#shared/jobs/operation-plan.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { elasticNodeOf } from "#shared/registry/queries/elastic-clusters.ts";
-import { assignedHostOf, instancesByName } from "#shared/registry/queries/instances.ts";
+import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Job } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { byText } from "#shared/lib/canonical-json.ts";
 
 // What a drain moves off a host, and by which job.
 
@@ -36,7 +37,9 @@ export interface Movable extends Workload {
 export function workloadsOn(view: ClusterView, host: MemberId, keepsInstances: boolean): readonly Movable[] {
   const instances = keepsInstances
     ? []
-    : instancesByName(view.registry).filter((one) => dependsOn(one, host));
+    : [...view.registry.instances.values()]
+        .filter((one) => dependsOn(one, host))
+        .sort((a, b) => byText(a.name, b.name));
   return [...primariesOn(view, host), ...instances.map((one) => movableInstance(view, one, host))];
 }
 

@@ -21,7 +21,7 @@ import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { jobCommand, type JobSpec, type StepSpec } from "#shared/jobs/job-spec.ts";
 import type { Prng } from "#shared/lib/prng.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
-import { ruleOf, type CommandOf } from "#shared/registry/command-catalog.ts";
+import { tryCommand, type Command, type CommandOf } from "#shared/registry/command-catalog.ts";
 import type { Expectation } from "#shared/registry/command-envelope.ts";
 import { JOB_CHARS_MAX, JOB_PLANS_MAX } from "#shared/registry/limits.ts";
 import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
@@ -38,6 +38,8 @@ import {
   type GroupOrder,
 } from "#shared/elastic/reconciler/group-orders.ts";
 import { DRAIN_ORDERS, drainPlan, isDrainDue, type DrainOrder } from "./drain-host.ts";
+import { runToCompletion, type Steps } from "#shared/lib/time-slicing.ts";
+import { forecastChange } from "#shared/elastic/reconciler/forecast.ts";
 
 // An order is a job step that states a goal. When it is due, the leader expands it into concrete steps, because only
 // the leader has an up-to-date view of allocated resources.
@@ -75,7 +77,6 @@ export function plansFor(planning: PlanningContext): Plans | null {
   if (!liveJobs(registry).some((job) => dueOrderOf(registry, job) !== null)) return null;
   const transaction = beginTransaction(registry);
   const dryRunContext = { ...planning, clusterView: { ...clusterView, registry: transaction.state } };
-  const entry = { index: registry.index + 1, at, by: "agent" };
   const plans: Plans["plans"] = [];
   const expect = new Map<string, Expectation>();
   const expectUnchanged = (topic: Expectation["topic"], id: string): void => {
@@ -105,7 +106,7 @@ export function plansFor(planning: PlanningContext): Plans | null {
       }
       // Simulating a plan costs as much as applying it, so skip that when no other order is waiting.
       if (!liveJobs(transaction.state).some((job) => job.id !== id && awaitedStep(job)?.do === "plan")) break;
-      ruleOf("job.plans")?.reduce(transaction.state, { plans: [plan], expect: [] }, entry);
+      tryCommand(transaction.state, { type: "job.plans", plans: [plan], expect: [] }, at);
     }
   } finally {
     transaction.rollback();
@@ -130,46 +131,71 @@ export function prepareJob(planning: PlanningContext, spec: JobSpec): JobSpec {
   for (const { steps } of spec.ops)
     for (const step of steps) if (step.do === "plan") requireValidOrder(step.order);
   const isDeferred = spec.dry_run !== true && (level >= ORDERS_SINCE || hasQueueLock(spec));
-  return isDeferred ? spec : simulateJob(planning, spec, (_state, planned) => planned);
+  return isDeferred ? spec : runToCompletion(expandJob(planning, spec));
 }
 
-/** Simulates a job's start on the current state, and passes the resulting state and expanded spec to `inspect`. */
+/** Simulates a job's start on the current state, and passes the resulting state to `inspect`. */
 export function simulateJob<T>(
   planning: PlanningContext,
   spec: JobSpec,
-  inspect: (state: Readonly<RegistryState>, planned: JobSpec) => T,
+  inspect: (state: Readonly<RegistryState>) => T,
 ): T {
-  const { clusterView, at } = planning;
-  const transaction = beginTransaction(clusterView.registry);
-  const dryRunContext = { ...planning, clusterView: { ...clusterView, registry: transaction.state } };
-  const entry = { index: clusterView.registry.index + 1, at, by: "agent" };
-  const planned = (op: JobSpec["ops"][number]): JobSpec["ops"][number] => {
-    let waits = false;
-    const log: string[] = [];
-    const steps: StepSpec[] = [];
-    const take = (step: StepSpec): void => {
-      steps.push(step);
-      if (step.do !== "commands") waits ||= step.do !== "answer";
-      else if (!waits)
-        for (const command of step.commands) ruleOf(command.type)?.reduce(transaction.state, command, entry);
-    };
-    for (const step of op.steps) {
-      if (step.do !== "plan") {
-        take(step);
-        continue;
-      }
-      const plan = planOf(dryRunContext, { params: op.params, stages: spec.stages ?? [] }, step.order);
-      log.push(...plan.log);
-      for (const one of plan.steps) take(one);
-    }
-    return { ...op, steps, log: [...log, ...(op.log ?? [])] };
-  };
+  const { ops } = runToCompletion(expandJob(planning, spec));
+  const transaction = beginTransaction(planning.clusterView.registry);
   try {
-    const ops = spec.ops.map(planned);
-    return inspect(transaction.state, { ...spec, ops });
+    for (const command of ops.flatMap(({ steps }) => firstCommandsOf(steps)))
+      tryCommand(transaction.state, command, planning.at);
+    return inspect(transaction.state);
   } finally {
     transaction.rollback();
   }
+}
+
+/**
+ * Expands a job's orders for a dry run, each on top of the commands before it that need not wait. The registry is
+ * changed between the steps, so only a copy may be expanded in time slices.
+ */
+export function* expandJob(planning: PlanningContext, spec: JobSpec): Steps<JobSpec> {
+  const { clusterView, at } = planning;
+  const transaction = beginTransaction(clusterView.registry);
+  const context = { ...planning, clusterView: { ...clusterView, registry: transaction.state } };
+  const ops: JobSpec["ops"][number][] = [];
+  // Commands are applied only if another order follows them.
+  const pending: Command[] = [];
+  try {
+    for (const op of spec.ops) {
+      const [steps, log]: [StepSpec[], string[]] = [[], []];
+      for (const step of op.steps) {
+        let plan: Plan = { steps: [step], log: [] };
+        if (step.do === "plan") {
+          for (const command of pending.splice(0)) yield void tryCommand(transaction.state, command, at);
+          const order = parseOrder(step.order);
+          plan =
+            order?.what === "change_group"
+              ? { steps: yield* forecastChange(context.clusterView, order.change, at), log: [] }
+              : planOf(context, { params: op.params, stages: spec.stages ?? [] }, step.order);
+          yield;
+        }
+        if (!steps.some(isWait)) pending.push(...firstCommandsOf(plan.steps));
+        steps.push(...plan.steps);
+        log.push(...plan.log);
+      }
+      ops.push({ ...op, steps, log: [...log, ...(op.log ?? [])] });
+    }
+    return { ...spec, ops };
+  } finally {
+    transaction.rollback();
+  }
+}
+
+const isWait = (step: StepSpec): boolean => step.do !== "commands" && step.do !== "answer";
+
+/** Returns the commands that run before the first wait. */
+function firstCommandsOf(steps: readonly StepSpec[]): readonly Command[] {
+  const end = steps.findIndex(isWait);
+  return (end === -1 ? steps : steps.slice(0, end)).flatMap((step) =>
+    step.do === "commands" ? step.commands : [],
+  );
 }
 
 function dueOrderOf(registry: Readonly<RegistryState>, job: Job): unknown {
@@ -209,7 +235,7 @@ function planFor(
     return job === undefined ? { steps: [], log: [] } : drainPlan(clusterView, job, order);
   if (isDatabaseOrder(order)) return databaseSteps(clusterView, order);
   if (isGroupOrder(order))
-    return { steps: groupOrderSteps(clusterView, order, { at, isDryRun: action === undefined }), log: [] };
+    return { steps: groupOrderSteps(clusterView, order, { isDryRun: action === undefined }), log: [] };
   if (order.what === "move_instance" && action !== undefined)
     return movePlan({ clusterView, action, random }, order);
   if (!isElastic(order)) return instanceSteps(clusterView, order);

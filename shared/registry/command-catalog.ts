@@ -40,6 +40,9 @@ import { secretRules } from "#shared/registry/reducers/secret.ts";
 import { shardingRules } from "#shared/registry/reducers/sharding.ts";
 import { scalingGroupRules } from "#shared/registry/reducers/scaling-group.ts";
 import { scalingGroupStepRules } from "#shared/registry/reducers/scaling-group-step.ts";
+import type { RegistryState } from "./state.ts";
+import type { EpochMs } from "#shared/lib/time.ts";
+import type { Refusal } from "#shared/errors/kinds.ts";
 
 /**
  * All commands that change the registry. Each carries its own IDs, verifiers and times, because reducers must be
@@ -103,3 +106,9 @@ export function ruleOf(type: string): Rule | undefined {
 
 /** A map, because indexing `RULES` with freshly parsed JSON strings makes V8 deoptimize several times a second. */
 const BY_TYPE = new Map(Object.entries(RULES) as [string, Rule][]);
+
+/** Applies a command to a copy or a transaction as the next log entry would. Returns its refusal, or null. */
+export function tryCommand(state: RegistryState, command: Command, at: EpochMs): Refusal | null {
+  const outcome = ruleOf(command.type)?.reduce(state, command, { index: state.index + 1, at, by: "agent" });
+  return outcome?.ok === false ? outcome.refusal : null;
+}

@@ -1,9 +1,10 @@
 import { epochMs } from "#shared/lib/time.ts";
 import type { RegistryState } from "./state.ts";
 import { COLLECTIONS, TOPICS, type Collections, type Counters } from "./tables.ts";
+import { IndexedMap } from "#shared/lib/indexed-map.ts";
 
 export function emptyState(): RegistryState {
-  const collections = COLLECTIONS.map(({ name }) => [name, new Map()]);
+  const collections = COLLECTIONS.map(({ name }) => [name, new IndexedMap()]);
   const counters = COLLECTIONS.flatMap(({ counter }) => (counter === null ? [] : [[counter, 1]]));
   return {
     level: 1,

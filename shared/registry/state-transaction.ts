@@ -1,32 +1,34 @@
 import type { RegistryState } from "./state.ts";
 import { COLLECTIONS, type Collections } from "./tables.ts";
+import { defineIndex, IndexedMap, type Index, type KeysOf } from "#shared/lib/indexed-map.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
 
 /** An in-memory transaction: reducers' changes to the state are either committed or rolled back. */
 export interface StateTransaction {
   /** The transaction's registry state. The original must not be modified until `commit` or `rollback`. */
   readonly state: RegistryState;
+  /** Returns the instances that were changed or deleted, as they were before. */
+  formerInstances(): Instance[];
   commit(): void;
   rollback(): void;
 }
 
+const UNDOABLE = [...COLLECTIONS.map(({ name }) => name), "tombstones"] as const;
+
 /** Starts an in-memory registry transaction whose cost is proportional to the number of changed records. */
 export function beginTransaction(state: RegistryState): StateTransaction {
-  const undos: (() => void)[] = [];
-  const maps = COLLECTIONS.map(({ name }) => [name, new UndoableMap<unknown, unknown>(state[name], undos)]);
-  const draft: RegistryState = {
-    ...state,
-    ...(Object.fromEntries(maps) as object),
-    tombstones: new UndoableMap(state.tombstones, undos),
-  };
+  const maps = UNDOABLE.map((name) => [name, new UndoableMap<unknown, unknown>(state[name])] as const);
+  const draft: RegistryState = { ...state, ...(Object.fromEntries(maps) as object) };
   return {
     state: draft,
+    formerInstances: () => (draft.instances as UndoableMap<string, Instance>).formerRecords(),
     commit: () => {
       state.cluster = draft.cluster;
       state.weights = draft.weights;
       for (const { counter } of COLLECTIONS) if (counter !== null) state[counter] = draft[counter];
     },
     rollback: () => {
-      for (const undo of undos.toReversed()) undo();
+      for (const [, map] of maps) map.undo();
     },
   };
 }
@@ -34,7 +36,7 @@ export function beginTransaction(state: RegistryState): StateTransaction {
 /** Copies all mutable containers of the registry state. Records are immutable and stay shared. */
 export function cloneState(copy: Readonly<RegistryState>): RegistryState {
   const { fingerprint } = copy;
-  const collections = COLLECTIONS.map(({ name }) => [name, new Map<unknown, unknown>(copy[name])]);
+  const collections = COLLECTIONS.map(({ name }) => [name, IndexedMap.from<unknown, unknown>(copy[name])]);
   return {
     ...copy,
     ...(Object.fromEntries(collections) as Collections),
@@ -49,14 +51,28 @@ export function cloneState(copy: Readonly<RegistryState>): RegistryState {
   };
 }
 
-class UndoableMap<K, V> extends Map<K, V> {
+class UndoableMap<K, V> extends IndexedMap<K, V> {
   readonly #target: Map<K, V>;
-  readonly #undos: (() => void)[];
+  /** What each changed key held at first; undefined for a new key. */
+  #former: Map<K, V | undefined> | undefined;
 
-  constructor(target: Map<K, V>, undos: (() => void)[]) {
+  constructor(target: Map<K, V>) {
     super();
     this.#target = target;
-    this.#undos = undos;
+  }
+
+  formerRecords(): V[] {
+    return [...(this.#former?.values() ?? [])].filter((record) => record !== undefined);
+  }
+
+  undo(): void {
+    for (const [key, record] of this.#former ?? [])
+      if (record === undefined) this.#target.delete(key);
+      else this.#target.set(key, record);
+  }
+
+  override index(keysOf: KeysOf<V>): Index<V> {
+    return defineIndex(keysOf)(this.#target);
   }
 
   override get size(): number {
@@ -82,10 +98,6 @@ class UndoableMap<K, V> extends Map<K, V> {
     return this.#target.delete(key);
   }
 
-  override clear(): void {
-    for (const key of this.#target.keys()) this.delete(key);
-  }
-
   override keys(): MapIterator<K> {
     return this.#target.keys();
   }
@@ -107,12 +119,7 @@ class UndoableMap<K, V> extends Map<K, V> {
   }
 
   #recordUndo(key: K): void {
-    const target = this.#target;
-    if (target.has(key)) {
-      const former = target.get(key) as V;
-      this.#undos.push(() => target.set(key, former));
-    } else {
-      this.#undos.push(() => target.delete(key));
-    }
+    this.#former ??= new Map();
+    if (!this.#former.has(key)) this.#former.set(key, this.#target.get(key));
   }
 }

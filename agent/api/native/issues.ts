@@ -4,12 +4,12 @@ import { isSharded } from "#shared/databases/sharding/status-view.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { ISSUES_PER_RESPONSE_MAX } from "#shared/lib/limits.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
-import { hostLoads } from "#shared/registry/queries/instances.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 
 import { DIAGNOSTICS, READ, defineRoutes } from "./route-access.ts";
 import { currentMemberRoles } from "./member-roles.ts";
 import { hostViewOf } from "./host-and-cluster-views.ts";
+import { instancesOn } from "#shared/registry/queries/host-load.ts";
 
 /** Routes that report cluster issues and their remedies. They work without quorum. */
 export const issueRoutes = defineRoutes("Diagnostics", (route, { queries, clock, issues, diagnostics }) => {
@@ -52,7 +52,6 @@ export const issueRoutes = defineRoutes("Diagnostics", (route, { queries, clock,
 export function hostRows(queries: Queries, lags: ReadonlyMap<MemberId, number>): HostRow[] {
   const { registry } = queries;
   const roles = currentMemberRoles(queries);
-  const loads = hostLoads(registry);
   const sets = appliedConfiguration(registry)?.replicaSets ?? [];
   const setOf = new Map(sets.flatMap((set) => set.nodes.map(({ uuid }) => [uuid, set] as const)));
   return membersByUid(registry).map((member) => {
@@ -81,7 +80,7 @@ export function hostRows(queries: Queries, lags: ReadonlyMap<MemberId, number>):
         const writes = isUp && set !== undefined && registry.masters.get(set.uuid)?.node === uuid;
         return { name: set?.name ?? name, replicaset: set?.uuid ?? null, takes_writes: writes };
       }),
-      instances: (loads.get(peer)?.instances ?? []).map(({ name }) => name),
+      instances: instancesOn(registry, peer).instances.map(({ name }) => name),
     };
   });
 }

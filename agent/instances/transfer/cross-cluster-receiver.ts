@@ -14,7 +14,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import { Count } from "#shared/registry/records/shared-field-schemas.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { formatNames } from "#shared/instances/host-selection.ts";
+import { formatNames } from "#shared/instances/host-ranking.ts";
 import { parseOrBadRequest, isPlainUuid, PlainUuid } from "#agent/instances/path-component-validation.ts";
 import { ARRIVING_SUFFIX, type InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
 import { ArchiveExtractor } from "#agent/instances/storage/archives/extractor.ts";

@@ -37,6 +37,8 @@ interface PlacementContext {
   readonly spot?: RegionAndZone;
   /** The only host to consider. */
   readonly host?: MemberId;
+  /** The profile's template, if the caller has resolved it already. That reads every host's report. */
+  readonly template?: NodeTemplate | string;
 }
 
 /** Placement context for nodes that are not, or not yet, in a cluster. */
@@ -50,11 +52,10 @@ export function planNewInstances(
   view: ClusterView,
   profile: Profile,
   count: number,
-  { nodes, policies, spot, host }: PlacementContext,
+  { nodes, policies, spot, host, template = templateOf(view, profile) }: PlacementContext,
 ): Growth | string {
   const colocateWith = colocationNodes(view.registry, profile);
   if (typeof colocateWith === "string") return unplaceable(count, colocateWith);
-  const template = templateOf(view, profile);
   if (typeof template === "string") return unplaceable(count, template);
   const desired = { region: spot?.region ?? null, zone: spot?.zone ?? zoneOfProfile(profile) };
   const found =
@@ -117,9 +118,12 @@ export function planInPlace(
   nodes: readonly ElasticNode[],
 ): readonly Placement[] {
   const byHost = Map.groupBy(nodes, ({ instance }) => view.registry.instances.get(instance)?.host ?? null);
+  const template = templateOf(view, profile);
   return [...byHost].flatMap(([host, group]) => {
     const growth =
-      host === null ? "" : planNewInstances(view, profile, group.length, { ...STANDALONE_PLACEMENT, host });
+      host === null
+        ? ""
+        : planNewInstances(view, profile, group.length, { ...STANDALONE_PLACEMENT, host, template });
     return typeof growth === "string"
       ? []
       : assignPlacements(growth, group).filter(([, { place }]) => place.host !== null);

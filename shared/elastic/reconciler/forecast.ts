@@ -1,6 +1,6 @@
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
-import { ruleOf, type Command } from "#shared/registry/command-catalog.ts";
+import { tryCommand, type Command } from "#shared/registry/command-catalog.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
@@ -8,56 +8,62 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { beginTransaction } from "#shared/registry/state-transaction.ts";
 import { recordedMember } from "./group-members.ts";
 import { nextStep } from "./next-step.ts";
+import type { Steps } from "#shared/lib/time-slicing.ts";
+import type { StepSpec } from "#shared/jobs/job-spec.ts";
+import { failureSteps } from "#shared/elastic/plans/action-steps.ts";
+import { deletingInstances } from "#shared/registry/queries/instances.ts";
+import { STEP_SIZE } from "./reconcile-group.ts";
 
-/** Enough for the largest group, whose rounds are limited to 100 instances. */
+/** Enough for the largest group, even if few of its instances find another host in each round. */
 const ROUNDS_MAX = 200;
 
 /**
- * Runs the reconciler ahead after a change, as if every instance started and stopped at once. Returns the commands
- * that lead to the final state, for a dry run, and why that state cannot be reached if so.
+ * Runs the reconciler ahead after a change, as if every instance started and stopped at once. Returns job steps
+ * for a dry run: the commands that lead to the final state, and a failure if that state cannot be reached.
  */
-export function forecastChange(
+export function* forecastChange(
   view: ClusterView,
   change: Command & { readonly id: string },
   at: EpochMs,
-): { readonly commands: readonly Command[]; readonly failure: string | null } {
+): Steps<readonly StepSpec[]> {
   const transaction = beginTransaction(view.registry);
   const { state } = transaction;
-  const commands: Command[] = [];
+  const all: Command[] = [];
+  const steps: readonly StepSpec[] = [{ do: "commands", commands: all }];
   const run = (command: Command): boolean => {
-    commands.push(command);
-    return (
-      ruleOf(command.type)?.reduce(state, command, { index: state.index + 1, at, by: "agent" }).ok === true
-    );
+    all.push(command);
+    return tryCommand(state, command, at) === null;
   };
   try {
-    if (!run(change)) return { commands, failure: null };
+    if (!run(change)) return steps;
     for (let round = 0; round < ROUNDS_MAX; round += 1) {
-      for (const command of completionsOf(state, nodesOfCluster(state, change.id))) run(command);
+      for (const command of completionsOf(state, nodesOfCluster(state, change.id))) yield void run(command);
       const group = state.elasticClusters.get(change.id);
       if (!isReconciled(group)) break;
       const step = nextStep({ ...view, registry: state }, group, {
         // The records of deleted nodes stay, since they distinguish a replacement from a deletion.
         nodes: nodesOfCluster(state, group.id).filter(({ work }) => work !== "delete"),
         describe: ({ move: _move, ...node }, { surges }) => recordedMember(state, group, node, surges),
-        overrides: { batch: Math.max(1, group.desired) },
+        overrides: { batch: Math.max(1, group.desired), stepSize: Infinity },
       });
-      if (step.reason === "no_capacity") return { commands, failure: step.detail ?? "" };
+      if (step.reason === "no_capacity") return [...steps, ...failureSteps(step.detail ?? "")];
       if (step.commands.length === 0) break;
-      run(step);
+      for (let from = 0; from < step.commands.length; from += STEP_SIZE) {
+        yield;
+        const { revision = 0 } = state.elasticClusters.get(group.id)?.desiredState ?? {};
+        run({ ...step, revision, commands: step.commands.slice(from, from + STEP_SIZE) });
+      }
     }
-    return { commands, failure: null };
+    return steps;
   } finally {
     transaction.rollback();
   }
 }
 
 /** Stands in for the hosts and the leader's observations. */
-function completionsOf({ instances }: RegistryState, nodes: readonly ElasticNode[]): readonly Command[] {
+function completionsOf(state: RegistryState, nodes: readonly ElasticNode[]): readonly Command[] {
   const ids = new Set(nodes.map(({ id }) => id));
-  const deleted = [...instances.values()].filter(
-    ({ deleting, metadata }) => deleting && ids.has(metadata["elastic_node"] ?? ""),
-  );
+  const deleted = deletingInstances(state).filter(({ metadata }) => ids.has(metadata["elastic_node"] ?? ""));
   const started = nodes.filter(({ work }) => work !== null && work !== "delete");
   const drained = nodes.flatMap(({ id, leaving, leavingAt: since = 0, isDrained }) =>
     leaving === null || isDrained ? [] : { id, since },

@@ -3,13 +3,10 @@ import { Type, type Static } from "typebox";
 import { commands, failureSteps } from "#shared/elastic/plans/action-steps.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
-import type { EpochMs } from "#shared/lib/time.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { JOB_STEP_MS_MAX } from "#shared/registry/limits.ts";
 import { GroupWait, isAwaitedBy, isRunningScript } from "#shared/registry/queries/reconciled-groups.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { forecastChange } from "./forecast.ts";
-import { isRecord } from "#shared/lib/json.ts";
 
 // A job's part in changing a reconciled group: it records the change, and waits.
 
@@ -34,10 +31,6 @@ export function changeStep(change: GroupChange, timeoutS: number): StepSpec {
   return { do: "plan", order: { what: "change_group", change }, timeout_ms: Math.max(1, timeoutS * 1000) };
 }
 
-export function isChangeStep(step: StepSpec): boolean {
-  return step.do === "plan" && isRecord(step.order) && step.order["what"] === "change_group";
-}
-
 /** The step that waits for an action's changes. The reconciler has a deadline for each instance, so it needs none. */
 export function waitStep(action: string, groups: readonly string[]): StepSpec {
   return { do: "plan", order: { what: "await_groups", action, groups }, timeout_ms: JOB_STEP_MS_MAX };
@@ -51,20 +44,13 @@ export function isGroupOrderDue({ elasticClusters }: Readonly<RegistryState>, or
   );
 }
 
-/** Expands an order. For a dry run, the steps also hold what the reconciler would do. */
+/** Expands an order. A dry run expands a change with `forecastChange` instead. */
 export function groupOrderSteps(
   view: ClusterView,
   order: GroupOrder,
-  { at, isDryRun }: { readonly at: EpochMs; readonly isDryRun: boolean },
+  { isDryRun }: { readonly isDryRun: boolean },
 ): readonly StepSpec[] {
-  if (order.what === "change_group") {
-    if (!isDryRun) return [commands(order.change)];
-    const forecast = forecastChange(view, order.change, at);
-    return [
-      commands(...forecast.commands),
-      ...(forecast.failure === null ? [] : failureSteps(forecast.failure)),
-    ];
-  }
+  if (order.what === "change_group") return [commands(order.change)];
   const failures = order.groups.flatMap((id) => {
     const group = view.registry.elasticClusters.get(id);
     if (group === undefined) return "The scaling group was deleted.";

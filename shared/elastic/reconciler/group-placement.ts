@@ -16,8 +16,12 @@ import { ELASTIC_CLUSTER_NODES_MAX, ELASTIC_NODES_MAX, INSTANCES_MAX } from "#sh
 import { hostOf, isHostResponsive } from "#shared/instances/job-steps.ts";
 import { hasVolumes } from "#shared/registry/queries/instance-volumes.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
+import { templateOf } from "#shared/elastic/profile-instance-template.ts";
 
 type Context = Parameters<typeof planNewInstances>[3];
+
+/** How many hosts and nodes one step may examine for instances that no longer fit their own host. */
+const SEARCH_BUDGET = 10_000;
 
 /** Makes the reconciler's decisions about hosts, by the same placement as Senlin's actions. */
 export class GroupPlacement implements Placement {
@@ -26,6 +30,7 @@ export class GroupPlacement implements Placement {
   readonly #nodes: readonly ElasticNode[];
   readonly #policies: EffectivePolicies;
   readonly #spreadsTo: ReadonlySet<MemberId>;
+  #template: Context["template"];
 
   /** `spreadsTo` holds the hosts that may take instances only to spread the group. */
   constructor(
@@ -64,7 +69,9 @@ export class GroupPlacement implements Placement {
     });
   }
 
-  placeInstead(members: readonly Member[]): readonly (Spot | string)[] {
+  placeInstead(members: readonly Member[]): readonly (Spot | string | null)[] {
+    const healed = new Set(members.flatMap(({ id, due }) => (due === "replace" ? id : [])));
+    let budget = SEARCH_BUDGET;
     const freed = new Map<MemberId | null, number>();
     const policies = { ...this.#policies, regions: null, zones: null };
     return this.#trying((view, { instances }) =>
@@ -73,15 +80,23 @@ export class GroupPlacement implements Placement {
         const host = old === undefined ? null : assignedHostOf(old);
         instances.delete(node.instance);
         freed.set(host, (freed.get(host) ?? 0) + (old?.memory.max ?? 0));
-        const anywhere = { nodes: this.#nodes.filter((one) => one !== node), policies };
-        const near = { ...anywhere, spot: node };
-        let planned = host === null ? "" : this.#plan(view, 1, { ...near, host });
-        for (const context of this.#staysWithVolumes(members, node, old) ? [] : [near, anywhere])
-          if (typeof planned === "string") planned = this.#plan(view, 1, context);
+        const inPlace = { nodes: this.#neighborsOf(node), policies, spot: node };
+        let planned = host === null ? "" : this.#plan(view, 1, { ...inPlace, host });
+        const needsSearch = typeof planned === "string" && !this.#staysWithVolumes(old, healed.has(node.id));
+        const isDeferred = needsSearch && budget <= 0;
+        for (const where of needsSearch && !isDeferred ? [{ spot: node }, {}] : []) {
+          if (typeof planned !== "string") break;
+          planned = this.#plan(view, 1, {
+            nodes: this.#nodes.filter((one) => one !== node),
+            policies,
+            ...where,
+          });
+          budget -= view.registry.members.size + this.#nodes.length;
+        }
         const [spot] = typeof planned === "string" ? [] : planned.spots;
         if (typeof planned === "string" || !spot?.place.host) {
           if (old !== undefined) instances.set(old.uuid, old);
-          return typeof planned === "string" ? planned : "";
+          return isDeferred ? null : typeof planned === "string" ? planned : "";
         }
         const { host: chosen, memory_room: room } = spot.place;
         const next = { ...allocationRequestOf(planned.template, 0), uuid: node.instance, host: chosen };
@@ -92,11 +107,17 @@ export class GroupPlacement implements Placement {
     );
   }
 
+  /** Returns the other nodes that decide whether a node may stay on its host. */
+  #neighborsOf(node: ElasticNode): readonly ElasticNode[] {
+    const { rule } = this.#policies.affinity ?? {};
+    const placed = this.#nodes.values().filter((one) => one !== node && this.#hostOf(one) !== null);
+    return [...(rule === "anti-affinity" ? placed : placed.take(1))];
+  }
+
   /** Another host would give an instance empty volumes. Only healing accepts that, and only if its host is down. */
-  #staysWithVolumes(members: readonly Member[], { id }: ElasticNode, old: Instance | undefined): boolean {
+  #staysWithVolumes(old: Instance | undefined, isHealed: boolean): boolean {
     if (old === undefined || !hasVolumes(old)) return false;
     const host = hostOf(this.#view, old);
-    const isHealed = members.some((one) => one.id === id && one.due === "replace");
     return !isHealed || (host !== null && isHostResponsive(this.#view, host));
   }
 
@@ -158,7 +179,8 @@ export class GroupPlacement implements Placement {
   #plan(view: ClusterView, count: number, context: Context) {
     const profile = view.registry.profiles.get(this.#group.profile);
     if (profile === undefined) return `The profile ${this.#group.profile} could not be found.`;
-    const growth = planNewInstances(view, profile, count, context);
+    this.#template ??= templateOf(view, profile);
+    const growth = planNewInstances(view, profile, count, { ...context, template: this.#template });
     if (typeof growth === "string") return growth;
     const all = growth.nodes.flatMap(({ count: same, ...spot }) => Array.from({ length: same }, () => spot));
     const spots = all.filter(({ place }) => place.host !== null);

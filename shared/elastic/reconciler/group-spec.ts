@@ -12,7 +12,7 @@ import {
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { NodeTemplate } from "#shared/registry/records/instance-template.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import type { GroupSpec } from "./reconcile-group.ts";
+import { STEP_SIZE, type GroupSpec } from "./reconcile-group.ts";
 
 /** By default, a rollout has this many batches. */
 const BATCHES = 4;
@@ -42,6 +42,7 @@ export function groupSpecOf(
   return {
     size,
     batch: batchOf(registry, group),
+    stepSize: STEP_SIZE,
     // A second instance would serve from empty disks, and what clients wrote to the first would be deleted with it.
     surges: !hasDisks && (update.surge ?? mayOverlap),
     recovery: health && RECOVERIES[health.recovery],

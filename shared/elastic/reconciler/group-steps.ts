@@ -1,7 +1,7 @@
 import type { NodeCondition } from "#shared/elastic/node-status.ts";
 import { type ClusterView } from "#shared/instances/cluster-view.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { ruleOf, type Command } from "#shared/registry/command-catalog.ts";
+import { tryCommand, type Command } from "#shared/registry/command-catalog.ts";
 import {
   isAdoptable,
   isReconciled,
@@ -18,8 +18,9 @@ import { SpreadSchedule } from "./spread-schedule.ts";
 
 // Runs the reconciler for all groups, and decides when time alone has changed something.
 
-/** Bounds the time that one round takes. The other groups follow in the next. */
+/** Bound the time that one round takes. The other groups follow in the next. */
 const STEPS_MAX = 16;
+const CHANGES_MAX = 300;
 /** A change fails once no host has fitted for this long. A new leader may lack some hosts' reports for a moment. */
 const NO_CAPACITY_MS = 3000;
 const NO_CAPACITY_RETRY_MS = 1000;
@@ -53,10 +54,11 @@ export function groupSteps(view: ClusterView, memory: ReconcilerMemory, round: R
   memory.spreading.update(view, nowMs);
   const commands: Command[] = [];
   for (const id of memory.blocked.keys()) if (!registry.elasticClusters.has(id)) memory.blocked.delete(id);
+  let changes = 0;
   const transaction = beginTransaction(registry);
   try {
     for (const group of registry.elasticClusters.values()) {
-      if (commands.length === STEPS_MAX) break;
+      if (commands.length === STEPS_MAX || changes >= CHANGES_MAX) break;
       if (skipped.has(group.id) || isRunningScript(group)) continue;
       if (!isReconciled(group)) {
         if (!memory.foreign.has(group) && !ownsProfile(registry, group)) memory.foreign.add(group);
@@ -71,7 +73,8 @@ export function groupSteps(view: ClusterView, memory: ReconcilerMemory, round: R
       });
       if (step === null) continue;
       commands.push(step);
-      ruleOf(step.type)?.reduce(transaction.state, step, { index: registry.index + 1, at, by: "agent" });
+      tryCommand(transaction.state, step, at);
+      changes += step.commands.length;
     }
   } finally {
     transaction.rollback();

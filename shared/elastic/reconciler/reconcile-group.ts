@@ -14,12 +14,14 @@ import type { GroupCommand, Spot } from "#shared/registry/reducers/scaling-group
 // - It replaces an instance with volumes on its own host, which keeps them, unless it heals one whose host is down.
 
 /** Bounds a step's log entry and the time spent on placement. */
-const COMMANDS_MAX = 100;
+export const STEP_SIZE = 100;
 
 export interface GroupSpec {
   readonly size: number;
   /** How many instances are replaced at a time. */
   readonly batch: number;
+  /** How many instances one step may create, drain or recreate. */
+  readonly stepSize: number;
   /** Whether a new instance starts before the one that it replaces stops. Never true with disks. */
   readonly surges: boolean;
   /** What is done about a failed instance, if a health policy says so. */
@@ -62,8 +64,11 @@ export interface Member {
 export interface Placement {
   /** Finds hosts for at least one of `count` new instances, spread from the members that stay. */
   place(count: number, staying: readonly Member[]): readonly Spot[] | string;
-  /** Finds a host for each member's next instance, given the capacity that the member frees. Prefers its own host. */
-  placeInstead(members: readonly Member[]): readonly (Spot | string)[];
+  /**
+   * Finds a host for each member's next instance, given the capacity that the member frees. Prefers its own host. Null
+   * leaves the search for another host to a later step.
+   */
+  placeInstead(members: readonly Member[]): readonly (Spot | string | null)[];
   /** Orders members by which should go first, if `count` are removed. */
   removalOrder(members: readonly Member[], count: number): readonly Member[];
   /** Returns members whose successors would spread the group more evenly. */
@@ -99,7 +104,7 @@ export function reconcileGroup(spec: GroupSpec, members: readonly Member[], plac
   const missing = spec.size - kept.length;
   const present = members.filter((one) => one.phase !== "deleting" || !isHostDown(one));
   const room = spec.size + (spec.surges ? spec.batch : 0) - present.length;
-  const count = Math.min(missing, room, COMMANDS_MAX);
+  const count = Math.min(missing, room, spec.stepSize);
   const spots = count > 0 ? placement.place(count, kept) : [];
   const isBusy = present.some(({ phase, health }) => phase !== "serving" || health === "starting");
   const isFull = typeof spots === "string" && !isBusy;
@@ -110,13 +115,13 @@ export function reconcileGroup(spec: GroupSpec, members: readonly Member[], plac
     (typeof spots === "string" ? Math.max(0, spec.size - live.length) : 0);
   const mustFit = isFull || !spec.surges;
   const minReady = spec.size - unavoidable - (mustFit ? spec.batch : 0);
-  const retiring = retire({ live, surplus, minReady, mustFit }, placement);
+  const retiring = retire(spec, { live, surplus, minReady, mustFit }, placement);
 
   const isSpare = outgoing.length > 0 && outgoing.every(({ due }) => due === "move");
   const commands = [
     ...(typeof spots === "string" ? [] : spots.map((spot) => ({ do: "create", spot, isSpare }) as const)),
     ...retiring.commands,
-    ...advance({ kept, outgoing, surplus }, placement),
+    ...advance(spec, { kept, outgoing, surplus }, placement),
     ...(mustFit ? live.filter((one) => one.due === "spread" && one.phase === "serving") : []).map(({ id }) =>
       on("keep", id),
     ),
@@ -128,8 +133,8 @@ export function reconcileGroup(spec: GroupSpec, members: readonly Member[], plac
     return { commands, reason: reasonOf(spec, live) };
 
   const maySpread = spec.surges && spec.rollout === null && live.every(isServing);
-  const marks = (maySpread ? placement.crowded(live, Math.min(spec.batch, COMMANDS_MAX)) : []).map(({ id }) =>
-    on("mark", id, "spread"),
+  const marks = (maySpread ? placement.crowded(live, Math.min(spec.batch, spec.stepSize)) : []).map(
+    ({ id }) => on("mark", id, "spread"),
   );
   return { commands: marks, reason: marks.length > 0 ? "spreading" : "settled" };
 }
@@ -211,7 +216,7 @@ interface Retirement {
 }
 
 /** Drains the members that must stop, as far as enough others are ready. */
-function retire({ live, surplus, minReady, mustFit }: Retirement, placement: Placement) {
+function retire(spec: GroupSpec, { live, surplus, minReady, mustFit }: Retirement, placement: Placement) {
   const isSurplus = new Set(surplus);
   const others = live.filter(
     (one) =>
@@ -228,11 +233,12 @@ function retire({ live, surplus, minReady, mustFit }: Retirement, placement: Pla
       if (one.health === "ready") spare -= 1;
       return spare >= 0 || (one.health !== "ready" && one.health !== "unknown");
     })
-    .slice(0, COMMANDS_MAX);
+    .slice(0, spec.stepSize);
   const needingHost = mustFit ? chosen.filter((one) => isReplaced(one) && !isSurplus.has(one)) : [];
   const spots = needingHost.length === 0 ? [] : placement.placeInstead(needingHost);
+  const unplaced = new Set(needingHost.filter((_, i) => spots[i] === null || typeof spots[i] === "string"));
   const commands = chosen
-    .filter((one) => typeof spots[needingHost.indexOf(one)] !== "string")
+    .filter((one) => !unplaced.has(one))
     .map((one) => on("drain", one.id, isSurplus.has(one) ? undefined : recordedDue(one)));
   return { commands, obstacle: spots.find((spot) => typeof spot === "string") ?? null };
 }
@@ -242,10 +248,14 @@ const recordedDue = ({ due }: Member) =>
   due === null || due === "update" || due === "move" ? undefined : due;
 
 /** Takes each member that is out of service one step further, or back into service if it is needed after all. */
-function advance({ kept, outgoing, surplus }: Division, placement: Placement): readonly GroupCommand[] {
+function advance(
+  spec: GroupSpec,
+  { kept, outgoing, surplus }: Division,
+  placement: Placement,
+): readonly GroupCommand[] {
   const isIdle = ({ phase }: Member): boolean => phase !== "serving" && phase !== "draining";
   const deletion = (one: Member) => on(isHostDown(one) ? "forget" : "delete", one.id);
-  const recreated = kept.filter((one) => one.phase === "stopped" && isReplaced(one)).slice(0, COMMANDS_MAX);
+  const recreated = kept.filter((one) => one.phase === "stopped" && isReplaced(one)).slice(0, spec.stepSize);
   const spots = recreated.length === 0 ? [] : placement.placeInstead(recreated);
   const inPlace = kept.flatMap((one): GroupCommand[] => {
     const { id, phase, due } = one;
@@ -254,7 +264,7 @@ function advance({ kept, outgoing, surplus }: Division, placement: Placement): r
       return due === null ? [on("keep", id)] : phase === "drained" ? [on("stop", id)] : [];
     if (!isReplaced(one)) return [on(due === "rebuild" ? "rebuild" : "start", id)];
     const spot = spots[recreated.indexOf(one)];
-    if (spot === undefined) return [];
+    if (spot === undefined || spot === null) return [];
     // If the capacity has gone meanwhile, the old instance is better than none.
     return [typeof spot === "string" ? on("start", id) : { do: "recreate", node: id, spot }];
   });

@@ -13,7 +13,7 @@ import {
 } from "#shared/manifest/scaling-group-spec.ts";
 import { compact, diff, requireUnchanged, sortedMap, type Section } from "#shared/manifest/section.ts";
 import { requireReferences, shortImageName } from "#shared/manifest/workload-references.ts";
-import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
+import { clustersNamed, nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { asPolicies, shortened } from "#shared/manifest/group-shorthand.ts";
@@ -25,6 +25,7 @@ import { isSet } from "#shared/model/instance-fields.ts";
 import { hasVolumes } from "#shared/registry/queries/instance-volumes.ts";
 import { allocationRequestOf } from "#shared/elastic/template-allocation-request.ts";
 import { unbackedVolumeNotes } from "#shared/instances/unbacked-volumes.ts";
+import type { Steps } from "#shared/lib/time-slicing.ts";
 
 const KIND = "scaling group";
 
@@ -32,10 +33,10 @@ const KIND = "scaling group";
 const clustersByName = ({ elasticClusters }: Readonly<RegistryState>) =>
   Map.groupBy(elasticClusters.values(), ({ name }) => name);
 
-export function planGroup(draft: Draft, name: string, spec: ScalingGroupSpec): void {
+export function* planGroup(draft: Draft, name: string, spec: ScalingGroupSpec): Steps<void> {
   const { view, state, options } = draft;
   const path = ["scaling_groups", name];
-  const [existing, ...others] = clustersByName(state).get(name) ?? [];
+  const [existing, ...others] = clustersNamed(state, name);
   if (others.length > 0) throw invalid(path, "several scaling groups have this name");
   const before = existing === undefined ? null : describeScalingGroup(draft.before, existing);
   const reconciles = isReconcilable(state, existing);
@@ -91,7 +92,15 @@ export function planGroup(draft: Draft, name: string, spec: ScalingGroupSpec): v
       ? script.creation()
       : script.change(existing, before, outdated > 0);
   const needsForce = instances.some(({ disks }) => disks.length > 0);
-  draft.add({ action: existing ? "change" : "create", kind: KIND, name, fields, path, steps, needsForce });
+  yield* draft.addInSteps({
+    action: existing ? "change" : "create",
+    kind: KIND,
+    name,
+    fields,
+    path,
+    steps,
+    needsForce,
+  });
   if (reconciles) draft.awaitedGroups.set(id, name);
   else removeUnusedSpecs(draft, id);
 }
@@ -145,7 +154,14 @@ export const scalingGroupsSection: Section = {
     for (const [name, [cluster, other]] of clustersByName(draft.state)) {
       if (cluster === undefined || other !== undefined || Object.hasOwn(groups, name)) continue;
       const steps = [clusterOrderStep(cluster, { what: "delete", isForced: false, evenIfUsed: true })];
-      draft.add({ action: "delete", kind: KIND, name, fields: [], path: ["scaling_groups"], steps });
+      yield* draft.addInSteps({
+        action: "delete",
+        kind: KIND,
+        name,
+        fields: [],
+        path: ["scaling_groups"],
+        steps,
+      });
       yield removeUnusedSpecs(draft, cluster.id);
     }
   },

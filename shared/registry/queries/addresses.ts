@@ -6,6 +6,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { instanceNamed, isStandalone } from "./instances.ts";
 import { isReconciled, type ReconciledGroup } from "./reconciled-groups.ts";
 import { usersOfAddresses } from "./workload-references.ts";
+import { clustersNamed } from "./elastic-clusters.ts";
 
 type State = Readonly<RegistryState>;
 
@@ -13,8 +14,8 @@ export type AddressTarget = { readonly group: ReconciledGroup } | { readonly ins
 
 /** Returns what `{ address: NAME }` leads to. No group may take the name of an addressed instance, so it comes first. */
 export function addressTargetOf(state: State, name: string): AddressTarget | null {
-  for (const group of state.elasticClusters.values())
-    if (group.name === name && isReconciled(group)) return { group };
+  const group = clustersNamed(state, name).find(isReconciled);
+  if (group !== undefined) return { group };
   const instance = standaloneNamed(state, name);
   return instance === undefined ? null : { instance };
 }

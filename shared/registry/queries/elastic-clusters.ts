@@ -6,14 +6,60 @@ import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { assignedHostOf } from "./instances.ts";
+import { defineIndex } from "#shared/lib/indexed-map.ts";
+import { byText } from "#shared/lib/canonical-json.ts";
 
-export function nodesOfCluster(
-  { elasticNodes }: Pick<RegistryState, "elasticNodes">,
-  cluster: string,
-): readonly ElasticNode[] {
-  return [...elasticNodes.values()]
-    .filter((node) => node.cluster === cluster)
-    .sort((a, b) => a.index - b.index);
+type NodeState = Pick<RegistryState, "elasticNodes">;
+
+const nodesByCluster = defineIndex(({ cluster }: ElasticNode) => [cluster]);
+const nodesByWork = defineIndex(({ work, action }: ElasticNode) => [work && action]);
+const nodesByTrait = defineIndex(
+  ({ cluster, status, work, action, leaving, isDrained, isSpare }: ElasticNode) =>
+    cluster === null
+      ? []
+      : [
+          status === "active" ? `active ${cluster}` : null,
+          work === null ? null : `working ${cluster} ${action}`,
+          leaving === null || isDrained ? null : `draining ${cluster} ${leaving}`,
+          isSpare ? `spare ${cluster}` : null,
+        ],
+);
+const clustersByName = defineIndex(({ name }: ElasticCluster) => [name]);
+const inIndexOrder = (nodes: ReadonlySet<ElasticNode>) => [...nodes].sort((a, b) => a.index - b.index);
+
+export function nodesOfCluster({ elasticNodes }: NodeState, cluster: string): readonly ElasticNode[] {
+  return nodesByCluster(elasticNodes).summary(cluster, inIndexOrder);
+}
+
+export function nodeCountOf({ elasticNodes }: NodeState, cluster: string): number {
+  return nodesByCluster(elasticNodes).get(cluster).size;
+}
+
+/** Returns the nodes on which an action has work in progress. */
+export function busyNodesOf({ elasticNodes }: NodeState, action: string): ElasticNode[] {
+  return [...nodesByWork(elasticNodes).get(action)];
+}
+
+/** Counts a cluster's nodes in constant time. `working` is for its current action, and `draining` follows `isLeaving`. */
+export function nodeCountsOf({ elasticNodes }: NodeState, { id, action }: ElasticCluster) {
+  const index = nodesByTrait(elasticNodes);
+  const count = (key: string): number => index.get(key).size;
+  return {
+    active: count(`active ${id}`),
+    working: action === null ? 0 : count(`working ${id} ${action}`),
+    draining: count(`draining ${id} ${id}`) + ((action ?? id) === id ? 0 : count(`draining ${id} ${action}`)),
+    spares: count(`spare ${id}`),
+  };
+}
+
+/** The Senlin API allows several clusters of one name. */
+export function clustersNamed(
+  { elasticClusters }: Pick<RegistryState, "elasticClusters">,
+  name: string,
+): ElasticCluster[] {
+  return [...clustersByName(elasticClusters).get(name)].sort(
+    (a, b) => a.initAt - b.initAt || byText(a.id, b.id),
+  );
 }
 
 /** Derives an idle elastic cluster's status from its number of active nodes (Senlin clusters API). */

@@ -2,21 +2,27 @@ import { oneOffOwnerOf } from "#shared/model/before-release.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import { DISK_TEMPLATES } from "#shared/model/instance-reports.ts";
-import { volumeGroupUsageOf } from "./instance-disks.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { defineIndex } from "#shared/lib/indexed-map.ts";
 
 type State = Pick<RegistryState, "instances">;
+
+const byName = defineIndex(({ name }: Instance) => [name.toLowerCase()]);
+const byDeletion = defineIndex(({ deleting }: Instance) => [deleting && "deleting"]);
+
+/** Returns the instances that their hosts have yet to delete. */
+export function deletingInstances({ instances }: State): Instance[] {
+  return [...byDeletion(instances).get("deleting")];
+}
 
 export function instancesByName({ instances }: State): Instance[] {
   return [...instances.values()].toSorted((a, b) => byText(a.name, b.name));
 }
 
 export function instanceNamed({ instances }: State, name: string): Instance | undefined {
-  const lowerName = name.toLowerCase();
-  for (const one of instances.values())
-    if (one.name.length === lowerName.length && one.name.toLowerCase() === lowerName) return one;
-  return undefined;
+  const [found] = byName(instances).get(name.toLowerCase());
+  return found;
 }
 
 /** Whether an instance belongs to no scaling group, and is no one-off instance. */
@@ -77,56 +83,4 @@ export function hasLostDisks({ members }: Pick<RegistryState, "members">, instan
   const holders = [diskOwnerOf(instance), source, replica?.host ?? null].filter((peer) => peer !== null);
   if (holders.length === 0 || holders.some((peer) => members.has(peer))) return false;
   return hasLocalDisks(instance) && made && !deleting;
-}
-
-/** Total resources used by a host's instances. Sizes are in MiB. */
-export interface HostLoad {
-  readonly instances: readonly Instance[];
-  /** Instances on other hosts whose disk replica is on this host. */
-  readonly replicas: readonly Instance[];
-  readonly memory: number;
-  /** Local storage in use: `disk` in files, `volumes` in the volume group. */
-  readonly disk: number;
-  readonly volumes: number;
-  readonly vcpus: number;
-  readonly spindles: number;
-}
-
-export const NO_LOAD: HostLoad = {
-  instances: [],
-  replicas: [],
-  memory: 0,
-  disk: 0,
-  volumes: 0,
-  vcpus: 0,
-  spindles: 0,
-};
-
-/** Returns each host's load, including incoming migrations. Offline instances use only disk space. */
-export function hostLoads(state: State): ReadonlyMap<MemberId, HostLoad> {
-  const all = instancesByName(state);
-  const placed = Map.groupBy(all, assignedHostOf);
-  for (const one of all)
-    if (one.migration !== undefined)
-      placed.set(one.migration.to, [...(placed.get(one.migration.to) ?? []), one]);
-  const mirrored = Map.groupBy(all, ({ replica }) => replica?.host ?? null);
-  const peers = [...new Set([...placed.keys(), ...mirrored.keys()])].filter((peer) => peer !== null);
-  return new Map(peers.map((peer) => [peer, loadOf(placed.get(peer) ?? [], mirrored.get(peer) ?? [])]));
-}
-
-export function loadOf(instances: readonly Instance[], replicas: readonly Instance[]): HostLoad {
-  const stored = [...new Set([...instances.filter(hasLocalDisks), ...replicas])];
-  const inFiles = stored.filter(({ diskTemplate }) => !DISK_TEMPLATES[diskTemplate].inVolumes);
-  const live = instances.filter(({ wanted: desired }) => desired !== "offline");
-  const sum = (of: readonly Instance[], take: (one: Instance) => number): number =>
-    of.reduce((total, one) => total + take(one), 0);
-  return {
-    instances,
-    replicas,
-    memory: sum(live, ({ memory }) => memory.max),
-    disk: sum(inFiles, ({ disks }) => disks.reduce((total, { size }) => total + size, 0)),
-    volumes: sum(stored, volumeGroupUsageOf),
-    vcpus: sum(live, ({ vcpus }) => vcpus),
-    spindles: sum(live, ({ spindles }) => spindles),
-  };
 }

@@ -1,9 +1,9 @@
 import { parseIpv4, formatIpv4, offsetInSubnet, subnetOf, type Subnet } from "#shared/lib/ipv4.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
-import { instancesByName } from "./instances.ts";
-import type { Instance } from "#shared/registry/records/instance.ts";
+import type { Instance, InstanceNic } from "#shared/registry/records/instance.ts";
 import type { Network } from "#shared/registry/records/network.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { defineIndex } from "#shared/lib/indexed-map.ts";
 
 type State = Pick<RegistryState, "networks">;
 type InstanceState = Pick<RegistryState, "instances">;
@@ -34,33 +34,50 @@ export function reservedAddresses(
 }
 
 export function instancesIn(state: InstanceState, network: string): readonly Instance[] {
-  return instancesByName(state).filter(({ nics }) => nics.some((nic) => nic.network === network));
+  return [...byNetwork(state.instances).get(network)].sort((a, b) => byText(a.name, b.name));
 }
 
-function addressOwners(
-  { instances }: InstanceState,
-  { uuid }: Pick<Network, "uuid">,
-): ReadonlyMap<string, Instance> {
-  const owners = new Map<string, Instance>();
-  for (const instance of instances.values())
-    for (const { network, ip } of instance.nics)
-      if (network === uuid && ip !== null) owners.set(ip, instance);
-  return owners;
+const byAddress = defineIndex(({ nics }: Instance) =>
+  nics.map(({ network, ip }) => network && ip && `${network} ${ip}`),
+);
+const byNetwork = defineIndex(({ nics }: Instance) => nics.map(({ network }) => network));
+const byMac = defineIndex(({ nics }: Instance) => nics.map(({ mac }) => mac));
+/** Groups instances by the blocks of consecutive addresses that they use, so that a search can skip a full block. */
+const byBlock = defineIndex(({ nics }: Instance) => nics.map(blockOf));
+const BLOCK_ADDRESSES = 64;
+
+function blockOf({ network, ip }: Pick<InstanceNic, "network" | "ip">): string | null {
+  const address = network === null || ip === null ? null : parseIpv4(ip);
+  return address === null ? null : `${network} ${Math.floor(address / BLOCK_ADDRESSES)}`;
+}
+
+/** Returns the addresses of a block that no instance has, ascending. */
+function unusedIn(users: ReadonlySet<Instance>, block: string): readonly number[] {
+  const at = block.lastIndexOf(" ");
+  const [network, first] = [block.slice(0, at), Number(block.slice(at + 1)) * BLOCK_ADDRESSES];
+  const used = new Set(
+    [...users].flatMap(({ nics }) => nics.map((nic) => nic.network === network && nic.ip)),
+  );
+  return Array.from({ length: BLOCK_ADDRESSES }, (_, i) => first + i).filter(
+    (one) => !used.has(formatIpv4(one)),
+  );
 }
 
 /** Returns a network's first free IP address, or null. `taken` lists addresses about to be assigned. */
 export function freeAddress(state: InstanceState, network: Network, taken: readonly string[]): string | null {
   const { first, size } = subnetIn(network);
-  const used = new Set([...reservedAddresses(network), ...addressOwners(state, network).keys(), ...taken]);
-  for (let offset = 0; offset < size; offset += 1) {
-    const address = formatIpv4(first + offset);
-    if (!used.has(address)) return address;
+  const used = new Set([...reservedAddresses(network), ...taken]);
+  const isFree = (one: number): boolean => one >= first && one < first + size && !used.has(formatIpv4(one));
+  const blocks = byBlock(state.instances);
+  for (let block = Math.floor(first / BLOCK_ADDRESSES); block * BLOCK_ADDRESSES < first + size; block += 1) {
+    const found = blocks.summary(`${network.uuid} ${block}`, unusedIn).find(isFree);
+    if (found !== undefined) return formatIpv4(found);
   }
   return null;
 }
 
-/** Derives an unused MAC address from a NIC's UUID. */
-export function freeMac(uuid: string, taken: ReadonlySet<string>): string {
+/** Derives an unused MAC address from a NIC's UUID. `taken` lists addresses about to be assigned. */
+export function freeMac({ instances }: InstanceState, uuid: string, taken: readonly string[]): string {
   const digits = uuid
     .toLowerCase()
     .replaceAll(/[^0-9a-f]/g, "")
@@ -69,7 +86,7 @@ export function freeMac(uuid: string, taken: ReadonlySet<string>): string {
     const [one, two, three] = [0, 2, 4].map((from) => digits.slice(at + from, at + from + 2));
     return `${MAC_PREFIX}:${one}:${two}:${three}`;
   });
-  return tries.find((mac) => !taken.has(mac)) ?? (tries[0] as string);
+  return tries.find((mac) => !taken.includes(mac) && !byMac(instances).has(mac)) ?? (tries[0] as string);
 }
 
 export function validateNicAddresses(
@@ -80,7 +97,7 @@ export function validateNicAddresses(
     const network = id === null ? undefined : state.networks.get(id);
     if (network === undefined || ip === null) continue;
     if (offsetInSubnet(subnetIn(network), ip) === null) return `${network.subnet} does not contain ${ip}`;
-    const owner = addressOwners(state, network).get(ip);
+    const [owner] = byAddress(state.instances).get(`${id} ${ip}`);
     if (owner !== undefined && owner.uuid !== uuid) return `${owner.name} has the address ${ip}`;
     if (reservedAddresses(network).includes(ip)) return `the address ${ip} is reserved`;
   }
@@ -115,7 +132,11 @@ export function findNetwork({ registry }: { readonly registry: State }, text: st
 
 /** The positions in a network's subnet of the addresses that are reserved or in use. */
 export function takenOffsets(state: InstanceState, network: Network): ReadonlySet<number | null> {
-  const addresses = [...reservedAddresses(network), ...addressOwners(state, network).keys()];
+  const nics = instancesIn(state, network.uuid).flatMap((one) => one.nics);
+  const addresses = [
+    ...reservedAddresses(network),
+    ...nics.flatMap((nic) => (nic.network === network.uuid && nic.ip) || []),
+  ];
   const range = subnetIn(network);
   return new Set(addresses.map((address) => offsetInSubnet(range, address)));
 }

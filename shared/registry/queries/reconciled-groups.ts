@@ -10,6 +10,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { deterministicId, elasticNodeOf, nodesOfCluster } from "./elastic-clusters.ts";
 import type { JobStep } from "#shared/registry/records/job.ts";
 import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
+import { defineIndex } from "#shared/lib/indexed-map.ts";
 
 /** A scaling group that the leader reconciles with its desired state. Other groups change only by Senlin's actions. */
 export type ReconciledGroup = ElasticCluster & { readonly desiredState: DesiredState };
@@ -67,17 +68,20 @@ export function ownedId(cluster: string, { name, spec }: Pick<Profile, "name" | 
   return deterministicId("spec", canonicalJson([cluster, name, spec]), 0);
 }
 
+const nodesByProfile = defineIndex(({ profile }: ElasticNode) => [profile]);
+const clustersBySpec = defineIndex(({ profile, desiredState, policies }: ElasticCluster) => [
+  profile,
+  desiredState?.stable?.profile,
+  ...policies.map(({ policy }) => policy),
+]);
+
 /** Returns the IDs of the profiles and policies that were made for a group and that nothing uses any more. */
 export function unusedSpecsOf(state: Readonly<RegistryState>, group: string) {
-  const clusters = [...state.elasticClusters.values()];
-  const used = new Set([
-    ...[...clusters, ...state.elasticNodes.values()].map(({ profile }) => profile),
-    ...clusters.map(({ desiredState }) => desiredState?.stable?.profile),
-    ...clusters.flatMap(({ policies }) => policies.map(({ policy }) => policy)),
-  ]);
+  const isUsed = (id: string): boolean =>
+    clustersBySpec(state.elasticClusters).has(id) || nodesByProfile(state.elasticNodes).has(id);
   const unused = (all: RegistryState["policies"]) =>
     [...all.values()]
-      .flatMap((one) => (!used.has(one.id) && one.id === ownedId(group, one) ? one.id : []))
+      .flatMap((one) => (!isUsed(one.id) && one.id === ownedId(group, one) ? one.id : []))
       .toSorted();
   return { profiles: unused(state.profiles), policies: unused(state.policies) };
 }

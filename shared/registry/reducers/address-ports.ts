@@ -4,6 +4,9 @@ import { fnv1a52 } from "#shared/registry/fnv-hash.ts";
 import { ADDRESS_PORTS } from "#shared/registry/records/address.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { recordDeleted, recordSet, type Touched } from "./result-types.ts";
+import { defineIndex } from "#shared/lib/indexed-map.ts";
+import { clustersNamed } from "#shared/registry/queries/elastic-clusters.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
 
 /**
  * Reserves and releases ports after a record has changed. `before` and `after` are the addresses that it needed, and
@@ -21,10 +24,12 @@ export function updateAddresses(
   ];
 }
 
-function isNeeded({ instances, elasticClusters }: RegistryState, name: string): boolean {
+const usersByAddress = defineIndex(({ env }: Instance) => addressesIn(env));
+
+function isNeeded(state: RegistryState, name: string): boolean {
   return (
-    elasticClusters.values().some((group) => group.name === name && group.desiredState?.https) ||
-    instances.values().some(({ env }) => env !== undefined && addressesIn(env).includes(name))
+    usersByAddress(state.instances).has(name) ||
+    clustersNamed(state, name).some((group) => group.desiredState?.https)
   );
 }
 

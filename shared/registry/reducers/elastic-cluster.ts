@@ -8,7 +8,7 @@ import {
   ELASTIC_NODES_MAX,
   ELASTIC_TIMEOUT_S_MAX,
 } from "#shared/registry/limits.ts";
-import { deterministicId, nodeName } from "#shared/registry/queries/elastic-clusters.ts";
+import { nodeCountOf, deterministicId, nodeName } from "#shared/registry/queries/elastic-clusters.ts";
 import {
   DEFAULT_HOSTS_SINCE,
   ElasticClusterStatus,
@@ -261,8 +261,7 @@ const leave = ruleSince(2, { id: Uuid, nodes: Nodes }, (state, { id, nodes }, { 
 
 /** Deletes an elastic cluster with its receivers and node removal records. Rejected while it has nodes. */
 const remove = ruleSince(2, { id: Uuid }, (state, { id }) => {
-  if ([...state.elasticNodes.values()].some(({ cluster }) => cluster === id))
-    return refuse("elastic_refused", { reason: "Failed in deleting nodes." });
+  if (nodeCountOf(state, id) > 0) return refuse("elastic_refused", { reason: "Failed in deleting nodes." });
   const existing = state.elasticClusters.get(id);
   if (existing === undefined) return clusterNotFound(id);
   state.elasticClusters.delete(id);
@@ -389,7 +388,7 @@ export function validateSizes({ minSize, maxSize, desired }: ElasticCluster): Re
 }
 
 function checkNodeLimits({ elasticNodes }: RegistryState, id: string, more: number): Refused | null {
-  const own = [...elasticNodes.values()].filter(({ cluster }) => cluster === id).length;
+  const own = nodeCountOf({ elasticNodes }, id);
   if (own + more > ELASTIC_CLUSTER_NODES_MAX)
     return refuse("limit_reached", { what: "nodes of one cluster", limit: ELASTIC_CLUSTER_NODES_MAX });
   if (elasticNodes.size + more > ELASTIC_NODES_MAX)

@@ -155,8 +155,11 @@ function newNics(
     const ip = known && freeAddress(state, known, taken);
     if (known !== null && ip === null) return `subnet ${known.subnet} has no free IP address`;
     const uuid = deterministicId("nic", instance, i);
-    const others = [...nics, ...state.instances.values().flatMap((one) => one.nics)];
-    const mac = freeMac(uuid, new Set(others.map((one) => one.mac)));
+    const mac = freeMac(
+      state,
+      uuid,
+      nics.map((one) => one.mac),
+    );
     nics.push({ uuid, name, mac, ip, mode, link, vlan, network });
   }
   return nics;

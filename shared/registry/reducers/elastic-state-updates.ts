@@ -1,7 +1,7 @@
 import { Type, type Static } from "typebox";
 
 import type { EpochMs } from "#shared/lib/time.ts";
-import { idleClusterStatus } from "#shared/registry/queries/elastic-clusters.ts";
+import { nodeCountOf, nodeCountsOf, idleClusterStatus } from "#shared/registry/queries/elastic-clusters.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode, ElasticNodeStatus, NodeWork } from "#shared/registry/records/elastic-node.ts";
 import { Count, Peer } from "#shared/registry/records/shared-field-schemas.ts";
@@ -9,7 +9,7 @@ import { instanceRules } from "./instance.ts";
 import { recordSet, type Outcome, type Touched } from "./result-types.ts";
 import type { EntryContext } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { isLeaving, isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
+import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import { RECONCILED_SINCE } from "#shared/registry/records/desired-state.ts";
 
 /** Node status and messages for each kind of work (Senlin clusters API). */
@@ -104,19 +104,8 @@ export function refreshClusterStatus(
   const existing = id === null ? undefined : state.elasticClusters.get(id);
   if (existing === undefined) return [];
   const { action } = existing;
-  let active = 0;
-  let working = 0;
-  let draining = 0;
-  let count = 0;
-  let spares = 0;
-  for (const node of state.elasticNodes.values()) {
-    if (node.cluster !== id) continue;
-    if (node.status === "active") active += 1;
-    if (action !== null && node.action === action && node.work !== null) working += 1;
-    if (isLeaving(existing, node) && !node.isDrained) draining += 1;
-    if (node.isSpare) spares += 1;
-    count += 1;
-  }
+  const { active, working, draining, spares } = nodeCountsOf(state, existing);
+  const count = nodeCountOf(state, existing.id);
   const { status, reason } = action === null ? idleClusterStatus(existing, active) : existing;
   const createdAt = existing.createdAt ?? (status === "active" ? at : null);
   const next = {

@@ -8,7 +8,6 @@ import {
   diskOwnerOf,
   instanceNamed,
   isPinned,
-  assignedHostOf,
   missingReplicaReason,
 } from "#shared/registry/queries/instances.ts";
 import { validateDiskOptions, withRoundedDiskSizes } from "#shared/registry/queries/instance-disks.ts";
@@ -42,6 +41,7 @@ import { pickFields } from "#shared/lib/pick-fields.ts";
 import { BackupInterval, INSTANCE_BACKUPS_SINCE } from "#shared/model/instance-backups.ts";
 import { CONTAINER_FIELDS_SINCE } from "#shared/model/container-mounts.ts";
 import { hasVolumes, whyInvalidVolumes } from "#shared/registry/queries/instance-volumes.ts";
+import { memoryOn } from "#shared/registry/queries/host-load.ts";
 
 const Name = Type.String({ pattern: `^[\\w-][\\w.-]{0,${INSTANCE_NAME_CHARS_MAX - 1}}$` });
 const GraceS = Type.Integer({ minimum: 0, maximum: INSTANCE_GRACE_S_MAX });
@@ -450,14 +450,6 @@ export function checkHostInService(state: RegistryState, instance: string, peer:
   const reason = status === "joining" ? "has not joined yet" : `is ${outOfService}`;
   if (status === "active" && outOfService === undefined) return null;
   return refuse("no_host_fits", { instance, reasons: [`${name} ${reason}`] });
-}
-
-function memoryOn({ instances }: RegistryState, host: MemberId): number {
-  let sum = 0;
-  for (const one of instances.values())
-    if (one.wanted !== "offline" && (assignedHostOf(one) === host || one.migration?.to === host))
-      sum += one.memory.max;
-  return sum;
 }
 
 export function putInstance(state: RegistryState, instance: Instance, { at }: EntryContext): Done {

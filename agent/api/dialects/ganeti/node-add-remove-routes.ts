@@ -5,7 +5,6 @@ import { writeContext } from "#agent/api/http/caller-context.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { TOKEN_TTL_MS_DEFAULT } from "#shared/lib/limits.ts";
 import { REFUSAL_NAMES_MAX } from "#shared/registry/limits.ts";
-import { hostLoads } from "#shared/registry/queries/instances.ts";
 
 import { queryFlag } from "./url-query-params.ts";
 import { ADD_NODE, WRITE_CLUSTER } from "./route-access.ts";
@@ -14,6 +13,7 @@ import { parseOpcodeParams } from "./opcode-param-validation.ts";
 import { defineRoutes } from "./register-route.ts";
 import { submit } from "./submit-job.ts";
 import { bodyOf, flagParam, Reference, returnsJob } from "./operation-docs.ts";
+import { instancesOn } from "#shared/registry/queries/host-load.ts";
 
 /** Routes that add and remove nodes. Ganeti itself offers this only on the command line. */
 export const nodeMembershipRoutes = defineRoutes("Nodes", (route, { queries, commands, jobs }) => {
@@ -58,7 +58,7 @@ export const nodeMembershipRoutes = defineRoutes("Nodes", (route, { queries, com
     .handle(async (request) => {
       const { peer, name } = requireNode(queries, nodeNameIn(request));
       const force = queryFlag(request, "force");
-      const { instances = [] } = hostLoads(queries.registry).get(peer) ?? {};
+      const { instances } = instancesOn(queries.registry, peer);
       if (instances.length > 0 && !force) {
         const names = instances.slice(0, REFUSAL_NAMES_MAX).map((instance) => instance.name);
         const reason = `the node still has instances (${names.join(", ")}); evacuate it first`;

@@ -18,7 +18,6 @@ import { isRunning } from "#shared/instances/status-views.ts";
 import type { HostFacts, StoragePath } from "#shared/model/host-facts.ts";
 import { groupOf } from "#shared/registry/queries/host-groups.ts";
 import { hostParametersOf } from "#shared/registry/queries/instance-policy.ts";
-import { NO_LOAD, type HostLoad } from "#shared/registry/queries/instances.ts";
 import type { HostParameters } from "#shared/registry/records/instance-policy.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
@@ -26,6 +25,7 @@ import { versionOf } from "#shared/registry/record-versions.ts";
 import { ROLE_LETTERS, type NodeRole } from "./node-roles.ts";
 import { toSeconds } from "./python-json.ts";
 import { RECORD_FIELDS } from "./operation-docs.ts";
+import { hostLoad, instancesOn } from "#shared/registry/queries/host-load.ts";
 
 const MIB = 1024 * 1024;
 
@@ -60,8 +60,9 @@ export const NodeView = object({
   "group.uuid": orNull(Text),
 });
 
-/** Formats a node for bulk lists, with sizes in MiB. `load` lists the instances on it. */
-export function toNode(queries: Queries, member: Member, role: NodeRole, load: HostLoad = NO_LOAD) {
+/** Formats a node for bulk lists, with sizes in MiB. */
+export function toNode(queries: Queries, member: Member, role: NodeRole) {
+  const { instances, replicas } = instancesOn(queries.registry, member.peer);
   const { registry } = queries;
   const { name, uuid, addr, tags = [], addedAt, changedAt = 0 } = member;
   return {
@@ -69,14 +70,14 @@ export function toNode(queries: Queries, member: Member, role: NodeRole, load: H
     offline: role === "offline",
     master_candidate: role === "master" || role === "master-candidate",
     drained: role === "drained",
-    ...liveOf(queries, member, role, load),
-    pinst_cnt: load.instances.length,
-    sinst_cnt: load.replicas.length,
+    ...liveOf(queries, member, role),
+    pinst_cnt: instances.length,
+    sinst_cnt: replicas.length,
     pip: addr,
     sip: addr,
     role: ROLE_LETTERS[role],
-    pinst_list: load.instances.map((instance) => instance.name),
-    sinst_list: load.replicas.map((instance) => instance.name),
+    pinst_list: instances.map((instance) => instance.name),
+    sinst_list: replicas.map((instance) => instance.name),
     master_capable: true,
     vm_capable: true,
     ndparams: toNdparams(hostParametersOf(registry, { member })),
@@ -125,12 +126,13 @@ function memoryOf(queries: Queries, { peer }: Member, free: number) {
   return { given, free: Math.max(0, free + (reported?.used ?? 0) - given) };
 }
 
-function disksOf(queries: Queries, { peer }: Member, free: number, { disk }: HostLoad) {
+function disksOf(queries: Queries, { peer }: Member, free: number) {
+  const { disk } = hostLoad(queries.registry, peer);
   const total = liveReportOf(queries, peer)?.instances?.room ?? free;
   return { dtotal: total, dfree: Math.max(0, total - disk) };
 }
 
-function liveOf(queries: Queries, member: Member, role: NodeRole, load: HostLoad) {
+function liveOf(queries: Queries, member: Member, role: NodeRole) {
   const facts = role === "offline" ? null : factsOf(queries, member);
   if (facts === null) return NO_LIVE_DATA;
   const { cpu, memory_total } = facts.static;
@@ -138,7 +140,7 @@ function liveOf(queries: Queries, member: Member, role: NodeRole, load: HostLoad
   const total = toMib(memory_total);
   const memory = memoryOf(queries, member, toMib(facts.live.memory_free));
   return {
-    ...disksOf(queries, member, toMib(storage?.free) ?? 0, load),
+    ...disksOf(queries, member, toMib(storage?.free) ?? 0),
     sptotal: null,
     spfree: null,
     mtotal: total,

@@ -3,7 +3,6 @@ import type { FastifyRequest } from "fastify";
 import { returns } from "#agent/api/openapi/operation.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
-import { hostLoads } from "#shared/registry/queries/instances.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
 import { queryFlag } from "./url-query-params.ts";
@@ -30,8 +29,7 @@ export const nodeRoutes = defineRoutes("Nodes", (route, { queries, jobs, respons
     .describe("getNode", "Get a node", returns(NodeView))
     .handle((request) => {
       const node = existing(request);
-      const load = hostLoads(queries.registry).get(node.peer);
-      return { ...toNode(queries, node, roleOf(node), load), secondary_ip: node.addr };
+      return { ...toNode(queries, node, roleOf(node)), secondary_ip: node.addr };
     });
   route("GET /2/nodes/:node/role", READ_NODES)
     .describe("getNodeRole", "Get a node's role", returns(RoleName))
@@ -47,10 +45,7 @@ export const nodeRoutes = defineRoutes("Nodes", (route, { queries, jobs, respons
 
 export function allNodes(queries: Queries) {
   const roles = currentNodeRoles(queries);
-  const loads = hostLoads(queries.registry);
-  return nodesByName(queries).map((node) =>
-    toNode(queries, node, roles.get(node.peer) ?? "regular", loads.get(node.peer)),
-  );
+  return nodesByName(queries).map((node) => toNode(queries, node, roles.get(node.peer) ?? "regular"));
 }
 
 export function nodesByName({ registry }: Queries): readonly Member[] {

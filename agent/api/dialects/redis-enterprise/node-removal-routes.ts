@@ -4,12 +4,12 @@ import type { Queries } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { REFUSAL_NAMES_MAX } from "#shared/registry/limits.ts";
-import { hostLoads } from "#shared/registry/queries/instances.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
 import { NotAcceptable } from "./errors.ts";
 import { READ_NODES, WRITE_CLUSTER, defineRoutes } from "./route-access.ts";
 import { memberOf, NodePath } from "./nodes.ts";
+import { instancesOn } from "#shared/registry/queries/host-load.ts";
 
 /** A Redis Enterprise action object. Node actions complete before the response is sent. */
 const ActionView = Type.Object({
@@ -51,7 +51,7 @@ export const nodeActionRoutes = defineRoutes("Nodes", (route, { commands, querie
 
 /** Rejects a node with instances or primaries: unlike in Redis Enterprise, the operator must move them first. */
 function requireEmpty({ registry }: Queries, { peer, name }: Member): void {
-  const { instances = [] } = hostLoads(registry).get(peer) ?? {};
+  const { instances } = instancesOn(registry, peer);
   const sets = [...registry.masters.values()].filter(({ host, node }) => host === peer && node !== null);
   const names = [...instances.map((one) => one.name), ...sets.map(({ replicaset }) => replicaset)];
   if (names.length === 0) return;

@@ -15,7 +15,7 @@ import { replaceDisks } from "#shared/instances/rebuild-disk-mirror.ts";
 import { createInstance, recreateDisks } from "#shared/instances/operation-plans.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
-import { diskOwnerOf, hostLoads } from "#shared/registry/queries/instances.ts";
+import { diskOwnerOf } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import {
   makeHostView,
@@ -23,6 +23,7 @@ import {
   makeInstanceSpec,
   withHosts,
 } from "#test/support/instances/instance-builders.ts";
+import { hostLoad } from "#shared/registry/queries/host-load.ts";
 
 const uuid = "i-1";
 const [A, B, C] = ["peer-1", "peer-2", "peer-3"];
@@ -106,7 +107,7 @@ test("a disk replica requires two hosts, a drbd VM and rules level 3", () => {
 
 test("a replica uses disk but no memory, and needs a host with free space", () => {
   const { log } = createMirroredVm();
-  expect(hostLoads(log.state).get(B)).toMatchObject({ disk: 60_000, memory: 0, instances: [] });
+  expect(hostLoad(log.state, B)).toMatchObject({ disk: 60_000, memory: 0, count: 0 });
   const second = { ...SPEC, uuid: "i-2", name: "second" };
   const plan = (room: number) =>
     createInstance(clusterViewOf(log, [vmHost(), vmHost(room), vmHost()]), second, { ignorePolicy: true });

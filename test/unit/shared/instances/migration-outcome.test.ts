@@ -4,7 +4,6 @@ import { migrationOutcomeOf } from "#shared/instances/migration-outcome.ts";
 import { instanceView } from "#shared/instances/status-views.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
-import { hostLoads } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import {
   makeHostView,
@@ -12,6 +11,7 @@ import {
   makeInstanceSpec,
   withHosts,
 } from "#test/support/instances/instance-builders.ts";
+import { hostLoad } from "#shared/registry/queries/host-load.ts";
 
 const uuid = "i-1";
 const [FROM, TO] = ["peer-1", "peer-2"];
@@ -34,12 +34,12 @@ function startMigration() {
 
 test("a migrating VM counts on both hosts until the log records the outcome", () => {
   const { log, fates, index } = startMigration();
-  expect([FROM, TO].map((peer) => hostLoads(log.state).get(peer)?.memory)).toEqual([128, 128]);
+  expect([FROM, TO].map((peer) => hostLoad(log.state, peer).memory)).toEqual([128, 128]);
   expect(fates()).toEqual(["open", "open"]);
   log.must({ type: "instance.migrated", uuid, migration: index });
   expect(log.apply({ type: "instance.stays", uuid, migration: index }).result?.ok).toBe(false);
   expect(fates()).toEqual(["ends", "runs"]);
-  expect(hostLoads(log.state).has(FROM)).toBe(false);
+  expect(hostLoad(log.state, FROM).count).toBe(0);
 });
 
 test("a host whose log lags after a restart treats the migration as undecided", () => {

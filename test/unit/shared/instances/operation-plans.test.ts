@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { allocate, type AllocationRequest } from "#shared/instances/host-selection.ts";
+import { allocate } from "#shared/instances/host-selection.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { instanceView, instanceViews, isRunning } from "#shared/instances/status-views.ts";
 import { evacuateHost, moveInstance } from "#shared/instances/move-plans.ts";
@@ -29,6 +29,7 @@ import {
   withHosts,
 } from "#test/support/instances/instance-builders.ts";
 import type { RegistryLog } from "#test/support/registry-log.ts";
+import type { AllocationRequest } from "#shared/instances/host-evaluation.ts";
 
 /** Submits an instance operation as a job and, if `isDone`, reports its host task as successful. */
 function run(log: RegistryLog, { steps, locks, log: lines }: InstancePlan, isDone = true): Job {

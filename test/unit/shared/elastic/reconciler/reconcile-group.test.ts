@@ -10,6 +10,7 @@ import {
 const SPEC: GroupSpec = {
   size: 2,
   batch: 1,
+  stepSize: 100,
   surges: true,
   recovery: null,
   healAfterMs: 5000,
