@@ -91,7 +91,7 @@ export const AREAS = {
     files(
       [
         "{sim,e2e}/instances/*",
-        "sim/groups/*",
+        "sim/{groups,scale}/*",
         ...INSTANCE_DRIVERS,
         "integration/programs/*",
         "{faults/netns,package/systemd}/{instance,workload}*",

@@ -212,6 +212,11 @@ export function wholeNumber(low: number, high: number): (text: string) => number
   };
 }
 
+export function parseVcpus(given: string): number {
+  if (/^\d*\.?\d+$/.test(given.trim()) && Number(given) <= 4096) return Number(given);
+  throw new InvalidArgumentError("Expected a number from 0 to 4096, such as 2 or 0.25.");
+}
+
 /** Returns a size in MiB. Throws `CliError` if the text is none. */
 export function requireSize(text: string): number {
   const mib = parseSizeMib(text);

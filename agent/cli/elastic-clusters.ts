@@ -13,6 +13,7 @@ import { isRecord } from "#shared/lib/json.ts";
 
 import { call, callApi, CliError, responseError, sendRequest, type Target } from "./api-client.ts";
 import {
+  parseVcpus,
   listOption,
   print,
   readAssignment,
@@ -84,7 +85,7 @@ function withGroupOptions(command: Command): Command {
     .option("--heal", "also replace crashed instances that have disks, with empty ones")
     .option("--exclusive", "stop instances on a host without quorum, so that none runs beside its successor")
     .option("--memory <size>", "memory per instance, such as 512M")
-    .option("--vcpus <n>", "vCPUs per instance", wholeNumber(1, 4096))
+    .option("--vcpus <n>", "CPUs to reserve per instance, and the limit, such as 2 or 0.25", parseVcpus)
     .option("--env <name=value>", "environment variable; repeatable", readAssignment);
 }
 

@@ -8,13 +8,13 @@ import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { CliError, sendRequest, type Target } from "./api-client.ts";
 import { reviewLosses, type ForceOptions } from "./confirm-data-loss.ts";
 import {
+  parseVcpus,
   clientCommand,
   listOption,
   print,
   readAssignment,
   requireSize,
   targetOf,
-  wholeNumber,
   type ConnectionOptions,
 } from "./connection-options.ts";
 import { fetchInstance, INSTANCE_HELP } from "./instances-client.ts";
@@ -42,7 +42,7 @@ export function instanceChangeCommands(instances: Command): void {
   )
     .argument("<instance>", INSTANCE_HELP)
     .option("--memory <size>", "memory limit, such as 512M")
-    .option("--vcpus <n>", "number of vCPUs", wholeNumber(1, 4096))
+    .option("--vcpus <n>", "CPUs to reserve, and the limit, such as 2 or 0.25", parseVcpus)
     .option("--env <name=value>", "set an environment variable; repeatable", readAssignment)
     .option("--param <name=value>", "set a parameter; repeatable", readAssignment)
     .option("--hvparam <name=value>", "set a hypervisor parameter of a VM; repeatable", readAssignment)

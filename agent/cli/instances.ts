@@ -9,12 +9,12 @@ import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { callApi, CliError, parserOf, type Target } from "./api-client.ts";
 import {
+  parseVcpus,
   listOption,
   print,
   readAssignment,
   requireSize,
   targetOf,
-  wholeNumber,
   type ConnectionOptions,
   clientCommand,
   defaultCommand,
@@ -95,7 +95,7 @@ export function instanceCommands(program: Command): void {
     .option("--image <name>", "image to run; see `muster images`", imageName)
     .option("--from <backup>", "restore a VM's backup, by ID, or by the VM's name for its latest")
     .option("--memory <size>", "memory limit, such as 512M")
-    .option("--vcpus <n>", "number of vCPUs", wholeNumber(1, 4096))
+    .option("--vcpus <n>", "CPUs to reserve, and the limit, such as 2 or 0.25", parseVcpus)
     .addOption(listOption("--disk <sizes>", "size of each disk, such as 2G"))
     .addOption(
       new Option("--disk-template <template>", "storage type of the disks").choices(DISK_TEMPLATE_NAMES),

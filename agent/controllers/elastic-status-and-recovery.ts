@@ -31,6 +31,8 @@ import { formatNameList } from "#shared/lib/human-readable-format.ts";
 const IDLE_INTERVAL_MS = 1000;
 /** Operations on elastic cluster nodes that complete within this window are handled in one batch. */
 const DEBOUNCE_MS = 20;
+/** A check reads every node. In a large cluster, the pause between two leaves the leader time for other work. */
+const PAUSE_MS_PER_NODE = 0.02;
 const RECOVERIES_MAX = 32;
 
 interface Deps {
@@ -58,6 +60,7 @@ export class ElasticClusterController implements Controller {
   /** Whether an elastic cluster node's status can change merely because time passes. */
   #hasPendingTimeout = true;
   #lastCheck = { at: "", ms: -Infinity };
+  #pausedUntilMs = -Infinity;
   #isChanging = false;
   /** Schedules another run of this controller. Null while this agent is not the leader. */
   #runAgain: ControllerView["runAgain"] | null = null;
@@ -90,6 +93,8 @@ export class ElasticClusterController implements Controller {
     const isSpreadDue =
       nowMs >= this.#memory.spreading.nextRoundMs && elasticClusters.values().some(isReconciled);
     if (!this.#isDue && !this.#hasPendingTimeout && !isSpreadDue && at === this.#lastCheck.at) return;
+    if (nowMs < this.#pausedUntilMs) return runAgain(this.#pausedUntilMs - nowMs);
+    this.#pausedUntilMs = nowMs + Math.floor(elasticNodes.size * PAUSE_MS_PER_NODE);
     this.#isDue = false;
     this.#lastCheck = { at, ms: nowMs };
     const next = this.#nextCommands(state, nowMs);

@@ -6,6 +6,7 @@ import { optionsOf, type Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { DesiredInstance } from "./drivers/driver-interface.ts";
 import { hvparamsInEffect } from "#shared/model/hypervisor-parameters.ts";
+import { cpuLimitOf } from "#shared/model/vcpus.ts";
 
 /** Builds the instance description that is passed to a driver on this host. */
 export function desiredInstanceOf(
@@ -13,7 +14,7 @@ export function desiredInstanceOf(
   self: MemberId,
   instance: Instance,
 ): DesiredInstance {
-  const { uuid, name, system, memory, vcpus, nics, installed } = instance;
+  const { uuid, name, system, memory, nics, installed } = instance;
   const host = state.members.get(self) ?? null;
   return {
     uuid,
@@ -21,7 +22,7 @@ export function desiredInstanceOf(
     system,
     run: Math.max(instance.started, instance.restarted),
     memory: memory.max,
-    vcpus,
+    vcpus: cpuLimitOf(instance),
     nics,
     cards: nics.map((nic) => resolveNic(state, host, nic)),
     params: paramsOf(state, instance),

@@ -81,6 +81,7 @@ import { hasPasta } from "#agent/host/programs/container-runtimes.ts";
 import { NextImages } from "./images/next-images.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
+import { fitInstanceReports } from "#shared/model/fit-instance-reports.ts";
 
 const InstanceTaskParams = Type.Object({ uuid: PlainUuid });
 const RecreateDisksParams = Type.Object({
@@ -368,14 +369,16 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       output: this.#outputDirectory,
       exports: [...this.#exported],
       ...(this.#hostDrivers.cpu && { cpu: this.#hostDrivers.cpu }),
-      instances: reports.slice(0, INSTANCES_PER_HOST_MAX).map((report) => {
-        const backupError = this.backups.schedule.errorOf(report.uuid);
-        return {
-          ...report,
-          ...this.#nextImages.reportFor(report.uuid),
-          ...(backupError !== undefined && { backupError }),
-        };
-      }),
+      instances: fitInstanceReports(
+        reports.slice(0, INSTANCES_PER_HOST_MAX).map((report) => {
+          const backupError = this.backups.schedule.errorOf(report.uuid);
+          return {
+            ...report,
+            ...this.#nextImages.reportFor(report.uuid),
+            ...(backupError !== undefined && { backupError }),
+          };
+        }),
+      ),
     };
   }
 
@@ -422,7 +425,8 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
           const slow = reconciler.startTimes === former ? null : reconciler.startTimes?.slowStartMessage;
           if (typeof slow === "string") appendLog(slow);
           const end = state === "up" || state === "failed" ? await reconciler.earlyExitReason(signal) : null;
-          if (end !== null) appendLog(`the instance started but is no longer running: ${end}`);
+          const name = this.#deps.registry.state.instances.get(uuid)?.name ?? uuid;
+          if (end !== null) appendLog(`${name} started but is no longer running: ${end}`);
           return { state };
         },
       },

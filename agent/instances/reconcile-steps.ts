@@ -54,6 +54,7 @@ import { desiredInstanceOf } from "./desired-instance.ts";
 import type { Provisioning } from "./provisioning.ts";
 import { isInReconciledGroup } from "#shared/registry/queries/reconciled-groups.ts";
 import { withSecretFiles } from "#shared/model/container-mounts.ts";
+import { cpuLimitOf } from "#shared/model/vcpus.ts";
 
 const QUORUM_TIMEOUT_MS = 2500;
 const CATCH_UP_TIMEOUT_MS = 1000;
@@ -338,7 +339,7 @@ export class ReconcileSteps {
   ): Promise<ReconcileOutcome> {
     const { registry, leases, storage, self } = this.#deps;
     this.#stoppingSinceMs = null;
-    const limits = { memory: instance.memory.max, vcpus: instance.vcpus };
+    const limits = { memory: instance.memory.max, vcpus: cpuLimitOf(instance) };
     const isSame = status.memory === limits.memory && status.vcpus === limits.vcpus;
     const isApplied = isSame || (await driver.setLimits(this.#uuid, limits));
     const desired = desiredInstanceOf(registry.state, self, instance);

@@ -29,6 +29,7 @@ import {
 import { pickFields } from "#shared/lib/pick-fields.ts";
 import { BackupInterval } from "#shared/model/instance-backups.ts";
 import { byMountPath, FILE_CONTENTS, FILES_MAX } from "#shared/model/container-mounts.ts";
+import { Vcpus } from "#shared/model/vcpus.ts";
 
 // The descriptions of images, instances and scaling groups. A manifest and the native API share them.
 
@@ -126,7 +127,7 @@ const INSTANCE_SPEC = {
   image: ImageReference,
   memory: Size,
   min_memory: Size,
-  vcpus: INSTANCE_FIELDS.vcpus,
+  vcpus: Vcpus,
   spindles: INSTANCE_FIELDS.spindles,
   disks: Type.Array(Disk, { maxItems: limits.INSTANCE_DISKS_MAX }),
   volumes: byMountPath(Size, limits.INSTANCE_DISKS_MAX, "A container's lasting directories: sizes by path."),

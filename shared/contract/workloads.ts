@@ -24,7 +24,7 @@ export const InstanceSummary = Type.Object({
   /** The name of the scaling group that the instance belongs to. */
   scaling_group: Nullable(Text),
   memory_mb: Type.Integer(),
-  vcpus: Type.Integer(),
+  vcpus: Type.Number({ description: "The CPU limit." }),
   addresses: Type.Array(Text),
   /** The port on the host where the instance accepts connections. */
   port: Nullable(Type.Integer()),

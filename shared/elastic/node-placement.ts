@@ -1,7 +1,6 @@
 import { allocate, type PlacementConstraints } from "#shared/instances/host-selection.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { canonicalJson } from "#shared/lib/canonical-json.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { NodePlacement } from "#shared/registry/reducers/elastic-state-updates.ts";
@@ -45,7 +44,7 @@ export function placeNodes(
     const desired = { region: region ?? spot.region, zone: zone ?? affinity?.zone ?? spot.zone };
     const among = hostConstraints(view, desired, { colocateWith, host });
     for (const place of allocateHosts(view, template, groupSize, { affinity, among, taken })) {
-      const key = canonicalJson({ region, zone, place });
+      const key = JSON.stringify([region, zone, place]);
       all.set(key, { region, zone, place, count: (all.get(key)?.count ?? 0) + 1 });
     }
   }

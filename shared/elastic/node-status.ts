@@ -118,20 +118,23 @@ function observeNodes(clusterView: ClusterView, observations: Map<string, NodeOb
   const views = new Map(
     instanceViews(clusterView, [...registry.instances.values()]).map((view) => [view.instance.uuid, view]),
   );
-  const checks = new Map<string, HealthCheck | null>();
+  /** The health checks by cluster and profile. */
+  const checks = new Map<string | null, Map<string, HealthCheck | null>>();
   const conditions = new Map<string, NodeCondition>();
   for (const node of elasticNodes.values()) {
     const view = views.get(node.instance);
-    const key = `${node.cluster} ${node.profile}`;
-    if (!checks.has(key))
-      checks.set(key, registry.level < RECONCILED_SINCE ? null : healthCheckOf(registry, node));
-    const check = view !== undefined && canBeChecked(view) ? (checks.get(key) ?? null) : null;
+    let own = checks.get(node.cluster);
+    if (own === undefined) checks.set(node.cluster, (own = new Map()));
+    if (!own.has(node.profile))
+      own.set(node.profile, registry.level < RECONCILED_SINCE ? null : healthCheckOf(registry, node));
+    const check = view !== undefined && canBeChecked(view) ? (own.get(node.profile) ?? null) : null;
     const seen = observeNode(observations.get(node.id), node, { view, check, nowMs });
     observations.set(node.id, seen);
     const peer = view?.host?.peer;
     const isBrieflySilent = seen.state === "unheard" && nowMs - seen.stateSinceMs < INSTANCE_LEASE_MS;
     // A native group's fenced instance may run until its lease ends, even if its host is declared dead.
     const isFenced =
+      isBrieflySilent &&
       view !== undefined &&
       isReconciled(registry.elasticClusters.get(node.cluster ?? "")) &&
       needsFence(registry, view.instance);

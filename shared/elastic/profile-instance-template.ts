@@ -24,6 +24,7 @@ import {
   type FieldProblem,
   type ProfileOptions,
 } from "./instance-profile.ts";
+import { vcpusFor, whyInvalidVcpus } from "#shared/model/vcpus.ts";
 
 /** Nova's default flavors: vCPUs, memory in MiB, disk in GiB. The first five also have the IDs 1 to 5. */
 const FLAVORS: Readonly<Record<string, readonly [vcpus: number, memory: number, disk: number]>> = {
@@ -73,9 +74,11 @@ export function resolveTemplate(
   if (later !== undefined) return `A profile cannot have ${later} until all hosts have been upgraded.`;
   const { options = {}, ...basic } = settings;
   const image = resolveImage(view, basic.system);
-  return image === null
-    ? `No host offers the image '${basic.system}'.`
-    : withProfileOptions(view.registry, buildTemplate({ ...basic, ...image }), options);
+  if (image === null) return `No host offers the image '${basic.system}'.`;
+  const vcpus = vcpusFor(image.kind, basic.vcpus);
+  const rule = whyInvalidVcpus(image.kind, vcpus);
+  if (rule !== null) return { field: "vcpus", rule };
+  return withProfileOptions(view.registry, buildTemplate({ ...basic, ...image, vcpus }), options);
 }
 
 /** Returns the name of a profile's image, or null if the profile is invalid. */

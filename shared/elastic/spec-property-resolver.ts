@@ -1,6 +1,6 @@
 /** The schema of one property in a profile or policy spec: its allowed values and default. */
 export interface Field {
-  readonly type: "String" | "Integer" | "Boolean" | "Map" | "List";
+  readonly type: "String" | "Integer" | "Number" | "Boolean" | "Map" | "List";
   readonly description: string;
   readonly required?: true;
   /** Whether existing nodes can switch to a profile that differs only in this property. */
@@ -66,6 +66,9 @@ function coerce({ type, schema }: Field, value: unknown): unknown {
       return text;
     case "Integer":
       if (typeof value === "boolean" || !/^[+-]?\d{1,15}$/.test(text.trim())) throw invalid();
+      return Number(text);
+    case "Number":
+      if (!/^[+-]?\d{1,15}(?:\.\d+)?$/.test(text.trim())) throw invalid();
       return Number(text);
     case "Boolean": {
       const word = text.trim().toLowerCase();

@@ -15,8 +15,15 @@ import { utilization, hostCapacityOf, type HostCapacity } from "./host-capacity.
 import { liveReportOf, whyUnschedulable, type ClusterView } from "./cluster-view.ts";
 import { offerFor, whyWrongArchitecture } from "./image-offers.ts";
 import { lacksCpuModel } from "./cpu-selection.ts";
-import { hostLoad, shareOf, withUsage, type HostUsage } from "#shared/registry/queries/host-load.ts";
+import {
+  spindlesOf,
+  hostLoad,
+  shareOf,
+  withUsage,
+  type HostUsage,
+} from "#shared/registry/queries/host-load.ts";
 import type { NodeGroup } from "#shared/registry/records/host-group.ts";
+import { wholeVcpusOf } from "#shared/model/vcpus.ts";
 
 // Decides whether one host can take one instance.
 
@@ -48,7 +55,7 @@ export type Evaluation =
   | { readonly violations: readonly string[] };
 
 interface Options {
-  readonly ignoresPolicy: boolean;
+  readonly violationsIn: (group: NodeGroup | undefined) => readonly string[];
   /** Whether the request names its hosts, which may then be in an unallocable group. */
   readonly isRequested: boolean;
   readonly hasPortInUse: boolean;
@@ -102,16 +109,14 @@ export class HostEvaluator {
       return { host, reason: "has no volume group (run `muster config check` there to see why)" };
     if (group?.allocPolicy === "unallocable" && !options.isRequested)
       return { host, reason: "is in an unallocable group" };
-    const violations = options.ignoresPolicy
-      ? []
-      : policyViolations(policy, guest, group === undefined ? "this cluster" : `group ${group.name}`);
+    const violations = options.violationsIn(group);
     if (violations.length > 0) return { violations };
     const after = this.#loadWith(guest, known);
     if (inVolumes && after.volumes > (capacity.volumes ?? 0))
       return { host, reason: "does not have enough free space in its volume group" };
     if (after.count > Math.max(this.#load.count, INSTANCES_PER_HOST_MAX))
       return { host, reason: `has ${INSTANCES_PER_HOST_MAX} instances, the limit for one host (add hosts)` };
-    const short = exhaustedResource(capacity, after, policy);
+    const short = exhaustedResource(guest, capacity, after, policy);
     if (short !== null) return { host, reason: `does not have enough ${short}` };
     const penalty =
       (options.hasPortInUse ? PENALTIES.portInUse : 0) +
@@ -163,12 +168,31 @@ function sharesDisks(
   return shared !== null && (theirs === null || theirs === shared);
 }
 
-function exhaustedResource(capacity: HostCapacity, after: HostUsage, policy: InstancePolicy): string | null {
+/** A host with too many vCPUs or spindles still takes an instance that needs none. */
+function exhaustedResource(
+  guest: AllocationRequest,
+  capacity: HostCapacity,
+  after: HostUsage,
+  policy: InstancePolicy,
+): string | null {
   if (after.memory > capacity.memory) return "memory";
   if (after.disk > capacity.disk) return "disk space";
-  if (after.vcpus > capacity.cores * policy["vcpu-ratio"]) return "CPUs";
-  if (after.spindles > capacity.spindles * policy["spindle-ratio"]) return "spindles";
+  if (guest.vcpus > 0 && after.vcpus > capacity.cores * policy["vcpu-ratio"])
+    return "CPUs (lower --vcpus, or raise vcpu-ratio in a manifest's cluster.instance_policy)";
+  if (spindlesOf(guest) > 0 && after.spindles > capacity.spindles * policy["spindle-ratio"])
+    return "spindles (raise spindle-ratio in a manifest's cluster.instance_policy)";
   return null;
+}
+
+/** Returns a function that checks an instance against a host group's instance policy, once per group. */
+export function policyCheckOf({ registry }: ClusterView, guest: AllocationRequest): Options["violationsIn"] {
+  const byScope = new Map<string, readonly string[]>();
+  return (group) => {
+    const scope = group === undefined ? "this cluster" : `group ${group.name}`;
+    const violations = byScope.get(scope) ?? policyViolations(policyOf(registry, group), guest, scope);
+    byScope.set(scope, violations);
+    return violations;
+  };
 }
 
 /** Describes each policy limit that an instance violates. Of several size ranges, uses the one with fewest violations. */
@@ -183,7 +207,7 @@ function policyViolations(
     return [`disk template must be ${templates.join(" or ")} in ${scope}; ${diskTemplate} was requested`];
   const values = {
     "memory-size": [guest.memory.min, guest.memory.max],
-    "cpu-count": [guest.vcpus],
+    "cpu-count": [wholeVcpusOf(guest)],
     "nic-count": [guest.nics.length],
     "spindle-use": [guest.spindles],
     "disk-count": DISK_TEMPLATES[diskTemplate].hasDisks ? [disks.length] : [],

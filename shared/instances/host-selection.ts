@@ -8,7 +8,13 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { type ClusterView } from "./cluster-view.ts";
 import { isPortInUse, isPortShared, fixedPortOf } from "./fixed-ports.ts";
-import { HostEvaluator, zoneOf, type AllocationRequest, type Evaluation } from "./host-evaluation.ts";
+import {
+  HostEvaluator,
+  policyCheckOf,
+  zoneOf,
+  type AllocationRequest,
+  type Evaluation,
+} from "./host-evaluation.ts";
 import { HostRanking, type Crowding } from "./host-ranking.ts";
 import { pickFields } from "#shared/lib/pick-fields.ts";
 import { addressesIn, hasUnprefixedVariables } from "#shared/model/instance-environment.ts";
@@ -84,7 +90,7 @@ export function allocateReplica(
   return new Allocator(view, {}).placeReplica(instance, { ...specs, without, ignorePolicy: true });
 }
 
-/** Places instances one after another, each on top of the earlier ones. The view must not change meanwhile. */
+/** Places instances one after another, each on top of the earlier ones. It reads each host's load once. */
 export class Allocator {
   readonly #view: ClusterView;
   readonly #specs: PlacementConstraints;
@@ -153,7 +159,8 @@ export class Allocator {
 
   #select(guest: AllocationRequest, specs: HostChoice): Selection {
     const { registry } = this.#view;
-    const { among, without, ignorePolicy: ignoresPolicy = false } = specs;
+    const { among, without } = specs;
+    const violationsIn = specs.ignorePolicy ? () => [] : policyCheckOf(this.#view, guest);
     const known = registry.instances.get(guest.uuid);
     const evaluate = (host: Member): Evaluation => {
       const reason =
@@ -161,7 +168,7 @@ export class Allocator {
       if (reason !== null) return { host, reason };
       const hasPortInUse = specs.hasPortInUse?.(host.peer) ?? false;
       return this.#evaluatorOf(host).evaluate(guest, known, {
-        ignoresPolicy,
+        violationsIn,
         isRequested: among !== undefined,
         hasPortInUse,
       });

@@ -2,7 +2,7 @@ import { IMAGES_OPT_IN_FILE } from "#shared/model/images.ts";
 import { addressesIn, hasUnprefixedVariables } from "#shared/model/instance-environment.ts";
 import type { HostInstances, InstanceKind } from "#shared/model/instance-reports.ts";
 import { findImageVersion } from "#shared/registry/queries/images.ts";
-import { membersByUid } from "#shared/registry/queries/members.ts";
+import { membersByUid, oldestMember } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { liveReportOf, type ClusterView } from "./cluster-view.ts";
@@ -23,17 +23,22 @@ export function availableImages(view: ClusterView): ReadonlyMap<string, Instance
 }
 
 /** Returns the hosts whose settings define an image, by their last reports: a name must not change its meaning while they are down. */
-export function hostsDefining({ registry, membership }: ClusterView, image: string) {
-  return membersByUid(registry).flatMap(({ peer, name }) => {
-    const offered = membership.view(peer).report?.instances?.systems.find((one) => one.name === image);
+export function hostsDefining(view: ClusterView, image: string) {
+  return membersByUid(view.registry).flatMap(({ peer, name }) => {
+    const offered = definitionOn(view, peer, image);
     return offered === undefined ? [] : [{ name, kind: offered.kind }];
   });
 }
 
+function definitionOn({ membership }: ClusterView, peer: MemberId, image: string) {
+  return membership.view(peer).report?.instances?.systems.find((one) => one.name === image);
+}
+
 /** Resolves an image name for an instance's record: an image from the registry is pinned to its newest version. */
 export function resolveImage(view: ClusterView, text: string): Pick<Instance, "system" | "kind"> | null {
-  const [host] = hostsDefining(view, text);
-  if (host !== undefined) return { system: text, kind: host.kind };
+  const host = oldestMember(view.registry, ({ peer }) => definitionOn(view, peer, text) !== undefined);
+  const own = host && definitionOn(view, host.peer, text);
+  if (own !== undefined) return { system: text, kind: own.kind };
   const stored = findImageVersion(view.registry, text);
   return stored === undefined ? null : { system: stored.id, kind: stored.definition.kind };
 }

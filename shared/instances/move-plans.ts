@@ -4,14 +4,13 @@ import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import { diskOwnerOf, isPinned, assignedHostOf } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
-import { allocate, type PlacementConstraints } from "./host-selection.ts";
+import { Allocator, type PlacementConstraints } from "./host-selection.ts";
 import type { ClusterView } from "./cluster-view.ts";
 import {
   isHostResponsive,
   catchUpStep,
   commands,
   refusedPlan,
-  hostOf,
   DISK_TASK_TIMEOUT_MS,
   noCapacityFailure,
   hostTaskStep,
@@ -22,6 +21,7 @@ import {
 } from "./job-steps.ts";
 import { instanceView } from "./status-views.ts";
 import { instancesOn } from "#shared/registry/queries/host-load.ts";
+import type { Steps } from "#shared/lib/time-slicing.ts";
 
 // Plans moves of instances between hosts.
 
@@ -38,8 +38,7 @@ export function moveInstance(
   instance: Instance,
   constraints: MoveOptions = {},
 ): InstancePlan {
-  const [plan] = moveAll(view, [instance], constraints);
-  return plan as InstancePlan;
+  return movePlanner(view, assignedHostOf(instance), constraints)(instance);
 }
 
 /** Plans waiting until an instance that is assigned elsewhere has stopped on its former host, and has its disks. */
@@ -62,44 +61,46 @@ export function awaitDeparture(instance: Instance, from: MemberId): InstancePlan
   ]);
 }
 
-export function evacuateHost(
+/** Plans moving all instances off a host, one per step. */
+export function* evacuateHost(
   view: ClusterView,
   peer: MemberId,
   constraints: PlacementConstraints = {},
-): readonly { readonly instance: Instance; readonly work: InstancePlan }[] {
-  const instances = instancesOn(view.registry, peer).instances.filter((one) => assignedHostOf(one) === peer);
-  const plans = moveAll(view, instances, constraints);
-  return instances.map((instance, i) => ({ instance, work: plans[i] as InstancePlan }));
+): Steps<readonly { readonly instance: Instance; readonly work: InstancePlan }[]> {
+  const planMove = movePlanner(view, peer, constraints);
+  const moves = [];
+  for (const instance of instancesOn(view.registry, peer).instances) {
+    if (assignedHostOf(instance) === peer) moves.push({ instance, work: planMove(instance) });
+    yield;
+  }
+  return moves;
 }
 
-/** Plans moving several instances, which must all be on the same host. */
-function moveAll(
+/** Returns a function that plans moving one instance off this host, counting the earlier ones as moved. */
+function movePlanner(
   view: ClusterView,
-  instances: readonly Instance[],
+  peer: MemberId | null,
   constraints: MoveOptions,
-): readonly InstancePlan[] {
-  const [first] = instances;
-  if (first === undefined) return [];
-  const from = hostOf(view, first);
+): (instance: Instance) => InstancePlan {
+  const from = view.registry.members.get(peer ?? "") ?? null;
   const isSourceReachable = from !== null && isHostResponsive(view, from);
-  // Local disks must be copied, which requires their host to be responsive.
-  const movable = instances.filter((one) => isSourceReachable || !isPinned(one) || !one.made);
-  const found = allocate(view, movable, {
-    without: new Set([assignedHostOf(first) ?? ""]),
+  const allocator = new Allocator(view, {
+    without: new Set([peer ?? ""]),
     ignorePolicy: true,
     ...constraints,
     // A lagging disk replica is acceptable: a responsive source host resyncs it before the instance moves.
     ...(isSourceReachable && { evenIfBehind: true }),
   });
-  return instances.map((instance) => {
+  return (instance) => {
     const { uuid, name, replica, made } = instance;
-    const allocation = found[movable.indexOf(instance)];
-    if (allocation === undefined) {
+    // Local disks must be copied, which requires their host to be responsive.
+    if (!isSourceReachable && isPinned(instance) && made) {
       const where =
         from === null ? "a host that has left the cluster" : `${from.name}, which is not responding`;
       const reason = `the instance's disks are on ${where}; bring that host back, or create empty disks with \`muster instances rebuild\``;
       return refusedPlan(`move ${name}`, reason);
     }
+    const allocation = allocator.place(instance);
     if (allocation.host === null) return noCapacityFailure(name, allocation);
     if (isBeyondReach(view, instance))
       return instancePlan(
@@ -117,7 +118,7 @@ function moveAll(
         ? coldMoveSteps(instance, allocation.host)
         : migrationSteps(instance, { from, to: allocation.host, mode });
     return instancePlan(uuid, allocation.host, [...before, ...steps], allocation.log);
-  });
+  };
 }
 
 /** Whether an instance is unfenced on a host that does not respond. Only that host could release it. */

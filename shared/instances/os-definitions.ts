@@ -6,6 +6,7 @@ import type { ResolvedNic } from "./nics.ts";
 import { liveReportOf, type ClusterView } from "./cluster-view.ts";
 import { hostOf, DISK_TASK_TIMEOUT_MS, hostTaskStep } from "./job-steps.ts";
 import { visibleParamsOf } from "./status-views.ts";
+import { wholeVcpusOf } from "#shared/model/vcpus.ts";
 
 // The inputs that Ganeti OS definition scripts receive about a VM; see ganeti-os-interface(7).
 
@@ -65,7 +66,7 @@ export function osScriptVariables(
   here: { readonly host: string; readonly cards: readonly ResolvedNic[] },
 ): Texts {
   const hvparams = parametersOf(instance.hvparams);
-  const { memory, vcpus, spindles, autoBalance } = instance;
+  const { memory, spindles, autoBalance } = instance;
   return Object.fromEntries([
     ...named("INSTANCE", {
       NAME: instance.name,
@@ -81,7 +82,7 @@ export function osScriptVariables(
     ...named("INSTANCE_BE", {
       minmem: memory.min,
       maxmem: memory.max,
-      vcpus,
+      vcpus: wholeVcpusOf(instance),
       spindle_use: spindles,
       auto_balance: autoBalance,
       always_failover: false,

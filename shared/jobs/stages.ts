@@ -2,6 +2,7 @@ import { Type, type Static } from "typebox";
 
 import type { Stage } from "#shared/registry/records/job.ts";
 import type { StepSpec } from "./job-spec.ts";
+import { JOB_REPORT_LINES_MAX } from "#shared/registry/limits.ts";
 
 // A job's record holds few steps. A longer job is submitted in stages, and holds only the steps of its current one.
 
@@ -20,5 +21,8 @@ export function stagePlan(stages: readonly Stage[], { index }: StageOrder) {
   const stage = stages[index];
   if (stage === undefined) throw new Error(`the job has no stage ${index}`);
   const next = index + 1 < stages.length ? [stageStep(index + 1)] : [];
-  return { steps: [...(stage.steps as readonly StepSpec[]), ...next], log: [stage.text] };
+  return {
+    steps: [...(stage.steps as readonly StepSpec[]), ...next],
+    log: stage.text.split("\n", JOB_REPORT_LINES_MAX),
+  };
 }

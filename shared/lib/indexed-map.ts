@@ -21,10 +21,6 @@ export class Index<V> {
     return this.#groups.has(key);
   }
 
-  keys(): MapIterator<string> {
-    return this.#groups.keys();
-  }
-
   /** Returns a group. Copy it before writing to the map. */
   get(key: string): ReadonlySet<V> {
     return this.#groups.get(key) ?? NO_RECORDS;

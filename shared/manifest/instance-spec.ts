@@ -40,6 +40,7 @@ import {
   withoutVolumes,
   type VolumeSizes,
 } from "#shared/registry/queries/instance-volumes.ts";
+import { defaultVcpus, vcpusFor } from "#shared/model/vcpus.ts";
 
 // Converts between an instance's record and its description, for manifests and for the native API.
 
@@ -126,11 +127,12 @@ export type InstanceDescription = ReturnType<typeof describeInstance>;
 export function instanceDefaults(
   { registry }: ClusterView,
   { disks, volumes }: Pick<InstanceDescription, "disks" | "volumes">,
+  kind: Instance["kind"],
 ) {
   const { std } = policyOf(registry);
   const disk_template = disks.length > 0 || isSet(volumes) ? "file" : "diskless";
   return {
-    vcpus: std["cpu-count"],
+    vcpus: vcpusFor(kind, defaultVcpus(registry.level, { standard: std["cpu-count"] })),
     spindles: std["spindle-use"],
     disk_template,
     nics: [{}],
@@ -189,15 +191,17 @@ export function defineInstance(
   const uuid = existing?.uuid ?? newUuid();
   // `invalidFields` has refused the paths of local files.
   const options = optionsOf({ ...spec, ...secrets, hvparams } as InstanceOptions);
+  const unasked = defaultVcpus(view.registry.level, { standard: std["cpu-count"], had: existing?.vcpus });
+  const vcpus = vcpusFor(kind, spec.vcpus ?? unasked);
   // A manifest's later stages are submitted by the leader, so their rules level is checked here.
-  requireRulesLevelFor(view.registry, { type: "instance.change", uuid, disks, ...options });
+  requireRulesLevelFor(view.registry, { type: "instance.change", uuid, disks, vcpus, ...options });
   return withRoundedDiskSizes({
     uuid,
     name,
     kind,
     system,
     memory: { min: mibOf(spec.min_memory ?? max), max },
-    vcpus: spec.vcpus ?? std["cpu-count"],
+    vcpus,
     spindles: spec.spindles ?? std["spindle-use"],
     disks,
     diskTemplate,

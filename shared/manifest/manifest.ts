@@ -30,6 +30,7 @@ import { awaitedStep } from "#shared/registry/queries/jobs.ts";
 import { groupWaitOf } from "#shared/registry/queries/reconciled-groups.ts";
 import { hasEnded, type Job } from "#shared/registry/records/job.ts";
 import { addPulledImages } from "./pulled-images.ts";
+import { withCreationBatches } from "#shared/planner/creation-batches.ts";
 
 // Turns a manifest into one job, whose stages hold the same commands and orders that the APIs submit one by one.
 
@@ -90,7 +91,7 @@ function guardOtherCluster(
   losses.set(text, sideEffectLoss(text));
 }
 
-export function applyJobSpec({ action, changes, stages, locks }: Draft): JobSpec {
+export function applyJobSpec({ action, changes, stages, locks, state }: Draft): JobSpec {
   return {
     ops: [
       {
@@ -99,7 +100,7 @@ export function applyJobSpec({ action, changes, stages, locks }: Draft): JobSpec
         steps: [stageStep(0), { do: "answer", result: null }],
       },
     ],
-    stages,
+    stages: withCreationBatches(stages, state.level),
     locks: [...locks].map((object) => ({ object })),
   };
 }

@@ -36,10 +36,16 @@ import { RECONCILED_SINCE, type UpdateSettings } from "#shared/registry/records/
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import { asPolicies, shortened, withPortPolicy } from "./group-shorthand.ts";
 import { isSet } from "#shared/model/instance-fields.ts";
+import { defaultVcpus } from "#shared/model/vcpus.ts";
 
 // Converts between an elastic cluster with its profile and policies, and its description as a scaling group.
 
-export const SCALING_GROUP_DEFAULTS = { vcpus: 1, min: 0, timeout_s: 3600 };
+const TIMEOUT_S_DEFAULT = 3600;
+
+/** The values that a description may leave out. */
+export function scalingGroupDefaults({ registry }: ClusterView) {
+  return { vcpus: defaultVcpus(registry.level), min: 0, timeout_s: TIMEOUT_S_DEFAULT };
+}
 
 export type ScalingGroup = GroupTemplate & {
   readonly health?: string;
@@ -153,12 +159,15 @@ export function defineScalingGroup(
     throw invalid([...path, "volumes"], "needs a native scaling group, because Senlin's actions erase disks");
   const typed = validated(
     path,
-    profileSpecOf(spec),
+    profileSpecOf({
+      ...spec,
+      vcpus: spec.vcpus ?? defaultVcpus(view.registry.level, { had: before?.vcpus }),
+    }),
     profileType,
     (known, values) => validateProfile(known, values) ?? validateFlavor(known, values),
   );
   requireFieldsFitImage(view, path, typed);
-  const timeout_s = spec.timeout_s ?? SCALING_GROUP_DEFAULTS.timeout_s;
+  const timeout_s = spec.timeout_s ?? TIMEOUT_S_DEFAULT;
   const short = {
     ...describeProfile(view, typed),
     ...compact({ port: spec.port, health: spec.health, update: spec.update }),

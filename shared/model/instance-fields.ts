@@ -4,6 +4,7 @@ import { maskedFiles, whyInvalidFiles } from "./container-mounts.ts";
 import { whyNoBackups } from "./instance-backups.ts";
 import { maskedEnvironment } from "./instance-environment.ts";
 import { INSTANCE_KINDS, type InstanceKind } from "./instance-reports.ts";
+import { whyInvalidVcpus } from "./vcpus.ts";
 
 // How manifests, scaling groups, exports and backups treat each field of an instance's spec. The fields' schemas are in
 // shared/contract/manifest-fields.ts, which does not compile unless it has exactly these fields.
@@ -83,7 +84,13 @@ export const FIELD_TRAITS = {
   before_release: { change: "live", ...COMMAND },
   memory: { change: "restarts-vm", secret: false, exported: "report", inGroup: true },
   min_memory: { change: "restarts-vm", secret: false, exported: "report", inGroup: true },
-  vcpus: { change: "restarts-vm", secret: false, exported: "report", inGroup: true },
+  vcpus: {
+    change: "restarts-vm",
+    secret: false,
+    exported: "report",
+    inGroup: true,
+    rule: ({ kind }, vcpus: number) => whyInvalidVcpus(kind, vcpus),
+  },
   spindles: { change: "live", secret: false, exported: "report", inGroup: true },
   disks: { change: "restarts-unless-vm", secret: false, exported: "report", inGroup: true },
   volumes: {

@@ -131,7 +131,7 @@ export const InstanceReport = Type.Object({
   state: InstanceState,
   /** Resource limits in effect. Changes to the instance record may apply only at the next start. */
   memory: Count,
-  vcpus: Count,
+  vcpus: Type.Number({ minimum: 0 }),
   /** Port assigned to the running instance. Absent if it has none. */
   port: Type.Optional(Type.Integer({ minimum: 1, maximum: 65_535 })),
   /** Why the instance failed or deviates from its spec. Empty if healthy. */
@@ -166,7 +166,7 @@ export const InstanceExport = Type.Object({
   /** Original format of the disks. Exported disks are always raw. */
   diskFormat: Type.Optional(DiskFormat),
   memory: Type.Object({ min: Count, max: Count }),
-  vcpus: Count,
+  vcpus: Type.Number({ minimum: 0 }),
   spindles: Count,
   /** Sizes of the exported instance's disks, in MiB. */
   disks: Type.Array(Count, { maxItems: 64 }),

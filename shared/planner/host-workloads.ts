@@ -16,6 +16,7 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Job } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
+import type { Steps } from "#shared/lib/time-slicing.ts";
 
 // What a drain moves off a host, and by which job.
 
@@ -44,8 +45,8 @@ export function workloadsOn(view: ClusterView, host: MemberId, keepsInstances: b
 }
 
 /** The moves of the instances that fit on another host now, for a dry run. */
-export function possibleMoves(view: ClusterView, host: MemberId): readonly OperationPlan[] {
-  const possible = evacuateHost(view, host).filter(({ work }) => work.host !== null);
+export function* possibleMoves(view: ClusterView, host: MemberId): Steps<readonly OperationPlan[]> {
+  const possible = (yield* evacuateHost(view, host)).filter(({ work }) => work.host !== null);
   return possible.map((move) => moveOperation(view, move, MIGRATE));
 }
 

@@ -25,7 +25,13 @@ import { tryCommand, type Command, type CommandOf } from "#shared/registry/comma
 import type { Expectation } from "#shared/registry/command-envelope.ts";
 import { JOB_CHARS_MAX, JOB_PLANS_MAX } from "#shared/registry/limits.ts";
 import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
-import { hasEnded, type Job, type JobOp, type Stage } from "#shared/registry/records/job.ts";
+import {
+  LARGE_PLANS_SINCE,
+  hasEnded,
+  type Job,
+  type JobOp,
+  type Stage,
+} from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { beginTransaction } from "#shared/registry/state-transaction.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
@@ -40,11 +46,20 @@ import {
 import { DRAIN_ORDERS, drainPlan, isDrainDue, type DrainOrder } from "./drain-host.ts";
 import { runToCompletion, type Steps } from "#shared/lib/time-slicing.ts";
 import { forecastChange } from "#shared/elastic/reconciler/forecast.ts";
+import { CreationBatch, creationBatchPlan } from "./creation-batches.ts";
+import { splitLargeSteps } from "#shared/elastic/plans/split-large-steps.ts";
 
 // An order is a job step that states a goal. When it is due, the leader expands it into concrete steps, because only
 // the leader has an up-to-date view of allocated resources.
 
-type Order = ElasticOrder | GroupOrder | InstanceOrder | DatabaseOrder | DrainOrder | StageOrder;
+type Order =
+  | ElasticOrder
+  | GroupOrder
+  | InstanceOrder
+  | DatabaseOrder
+  | DrainOrder
+  | StageOrder
+  | CreationBatch;
 export type Plans = Omit<CommandOf<"job.plans">, "type">;
 
 export interface PlanningContext {
@@ -92,7 +107,8 @@ export function plansFor(planning: PlanningContext): Plans | null {
       const { stages = [] } = registry.jobStages.get(String(id)) ?? {};
       const operation = { params: currentOpOf(due)?.params ?? {}, stages, action: actionIdOf(due), job: due };
       const { steps, log, children = [] } = planOf(dryRunContext, operation, order);
-      const plan = { id, turn, steps: steps as Plans["plans"][number]["steps"], log: [...log] };
+      const parts = registry.level < LARGE_PLANS_SINCE ? steps : splitLargeSteps(steps);
+      const plan = { id, turn, steps: parts as Plans["plans"][number]["steps"], log: [...log] };
       plans.push(plan);
       // Planning ends here, because the IDs of the children are not known before the plan commits.
       if (children.length > 0)
@@ -231,6 +247,7 @@ function planFor(
   order: Order,
 ): Plan {
   if (order.what === "stage") return stagePlan(stages, order);
+  if (order.what === "create_instances") return creationBatchPlan(clusterView, order, at);
   if (isDrainOrder(order))
     return job === undefined ? { steps: [], log: [] } : drainPlan(clusterView, job, order);
   if (isDatabaseOrder(order)) return databaseSteps(clusterView, order);
@@ -252,6 +269,7 @@ const KINDS = new Map<unknown, TObject>(
     ...DATABASE_ORDERS,
     ...DRAIN_ORDERS,
     stage: StageOrder,
+    create_instances: CreationBatch,
   }),
 );
 

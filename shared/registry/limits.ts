@@ -66,10 +66,10 @@ export const TAGS_MAX = 4096;
 export const TAG_CHARS_MAX = 128;
 
 /** Limits for elastic clusters and related objects (Senlin clusters API). */
-export const PROFILES_MAX = 4096;
-export const POLICIES_MAX = 4096;
 export const RECEIVERS_MAX = 4096;
 export const ELASTIC_CLUSTERS_MAX = 4096;
+/** Maximum profiles, and policies. Since level 5 they suffice for all groups, each of which has several in a rollout. */
+export const specsMax = (level: number): number => (level < 5 ? 4096 : 4 * ELASTIC_CLUSTERS_MAX);
 export const ELASTIC_NODES_MAX = 20_000;
 export const ELASTIC_CLUSTER_NODES_MAX = 1000;
 export const ELASTIC_BINDINGS_MAX = 64;
@@ -110,6 +110,8 @@ export const JOBS_RUNNING_MAX = 64;
 /** Maximum stored size of a pending job, and of the parameters shown to clients. */
 export const JOB_CHARS_MAX = 64 * 1024;
 export const JOB_PARAMS_CHARS_MAX = 16 * 1024;
+/** Maximum size of a leader's plan since level 5: enough to name a host for each node of the largest elastic cluster. */
+export const JOB_PLAN_CHARS_MAX = 400 * 1024;
 export const JOB_OPS_MAX = 64;
 export const JOB_STEPS_MAX = 64;
 /** Maximum commands per job; also the approximate limit on job commands run per log entry. */

@@ -3,57 +3,11 @@ import { join } from "node:path";
 
 import { describeAllowedValues, defaultOf } from "#agent/config/help-text.ts";
 import { SETTINGS, type SettingKey } from "#agent/config/schema.ts";
-import {
-  EVENT_STREAMS_MAX,
-  HTTP_BODY_BYTES_MAX,
-  HTTP_CONNECTIONS_MAX,
-  INDEX_WAITERS_MAX,
-  SNAPSHOT_BYTES_MAX,
-} from "#shared/lib/limits.ts";
-import { SERVICES_PER_HOST_MAX } from "#shared/model/service-reports.ts";
-import {
-  ELASTIC_CLUSTER_NODES_MAX,
-  ELASTIC_CLUSTERS_MAX,
-  ELASTIC_NODES_MAX,
-  ENGINES_PER_HOST_MAX,
-  GROUPS_MAX,
-  JOBS_LIVE_MAX,
-  MEMBERS_MAX,
-  NODES_MAX,
-  REPLICA_SET_NODES_MAX,
-  SERVICE_CLUSTERS_MAX,
-  TOKENS_MAX,
-  USERS_MAX,
-  ZONES_MAX,
-} from "#shared/registry/limits.ts";
 import { read, ROOT } from "#test/tidy/repository-files.ts";
 import { measuredRows, writeRows } from "#test/tidy/benchmark-table.ts";
+import { DOCUMENTED_LIMITS } from "#test/support/manual/documented-limits.ts";
 
 // `node test/tidy/generate-doc-tables.ts` regenerates the documentation tables derived from code and benchmark results.
-
-const MIB = 1024 * 1024;
-
-const LIMITS: readonly (readonly [string, number, string?])[] = [
-  ["Members", MEMBERS_MAX],
-  ["Registered database nodes", NODES_MAX],
-  ["Replicas per replica set (Tarantool's limit)", REPLICA_SET_NODES_MAX],
-  ["Databases declared per host", ENGINES_PER_HOST_MAX],
-  ["Services declared per host", SERVICES_PER_HOST_MAX],
-  ["Service groups", SERVICE_CLUSTERS_MAX],
-  ["Scaling groups", ELASTIC_CLUSTERS_MAX],
-  ["Instances per scaling group", ELASTIC_CLUSTER_NODES_MAX],
-  ["Instances in all scaling groups", ELASTIC_NODES_MAX],
-  ["Zones", ZONES_MAX],
-  ["Host groups", GROUPS_MAX],
-  ["Users", USERS_MAX],
-  ["Join tokens, including used ones", TOKENS_MAX],
-  ["Active jobs", JOBS_LIVE_MAX],
-  ["Registry size", SNAPSHOT_BYTES_MAX / MIB, "MiB"],
-  ["Request body size", HTTP_BODY_BYTES_MAX / MIB, "MiB"],
-  ["Connections per API listen address", HTTP_CONNECTIONS_MAX],
-  ["Blocking reads per agent", INDEX_WAITERS_MAX],
-  ["Event streams per agent", EVENT_STREAMS_MAX],
-];
 
 /** The settings that matter to most operators. `muster agent --help` lists all. */
 const NAMED_SETTINGS: readonly SettingKey[] = [
@@ -81,7 +35,11 @@ export const TABLES: readonly (readonly [page: string, head: string, rowsOf: () 
   [
     "docs/OPERATIONS.md",
     "| Resource | Maximum |\n|---|---|\n",
-    () => LIMITS.map(([what, most, unit = ""]) => [what, `${most.toLocaleString("en")} ${unit}`.trim()]),
+    () =>
+      DOCUMENTED_LIMITS.map(([what, most, unit = ""]) => [
+        what,
+        `${most.toLocaleString("en")} ${unit}`.trim(),
+      ]),
   ],
   [
     "docs/MEASURED.md",

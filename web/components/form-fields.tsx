@@ -23,7 +23,7 @@ interface Labelled {
 export function Field(
   props: Labelled & { readonly fault?: string | undefined } & Pick<
       ComponentProps<"input">,
-      "required" | "placeholder" | "autocomplete" | "autofocus" | "defaultValue" | "min" | "max"
+      "required" | "placeholder" | "autocomplete" | "autofocus" | "defaultValue" | "min" | "max" | "step"
     > & { readonly type?: "password" | "number" },
 ) {
   const { label, hint, fault, type = "text", ...input } = props;

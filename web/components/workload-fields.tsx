@@ -69,7 +69,15 @@ export function ResourceFields({ placeholder }: { readonly placeholder: string }
           placeholder={placeholder}
           hint="Such as 512M or 2G."
         />
-        <Field label="vCPUs" name="vcpus" type="number" min={1} required={false} placeholder={placeholder} />
+        <Field
+          label="vCPUs"
+          name="vcpus"
+          type="number"
+          min={0}
+          step={0.01}
+          required={false}
+          placeholder={placeholder}
+        />
       </div>
       <LinesField
         label="Environment variables"

@@ -15,9 +15,10 @@ import { JOB_NOTE } from "./jobs.ts";
 import { requireMember } from "./name-lookup.ts";
 import { defineRoutes, OPERATE_CLUSTER } from "./route-access.ts";
 import { submitJob } from "./submit-job.ts";
+import { runTimeSliced } from "#shared/lib/time-slicing.ts";
 
 /** Routes that take a host out of service and back. */
-export const hostOperationRoutes = defineRoutes("Hosts", (route, { queries, commands, jobs }, app) => {
+export const hostOperationRoutes = defineRoutes("Hosts", (route, { queries, commands, jobs, clock }, app) => {
   route("PUT /hosts/:name/role", OPERATE_CLUSTER)
     .describe("setHostRole", "Set whether a host may vote, or mark it drained or offline")
     .about(
@@ -61,7 +62,7 @@ export const hostOperationRoutes = defineRoutes("Hosts", (route, { queries, comm
     if (!needsReview(context)) return;
     const spec = jobSpecOf([
       drainOperation(host),
-      ...(keepsInstances ? [] : possibleMoves(queries, host.peer)),
+      ...(keepsInstances ? [] : await runTimeSliced(possibleMoves(queries, host.peer), clock)),
     ]);
     await jobs.submit(spec, { ...context, review: "dry_run" }).catch((error: unknown) => {
       if (isDryRun(request) || !(error instanceof DryRunEnded)) throw error;

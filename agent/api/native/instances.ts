@@ -39,6 +39,7 @@ import { hvparamsInEffect, parametersOf } from "#shared/model/hypervisor-paramet
 import { INSTANCE_BACKUPS_SINCE, whyNoBackups, type InstanceBackup } from "#shared/model/instance-backups.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import { hasClusterTag } from "#shared/registry/queries/backup-ids.ts";
+import { cpuLimitOf } from "#shared/model/vcpus.ts";
 
 const READ_INSTANCES: FastifyContextConfig = {
   ...READ_CLUSTER,
@@ -166,7 +167,7 @@ function toSummary(
   { instance, host, status, report }: InstanceView,
   groups: ReturnType<typeof scalingGroupNames>,
 ): InstanceSummary {
-  const { name, uuid, system: image, kind, memory, vcpus, nics, wanted: state } = instance;
+  const { name, uuid, system: image, kind, memory, nics, wanted: state } = instance;
   const addresses = nics.flatMap(({ ip }) => ip ?? []);
   return {
     name,
@@ -178,7 +179,7 @@ function toSummary(
     kind,
     scaling_group: groups.get(uuid) ?? null,
     memory_mb: memory.max,
-    vcpus,
+    vcpus: cpuLimitOf(instance),
     addresses,
     port: report?.port ?? null,
   };

@@ -12,7 +12,7 @@ import { decodeMessage } from "#agent/cluster/registry/protocol/raft-message-cod
 import type { VoterConfig } from "#shared/cluster/consensus/raft-messages.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { SNAPSHOT_BYTES_MAX } from "#shared/lib/limits.ts";
+import { REGISTRY_FULL_BYTES } from "#shared/lib/limits.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { checkRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -107,7 +107,7 @@ export class Participant {
     const refusal = checkRulesLevel(this.state, command, options.expect, this.#deps.clock.now());
     if (refusal !== null) return Promise.reject(AppError.of(refusal));
     if (MAY_BE_LARGE.test(command.type) && this.#components.snapshotter.full) {
-      const limit = SNAPSHOT_BYTES_MAX / 1024 / 1024;
+      const limit = REGISTRY_FULL_BYTES / 1024 / 1024;
       return Promise.reject(new AppError("limit_reached", { what: "MiB in the whole registry", limit }));
     }
     this.#timer?.resume();

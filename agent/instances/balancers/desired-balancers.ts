@@ -15,7 +15,7 @@ import {
 import type { MemberId } from "#shared/lib/ids.ts";
 import { HTTPS_PORT } from "#shared/model/https.ts";
 import { addressesIn } from "#shared/model/instance-environment.ts";
-import { addressOfGroup, addressTargetOf, type AddressTarget } from "#shared/registry/queries/addresses.ts";
+import { addressOfGroup, addressTargetOf } from "#shared/registry/queries/addresses.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import type { WorkloadAddress } from "#shared/registry/records/address.ts";
 import { isRefusedByHaproxy } from "./certificate-trial.ts";
@@ -48,8 +48,6 @@ export class DesiredBalancers {
   readonly #sites: HttpsSites;
   /** The addresses that this host's instances use, by instance. */
   readonly #used = new Map<string, readonly string[]>();
-  /** The UUIDs of addressed instances, which spare a search by name at each change. */
-  readonly #instances = new WeakMap<WorkloadAddress, string>();
 
   constructor(deps: DesiredBalancerDeps, options: BalancerOptions) {
     this.#deps = deps;
@@ -116,17 +114,8 @@ export class DesiredBalancers {
     if (!this.#used.values().some((names) => names.includes(name)) && !this.#siteNames().includes(name))
       return null;
     const view = { registry: registry.state, membership };
-    const { balancing, ...routes } = addressBalancerOf(view, port, this.#targetOf(address));
+    const { balancing, ...routes } = addressBalancerOf(view, port, addressTargetOf(registry.state, name));
     return balancerSetup({ balancing, listen, key: keyOfAddress(address), isInternal: true }, routes);
-  }
-
-  #targetOf(address: WorkloadAddress): AddressTarget | null {
-    const { state } = this.#deps.registry;
-    const instance = state.instances.get(this.#instances.get(address) ?? "");
-    if (instance?.name === address.name && !instance.deleting) return { instance };
-    const target = addressTargetOf(state, address.name);
-    if (target !== null && "instance" in target) this.#instances.set(address, target.instance.uuid);
-    return target;
   }
 
   #siteNames(): readonly string[] {

@@ -71,7 +71,7 @@ const EXEC_POLLS_MAX = 200;
 const StartRecord = Type.Object({
   run: Type.Integer(),
   memory: Type.Integer(),
-  vcpus: Type.Integer(),
+  vcpus: Type.Number(),
   port: Type.Integer(),
   /** The instance's cgroup directories, if any. */
   groups: Type.Array(Type.String()),

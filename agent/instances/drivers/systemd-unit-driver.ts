@@ -45,7 +45,7 @@ const KILL_POLL_MS = 50;
 const StartRecord = Type.Object({
   run: Type.Integer(),
   memory: Type.Integer(),
-  vcpus: Type.Integer(),
+  vcpus: Type.Number(),
   port: Type.Integer(),
   pid: Type.Integer(),
   startTicks: Type.String(),

@@ -3,7 +3,6 @@ import type { EpochMs } from "#shared/lib/time.ts";
 import { tryCommand, type Command } from "#shared/registry/command-catalog.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
-import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { beginTransaction } from "#shared/registry/state-transaction.ts";
 import { recordedMember } from "./group-members.ts";
@@ -19,7 +18,7 @@ const ROUNDS_MAX = 200;
 
 /**
  * Runs the reconciler ahead after a change, as if every instance started and stopped at once. Returns job steps
- * for a dry run: the commands that lead to the final state, and a failure if that state cannot be reached.
+ * for a dry run: the commands that lead to the final state, a wait for them, and a failure if that state cannot be reached.
  */
 export function* forecastChange(
   view: ClusterView,
@@ -29,7 +28,10 @@ export function* forecastChange(
   const transaction = beginTransaction(view.registry);
   const { state } = transaction;
   const all: Command[] = [];
-  const steps: readonly StepSpec[] = [{ do: "commands", commands: all }];
+  const steps: readonly StepSpec[] = [
+    { do: "commands", commands: all },
+    { do: "until", conditions: [], timeout_ms: 1 },
+  ];
   const run = (command: Command): boolean => {
     all.push(command);
     return tryCommand(state, command, at) === null;
@@ -37,12 +39,11 @@ export function* forecastChange(
   try {
     if (!run(change)) return steps;
     for (let round = 0; round < ROUNDS_MAX; round += 1) {
-      for (const command of completionsOf(state, nodesOfCluster(state, change.id))) yield void run(command);
+      for (const command of completionsOf(state, change.id)) yield void run(command);
       const group = state.elasticClusters.get(change.id);
       if (!isReconciled(group)) break;
       const step = nextStep({ ...view, registry: state }, group, {
-        // The records of deleted nodes stay, since they distinguish a replacement from a deletion.
-        nodes: nodesOfCluster(state, group.id).filter(({ work }) => work !== "delete"),
+        nodes: nodesOfCluster(state, group.id),
         describe: ({ move: _move, ...node }, { surges }) => recordedMember(state, group, node, surges),
         overrides: { batch: Math.max(1, group.desired), stepSize: Infinity },
       });
@@ -61,7 +62,9 @@ export function* forecastChange(
 }
 
 /** Stands in for the hosts and the leader's observations. */
-function completionsOf(state: RegistryState, nodes: readonly ElasticNode[]): readonly Command[] {
+function completionsOf(state: RegistryState, group: string): readonly Command[] {
+  const nodes = nodesOfCluster(state, group);
+  const removed = nodes.flatMap(({ id, work }) => (work === "delete" ? id : []));
   const ids = new Set(nodes.map(({ id }) => id));
   const deleted = deletingInstances(state).filter(({ metadata }) => ids.has(metadata["elastic_node"] ?? ""));
   const started = nodes.filter(({ work }) => work !== null && work !== "delete");
@@ -75,5 +78,7 @@ function completionsOf(state: RegistryState, nodes: readonly ElasticNode[]): rea
       nodes: started.map(({ id, instance }) => ({ id, instance, failure: null })),
     },
     { type: "elasticnode.drained", nodes: drained },
+    // A deleted node makes room in its group, but its record stays: it distinguishes a replacement from a deletion.
+    ...(removed.length === 0 ? [] : [{ type: "elasticcluster.leave", id: group, nodes: removed } as const]),
   ];
 }

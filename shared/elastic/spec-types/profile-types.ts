@@ -100,7 +100,7 @@ const INSTANCE: Fields = {
     updatable: true,
   },
   memory: { type: "Integer", description: "Memory limit, in MiB.", default: 128, updatable: true },
-  vcpus: { type: "Integer", description: "Number of vCPUs.", default: 1, updatable: true },
+  vcpus: { type: "Number", description: "Number of vCPUs; 0 reserves none.", default: 1, updatable: true },
   disks: {
     type: "List",
     description: "Disk sizes, in MiB.",

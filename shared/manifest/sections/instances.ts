@@ -68,7 +68,7 @@ export function planInstance(draft: Draft, name: string, spec: InstanceSpec): vo
       draft.notes.push(`Instance ${name} keeps the ${field} that are not listed; --prune deletes them.`);
   const fields =
     existing === undefined
-      ? diff(null, compact(after, instanceDefaults(view, after)), () => maskedSpec(after))
+      ? diff(null, compact(after, instanceDefaults(view, after, desired.kind)), () => maskedSpec(after))
       : diff(describeInstance(view, existing), after, maskedSpec);
   if (fields.length === 0) return;
   requireReferences(view, path, desired, draft.newDatabases);
@@ -172,7 +172,10 @@ export const instancesSection: Section = {
         };
         return [
           instance.name,
-          compact(showsSecrets ? described : maskedSpec(described), instanceDefaults(view, described)),
+          compact(
+            showsSecrets ? described : maskedSpec(described),
+            instanceDefaults(view, described, instance.kind),
+          ),
         ];
       }),
     ),

@@ -9,7 +9,7 @@ import {
   describeScalingGroup,
   instanceTemplateOf,
   maskedScalingGroup,
-  SCALING_GROUP_DEFAULTS,
+  scalingGroupDefaults,
 } from "#shared/manifest/scaling-group-spec.ts";
 import { compact, diff, requireUnchanged, sortedMap, type Section } from "#shared/manifest/section.ts";
 import { requireReferences, shortImageName } from "#shared/manifest/workload-references.ts";
@@ -57,7 +57,7 @@ export function* planGroup(draft: Draft, name: string, spec: ScalingGroupSpec): 
   const shown = shortened(desired);
   const fields = [
     ...(before === null
-      ? diff(null, compact(shown, SCALING_GROUP_DEFAULTS), () => maskedScalingGroup(shown))
+      ? diff(null, compact(shown, scalingGroupDefaults(view)), () => maskedScalingGroup(shown))
       : diff(shortened(before), shown, maskedScalingGroup)),
     ...(outdated === 0 ? [] : [{ field: "instances of an unfinished update", from: outdated, to: 0 }]),
   ];
@@ -146,7 +146,7 @@ export const scalingGroupsSection: Section = {
       const group = older === null || typeof older === "string" ? short : older;
       const image = group.image && shortImageName(view, group.image);
       const shown = { ...(showsSecrets ? group : maskedScalingGroup(group)), image };
-      return [[name, compact(shown, SCALING_GROUP_DEFAULTS)] as const];
+      return [[name, compact(shown, scalingGroupDefaults(view))] as const];
     });
     return sortedMap(entries);
   },

@@ -69,9 +69,15 @@ export function withUsage(load: HostUsage, instance: Sized, { runs, stores }: Sh
     memory: load.memory + live * instance.memory.max,
     disk: load.disk + (isInFiles ? stores * instance.disks.reduce((sum, { size }) => sum + size, 0) : 0),
     volumes: load.volumes + stores * volumeGroupUsageOf(instance),
-    vcpus: load.vcpus + live * instance.vcpus,
-    spindles: load.spindles + live * instance.spindles,
+    // Rounding makes a sum of fractions exact, in any order.
+    vcpus: (Math.round(1000 * load.vcpus) + live * Math.round(1000 * instance.vcpus)) / 1000,
+    spindles: load.spindles + live * spindlesOf(instance),
   };
+}
+
+/** An instance without disks causes no disk I/O. */
+export function spindlesOf({ disks, spindles }: Sized): number {
+  return disks.length === 0 ? 0 : spindles;
 }
 
 function totalUsage(instances: ReadonlySet<Instance>, peer: MemberId): HostUsage {

@@ -102,6 +102,8 @@ export function laterPropertiesOf(spec: {
   const later = Object.keys(properties).filter((name) => !BASIC_PROPERTIES.has(name));
   return [
     ...later.map((name) => [name, levelOfSetting(name)] as const),
+    // A profile may hold a number as text.
+    ...levelGatedValues(INSTANCE_FIELDS.vcpus, Number(properties["vcpus"] ?? 1)),
     ...levelGatedValues(env, properties["env"]),
   ];
 }

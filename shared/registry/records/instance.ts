@@ -23,6 +23,7 @@ import { ADDRESSES_SINCE } from "./address.ts";
 import { AddressReference, environmentWith } from "#shared/model/instance-environment.ts";
 import { BackupInterval } from "#shared/model/instance-backups.ts";
 import { CONTAINER_FIELDS_SINCE, ContainerFiles, MountPath } from "#shared/model/container-mounts.ts";
+import { Vcpus, FRACTIONAL_VCPUS_SINCE } from "#shared/model/vcpus.ts";
 
 // All sizes in MiB, as in Ganeti's remote API.
 
@@ -73,7 +74,10 @@ export const INSTANCE_FIELDS = {
   system: Type.String({ pattern: "^[\\w.+-]{1,64}$" }),
   /** The instance's memory range. Placement and the memory limit use `max`. */
   memory: Type.Object({ min: Mib, max: Mib }),
-  vcpus: Type.Integer({ minimum: 1, maximum: 4096 }),
+  vcpus: relaxedSince(
+    { level: FRACTIONAL_VCPUS_SINCE, what: "a fraction of a vCPU", before: Type.Integer({ minimum: 1 }) },
+    Vcpus,
+  ),
   /** The instance's disk I/O load, as a number of physical disks. */
   spindles: Type.Integer({ minimum: 0, maximum: 65_536 }),
   disks: Type.Array(InstanceDisk, { maxItems: INSTANCE_DISKS_MAX }),

@@ -257,10 +257,12 @@ export type Job = Readonly<Static<typeof Job>>;
 
 export const CHILD_JOBS_SINCE = 5;
 export const STAGES_SINCE = 4;
+/** The rules level from which a plan may exceed `JOB_CHARS_MAX`, and a log entry's budget counts changed records. */
+export const LARGE_PLANS_SINCE = 5;
 
 /** A part of a long job. The leader moves its steps into the job when the previous stage has finished. */
 export const Stage = Type.Object({
-  /** The line that the stage adds to the job's log. */
+  /** The lines that the stage adds to the job's log. */
   text: Type.String({ maxLength: JOB_LOG_CHARS_MAX }),
   /** Validated when they enter the job. */
   steps: Type.Array(Type.Unknown()),

@@ -3,9 +3,8 @@ import { Type } from "typebox";
 import {
   ELASTIC_NAME_CHARS_MAX,
   FREE_FORM_CHARS_MAX,
-  POLICIES_MAX,
   PROFILE_SPEC_CHARS_MAX,
-  PROFILES_MAX,
+  specsMax,
 } from "#shared/registry/limits.ts";
 import { UserName, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { FreeForm } from "#shared/registry/records/elastic-profile-and-policy.ts";
@@ -30,8 +29,8 @@ const createProfile = ruleSince(
     const error = checkFreeFormSize({ spec }, specMax) ?? checkFreeFormSize({ metadata });
     if (error !== null) return error;
     if (profiles.has(id)) return refuse("elastic_refused", { reason: `there is a profile ${id} already` });
-    if (profiles.size >= PROFILES_MAX)
-      return refuse("limit_reached", { what: "profiles", limit: PROFILES_MAX });
+    if (profiles.size >= specsMax(level))
+      return refuse("limit_reached", { what: "profiles", limit: specsMax(level) });
     profiles.set(id, { id, name, type: kind, spec, metadata, by, createdAt: at, updatedAt: null });
     return done([recordSet("profiles", id)]);
   },
@@ -64,15 +63,19 @@ const deleteProfile = ruleSince(2, { id: Uuid }, ({ profiles, elasticClusters, e
   return done([recordDeleted("profiles", id)]);
 });
 
-const createPolicy = ruleSince(2, CreateFields, ({ policies }, { id, name, kind, spec, by }, { at }) => {
-  const error = checkFreeFormSize({ spec });
-  if (error !== null) return error;
-  if (policies.has(id)) return refuse("elastic_refused", { reason: `there is a policy ${id} already` });
-  if (policies.size >= POLICIES_MAX)
-    return refuse("limit_reached", { what: "policies", limit: POLICIES_MAX });
-  policies.set(id, { id, name, type: kind, spec, by, createdAt: at, updatedAt: null });
-  return done([recordSet("policies", id)]);
-});
+const createPolicy = ruleSince(
+  2,
+  CreateFields,
+  ({ policies, level }, { id, name, kind, spec, by }, { at }) => {
+    const error = checkFreeFormSize({ spec });
+    if (error !== null) return error;
+    if (policies.has(id)) return refuse("elastic_refused", { reason: `there is a policy ${id} already` });
+    if (policies.size >= specsMax(level))
+      return refuse("limit_reached", { what: "policies", limit: specsMax(level) });
+    policies.set(id, { id, name, type: kind, spec, by, createdAt: at, updatedAt: null });
+    return done([recordSet("policies", id)]);
+  },
+);
 
 const renamePolicy = ruleSince(2, { id: Uuid, name: ElasticName }, ({ policies }, { id, name }, { at }) => {
   const existing = policies.get(id);

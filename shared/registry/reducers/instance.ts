@@ -42,6 +42,7 @@ import { BackupInterval, INSTANCE_BACKUPS_SINCE } from "#shared/model/instance-b
 import { CONTAINER_FIELDS_SINCE } from "#shared/model/container-mounts.ts";
 import { hasVolumes, whyInvalidVolumes } from "#shared/registry/queries/instance-volumes.ts";
 import { memoryOn } from "#shared/registry/queries/host-load.ts";
+import { whyInvalidVcpus } from "#shared/model/vcpus.ts";
 
 const Name = Type.String({ pattern: `^[\\w-][\\w.-]{0,${INSTANCE_NAME_CHARS_MAX - 1}}$` });
 const GraceS = Type.Integer({ minimum: 0, maximum: INSTANCE_GRACE_S_MAX });
@@ -416,13 +417,16 @@ function validateInstance(
     uuid,
     kind,
     memory,
+    vcpus,
     disks,
     diskTemplate,
-  }: Pick<Instance, "uuid" | "kind" | "memory" | "disks" | "diskTemplate">,
+  }: Pick<Instance, "uuid" | "vcpus" | "kind" | "memory" | "disks" | "diskTemplate">,
   before?: Instance["disks"],
 ) {
   if (level >= 3 && ![uuid, ...disks.map((disk) => disk.uuid)].every((one) => PLAIN_UUID.test(one)))
     return refuse("bad_request", { field: "uuid", rule: "must be of letters, digits, _ and -" });
+  const cpuRule = whyInvalidVcpus(kind, vcpus);
+  if (cpuRule !== null) return refuse("bad_request", { field: "vcpus", rule: cpuRule });
   if (memory.min > memory.max)
     return refuse("bad_request", { field: "memory", rule: "the minimum must not be above the maximum" });
   if (!DISK_TEMPLATES[diskTemplate].hasDisks && disks.length > 0)

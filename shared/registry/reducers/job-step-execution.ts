@@ -9,6 +9,7 @@ import {
   currentOpIndex,
 } from "#shared/registry/queries/jobs.ts";
 import {
+  LARGE_PLANS_SINCE,
   hasEnded,
   STAGES_SINCE,
   type HostsStep,
@@ -23,6 +24,9 @@ import type { EntryContext, Rule } from "./define-command.ts";
 import { maySubmit } from "#shared/registry/permissions.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { beginTransaction } from "#shared/registry/state-transaction.ts";
+
+/** A command that changes many records counts against the budget once more for each so many. */
+const RECORDS_PER_COMMAND = 2;
 
 /** Context for advancing jobs within one log entry. */
 export interface JobContext {
@@ -164,6 +168,8 @@ function runCommands(
       const unknown: Refusal = { kind: "unknown_command", facts: { type: command.type } };
       return { kind: "failed", error: outcome?.refusal ?? unknown };
     }
+    if (state.level >= LARGE_PLANS_SINCE)
+      context.budget -= Math.floor(outcome.touched.length / RECORDS_PER_COMMAND);
     touched.push(...outcome.touched);
     result.push(outcome.value);
   }

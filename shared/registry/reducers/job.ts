@@ -4,6 +4,7 @@ import type { Refusal } from "#shared/errors/kinds.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { jobIndex, setJob } from "#shared/registry/job-index.ts";
 import {
+  JOB_PLAN_CHARS_MAX,
   JOB_RESPONSE_CHARS_MAX,
   JOB_CHARS_MAX,
   JOB_COMMANDS_MAX,
@@ -31,6 +32,7 @@ import {
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { Count, Peer, UserName } from "#shared/registry/records/shared-field-schemas.ts";
 import {
+  LARGE_PLANS_SINCE,
   ResultStep,
   CHILD_JOBS_SINCE,
   CommandsStep,
@@ -379,7 +381,11 @@ function checkJobSize(state: RegistryState, value: object): Refused | null {
 }
 
 function checkPlannedSteps(state: RegistryState, steps: Static<typeof NewSteps>): Refused | null {
-  return checkJobLimits([{ name: "", params: {}, steps }]) ?? checkJobSize(state, steps);
+  const refused = checkJobLimits([{ name: "", params: {}, steps }]);
+  if (refused !== null || state.level < LARGE_PLANS_SINCE) return refused ?? checkJobSize(state, steps);
+  return JSON.stringify(steps).length <= JOB_PLAN_CHARS_MAX
+    ? null
+    : refuse("too_large", { what: "a job that has to wait", limit_bytes: JOB_PLAN_CHARS_MAX });
 }
 
 function handleTimeout(context: JobContext, initial: Job, step: JobStep): Job {

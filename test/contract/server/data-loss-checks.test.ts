@@ -174,7 +174,7 @@ describe("a dry run", () => {
       const texts = response.json<Partial<Losses>>().losses?.map(({ text }) => text);
       expect.soft(texts?.join(" ") ?? response.body, request).toMatch(loss);
     }
-    expect([api.registry.state, api.removals, api.leaves]).toEqual([before, [], []]);
+    expect([structuredClone(api.registry.state), api.removals, api.leaves]).toEqual([before, [], []]);
   });
 
   test("of a webhook names the instance that would be deleted", async () => {

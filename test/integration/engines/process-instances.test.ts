@@ -167,7 +167,9 @@ test("an instance is restarted after a failure, but not after a clean exit", asy
   await vi.waitFor(async () => {
     await order(stopInstance(clusterView(), web()));
     const { log } = await order(startInstance(clusterView(), web()));
-    expect(log.map(({ text }) => text)).toEqual([`the instance started but is no longer running: ${why}`]);
+    expect(log.map(({ text }) => text)).toEqual([
+      `web1.example.com started but is no longer running: ${why}`,
+    ]);
   }, LONG);
   await vi.waitFor(() => expect(host.instances.reports().instances[0]?.why).toBe(why), LONG);
   const { end } = host.instances.reports().instances[0] ?? {};

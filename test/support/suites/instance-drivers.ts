@@ -82,9 +82,9 @@ export function driverSuite(build: () => Promise<DriverHarness>, long = { timeou
     const { driver } = harness;
     const launch = await harness.launch(1);
     await driver.start(launch);
-    const isLive = await driver.setLimits(launch.uuid, { memory: 512, vcpus: 2 });
+    const isLive = await driver.setLimits(launch.uuid, { memory: 512, vcpus: 0.25 });
     expect(await driver.inspect(launch.uuid)).toMatchObject(
-      isLive ? { memory: 512, vcpus: 2 } : { memory: launch.memory },
+      isLive ? { memory: 512, vcpus: 0.25 } : { memory: launch.memory },
     );
   });
 }

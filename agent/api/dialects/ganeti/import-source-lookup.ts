@@ -11,6 +11,7 @@ import { findNode } from "./name-lookup.ts";
 import type { OpcodeParams } from "./opcode-param-validation.ts";
 import { type OrFailure, unknownNode, wrongInput } from "./failing-job-steps.ts";
 import { isSet } from "#shared/model/instance-fields.ts";
+import { wholeVcpusOf } from "#shared/model/vcpus.ts";
 
 /** The instance export to import from, and the request parameters with the export's defaults applied. */
 interface Source {
@@ -47,7 +48,7 @@ export function resolveImportSource(queries: Queries, params: OpcodeParams): OrF
 }
 
 function withExportDefaults(found: InstanceExport, params: OpcodeParams): OpcodeParams {
-  const { memory, vcpus, spindles, firmware } = found;
+  const { memory, spindles, firmware } = found;
   const { nics: exportedNics = [], auto_balance } = specOfExport(found);
   const nics = params["nics"] as readonly unknown[];
   // The exported instance's addresses may have been reassigned, so draw new ones from the pool.
@@ -65,7 +66,7 @@ function withExportDefaults(found: InstanceExport, params: OpcodeParams): Opcode
     mode: "create",
     // The other parameters arrive with the disks, but the image is installed before that.
     ...(firmware && { osparams: { firmware, ...(params["osparams"] as OpcodeParams | undefined) } }),
-    beparams: { ...sizes, vcpus, spindle_use: spindles, auto_balance, ...overrides },
+    beparams: { ...sizes, vcpus: wholeVcpusOf(found), spindle_use: spindles, auto_balance, ...overrides },
     nics: nics.length === 0 ? defaultNics : nics,
   };
 }

@@ -53,12 +53,18 @@ const TRIMMED_FIELDS = [
 /** Ganeti's remote API. See docs/api/ganeti.md for coverage and differences. */
 export const ganetiDialect: FastifyPluginAsync<Omit<GanetiDeps, "responses">> = async (
   app,
-  { commands, queries, jobs },
+  { commands, queries, jobs, clock },
 ) => {
   trimBodies(app, { fields: TRIMMED_FIELDS, whole: ["hvparams", "osparams"] });
   registerErrorFormat(app, toGanetiError, { paths: ["/2", "/version"], loginFirst: true });
   requireJsonContentType(app);
-  const deps = { commands, queries, jobs, responses: app.routeState(() => createResponseCache(queries)) };
+  const deps = {
+    commands,
+    queries,
+    jobs,
+    clock,
+    responses: app.routeState(() => createResponseCache(queries)),
+  };
   await app.register(rootRoutes, deps);
   await app.register(infoRoutes, deps);
   await app.register(clusterRoutes, deps);

@@ -7,6 +7,7 @@ import { consoleOf } from "./ssh-console-info.ts";
 import { HYPERVISORS } from "./hypervisors.ts";
 import { secondariesOf, toInstance } from "./instance-view.ts";
 import { fields, type Field, type Kind, type Row } from "./resource-query-types.ts";
+import { wholeVcpusOf } from "#shared/model/vcpus.ts";
 
 /** Number of NICs that have indexed query fields in Ganeti. */
 const NIC_FIELDS_MAX = 8;
@@ -145,8 +146,8 @@ export function instanceRows(
       "be/memory": max,
       "be/minmem": min,
       "be/spindle_use": instance.spindles,
-      "be/vcpus": instance.vcpus,
-      vcpus: instance.vcpus,
+      "be/vcpus": wholeVcpusOf(instance),
+      vcpus: wholeVcpusOf(instance),
       console: consoleOf(queries, view),
       "disk.count": instance.disks.length,
       "nic.count": instance.nics.length,

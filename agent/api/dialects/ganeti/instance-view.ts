@@ -29,6 +29,7 @@ import { versionOf } from "#shared/registry/record-versions.ts";
 import { hvparamsOf, HYPERVISORS } from "./hypervisors.ts";
 import { toSeconds } from "./python-json.ts";
 import { RECORD_FIELDS } from "./operation-docs.ts";
+import { wholeVcpusOf } from "#shared/model/vcpus.ts";
 
 type ClusterQueries = Pick<Queries, "registry" | "membership">;
 
@@ -122,10 +123,14 @@ export function toInstance(queries: ClusterQueries, view: InstanceView, showsSec
     hvparams: hvparamsOf(instance),
     oper_state: running,
     oper_ram: running === true ? (report?.memory ?? null) : null,
-    oper_vcpus: running === true ? (report?.vcpus ?? null) : null,
+    oper_vcpus: running === true && report !== null ? wholeVcpusOf(report) : null,
     status,
     custom_hvparams: typedParameters(instance.hvparams ?? {}),
-    custom_beparams: { minmem: instance.memory.min, maxmem: instance.memory.max, vcpus: instance.vcpus },
+    custom_beparams: {
+      minmem: instance.memory.min,
+      maxmem: instance.memory.max,
+      vcpus: wholeVcpusOf(instance),
+    },
     custom_nicparams: nics.map(customNicParams),
     custom_osparams: visibleParamsOf(instance, showsSecrets),
     ctime: toSeconds(instance.createdAt),
@@ -202,7 +207,7 @@ function toBeparams({ memory, vcpus, spindles, autoBalance }: Instance) {
   return {
     minmem: memory.min,
     maxmem: memory.max,
-    vcpus,
+    vcpus: wholeVcpusOf({ vcpus }),
     auto_balance: autoBalance,
     always_failover: false,
     spindle_use: spindles,

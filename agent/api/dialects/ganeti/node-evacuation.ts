@@ -23,9 +23,11 @@ import { unknownNode, wrongState } from "./failing-job-steps.ts";
 import { defineRoutes } from "./register-route.ts";
 import { requireAcceptedLosses, submit, type OpcodeWork } from "./submit-job.ts";
 import { NODE_PARAMS, opcodeJob, parametersOf, returnsJob } from "./operation-docs.ts";
+import { runTimeSliced } from "#shared/lib/time-slicing.ts";
+import type { InstancePlan } from "#shared/instances/job-steps.ts";
 
 /** Routes that move all instances off a node. Each move is its own job; the returned job lists their ids. */
-export const nodeMoveRoutes = defineRoutes("Nodes", (route, { queries, jobs }) => {
+export const nodeMoveRoutes = defineRoutes("Nodes", (route, { queries, jobs, clock }) => {
   route("POST /2/nodes/:node/evacuate", OPERATE)
     .describe("evacuateNode", "Move all instances off a node, with one job each")
     .with(
@@ -78,7 +80,7 @@ export const nodeMoveRoutes = defineRoutes("Nodes", (route, { queries, jobs }) =
     const moves =
       params["mode"] === "secondary-only"
         ? []
-        : evacuateHost(queries, node.peer, constraintsOf(queries, where));
+        : await runTimeSliced(evacuateHost(queries, node.peer, constraintsOf(queries, where)), clock);
     // A node migration reports an unmovable instance in that instance's own job.
     const stuck = name === "OP_NODE_MIGRATE" ? [] : moves.filter(({ work }) => work.host === null);
     if (stuck.length > 0 && params["ignore_soft_errors"] !== true) {
@@ -123,7 +125,7 @@ export const nodeMoveRoutes = defineRoutes("Nodes", (route, { queries, jobs }) =
   }
 });
 
-function failureReason({ steps }: ReturnType<typeof evacuateHost>[number]["work"]): string {
+function failureReason({ steps }: InstancePlan): string {
   const [step] = steps;
   return step?.do === "fail" ? AppError.of(step.error).message : "";
 }

@@ -22,7 +22,7 @@ import { type OpcodeWork, submit } from "./submit-job.ts";
 type Handler = (request: FastifyRequest) => unknown;
 export type GanetiRoute = (endpoint: Endpoint, config: FastifyContextConfig) => RouteBuilder<Handler>;
 
-export interface GanetiDeps extends Pick<ApiDeps, "commands" | "queries"> {
+export interface GanetiDeps extends Pick<ApiDeps, "commands" | "queries" | "clock"> {
   readonly jobs: Jobs;
   readonly responses: ResponseCache;
 }

@@ -66,6 +66,7 @@ import {
   startsAction,
   under,
 } from "./operation-docs.ts";
+import { wholeVcpusOf } from "#shared/model/vcpus.ts";
 
 /** Maximum queued node deletions per elastic cluster. */
 const DELETIONS_MAX = 256;
@@ -338,7 +339,7 @@ function specOf({ name, system, memory, vcpus, params, disks }: Instance, full: 
   const { command } = params;
   const own =
     type === "os.nova.server"
-      ? { name, flavor: `${vcpus}x${memory.max}`, image: system, metadata: params }
+      ? { name, flavor: `${wholeVcpusOf({ vcpus })}x${memory.max}`, image: system, metadata: params }
       : type === "container.dockerinc.docker"
         ? { name, image: system, ...(command === undefined ? {} : { command }) }
         : { system, memory: memory.max, vcpus, params, disks: disks.map(({ size }) => size) };

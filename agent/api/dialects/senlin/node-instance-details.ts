@@ -3,6 +3,7 @@ import { instanceView, visibleParamsOf, type InstanceView } from "#shared/instan
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 
 import { timeOf } from "./response-views.ts";
+import { wholeVcpusOf } from "#shared/model/vcpus.ts";
 
 /** Status names of OpenStack Compute, which clients expect in node details. */
 const STATUSES: Readonly<Partial<Record<InstanceView["status"], string>>> = {
@@ -25,7 +26,7 @@ export function toDetails(
   return {
     addresses: host === null ? {} : { host: [{ addr: host.addr, port, version: ipVersionOf(host.addr) }] },
     created_at: timeOf(known.createdAt),
-    flavor: `${vcpus}x${memory.max}`,
+    flavor: `${wholeVcpusOf({ vcpus })}x${memory.max}`,
     host: host?.name ?? null,
     id: known.uuid,
     image: known.system,

@@ -8,6 +8,8 @@ import type { StateMachine } from "#agent/cluster/registry/state/state-machine.t
 import type { MemberId } from "#shared/lib/ids.ts";
 
 const RUN_INTERVAL_MS = 200;
+/** After this long, the remaining controllers run in the next turn of the event loop. */
+const TURN_MS = 25;
 
 interface Deps {
   readonly loop: Pick<ConsensusLoop, "status" | "ended" | "do">;
@@ -29,6 +31,8 @@ export class ControllerRunner {
   readonly #readIndexRequestMs = new Map<MemberId, number>();
   readonly #earlyRun: Debouncer;
   #wasLeader = false;
+  /** The controller with which the next run begins. */
+  #next = 0;
 
   constructor(deps: Deps, options: { readonly self: MemberId }) {
     this.#deps = deps;
@@ -82,7 +86,13 @@ export class ControllerRunner {
     this.#nextRunMs = now + RUN_INTERVAL_MS;
     const view = this.view();
     voterReconciler.run(view);
-    for (const controller of controllers) this.#run(controller, view);
+    for (const [i, controller] of [...controllers.entries()].slice(this.#next)) {
+      this.#run(controller, view);
+      if (clock.monotonicMs() - now < TURN_MS || i + 1 === controllers.length) continue;
+      this.#next = i + 1;
+      return view.runAgain(0);
+    }
+    this.#next = 0;
   }
 
   /** Resets the controllers, which are reused when consensus restarts. */

@@ -30,6 +30,7 @@ import {
 } from "#test/support/instances/instance-builders.ts";
 import type { RegistryLog } from "#test/support/registry-log.ts";
 import type { AllocationRequest } from "#shared/instances/host-evaluation.ts";
+import { runToCompletion } from "#shared/lib/time-slicing.ts";
 
 /** Submits an instance operation as a job and, if `isDone`, reports its host task as successful. */
 function run(log: RegistryLog, { steps, locks, log: lines }: InstancePlan, isDone = true): Job {
@@ -191,7 +192,7 @@ test("evacuation moves each instance after its former host releases it", () => {
   const clusterView = clusterViewOf(log, [makeHostView(), makeHostView(), makeHostView()]);
   const among = new Set(["peer-1"]);
   for (const n of [1, 2]) run(log, createInstance(clusterView, makeInstanceSpec(n), { among }));
-  const moves = evacuateHost(clusterView, "peer-1");
+  const moves = runToCompletion(evacuateHost(clusterView, "peer-1"));
   expect(moves.map(({ work }) => work.host?.uid)).toEqual([2, 3]);
   const [first] = moves;
   const job = run(log, (first as (typeof moves)[number]).work, false);

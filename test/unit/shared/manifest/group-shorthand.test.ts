@@ -39,7 +39,7 @@ test("a policy that says more than the short form stays a policy, and `port` cha
 });
 
 test("a group that is not reconciled takes what a policy can express, and names the rest", () => {
-  expect(defined(SHORT, { level: 4 })).toEqual(defined(LONG));
+  expect(defined(SHORT, { level: 4 })).toEqual(defined({ ...LONG, vcpus: 1 }));
   expect(() => defined({ health: "/up" }, { level: 4 })).toThrow(/health checks without a port/);
   expect(() => defined({ update: { batch: 2 } }, { reconciles: false })).toThrow(/web\/update.*Senlin API/);
 });

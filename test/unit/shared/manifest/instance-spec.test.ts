@@ -176,7 +176,7 @@ function specsOf(isVm: boolean): fc.Arbitrary<InstanceSpec> {
     before_release: onlyIf(!isVm, oneOf(["/bin/app", "migrate"], ["/bin/app", `pg://app:${SECRET}@db`])),
     memory: oneOf("256M", 300, "1Gi"),
     min_memory: oneOf("64M", 128),
-    vcpus: oneOf(1, 2),
+    vcpus: isVm ? oneOf(1, 2) : oneOf(0.25, 1, 2),
     spindles: oneOf(0, 1, 3),
     disk_template: isVm ? oneOf("file", "sharedfile", "plain") : oneOf("file", "sharedfile"),
     disk_format: isVm ? oneOf("raw", "qcow2") : oneOf("raw"),
@@ -227,7 +227,7 @@ describe("a random spec survives", () => {
       );
     }));
 
-  test("an export and an import through Ganeti's API", () =>
+  test("an export and an import through Ganeti's API, which has only whole vCPUs", () =>
     forRandomInstances(specsOfGaneti, (view, original) => {
       const queries = withExports(view, [exportOf(original)]) as Queries;
       const request = { mode: "import", instance_name: "copy", src_path: "original", disks: [], nics: [] };
@@ -235,7 +235,7 @@ describe("a random spec survives", () => {
       const parsed = "fails" in source ? source : parseInstanceSpec(queries, source.params);
       const creation = "fails" in parsed ? expect.unreachable(JSON.stringify(parsed)) : parsed.wish;
       expect(specOf(view, restore(view, creation, settingsForExport(original)))).toEqual(
-        specOf(view, original),
+        specOf(view, { ...original, vcpus: Math.max(1, original.vcpus) }),
       );
     }));
 
@@ -263,7 +263,7 @@ describe("a random spec survives", () => {
 
   test("a scaling group's profile, whose instances equal one created directly", () => {
     const property = fc.property(specs, (given) => {
-      const spec = { nics: [], spindles: given.disks?.length ?? 0, ...given };
+      const spec = { nics: [], vcpus: 0, spindles: given.disks?.length ?? 0, ...given };
       const view = clusterWith({ instances: { original: spec } });
       const described = describeProfile(view, profileSpecOf(spec));
       expect(describeProfile(view, profileSpecOf(described))).toEqual(described);

@@ -154,7 +154,7 @@ describe("replacing a failed member", () => {
       failedAt: null,
       tookOverAt: 900,
     });
-    expect(log.state.nodes).toEqual(
+    expect(new Map(log.state.nodes)).toEqual(
       new Map([
         [
           "uuid-9",

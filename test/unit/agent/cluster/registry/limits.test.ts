@@ -65,7 +65,7 @@ test("rejects large commands while the registry is at its size limit", async () 
   }
   expect(await write({ type: "node.update", uuid, cfg: { filler: "x".repeat(60_000) } })).toBe(true);
   await replicas.clock.advance(1000);
-  const full = { kind: "limit_reached", facts: { limit: 256 } };
+  const full = { kind: "limit_reached", facts: { limit: 224 } };
   await expect(write({ type: "node.update", ...node })).rejects.toMatchObject(full);
 
   expect(await write({ type: "node.unregister", uuid })).toBe(true);

@@ -41,7 +41,7 @@ test("does not mutate its inputs from promotion to demotion", () => {
     };
     const decision = step(deepFreeze(state), deepFreeze(observation));
     // Freezing does not protect the entries of a Map.
-    expect(registry).toEqual(log.state);
+    expect(registry).toEqual(structuredClone(log.state));
     state = decision.state;
     phases.add(state.phase);
     const values: Record<string, unknown> = {
