@@ -224,7 +224,7 @@ export const WALLS: Walls = {
     "#agent/host/supervision/kill-host-processes.ts",
     ...NODE,
     "commander",
-    "cli-table3",
+    "fast-string-width",
     "yaml",
   ],
 };

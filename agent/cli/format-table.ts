@@ -1,33 +1,26 @@
-import Table from "cli-table3";
+import stringWidth from "fast-string-width";
 
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { formatBytes } from "#shared/lib/human-readable-format.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 
+const COLUMN_GAP = 2;
+
 /** Formats an aligned, borderless table with one row per line, suitable for `cut` and `grep`. */
 export function table(head: readonly string[], rows: readonly (readonly string[])[]): string {
-  const none = { top: "", "top-mid": "", "top-left": "", "top-right": "", bottom: "", "bottom-mid": "" };
-  const output = new Table({
-    head: [...head],
-    style: { head: [], border: [], "padding-left": 0, "padding-right": 2 },
-    chars: {
-      ...none,
-      "bottom-left": "",
-      "bottom-right": "",
-      left: "",
-      "left-mid": "",
-      mid: "",
-      "mid-mid": "",
-      right: "",
-      "right-mid": "",
-      middle: "",
-    },
-  });
-  for (const row of rows) output.push(row.map(escapeControls));
-  return output
-    .toString()
-    .split("\n")
-    .map((line) => line.trimEnd())
+  const lines = [head, ...rows].map((row) =>
+    row.map(escapeControls).map((text) => ({ text, width: stringWidth(text) })),
+  );
+  const widths: number[] = [];
+  for (const cells of lines)
+    for (const [column, { width }] of cells.entries()) widths[column] = Math.max(widths[column] ?? 0, width);
+  return lines
+    .map((cells) =>
+      cells
+        .map(({ text, width }, column) => text + " ".repeat((widths[column] ?? 0) - width + COLUMN_GAP))
+        .join("")
+        .trimEnd(),
+    )
     .join("\n");
 }
 
