@@ -222,6 +222,14 @@ export type PrivilegedRequest =
   | VolumeRequest
   | LvmRequest;
 
+/**
+ * In a request, asks the root helper to serve further requests on this connection; in a response, grants that. Agents
+ * and helpers before 0.5.0 use a connection once.
+ */
+export interface KeepAlive {
+  readonly keepAlive?: boolean;
+}
+
 export interface PrivilegedResponse {
   readonly error?: string;
   /** Id of the process that was started or is still running. */

@@ -1,7 +1,6 @@
 import { execFile, spawn } from "node:child_process";
 import { lstatSync } from "node:fs";
 import { readFile } from "node:fs/promises";
-import { constants } from "node:os";
 import { promisify } from "node:util";
 
 import {
@@ -26,8 +25,9 @@ import {
   grantDirectory,
   reclaimDirectory,
 } from "./directory-ownership.ts";
-import { parseHelperRequest } from "./request-validation.ts";
+import { serveConnection } from "./connection.ts";
 import { createStage, stageSecrets } from "./unit-bind-mount-staging.ts";
+import { exitCauseOf, exitTimeOf, isActive, stateOf, wasRestarted } from "./unit-state.ts";
 import { tapCommands } from "./tap-devices.ts";
 import {
   fenceArguments,
@@ -45,9 +45,10 @@ import {
 } from "./systemd-units.ts";
 import { requireAllowedGroup, volumeCommand } from "./lvm-volumes.ts";
 
-// The root helper, the only part of muster that runs as root. systemd starts it for each request on a socket that only
-// the agent's user can open; see systemd/muster-privileged.socket. It reads one line, writes one line, and keeps no
-// state.
+// The root helper, the only part of muster that runs as root. systemd starts it for each connection to a socket that
+// only the agent's user can open; see systemd/muster-privileged.socket. It reads one line and writes one line per
+// request. Concurrent requests have separate processes, so one that blocks or crashes affects no other. Nothing is
+// cached: every request is checked against the current allowlists.
 //
 // Requests (request-validation.ts): start, limit and stop a unit; reclaim its files; report its output, exit status and disk usage;
 // enforce instance leases; attach a tap device to a bridge; run an OS definition; manage VM disks as volumes; list,
@@ -59,13 +60,14 @@ import { requireAllowedGroup, volumeCommand } from "./lvm-volumes.ts";
 // with the agent's permissions.
 
 const SOCKET = "/run/muster-privileged.sock";
-const REQUEST_CHARS_MAX = 256 * 1024;
 const JOURNAL_LINES = { last: 30, following: 1000 };
 /** Tool output limit. Large: journal lines may be long (`LineMax=`) and a user may own millions of files. */
 const TOOL_OUTPUT_BYTES_MAX = 64 * 1024 * 1024;
 /** The unit of the block counts that find(1) prints. */
 const BLOCK_BYTES = 512;
 const OUTPUT_CHARS_MAX = 64 * 1024;
+/** Matches the mount options of a file system with user quotas. */
+const USER_QUOTA_OPTION = /(?:^|,)(?:usrj?quota|uquota)\b/;
 const run = promisify(execFile);
 
 async function handleRequest(request: PrivilegedRequest): Promise<PrivilegedResponse> {
@@ -104,7 +106,8 @@ async function handleRequest(request: PrivilegedRequest): Promise<PrivilegedResp
         throw new Error(`containers are not allowed on this host; as root, create ${CONTAINERS_OPT_IN_FILE}`);
       for (const { bridge } of request.container?.cards ?? [])
         requireListed("bridge", bridge, BRIDGE_ALLOWLIST);
-      await run("systemctl", ["reset-failed", service]).catch(() => undefined);
+      if (state["ActiveState"] !== "inactive")
+        await run("systemctl", ["reset-failed", service]).catch(() => undefined);
       const checked = request.folders.map((directory) => grantDirectory(directory, agent, program));
       const { room: quotaMib, imageDirectory, secretFiles = {} } = request;
       if (imageDirectory !== undefined) checked.push(checkDirectory({ path: imageDirectory }, agent));
@@ -113,12 +116,16 @@ async function handleRequest(request: PrivilegedRequest): Promise<PrivilegedResp
         await applyQuota(request, program.uid, quotaMib).catch((error: unknown) => {
           if (quotaMib > 0) throw error;
         });
-      const stage = await createStage(unitCommandOf(request).variables, checked);
-      if (request.container === undefined) stageSecrets(stage, secretFiles, program.uid);
+      using stage = await createStage(unitCommandOf(request).variables, checked);
+      if (request.container === undefined) stageSecrets(stage.path, secretFiles, program.uid);
       const machine = request.isMachine === true && { host: await machineHost() };
       await run(
         "systemd-run",
-        startArguments(request, { stage, closed: inaccessibleAncestors(request.folders), ...machine }),
+        startArguments(request, {
+          stage: stage.path,
+          closed: inaccessibleAncestors(request.folders),
+          ...machine,
+        }),
       );
       return { pid: Number((await stateOf(service))["MainPID"]) };
     }
@@ -199,8 +206,8 @@ async function groupChangedBy({ command }: LvmRequest): Promise<string | null> {
 async function install(request: InstallOsRequest): Promise<void> {
   requireAllowedDefinition(request.folder);
   const installation = installationOf(request, lstatSync(SOCKET));
-  const stage = await createStage(installation.variables);
-  const starter = spawn("systemd-run", installArguments(installation, request.seconds, stage), {
+  using stage = await createStage(installation.variables);
+  const starter = spawn("systemd-run", installArguments(installation, request.seconds, stage.path), {
     stdio: ["inherit", "inherit", "pipe"],
   });
   let errorOutput = "";
@@ -219,11 +226,12 @@ async function applyQuota(
   user: number,
   quotaMib: number,
 ): Promise<void> {
+  if (quotaMib === 0 && !USER_QUOTA_OPTION.test(await readFile("/proc/self/mounts", "utf8"))) return;
   const disks = new Set<string>();
   for (const { path } of [...directories, { path: "/tmp" }, { path: "/var/tmp" }]) {
     const args = ["--noheadings", "--raw", "--nofsroot", "--output=FSTYPE,SOURCE,OPTIONS", "--target", path];
     const [type = "", disk = "", options = ""] = (await run("findmnt", args)).stdout.trim().split(" ");
-    if (/(?:^|,)(?:usrj?quota|uquota)\b/.test(options)) disks.add(disk);
+    if (USER_QUOTA_OPTION.test(options)) disks.add(disk);
     else if (quotaMib > 0 && type !== "tmpfs")
       throw new Error(
         `${disk} (${path}) does not have user quotas enabled, which instances_home_mb requires`,
@@ -238,71 +246,5 @@ async function machineHost(): Promise<MachineHost> {
   return { kvmGroup: Number(stdout.split(":")[2]) || null, resolver };
 }
 
-type State = Readonly<Record<string, string>>;
-
-async function stateOf(service: string): Promise<State> {
-  const properties = [
-    "ActiveState",
-    "Job",
-    "Result",
-    "KillMode",
-    "MainPID",
-    "ExecMainCode",
-    "ExecMainStatus",
-    "ExecMainExitTimestampMonotonic",
-  ];
-  const { stdout } = await run("systemctl", ["show", service, `--property=${properties.join(",")}`]);
-  return Object.fromEntries(stdout.split("\n").map((line) => line.split(/=(.*)/s, 2))) as State;
-}
-
-function isActive({ ActiveState = "" }: State): boolean {
-  return !["inactive", "failed"].includes(ActiveState);
-}
-
-/** Whether a unit was restarted through systemd. Such a start lacks the unit's stage, so its result is `resources`. */
-async function wasRestarted(service: string, { Job, Result }: State): Promise<boolean> {
-  if (!Job) return Result === "resources";
-  // A restart waits for the unit's remaining processes. Its job may end between these queries.
-  const { stdout } = await run("systemctl", ["list-jobs", "--no-legend", "--full", service]);
-  return /\s(?:re)?start\s/.test(stdout) || (await stateOf(service))["Result"] === "resources";
-}
-
-/** Describes how a unit exited. systemd reports signal numbers and exit codes in the same field. */
-function exitCauseOf({ ExecMainCode, ExecMainStatus }: State): string {
-  const signals = Object.entries(constants.signals);
-  const [signal] = signals.find(([, number]) => number === Number(ExecMainStatus)) ?? [];
-  return signal !== undefined && ["2", "3"].includes(ExecMainCode ?? "")
-    ? signal
-    : `exit code ${ExecMainStatus}`;
-}
-
-/** Converts systemd's exit timestamp from monotonic microseconds to wall-clock time. */
-function exitTimeOf({ ExecMainExitTimestampMonotonic: us = "" }: State): Pick<PrivilegedResponse, "at"> {
-  const agoMs = Number(process.hrtime.bigint() / 1000n - BigInt(us || 0)) / 1000;
-  return Number(us) > 0 ? { at: Math.round(Date.now() - agoMs) } : {};
-}
-
-async function readLine(): Promise<string> {
-  let text = "";
-  for await (const chunk of process.stdin.setEncoding("utf8")) {
-    text += String(chunk);
-    if (text.includes("\n")) return text;
-    if (text.length > REQUEST_CHARS_MAX) break;
-  }
-  throw new Error("invalid root helper request: incomplete or too long");
-}
-
-let response: PrivilegedResponse;
-try {
-  const request = parseHelperRequest(await readLine());
-  if (request.do === "install") {
-    await install(request);
-    process.exit();
-  }
-  response = await handleRequest(request);
-} catch (error) {
-  // Prefer the failed program's stderr to the generic error message.
-  const { stderr = "", message } = error as { readonly stderr?: string; readonly message: string };
-  response = { error: stderr.trim() || message };
-}
-process.stdout.write(`${JSON.stringify(response)}\n`, () => process.exit());
+await serveConnection({ input: process.stdin, output: process.stdout, handle: handleRequest, install });
+process.exit();

@@ -1,10 +1,12 @@
 #!/bin/bash
-# Bind-mounts directories at STAGE/0, STAGE/1, … until its input ends, as root in the host's mount namespace: see unit-bind-mount-staging.ts.
+# Bind-mounts directories at STAGE/0, STAGE/1, …, as root in the host's mount namespace: see unit-bind-mount-staging.ts.
+# Holds one stage at a time. For each, it reads these NUL-terminated words, and then prints a line:
 #
-#   pin.sh STAGE [DEVICE:INODE DIRECTORY]...
+#   STAGE [DEVICE:INODE DIRECTORY]... ""
+#
+# One more word, or the end of the input, removes the stage.
 set -euo pipefail
-stage=$1
-shift
+export LC_ALL=C # Paths are read as bytes.
 
 release() {
 	set +e
@@ -16,17 +18,23 @@ release() {
 	rm -f "$stage/variables" "$stage"/secret-*
 	rmdir "$stage"
 } 2>/dev/null
-trap release EXIT
 
-for ((n = 0; $# > 0; n++)); do
-	exec 3<"$2/."
-	if [ "$(stat --dereference --format=%d:%i /proc/self/fd/3)" != "$1" ]; then
-		echo "$2 was replaced after it was checked" >&2
-		exit 1
-	fi
-	mkdir "$stage/$n"
-	mount --no-canonicalize --rbind --make-rslave /proc/self/fd/3 "$stage/$n"
-	shift 2
-done
-echo pinned
-read -r _ || true
+word() { IFS= read -r -d '' "$1"; }
+
+while word stage; do (
+	trap release EXIT
+	for ((n = 0; ; n++)); do
+		word identity
+		[ -n "$identity" ] || break
+		word directory
+		exec 3<"$directory/."
+		if [ "$(stat --dereference --format=%d:%i /proc/self/fd/3)" != "$identity" ]; then
+			echo "$directory was replaced after it was checked" >&2
+			exit 1
+		fi
+		mkdir "$stage/$n"
+		mount --no-canonicalize --rbind --make-rslave /proc/self/fd/3 "$stage/$n"
+	done
+	echo pinned
+	word _ || true
+); done

@@ -222,11 +222,11 @@ function unprivilegedProperties(
 const PIN = fileURLToPath(new URL("./pin.sh", import.meta.url));
 
 /** Returns the systemd-run arguments for pin.sh, which must not get its own mount namespace. */
-export function pinArguments(args: readonly string[]): readonly string[] {
+export function pinArguments(): readonly string[] {
   return runArguments(
-    ["--collect", "--pipe", "--description=prepares the start of a unit for muster"],
-    ["NoNewPrivileges=yes", "RuntimeMaxSec=90"],
-    ["/bin/bash", PIN, ...args],
+    ["--collect", "--pipe", "--description=prepares the start of units for muster"],
+    ["NoNewPrivileges=yes", "RuntimeMaxSec=150"],
+    ["/bin/bash", PIN],
   );
 }
 

@@ -1,5 +1,6 @@
 import { spawn } from "node:child_process";
 import { chownSync, mkdirSync, mkdtempSync, writeFileSync } from "node:fs";
+import type { Writable } from "node:stream";
 import { text } from "node:stream/consumers";
 
 import { pinArguments, secretFile, variablesFile, variablesText } from "./systemd-units.ts";
@@ -16,20 +17,34 @@ export interface CheckedDirectory {
   readonly identity: string;
 }
 
-/** Creates a staging directory and returns its path. pin.sh removes it when this process exits for any reason. */
+/** The unit that runs pin.sh. It starts with this process's first stage, and ends with this process. */
+interface Holder {
+  readonly input: Writable;
+  readonly replies: AsyncIterator<unknown>;
+  readonly errors: Promise<string>;
+}
+let holder: Holder | undefined;
+
+function startHolder(): Holder {
+  const { stdin, stdout, stderr } = spawn("systemd-run", pinArguments());
+  stdin.on("error", () => undefined); // pin.sh has exited, which also ends its replies.
+  return { input: stdin, replies: stdout[Symbol.asyncIterator](), errors: text(stderr) };
+}
+
+/** Creates a staging directory. pin.sh removes it on disposal, or when this process exits for any reason. */
 export async function createStage(
   variables: Readonly<Record<string, string>>,
   directories: readonly CheckedDirectory[] = [],
-): Promise<string> {
+): Promise<Disposable & { readonly path: string }> {
   mkdirSync(STAGES, { recursive: true, mode: 0o700 });
   const stage = mkdtempSync(`${STAGES}/`);
   const pairs = directories.flatMap(({ identity, path }) => [identity, path]);
-  const holder = spawn("systemd-run", pinArguments([stage, ...pairs]));
-  const errors = text(holder.stderr);
-  const { done } = await holder.stdout[Symbol.asyncIterator]().next();
+  const { input, replies, errors } = (holder ??= startHolder());
+  input.write(`${[stage, ...pairs].join("\0")}\0\0`);
+  const { done } = await replies.next();
   if (done === true) throw new Error((await errors).trim() || "the unit's directories cannot be mounted");
   writeFileSync(variablesFile(stage), variablesText(variables), { mode: 0o600, flag: "wx" });
-  return stage;
+  return { path: stage, [Symbol.dispose]: () => void input.write("\0") };
 }
 
 /** Adds files, given in base64, that only a unit's user can read. Its mounts keep them after the stage is removed. */

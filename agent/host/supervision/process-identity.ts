@@ -16,12 +16,14 @@ export function startTicksIn(stat: string): string | null {
   return state === "Z" || state === "X" ? null : (fields[18] ?? null);
 }
 
+let kernelBootId: string | undefined;
+
 /** Returns the unique identity of the process with this pid, or null if there is no such process. */
 export function identify(pid: number): ProcessIdentity | null {
   try {
     const startTicks = startTicksIn(readFileSync(`/proc/${pid}/stat`, "utf8"));
-    const bootId = readFileSync("/proc/sys/kernel/random/boot_id", "utf8").trim();
-    return startTicks === null ? null : { pid, startTicks, bootId };
+    kernelBootId ??= readFileSync("/proc/sys/kernel/random/boot_id", "utf8").trim();
+    return startTicks === null ? null : { pid, startTicks, bootId: kernelBootId };
   } catch {
     return null;
   }

@@ -1,16 +1,15 @@
 import { access, constants } from "node:fs/promises";
 import { connect, type Socket } from "node:net";
-import { text } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import PQueue from "p-queue";
 
 import type { InstallOsRequest, PrivilegedResponse, PrivilegedRequest } from "#agent/ports/privileged.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
+import { RootHelperPool } from "./root-helper-pool.ts";
 
 /** Where the root helper listens, when it is installed: see agent/privileged/main.ts. */
 const SOCKET = "/run/muster-privileged.sock";
-const RESPONSE_MS_MAX = 60_000;
 /** Limits per root helper queue. A running request is a process, counted in the socket's `MaxConnections=`. */
 const RUNNING_MAX = 8;
 const WAITING_MAX = 2048;
@@ -38,17 +37,16 @@ export async function findPrivileged(): Promise<Privileged | null> {
 
 /** Queues requests, and resends those that did not reach the root helper. */
 export function privilegedClient(socket: string): Privileged {
+  const pool = new RootHelperPool(socket);
   const queues: Partial<Record<ReturnType<typeof queueOf>, PQueue>> = {};
   return async (request) => {
     const queue = (queues[queueOf(request)] ??= new PQueue({ concurrency: RUNNING_MAX }));
     if (queue.size >= WAITING_MAX) throw new Error("too many requests are waiting for the root helper");
     const deadlineMs = performance.now() + WAIT_MS_MAX;
-    const reply = await queue.add(async () => {
+    const response = await queue.add(async () => {
       if (performance.now() > deadlineMs) throw new Error("the request waited too long for the root helper");
-      return deliver(socket, request);
+      return deliver(pool, request);
     });
-    if (reply === "") throw new Error("the root helper exited without responding");
-    const response = JSON.parse(reply) as PrivilegedResponse;
     if (response.error !== undefined) throw new Error(response.error);
     return response;
   };
@@ -65,22 +63,18 @@ function queueOf(request: PrivilegedRequest): "signals" | "starts" | "storage" |
   return request.unit.startsWith("instance-") ? "instances" : "others";
 }
 
-/** Sends a root helper request without queuing. The caller reads the reply, streamed for an OS installation. */
-export function sendPrivileged(request: InstallOsRequest | PrivilegedRequest, socket = SOCKET): Socket {
-  const connection = connect(socket);
+/** Sends an OS installation to a root helper of its own, without queuing. The caller reads the streamed reply. */
+export function sendPrivileged(request: InstallOsRequest): Socket {
+  const connection = connect(SOCKET);
   connection.write(`${JSON.stringify(request)}\n`);
   return connection;
 }
 
-async function deliver(socket: string, request: PrivilegedRequest): Promise<string> {
+async function deliver(pool: RootHelperPool, request: PrivilegedRequest): Promise<PrivilegedResponse> {
   const deadlineMs = performance.now() + RETRYING_MS_MAX;
   for (;;) {
-    const connection = sendPrivileged(request, socket);
-    connection.setTimeout(RESPONSE_MS_MAX, () =>
-      connection.destroy(new Error("the root helper is not responding")),
-    );
     try {
-      return await text(connection);
+      return await pool.send(request);
     } catch (error) {
       if (!NOT_DELIVERED.has(errorCode(error)) || performance.now() > deadlineMs) throw error;
     }

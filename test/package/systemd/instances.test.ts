@@ -167,6 +167,27 @@ describe.skipIf(deb === "")("an instance under systemd", () => {
     );
   });
 
+  test("is served by a root helper that reads its allowlists for each request, and exits when idle", async () => {
+    const to = { bridge: "br9", vlan: null };
+    const order = JSON.stringify({ do: "tap", name: "muster000000009", to, keepAlive: true });
+    const replies = await hosts.run(
+      "h1",
+      `ip link add br9 type bridge; echo br9 >/etc/muster/allow-bridges
+       python3 - <<'END'
+import os, socket
+client = socket.socket(socket.AF_UNIX)
+client.connect("/run/muster-privileged.sock")
+for _ in range(2):
+    client.sendall(b'${order}\\n')
+    print(client.makefile().readline().strip())
+    os.truncate("/etc/muster/allow-bridges", 0)
+END
+       muster instances restart polite >/dev/null
+       timeout 60 sh -c 'while pgrep -f "muster/(privileged.js|pin.sh)$" >/dev/null; do sleep 0.1; done'`,
+    );
+    expect(replies).toMatch(/^{"keepAlive":true}\n{"error":"bridge br9 is not allowed/);
+  });
+
   test("shares one start of the fencing unit with concurrently starting instances", async () => {
     const order = JSON.stringify({ do: "fence", unit: "fence-instances", folder: "/srv/fenced" });
     const replies = await hosts.run(
@@ -196,7 +217,7 @@ END
       "h1",
       `mkdir -p /srv/checked/disk; mount -t tmpfs disk /srv/checked/disk; touch /srv/checked/disk/kept
        identity=$(stat --format=%d:%i /srv/checked)
-       pin() { bash /usr/lib/muster/pin.sh $(mktemp -dp /run) $identity /srv/checked </dev/null 2>&1; }
+       pin() { printf '%s\\0' $(mktemp -dp /run) $identity /srv/checked '' | bash /usr/lib/muster/pin.sh 2>&1; }
        pin; ls /srv/checked/disk
        mv /srv/checked /srv/moved; mkdir /srv/other; ln -s other /srv/checked; ! pin`,
     );

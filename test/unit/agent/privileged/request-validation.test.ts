@@ -3,7 +3,6 @@ import { expect, test } from "vitest";
 import { parseHelperRequest } from "#agent/privileged/request-validation.ts";
 import {
   fenceArguments,
-  pinArguments,
   quotaArguments,
   unitCommandOf,
   startArguments,
@@ -100,7 +99,6 @@ test("escapes dollar signs in the arguments of every unit", () => {
   for (const args of [
     startArguments({ ...START, command: ["echo", word] }, { stage }),
     toolArguments(["find", word]),
-    pinArguments([word]),
     fenceArguments(word),
   ])
     expect(args.at(-1)).toBe("$$A $${B} $$$$");

@@ -107,7 +107,7 @@ test("a container's processes run in a user namespace, with a bounded set of cap
 });
 
 test.each([
-  ["pinning directories", pinArguments([]), { RuntimeMaxSec: "90" }],
+  ["pinning directories", pinArguments(), { RuntimeMaxSec: "150" }],
   ["disk tools", toolArguments(["vgs"]), { ProtectHome: "yes", PrivateNetwork: "yes" }],
   ["network tools", toolArguments(["ip"], "network"), { CapabilityBoundingSet: "CAP_NET_ADMIN" }],
   [

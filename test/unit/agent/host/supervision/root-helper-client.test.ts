@@ -25,9 +25,9 @@ test("throttles requests for 512 instances without delaying signals or database 
   let received = 0;
   const { send, listen } = fakeRootHelper((connection) => {
     connection.resume().once("data", (line) => {
-      if (String(line).trim() !== JSON.stringify(STATUS_REQUEST)) return void connection.end("{}");
+      if (!String(line).includes('"tell","unit":"instance-a"')) return void connection.end("{}\n");
       received += 1;
-      void release.promise.then(() => connection.end("{}"));
+      void release.promise.then(() => connection.end("{}\n"));
     });
   });
   listen();
@@ -45,7 +45,7 @@ test("retries a request while the socket is missing or closes without reading", 
   const { send, listen } = fakeRootHelper((connection) => {
     connections += 1;
     if (connections === 1) connection.destroy();
-    else connection.resume().once("data", () => connection.end('{"pid":7}'));
+    else connection.resume().once("data", () => connection.end('{"pid":7}\n'));
   });
   const response = send(STATUS_REQUEST);
   setImmediate(listen);
