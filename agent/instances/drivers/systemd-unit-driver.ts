@@ -1,4 +1,4 @@
-import { mkdir, readdir, readFile, rm, stat } from "node:fs/promises";
+import { mkdir, readdir, readFile, rm, stat, writeFile } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
@@ -31,7 +31,7 @@ import { resolveProgram, instanceEnvironment, ownVariables } from "./program-env
 import { UnitTraffic } from "./systemd-network-usage.ts";
 import { usageOf, type UsageTarget } from "./resource-usage.ts";
 import { exists } from "./file-exists.ts";
-import { SECRETS_MOUNT_POINT, UNIT_RESTARTED } from "#agent/ports/privileged.ts";
+import { SECRETS_MOUNT_POINT, UNIT_RESTARTED, type SharedDirectory } from "#agent/ports/privileged.ts";
 import { requestedPortOf } from "#shared/instances/fixed-ports.ts";
 import { Delivery } from "./delivered-secrets.ts";
 
@@ -40,6 +40,8 @@ const CGROUP_ROOT = "/sys/fs/cgroup";
 const LIVENESS_POLL_MS = 250;
 const KILL_TIMEOUT_MS = 10_000;
 const KILL_POLL_MS = 50;
+/** Marks that a unit may be running although it has no start record, because its start was interrupted. */
+const START_MARKER = "unit-requested";
 
 /** Persisted record of how an instance's unit was started. */
 const StartRecord = Type.Object({
@@ -80,7 +82,7 @@ export class IsolatedDriver implements Runner {
   readonly #deps: Deps;
   readonly #options: Options;
   readonly #records = new Map<string, StartRecord>();
-  readonly #ended = new Map<string, ExitedStatus>();
+  readonly #ended = new Map<string, Promise<ExitedStatus>>();
   /** Instances whose directories the agent has reclaimed from the unit's user. */
   readonly #reclaimed = new Set<string>();
   readonly #traffic = new UnitTraffic();
@@ -104,8 +106,11 @@ export class IsolatedDriver implements Runner {
     if (isAlive(record)) return { state: "up", run, memory, vcpus, port, ...(delivery && { delivery }) };
     const known = this.#ended.get(uuid);
     if (known !== undefined) return known;
-    const ended: ExitedStatus = { state: "ended", run, ...(await this.#exitStatusOf(uuid, record)) };
+    const ended = this.#exitStatusOf(uuid, record).then(
+      (exit) => ({ state: "ended", run, ...exit }) as const,
+    );
     this.#ended.set(uuid, ended);
+    ended.catch(() => this.#ended.delete(uuid));
     return ended;
   }
 
@@ -127,6 +132,7 @@ export class IsolatedDriver implements Runner {
     if (untilMs !== null) await privileged({ do: "fence", unit: "fence-instances", folder: directory });
     const until = untilMs === null ? "-" : String(Math.floor(untilMs / 1000));
     const { isMachine, container } = launch.program ?? {};
+    await writeFile(this.#path(uuid, START_MARKER), "", { mode: 0o600 });
     const { pid = 0 } = await privileged({
       do: "start",
       unit: unitOf(uuid),
@@ -190,22 +196,30 @@ export class IsolatedDriver implements Runner {
   }
 
   async kill(uuid: string): Promise<void> {
-    const { privileged, unisolated } = this.#deps;
     const record = await this.#loadRecord(uuid);
-    if (record === null) return unisolated.kill(uuid);
+    if (record === null) {
+      if (await exists(this.#path(uuid, START_MARKER))) await this.#killUnit(uuid, []);
+      return this.#deps.unisolated.kill(uuid);
+    }
     if (this.#reclaimed.has(uuid)) return;
     // Record the exit status first, because cleaning up the unit discards it.
     if (isAlive(record)) writeStopMarker(this.#path(uuid, "asked"));
     else await this.inspect(uuid);
+    await this.#killUnit(uuid, record.folders);
+    this.#reclaimed.add(uuid);
+  }
+
+  /** Kills all processes of an instance's unit, and then reclaims these directories. */
+  async #killUnit(uuid: string, directories: readonly SharedDirectory[]): Promise<void> {
+    const { privileged } = this.#deps;
     const unit = unitOf(uuid);
     await privileged({ do: "signal", unit, signal: "SIGKILL" });
     const deadlineMs = performance.now() + KILL_TIMEOUT_MS;
-    while ((await privileged({ do: "take", unit, folders: record.folders })).pid !== undefined) {
+    while ((await privileged({ do: "take", unit, folders: directories })).pid !== undefined) {
       if (performance.now() > deadlineMs)
         throw new Error("the instance's processes did not exit after SIGKILL");
       await sleep(KILL_POLL_MS);
     }
-    this.#reclaimed.add(uuid);
   }
 
   async killAndKeepStopped(uuid: string, why: string): Promise<void> {
@@ -253,8 +267,13 @@ export class IsolatedDriver implements Runner {
 
   async clearState(uuid: string): Promise<void> {
     const record = await this.#loadRecord(uuid);
-    if (record !== null)
-      await this.#deps.privileged({ do: "take", unit: unitOf(uuid), folders: record.folders, forget: true });
+    if (record !== null || (await exists(this.#path(uuid, START_MARKER))))
+      await this.#deps.privileged({
+        do: "take",
+        unit: unitOf(uuid),
+        folders: record?.folders ?? [],
+        forget: true,
+      });
     await this.#drop(uuid);
   }
 
@@ -269,7 +288,8 @@ export class IsolatedDriver implements Runner {
     this.#reclaimed.delete(uuid);
     this.#deps.ports.release(uuid);
     await this.#deps.unisolated.clearState(uuid);
-    for (const name of ["apart.json", "reason"]) await rm(this.#path(uuid, name), { force: true });
+    for (const name of ["apart.json", "reason", START_MARKER])
+      await rm(this.#path(uuid, name), { force: true });
   }
 
   /** Stops monitoring and leaves the instances running. */
@@ -299,7 +319,7 @@ export class IsolatedDriver implements Runner {
       this.#watch(uuid, found);
       return found;
     } catch {
-      // Ignore a corrupt start record. A running instance is killed when its lease expires and then restarted.
+      // Ignore a corrupt start record. A running instance is killed and then restarted.
       return null;
     }
   }

@@ -159,6 +159,25 @@ test("a unit's exit code, exit time and last output are reported", async () => {
   expect(at).toBeLessThanOrEqual(Date.now());
 });
 
+test("a unit is killed even if the agent stopped before recording its start", async () => {
+  using units = new FakeSystemdUnits();
+  await using harness = await createProcessHarness(null, units);
+  await harness.driver.start(await harness.launch(1));
+  await rm(join(harness.directory, "drv-1", "apart.json"));
+  await harness.reopen().kill("drv-1");
+  expect(await units.carryOut({ do: "take", unit: "instance-drv-1", folders: [] })).toEqual({});
+});
+
+test("concurrent inspections collect a unit's exit status once", async () => {
+  using units = new FakeSystemdUnits();
+  await using harness = await createProcessHarness(null, units);
+  const { driver } = harness;
+  await driver.start(await harness.launch(1));
+  await driver.kill("drv-1");
+  const [first, second] = await Promise.all([driver.inspect("drv-1"), driver.inspect("drv-1")]);
+  expect(second).toBe(first);
+});
+
 describe("isolated process", () => {
   driverSuite(async () => {
     const units = new FakeSystemdUnits();
