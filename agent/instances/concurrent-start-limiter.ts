@@ -11,6 +11,10 @@ const STARTING_MAX = 8;
 export class StartSlots {
   readonly #queue = new PQueue({ concurrency: STARTING_MAX, timeout: INSTANCE_LEASE_MS });
 
+  get isFull(): boolean {
+    return this.#queue.pending >= STARTING_MAX;
+  }
+
   acquire(signal: AbortSignal): Promise<Disposable> {
     return new Promise((resolve, reject) => {
       const hold = () => new Promise<void>((release) => resolve({ [Symbol.dispose]: release }));

@@ -91,7 +91,7 @@ interface StepOwner {
   reportedState(): InstanceReport["state"] | undefined;
   /** Why the last iteration failed. Empty if it did not. */
   reportedFailure(): string;
-  /** Reports that disks are being fetched or installed, which may take long. */
+  /** Reports that disks are being fetched or installed, or that the start is queued, which may take long. */
   reportMaking(): void;
 }
 
@@ -295,6 +295,9 @@ export class ReconcileSteps {
     // An exempt instance needs no quorum. If there is one, it may say that the instance was replaced during a reboot.
     if (leases.isExempt(this.#uuid))
       await registry.readBarrier({ timeoutMs: CATCH_UP_TIMEOUT_MS }).catch(() => undefined);
+    // The leader takes an instance that stays unreported for one whose host does not respond.
+    if (this.#deps.startSlots?.isFull && this.#owner.reportedState() === undefined)
+      this.#owner.reportMaking();
     using _slot = await this.#deps.startSlots?.acquire(signal);
     let untilMs: number | null = null;
     if (needsFence(registry.state, instance)) {

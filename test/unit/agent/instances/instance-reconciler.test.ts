@@ -2,6 +2,7 @@ import { describe, expect, onTestFinished, test, vi } from "vitest";
 
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { FakeDriver, type FakeRuns } from "#agent/instances/drivers/fake-driver.ts";
+import { StartSlots } from "#agent/instances/concurrent-start-limiter.ts";
 import { StartTimings } from "#agent/instances/start-timings.ts";
 import { InstanceReconciler } from "#agent/instances/instance-reconciler.ts";
 import type { StepDeps } from "#agent/instances/reconcile-steps.ts";
@@ -37,10 +38,17 @@ interface Setup {
   readonly storage?: Partial<StepDeps["storage"]>;
   readonly fields?: Parameters<typeof makeInstanceSpec>[1];
   readonly runs?: FakeRuns;
+  readonly startSlots?: StartSlots;
 }
 
 /** Starts the reconciler of a new instance on a one-host registry. */
-async function startReconciler({ leases = {}, storage = {}, fields = {}, runs = new Map() }: Setup = {}) {
+async function startReconciler({
+  leases = {},
+  storage = {},
+  fields = {},
+  runs = new Map(),
+  startSlots = new StartSlots(),
+}: Setup = {}) {
   const registry = new LocalRegistry();
   const submit = async (command: Command): Promise<void> => {
     expect((await registry.submit(command, { by: "agent" })).result).toMatchObject({ ok: true });
@@ -61,6 +69,7 @@ async function startReconciler({ leases = {}, storage = {}, fields = {}, runs = 
       leases: { ...GRANTED_LEASES, ...leases },
       ...DISKLESS_STUBS,
       storage: { ...DISKLESS_STUBS.storage, ...storage },
+      startSlots,
       onChange: () => void reports.push(reconciler.report),
       onGone: () => undefined,
     },
@@ -79,6 +88,16 @@ async function startReconciler({ leases = {}, storage = {}, fields = {}, runs = 
     settled: () => reconciler.settled(new AbortController().signal),
   };
 }
+
+test("an instance is reported while it waits for other instances to start", async () => {
+  const startSlots = new StartSlots();
+  using others = new DisposableStack();
+  while (!startSlots.isFull) others.use(await startSlots.acquire(new AbortController().signal));
+  const { reconciler, settled } = await startReconciler({ startSlots });
+  await expect.poll(() => reconciler.report?.state).toBe("making");
+  others.dispose();
+  expect(await settled()).toBe("up");
+});
 
 test("a stop right after a restart shuts the instance down without waiting out the grace period", async () => {
   const { uuid, submit, settled } = await startReconciler();
