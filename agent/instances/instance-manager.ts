@@ -82,6 +82,7 @@ import { NextImages } from "./images/next-images.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { fitInstanceReports } from "#shared/model/fit-instance-reports.ts";
+import { INSTANCE_SCAN_MS } from "#shared/lib/limits.ts";
 
 const InstanceTaskParams = Type.Object({ uuid: PlainUuid });
 const RecreateDisksParams = Type.Object({
@@ -310,12 +311,14 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
         else for (const { id } of changes) this.#wake(id);
       }),
     );
-    this.#stack.use(registry.watch(["elasticClusters", "elasticNodes"], () => this.#wakeMisfenced()));
-    this.#stack.use(
-      registry.watch(["elasticClusters", "elasticNodes"], () =>
-        this.#nextImages.update(this.#reconcilers.keys()),
-      ),
+    const followGroups = (): void => {
+      this.#wakeMisfenced();
+      this.#nextImages.update(this.#reconcilers.keys());
+    };
+    const groupChanges = this.#stack.use(
+      new Debouncer({ clock }, followGroups, { everyMs: INSTANCE_SCAN_MS }),
     );
+    this.#stack.use(registry.watch(["elasticClusters", "elasticNodes"], () => groupChanges.schedule()));
     this.#stack.use(registry.watch(["secrets", "nodes"], () => this.#wakeAll()));
     this.#stack.use(
       registry.watch(["cluster"], () => {

@@ -7,6 +7,8 @@ import type { HostInstances, InstanceHealth, InstanceReport } from "#shared/mode
 import { elasticNodeOf } from "#shared/registry/queries/elastic-clusters.ts";
 import { runHealthCheck } from "./backend-probes.ts";
 import type { TcpTarget } from "./checks/tcp.ts";
+import { Debouncer } from "#agent/lib/clock/debounce.ts";
+import { INSTANCE_SCAN_MS } from "#shared/lib/limits.ts";
 
 /** How often an instance is checked until it has passed. The interval then grows to the check's own. */
 const STARTING_EVERY_MS = 200;
@@ -15,7 +17,7 @@ const STARTING_SLOWDOWN = 1.1;
 interface Deps {
   readonly registry: Pick<Registry, "state" | "watch">;
   readonly instances: LocalInstances;
-  readonly clock: Pick<Clock, "sleep">;
+  readonly clock: Pick<Clock, "sleep" | "monotonicMs">;
   readonly self: MemberId;
 }
 
@@ -45,7 +47,10 @@ export class InstanceHealthMonitor implements LocalInstances, Disposable {
         this.#notify();
       }),
     );
-    this.#stack.use(registry.watch(["elasticClusters", "addresses"], () => this.#updateWatches()));
+    const groupChanges = this.#stack.use(
+      new Debouncer(this.#deps, () => this.#updateWatches(), { everyMs: INSTANCE_SCAN_MS }),
+    );
+    this.#stack.use(registry.watch(["elasticClusters", "addresses"], () => groupChanges.schedule()));
   }
 
   reports(): HostInstances {

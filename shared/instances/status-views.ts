@@ -53,11 +53,14 @@ export function visibleParamsOf({ kind, params }: Instance, showsSecrets: boolea
 }
 
 class ReportIndex {
+  readonly responsive = new Set<MemberId>();
   readonly #byInstance = new Map<string, { readonly peer: MemberId; readonly report: InstanceReport }[]>();
 
   constructor(clusterView: ClusterView, only?: string) {
     for (const peer of clusterView.registry.members.keys()) {
-      for (const report of liveReportOf(clusterView, peer)?.instances?.instances ?? []) {
+      const live = liveReportOf(clusterView, peer);
+      if (live !== null) this.responsive.add(peer);
+      for (const report of live?.instances?.instances ?? []) {
         if (only !== undefined && report.uuid !== only) continue;
         const known = this.#byInstance.get(report.uuid);
         if (known === undefined) this.#byInstance.set(report.uuid, [{ peer, report }]);
@@ -86,11 +89,11 @@ function viewOf(clusterView: ClusterView, reports: ReportIndex, instance: Instan
   const report =
     hasMigrated && reported?.state === "starting" ? { ...reported, state: "up" as const } : reported;
   const isElsewhere = reports.runsElsewhere(instance.uuid, hasMigrated ? [peer, instance.former] : [peer]);
-  return { instance, host, report, status: statusOf(clusterView, { instance, host, report }, isElsewhere) };
+  return { instance, host, report, status: statusOf(reports, { instance, host, report }, isElsewhere) };
 }
 
 function statusOf(
-  clusterView: ClusterView,
+  { responsive }: ReportIndex,
   { instance, host, report }: Omit<InstanceView, "status">,
   isElsewhere: boolean,
 ): InstanceStatus {
@@ -99,7 +102,7 @@ function statusOf(
   // An instance that has not been placed yet does not count as being on a failed host.
   if (host === null) return assignedHostOf(instance) === null ? idle : "ERROR_nodedown";
   if (host.outOfService === "offline") return "ERROR_nodeoffline";
-  if (liveReportOf(clusterView, host.peer) === null) return "ERROR_nodedown";
+  if (!responsive.has(host.peer)) return "ERROR_nodedown";
   if (isElsewhere) return "ERROR_wrongnode";
   if (isRunning({ report }) === true)
     return desired === "up" || report?.state === "stopping" ? "running" : "ERROR_up";

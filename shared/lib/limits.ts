@@ -139,6 +139,8 @@ export const ENGINE_RESTART_GRACE_MS = 10_000;
 export const INSTANCE_LEASE_MS = 20_000;
 /** The part of the instance lease reserved for killing the instance on an overloaded host. */
 export const INSTANCE_FENCE_MS = 1000;
+/** Minimum interval between two scans of a host's instances for changed scaling groups, which change in bursts. */
+export const INSTANCE_SCAN_MS = 100;
 /** Maximum unauthenticated connections to a port that receives an instance from another cluster. */
 export const UNAUTHENTICATED_CONNECTIONS_MAX = 64;
 export const HANDSHAKE_MS_MAX = 10_000;

@@ -34,7 +34,7 @@ export const CreationBatch = Type.Object({
 export type CreationBatch = Static<typeof CreationBatch>;
 
 /** Merges consecutive stages that each create one instance. */
-export function withCreationBatches(stages: readonly Stage[], level: number): readonly Stage[] {
+export function withCreationBatches(stages: Stage[], level: number): Stage[] {
   if (level < BATCHES_SINCE) return stages;
   const batches: { text: string; readonly first: Stage; readonly orders: unknown[]; chars: number }[] = [];
   for (const stage of stages) {

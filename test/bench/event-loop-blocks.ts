@@ -33,7 +33,10 @@ export async function benchEventLoopBlocks(report: Pick<Report, "chapter" | "row
     report.row(name, ms, "ms of CPU without yielding");
     overallMs = Math.max(overallMs, ms);
   };
-  for (const [name, change] of Object.entries({ "create 6,000 instances": fill, ...CHANGES })) {
+  for (const [name, change] of Object.entries<(typeof CHANGES)[string]>({
+    "create 6,000 instances": fill,
+    ...CHANGES,
+  })) {
     longestMs = 0;
     await change(world, GROUP_SIZE);
     row(name, longestMs);

@@ -24,7 +24,8 @@ interface Ping {
 export class RoundTrips {
   /** The latest ping to each peer. Acks of older pings are less accurate and are ignored. */
   readonly #pendingPings = new Map<MemberId, Ping>();
-  readonly #samples = new Map<MemberId, Sample[]>();
+  /** Each peer's latest samples, and their medians, which are read far more often than they change. */
+  readonly #samples = new Map<MemberId, Sample & { readonly all: readonly Sample[] }>();
 
   /** A resent ping keeps its original time: streams are ordered, so the first ack is for the first ping. */
   recordPing(peer: MemberId, ping: Ping): void {
@@ -44,7 +45,12 @@ export class RoundTrips {
       rttMs: Math.max(0, elapsedMs - Math.max(0, ack.peerSentMs - ack.peerReceivedMs)),
       aheadMs: (ack.peerReceivedMs - ping.monotonicMs + (ack.peerSentMs - ack.monotonicMs)) / 2,
     };
-    this.#samples.set(peer, [...(this.#samples.get(peer) ?? []), sample].slice(-SAMPLES));
+    const all = [...(this.#samples.get(peer)?.all ?? []), sample].slice(-SAMPLES);
+    this.#samples.set(peer, {
+      all,
+      rttMs: median(all.map((one) => one.rttMs)),
+      aheadMs: median(all.map((one) => one.aheadMs)),
+    });
     return true;
   }
 
@@ -53,9 +59,9 @@ export class RoundTrips {
     const samples = this.#samples.get(peer);
     if (samples === undefined) return null;
     return {
-      rttMs: median(samples.map(({ rttMs }) => rttMs)),
-      offsetMs: median(samples.map(({ aheadMs }) => aheadMs)) - (now.wallMs - now.monotonicMs),
-      samples: samples.length,
+      rttMs: samples.rttMs,
+      offsetMs: samples.aheadMs - (now.wallMs - now.monotonicMs),
+      samples: samples.all.length,
     };
   }
 

@@ -27,6 +27,8 @@ import { changesUsers } from "#shared/registry/permissions.ts";
 const CONTROL_APPEND_CHARS_MAX = 32 * 1024;
 /** Entries applied before yielding to the event loop. */
 const APPLY_BATCH_SIZE = 512;
+/** Entries that change many records end a batch sooner. */
+const APPLY_SLICE_MS = 20;
 
 /** A leader steps down if its disk hangs for longer than this. */
 export const DISK_STALL_MS = 3000;
@@ -264,11 +266,15 @@ export class ConsensusLoop {
   }
 
   async #apply(committed: readonly Entry[]): Promise<void> {
-    let count = 0;
+    const { machine, clock } = this.#deps;
+    let [count, sinceMs] = [0, committed.length > 1 ? clock.monotonicMs() : 0];
     for (const entry of committed) {
-      this.#deps.machine.apply(entry);
+      if (count === APPLY_BATCH_SIZE || (count > 0 && clock.monotonicMs() - sinceMs >= APPLY_SLICE_MS)) {
+        await new Promise((resolve) => setImmediate(resolve));
+        [count, sinceMs] = [0, clock.monotonicMs()];
+      }
+      machine.apply(entry);
       count += 1;
-      if (count % APPLY_BATCH_SIZE === 0) await new Promise((resolve) => setImmediate(resolve));
     }
   }
 

@@ -41,7 +41,7 @@ test("an instance is starting until it passes, failing after three failures, and
       reports: () => ({ instances: [report] }) as HostInstances,
       onChange: (listener) => ((onChange = listener), NO_CHANGES),
     },
-    clock: { sleep: (_ms, signal) => sleep(0, undefined, { signal }) },
+    clock: { monotonicMs: () => performance.now(), sleep: (_ms, signal) => sleep(0, undefined, { signal }) },
     self: "peer-2",
   });
   const healthOf = () => monitor.reports().instances[0]?.health;

@@ -75,3 +75,16 @@ test("a throwing controller stops neither other controllers nor consensus", () =
   expect(done).toContain("second");
   expect(log.matching("leader controller failed")).toHaveLength(1);
 });
+
+test("after a slow controller, the others run in the next turn", async () => {
+  const startMs = clock.monotonicMs();
+  const runner = makeRunner(() => {
+    done.push("first");
+    Object.assign(clock, { monotonicMs: () => startMs + 100 });
+  });
+  loop.do = () => runner.onTurn();
+  runner.onTurn();
+  expect(done).toEqual(["voters", "first"]);
+  await clock.advance(1);
+  expect(done).toEqual(["voters", "first", "voters", "second"]);
+});
