@@ -20,7 +20,7 @@ import { SpreadSchedule } from "./spread-schedule.ts";
 
 /** Bound the time that one round takes. The other groups follow in the next. */
 const STEPS_MAX = 16;
-const CHANGES_MAX = 300;
+const CHANGES_MAX = 200;
 /** A change fails once no host has fitted for this long. A new leader may lack some hosts' reports for a moment. */
 const NO_CAPACITY_MS = 3000;
 const NO_CAPACITY_RETRY_MS = 1000;
@@ -54,12 +54,13 @@ export function groupSteps(view: ClusterView, memory: ReconcilerMemory, round: R
   memory.spreading.update(view, nowMs);
   const commands: Command[] = [];
   for (const id of memory.blocked.keys()) if (!registry.elasticClusters.has(id)) memory.blocked.delete(id);
+  const postponed = postponedRetries(view, memory, round);
   let changes = 0;
   const transaction = beginTransaction(registry);
   try {
     for (const group of registry.elasticClusters.values()) {
       if (commands.length === STEPS_MAX || changes >= CHANGES_MAX) break;
-      if (skipped.has(group.id) || isRunningScript(group)) continue;
+      if (skipped.has(group.id) || postponed.has(group) || isRunningScript(group)) continue;
       if (!isReconciled(group)) {
         if (!memory.foreign.has(group) && !ownsProfile(registry, group)) memory.foreign.add(group);
         if (!memory.foreign.has(group) && isAdoptable(registry, group))
@@ -80,6 +81,23 @@ export function groupSteps(view: ClusterView, memory: ReconcilerMemory, round: R
     transaction.rollback();
   }
   return commands;
+}
+
+/** Each retry of a group without capacity examines all hosts, so those that have waited longest go first. */
+function postponedRetries(
+  { registry }: ClusterView,
+  { blocked }: ReconcilerMemory,
+  { skipped }: Round,
+): ReadonlySet<ElasticCluster> {
+  const dueMs = ({ id, desiredState }: ElasticCluster): number => {
+    const earlier = blocked.get(id);
+    return earlier !== undefined && earlier.revision === desiredState?.revision ? earlier.retryMs : 0;
+  };
+  const waiting = [...registry.elasticClusters.values()].filter(
+    (group) =>
+      group.desiredState?.reason === "no_capacity" && !skipped.has(group.id) && !isRunningScript(group),
+  );
+  return new Set(waiting.sort((a, b) => dueMs(a) - dueMs(b)).slice(STEPS_MAX));
 }
 
 function stepOf(

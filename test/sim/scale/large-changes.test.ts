@@ -71,3 +71,20 @@ test("the dry run of a large rollout yields, and names every instance although t
   expect([...losses.keys()].filter((text) => text.includes("is replaced"))).toHaveLength(600);
   expect(slices).toBeGreaterThan(50);
 });
+
+test("groups without capacity are retried in turns, so the last one grows although the others cannot", async () => {
+  const world = new LargeWorld(1);
+  await world.apply({
+    scaling_groups: {
+      ...many(40, "huge", { ...WEB, memory: "999G", size: 0 }),
+      last: { ...WEB, memory: "200G", size: 1 },
+    },
+  });
+  const groups = () => [...world.state.elasticClusters.values()];
+  for (const { id } of groups())
+    world.must({ type: "scalinggroup.resize", id, size: 2, action: world.newUuid() });
+  await world.until(() => groups().every(({ desiredState }) => desiredState?.reason === "no_capacity"));
+  world.addHost(2);
+  await world.until(() => world.state.instances.size === 2);
+  expect(hostLoad(world.state, peerOf(2)).count).toBe(1);
+});
