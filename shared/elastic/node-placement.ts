@@ -92,11 +92,11 @@ function allocateHosts(
     if (affinity.rule === "affinity" || together.every(({ host }) => host !== null))
       return together.map(toPlacement);
   }
-  const apart =
+  const spreading =
     affinity?.rule === "anti-affinity"
       ? { without: new Set(taken), onePerHost: true }
       : { spreadFrom: taken };
-  return allocate(view, guests, { ...among, ...apart }).map((found) => {
+  return allocate(view, guests, { ...among, ...spreading }).map((found) => {
     if (found.host !== null) taken.push(found.host.peer);
     return toPlacement(found);
   });

@@ -20,7 +20,7 @@ export function fitInstanceReports(reports: readonly InstanceReport[]): Instance
       excess -= bytesOf(report) - bytesOf(short);
       return short;
     })
-    .reverse();
+    .toReversed();
 }
 
 function shortened({ exposure: _exposure, outdated: _outdated, ...report }: InstanceReport): InstanceReport {

@@ -212,7 +212,7 @@ export class LargeWorld {
     }
     const byHost = Map.groupBy(this.state.instances.values(), ({ host }) => host);
     for (const peer of alive) this.#report(peer, byHost.get(peer) ?? []);
-    // Tells the controllers that reports have changed.
+    // Notifies the controllers that reports have changed.
     this.membership.setLiveness(peerOf(1), "alive");
   }
 

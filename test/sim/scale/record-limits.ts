@@ -44,7 +44,7 @@ function records({
       floor,
       growTo: (to) => run(range(count(), to), create),
       use: () => run(range(floor, count()), ...updates),
-      clear: () => run(range(floor, count()).reverse(), remove),
+      clear: () => run(range(floor, count()).toReversed(), remove),
     };
   };
 }
