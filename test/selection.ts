@@ -33,7 +33,7 @@ const DRIVERS = [
   "integration/engines/{redis-driver,redis-proxy,managed-redis,tarantool-driver,managed-tarantool}",
   "integration/engines/tarantool-shard*",
   "integration/engines/{instance-drivers,process-supervisor}",
-  "integration/mesh/transport-suite",
+  "integration/mesh/{transport-suite,byte-streams}",
 ];
 
 const JOURNEYS = [

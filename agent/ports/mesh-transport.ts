@@ -47,6 +47,39 @@ export type PeerEvent =
   /** A member connected from a recovery of this cluster that is independent of this host's. */
   | { readonly type: "apart"; readonly peer: MemberId; readonly incarnation: number };
 
+/** Yields a byte stream's content, and may reuse its buffer. An empty chunk tells the reader to keep waiting. */
+export type ByteSource = (signal: AbortSignal) => AsyncIterable<Uint8Array> | Iterable<Uint8Array>;
+
+/** An offer ends when it has been read or disposed, or has been unused for one to two minutes. */
+export interface StreamOffer extends Disposable {
+  readonly ticket: string;
+}
+
+export interface StreamReadOptions {
+  /** How long the stream may deliver nothing. */
+  readonly stallMs: number;
+  readonly signal: AbortSignal;
+}
+
+/**
+ * Moves files and archives between members, in streams that yield to other traffic and resume after a broken
+ * connection. An ordinary request authorizes each transfer, and it or its response carries the ticket.
+ */
+export interface ByteStreams {
+  /** Lets one member read a source once. The source starts when it is read. Throws `overloaded`. */
+  offer(to: MemberId, source: ByteSource): StreamOffer;
+  /**
+   * Yields all offered bytes; each chunk is valid only until the next. Rejects with `peer_unreachable`, `peer_timeout`,
+   * `overloaded`, `change_refused` (no such offer), or the `AppError` that the source threw.
+   */
+  read(from: MemberId, ticket: string, options: StreamReadOptions): AsyncIterable<Buffer>;
+}
+
+/** The part of the mesh that moves files. Without `streams`, they travel in requests, as with agents up to 0.4.0. */
+export interface FileTransport extends Pick<Transport, "self" | "request" | "onRequest"> {
+  readonly streams?: ByteStreams;
+}
+
 /** The mesh network that carries messages and requests between cluster members. */
 export interface Transport {
   readonly self: MemberId;

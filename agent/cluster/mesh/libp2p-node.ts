@@ -13,8 +13,10 @@ import { limitNonMemberTraffic } from "./non-member-traffic-limit.ts";
 
 const DAY_MS = 86_400_000;
 
-/** Mesh connection limit: two per member, for simultaneous dials, plus some for non-members. */
-const CONNECTIONS_MAX = 2 * MEMBERS_MAX + 256;
+/** Connections that carry byte streams. */
+export const STREAM_CHANNELS_MAX = 512;
+/** Mesh connection limit: two per member, for simultaneous dials, the stream channels, and some for non-members. */
+const CONNECTIONS_MAX = 2 * MEMBERS_MAX + STREAM_CHANNELS_MAX + 256;
 /** Streams one peer may have open on a connection: control, bulk, join, and those still being negotiated. */
 const STREAMS_MAX = 8;
 /**

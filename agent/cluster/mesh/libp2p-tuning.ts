@@ -1,6 +1,7 @@
 import type { ConnectionEncrypter, MessageStream, SecuredConnection, Stream } from "@libp2p/interface";
 import type { Uint8ArrayList } from "uint8arraylist";
 import { StreamState, YamuxStream } from "@libp2p/yamux/stream";
+import { contiguous } from "./noise-cipher.ts";
 
 // Reduces per-message overhead without changing the wire protocol. Stock libp2p sends four packets per small consensus
 // message and throws an exception for each one it reads.
@@ -8,8 +9,8 @@ import { StreamState, YamuxStream } from "@libp2p/yamux/stream";
 // This relies on internals of the pinned versions: an upgrade of noise or yamux must pass the packet tests in
 // test/integration/mesh.
 
-/** Bytes read before sending a window update: half the minimum window, as in the reference yamux. */
-const WINDOW_UPDATE_BYTES = 128 * 1024;
+/** The share of the receive window that is read before a window update is sent. */
+const WINDOW_UPDATE_SHARE = 1 / 16;
 
 /**
  * Receive window per stream. js-yamux starts at 256 KiB and grows it only when pings are enabled, which would limit WAN
@@ -23,9 +24,11 @@ export function withCoalescedWrites<T>(encrypter: ConnectionEncrypter<T>): Conne
   return {
     protocol,
     secureInbound: async (connection, options) =>
-      avoidDecoderExceptions(await encrypter.secureInbound(coalesceWrites(connection), options)),
+      avoidCopies(avoidDecoderExceptions(await encrypter.secureInbound(coalesceWrites(connection), options))),
     secureOutbound: async (connection, options) =>
-      avoidDecoderExceptions(await encrypter.secureOutbound(coalesceWrites(connection), options)),
+      avoidCopies(
+        avoidDecoderExceptions(await encrypter.secureOutbound(coalesceWrites(connection), options)),
+      ),
   };
 }
 
@@ -44,6 +47,14 @@ function avoidDecoderExceptions<T>(secured: SecuredConnection<T>): SecuredConnec
   return secured;
 }
 
+/** Noise would copy a message that arrived in parts into two new buffers. */
+function avoidCopies<T>(secured: SecuredConnection<T>): SecuredConnection<T> {
+  const inner = secured.connection as { decrypt?: (message: Uint8Array | Uint8ArrayList) => Uint8ArrayList };
+  const decrypt = inner.decrypt?.bind(inner);
+  if (decrypt !== undefined) inner.decrypt = (message) => decrypt(contiguous(message));
+  return secured;
+}
+
 function coalesceWrites(connection: MessageStream): MessageStream {
   const send = connection.send.bind(connection);
   connection.send = (data) => send(data.subarray());
@@ -51,10 +62,10 @@ function coalesceWrites(connection: MessageStream): MessageStream {
 }
 
 /**
- * Sends a yamux window update only after `WINDOW_UPDATE_BYTES` have been read. js-yamux sends one per data frame, an
+ * Sends a yamux window update only after `WINDOW_UPDATE_SHARE` has been read. js-yamux sends one per data frame, an
  * extra packet for every small message.
  */
-export function batchWindowUpdates(stream: Stream): void {
+export function batchWindowUpdates(stream: Stream, windowBytes = WINDOW_BYTES): void {
   if (!(stream instanceof YamuxStream)) return;
   const handleData = stream.handleData.bind(stream);
   const sendWindowUpdate = stream.sendWindowUpdate.bind(stream);
@@ -65,11 +76,12 @@ export function batchWindowUpdates(stream: Stream): void {
   };
   stream.sendWindowUpdate = () => {
     // In other stream states the window update also signals an open or a resume, so it must be sent.
-    if (stream.state === StreamState.Established && unreportedBytes < WINDOW_UPDATE_BYTES) return;
+    if (stream.state === StreamState.Established && unreportedBytes < windowBytes * WINDOW_UPDATE_SHARE)
+      return;
     if (stream.state !== StreamState.Paused) unreportedBytes = 0; // A paused yamux stream withholds the window update.
     sendWindowUpdate();
   };
-  enlargeWindow(stream);
+  enlargeWindow(stream, windowBytes);
 }
 
 /**
@@ -77,9 +89,9 @@ export function batchWindowUpdates(stream: Stream): void {
  * `initialStreamWindowSize` would assume the size for both sides, and an older agent would disconnect when its own
  * window is exceeded.
  */
-function enlargeWindow(stream: YamuxStream): void {
+function enlargeWindow(stream: YamuxStream, windowBytes: number): void {
   const inner = stream as unknown as { recvWindow?: number };
-  if (typeof inner.recvWindow !== "number" || inner.recvWindow >= WINDOW_BYTES) return;
-  inner.recvWindow = WINDOW_BYTES;
+  if (typeof inner.recvWindow !== "number" || inner.recvWindow >= windowBytes) return;
+  inner.recvWindow = windowBytes;
   YamuxStream.prototype.sendWindowUpdate.call(stream);
 }

@@ -16,7 +16,13 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { MeshIdentity } from "./peer-key.ts";
 import type { Link } from "./peer-link.ts";
 import { type PeerDeps, Peer } from "./peer-connection-manager.ts";
-import { type WireHello, BULK_PROTOCOL, CONTROL_PROTOCOL, JOIN_PROTOCOL } from "./wire-protocol.ts";
+import {
+  type WireHello,
+  BULK_PROTOCOL,
+  CONTROL_PROTOCOL,
+  JOIN_PROTOCOL,
+  STREAM_PROTOCOLS,
+} from "./wire-protocol.ts";
 import { randomInt, randomUUID } from "node:crypto";
 import { AppError } from "#shared/errors/app-error.ts";
 import { assert } from "#shared/lib/assert.ts";
@@ -33,6 +39,7 @@ import { InboundLimiter } from "./inbound-connection-limiter.ts";
 import { createLibp2pNode, type MeshNode } from "./libp2p-node.ts";
 import { createDiscoveryMethods, type DiscoveryOptions } from "./discovery-methods.ts";
 import { peerUnreachableError } from "./dial-errors.ts";
+import { MeshStreams } from "./byte-streams.ts";
 import { Dialer } from "./dialer.ts";
 
 const PROTOCOLS: Record<StreamClass, string> = { control: CONTROL_PROTOCOL, bulk: BULK_PROTOCOL };
@@ -58,6 +65,7 @@ interface MeshOptions extends DiscoveryOptions {
  */
 export class Mesh implements Transport, JoinTransport {
   readonly self: MemberId;
+  readonly streams: MeshStreams;
   readonly #deps: MeshDeps;
   readonly #options: MeshOptions;
   readonly #handlers: MeshHandlers;
@@ -92,6 +100,8 @@ export class Mesh implements Transport, JoinTransport {
       openStream: (connection, kind) => connection.newStream(PROTOCOLS[kind]),
       emit: (event) => this.#emit(event),
     };
+    const linkTo = async (id: MemberId) => (await this.#peers.get(id)?.connectIfNeeded()) ?? null;
+    this.streams = new MeshStreams({ ...this.#peerDeps, linkTo });
   }
 
   /** Starts listening for mesh connections. Throws `config_error` if an address cannot be listened on. */
@@ -109,7 +119,17 @@ export class Mesh implements Transport, JoinTransport {
     node.addEventListener("connection:close", ({ detail }) => this.#connectionClosed(detail));
     const limits = { maxInboundStreams: 1, maxOutboundStreams: 1 };
     for (const kind of ["control", "bulk"] as const)
-      await node.handle(PROTOCOLS[kind], (...args) => this.#memberStream(kind, ...args), limits);
+      await node.handle(
+        PROTOCOLS[kind],
+        (stream, connection) => this.#admit(connection)?.takeStream(connection, kind, stream),
+        limits,
+      );
+    for (const role of ["reader", "sender"] as const) {
+      const accept = (stream: Stream, connection: Connection): void => {
+        if (this.#admit(connection) !== null) this.streams.channels.accept(role, connection, stream);
+      };
+      await node.handle(STREAM_PROTOCOLS[role], accept, limits);
+    }
     await node.handle(JOIN_PROTOCOL, (...args) => this.#joinStream(...args), limits);
     try {
       await node.start();
@@ -134,6 +154,7 @@ export class Mesh implements Transport, JoinTransport {
     this.#node = null;
     this.#discovery?.[Symbol.dispose]();
     for (const peer of this.#peers.values()) peer.close("stopping");
+    for (const id of this.#peers.keys()) this.streams.endAllOf(id);
     this.#peers.clear();
     this.#inbound.close();
     await node?.stop();
@@ -198,6 +219,7 @@ export class Mesh implements Transport, JoinTransport {
       if (desired.has(id)) continue;
       this.#peers.delete(id);
       peer.close("not_a_member");
+      this.streams.endAllOf(id);
     }
     for (const [id, addresses] of desired) {
       let peer = this.#peers.get(id);
@@ -225,6 +247,7 @@ export class Mesh implements Transport, JoinTransport {
     if (same) return;
     this.#cluster = cluster;
     for (const peer of this.#peers.values()) peer.restart("cluster_changed");
+    for (const id of this.#peers.keys()) this.streams.endAllOf(id);
   }
 
   async openJoin(target: PeerAddresses, signal: AbortSignal): Promise<NonMemberChannel> {
@@ -314,14 +337,15 @@ export class Mesh implements Transport, JoinTransport {
     });
   }
 
-  #memberStream(kind: StreamClass, stream: Stream, connection: Connection): void {
+  /** Returns the member that dialed a connection. Aborts any other connection. */
+  #admit(connection: Connection): Peer | null {
     const peer = this.#peers.get(connection.remotePeer.toString());
     if (peer === undefined || connection.direction !== "inbound") {
       connection.abort(new Error("not a member"));
-      return;
+      return null;
     }
     this.#inbound.untrack(connection);
-    peer.takeStream(connection, kind, stream);
+    return peer;
   }
 
   async #joinStream(stream: Stream, connection: Connection): Promise<void> {

@@ -60,10 +60,15 @@ export class MeshHandlers {
     try {
       return { b: await handler(from, body, signal) };
     } catch (error) {
-      if (error instanceof AppError) return { e: error.toRefusal() };
-      const incident = randomUUID();
-      this.#log.error({ peer: from, method, incident, err: error }, "request handler failed");
-      return { e: new AppError("internal_error", { incident }).toRefusal() };
+      return { e: this.refusalOf(error, from, method) };
     }
+  }
+
+  /** Converts a handler's error for the peer. An unexpected one is logged as an incident. */
+  refusalOf(error: unknown, peer: MemberId, method: string): Refusal {
+    if (error instanceof AppError) return error.toRefusal();
+    const incident = randomUUID();
+    this.#log.error({ peer, method, incident, err: error }, "request handler failed");
+    return new AppError("internal_error", { incident }).toRefusal();
   }
 }

@@ -10,6 +10,23 @@ const OPTIONS = { authTagLength: TAG_BYTES } as const;
 /** Shorter messages are encrypted in JavaScript, which takes less time than setting up an OpenSSL cipher. */
 const OPENSSL_BYTES_MIN = 1024;
 
+const MESSAGE_BYTES_MAX = 65_535;
+const scratch = Buffer.allocUnsafeSlow(MESSAGE_BYTES_MAX);
+
+/**
+ * Returns a Noise message in one piece, valid until the next call. V8 runs a full collection for every few dozen MB of
+ * new buffers, which costs a byte stream more than its cipher.
+ */
+export function contiguous(message: Uint8Array | Uint8ArrayList): Uint8Array {
+  if (message instanceof Uint8Array || message.byteLength < OPENSSL_BYTES_MIN) return message.subarray();
+  let length = 0;
+  for (const part of message) {
+    scratch.set(part, length);
+    length += part.length;
+  }
+  return scratch.subarray(0, length);
+}
+
 /** Imported cipher keys, cached by buffer identity. Safe because Noise replaces keys instead of mutating them. */
 const keys = new WeakMap<Uint8Array, KeyObject>();
 
@@ -27,7 +44,7 @@ export const meshCrypto: typeof defaultCrypto = {
       return pureJsCrypto.chaCha20Poly1305Encrypt(plaintext, nonce, ad, key);
     const cipher = createCipheriv(ALGORITHM, keyObject(key), nonce, OPTIONS);
     if (ad.length > 0) cipher.setAAD(ad, { plaintextLength: plaintext.byteLength });
-    const encrypted = cipher.update(plaintext.subarray());
+    const encrypted = cipher.update(contiguous(plaintext));
     cipher.final(); // A stream cipher's `final` produces no output.
     return new Uint8ArrayList(encrypted, cipher.getAuthTag());
   },

@@ -9,6 +9,8 @@ import { HOST_ADDRESSES_MAX } from "#shared/lib/limits.ts";
 export const CONTROL_PROTOCOL = "/muster/control/1";
 export const BULK_PROTOCOL = "/muster/bulk/1";
 export const JOIN_PROTOCOL = "/muster/join/1";
+/** Protocol ids of a stream channel, by the role of the side that dials. */
+export const STREAM_PROTOCOLS = { reader: "/muster/stream/read/1", sender: "/muster/stream/send/1" } as const;
 
 const WireHello = Type.Object({
   cluster_id: Type.String({ minLength: 1, maxLength: 64 }),
