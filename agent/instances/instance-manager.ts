@@ -13,7 +13,7 @@ import type { HostTask, TaskHandler } from "#agent/ports/jobs.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Timings } from "#agent/ports/metrics.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { Transport } from "#agent/ports/mesh-transport.ts";
+import type { FileTransport } from "#agent/ports/mesh-transport.ts";
 import type { LeaseManager } from "#agent/host/supervision/lease-manager.ts";
 import { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
@@ -105,7 +105,7 @@ interface Deps {
   readonly leaseManager: LeaseManager;
   readonly clock: Clock;
   readonly log: Log;
-  readonly transport: Pick<Transport, "self" | "request" | "onRequest">;
+  readonly transport: FileTransport;
   readonly timings?: Timings;
   /** Both are omitted if instances get nothing from the registry's images and secrets. */
   readonly images?: RegistryImages;

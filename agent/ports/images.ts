@@ -6,6 +6,10 @@ export interface ImageFiles {
   /** Stores a chunk on the file's holders. Resolves with true once the whole file is on the disks of two. */
   write(checksum: string, chunk: FileChunk): Promise<boolean>;
   read(checksum: string, offset: number): Promise<FileChunk>;
+  /** Stores a whole local file on its holders. */
+  writeFile(checksum: string, path: string, signal: AbortSignal): Promise<void>;
+  /** Yields a whole file. Each chunk is valid only until the next. */
+  readFile(checksum: string, signal: AbortSignal): AsyncIterable<Uint8Array>;
   /** Returns whether a live host has the file. */
   exists(checksum: string): Promise<boolean>;
 }

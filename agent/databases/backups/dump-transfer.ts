@@ -2,7 +2,7 @@ import { createHash } from "node:crypto";
 // oxlint-disable-next-line no-restricted-imports -- works in a private directory and in the backup directory
 import { constants } from "node:fs";
 // oxlint-disable-next-line no-restricted-imports -- works in a private directory and in the backup directory
-import { open, realpath, rename, rm, stat } from "node:fs/promises";
+import { open, realpath, rename, rm } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 import { pipeline, Readable } from "node:stream";
 import { createGunzip } from "node:zlib";
@@ -65,12 +65,8 @@ export class DumpTransfer {
   async offer(file: string, signal: AbortSignal): Promise<string> {
     const hash = createHash("sha256");
     for await (const chunk of chunksOf(file, signal)) hash.update(chunk);
-    const [checksum, { size }] = [hash.digest("hex"), await stat(file)];
-    let offset = 0;
-    for await (const chunk of chunksOf(file, signal)) {
-      if (await this.#deps.files.write(checksum, { size, offset, data: chunk.toString("base64") })) break;
-      offset += chunk.length;
-    }
+    const checksum = hash.digest("hex");
+    await this.#deps.files.writeFile(checksum, file, signal);
     return checksum;
   }
 
@@ -92,7 +88,8 @@ export class DumpTransfer {
   }
 
   async #open(location: DumpLocation, signal: AbortSignal): Promise<Readable> {
-    if ("checksum" in location) return Readable.from(this.#uploaded(location.checksum));
+    if ("checksum" in location)
+      return Readable.from(this.#uploaded(location.checksum, signal), { highWaterMark: 1 });
     if ("path" in location) {
       const file = await open(await this.#resolve(location.path), constants.O_RDONLY | constants.O_NONBLOCK);
       if ((await file.stat()).isFile()) return file.createReadStream();
@@ -107,13 +104,8 @@ export class DumpTransfer {
     return body;
   }
 
-  async *#uploaded(checksum: string): AsyncGenerator<Buffer> {
-    for (let offset = 0; ;) {
-      const chunk = Buffer.from((await this.#deps.files.read(checksum, offset)).data, "base64");
-      if (chunk.length === 0) return;
-      offset += chunk.length;
-      yield chunk;
-    }
+  async *#uploaded(checksum: string, signal: AbortSignal): AsyncGenerator<Buffer> {
+    for await (const chunk of this.#deps.files.readFile(checksum, signal)) yield Buffer.from(chunk);
   }
 
   /** Resolves symbolic links. Rejects unless the path exists inside the backup directory. */

@@ -1,7 +1,7 @@
 import { MeshBackups, type BackupProvider } from "#agent/lib/backup-store/mesh-backups.ts";
 import type { BackupKind } from "#agent/lib/backup-store/store-interface.ts";
 import type { DatabaseBackups, FoundBackup, SetBackupStatus } from "#agent/ports/database-backups.ts";
-import type { Transport } from "#agent/ports/mesh-transport.ts";
+import type { FileTransport } from "#agent/ports/mesh-transport.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { DatabaseBackup } from "#shared/model/database-backups.ts";
 
@@ -17,7 +17,7 @@ interface Provider extends BackupProvider<DatabaseBackup> {
 
 /** Lists and downloads database backups between hosts. */
 export class MeshDatabaseBackups extends MeshBackups<DatabaseBackup, Provider> implements DatabaseBackups {
-  constructor(deps: { readonly transport: Pick<Transport, "self" | "request" | "onRequest"> }) {
+  constructor(deps: { readonly transport: FileTransport }) {
     super(DATABASE_BACKUPS, deps);
   }
 

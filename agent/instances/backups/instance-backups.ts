@@ -14,7 +14,7 @@ import type { BackupStoreSetting } from "#agent/ports/backup-store.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { HostTask, TaskHandler } from "#agent/ports/jobs.ts";
 import type { Log } from "#agent/ports/log.ts";
-import type { Transport } from "#agent/ports/mesh-transport.ts";
+import type { FileTransport } from "#agent/ports/mesh-transport.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import {
   DELETE_BACKUP_TASK,
@@ -43,7 +43,7 @@ const BackupParams = Type.Object({ backup: InstanceBackup.properties.id });
 type Deps = CaptureDeps &
   RestoreDeps & {
     readonly registry: Registry;
-    readonly transport: Pick<Transport, "self" | "request" | "onRequest">;
+    readonly transport: FileTransport;
     readonly clock: Clock;
     readonly log: Log;
     readonly onChange: () => void;

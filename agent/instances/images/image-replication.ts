@@ -2,44 +2,28 @@ import { createHash, randomInt } from "node:crypto";
 // oxlint-disable-next-line no-restricted-imports -- reads a file in a private directory
 import { stat } from "node:fs/promises";
 
-import { Type } from "typebox";
-
 import { chunksOf } from "#agent/lib/files/read-chunks.ts";
-import { defineRpc } from "#agent/lib/rpc.ts";
 import { raceAbort } from "#agent/lib/timeouts.ts";
 import type { FileChunk, ImageArchive, ImageFiles } from "#agent/ports/images.ts";
-import type { Transport } from "#agent/ports/mesh-transport.ts";
+import type { FileTransport } from "#agent/ports/mesh-transport.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { ImageChunk, Sha256 } from "#shared/model/images.ts";
-import { Nullable } from "#shared/model/nullable.ts";
 import type { ImageStore } from "./image-store.ts";
+import { ImageTransfer, PAST_THE_END, WRITE_TIMEOUT_MS, type Upload } from "./image-transfer.ts";
 
 /** How many hosts keep each file, whether or not they run its image. */
 const HOLDERS = 3;
 /** An upload is acknowledged once this many hosts have the file on disk. */
 const ACKNOWLEDGED_COPIES = 2;
-/** Includes the fsync of a whole file after its last chunk. */
-const WRITE_TIMEOUT_MS = 120_000;
-const READ_TIMEOUT_MS = 15_000;
-const RESTORE_TIMEOUT_MS = 6 * 3_600_000;
-
-const WRITE = defineRpc("images.write", "bulk", {
-  request: Type.Object({ checksum: Sha256, chunk: ImageChunk }),
-  response: Type.Boolean(),
-});
-const READ = defineRpc("images.read", "bulk", {
-  request: Type.Object({ checksum: Sha256, offset: Type.Integer({ minimum: 0 }) }),
-  response: Nullable(ImageChunk),
-});
+const WHOLE_FILE_TIMEOUT_MS = 6 * 3_600_000;
 
 interface Deps {
   readonly registry: Pick<Registry, "state">;
   readonly membership: { isAlive(peer: MemberId): boolean };
-  readonly transport: Pick<Transport, "self" | "request" | "onRequest">;
+  readonly transport: FileTransport;
   readonly store: ImageStore;
   readonly archive?: ImageArchive;
 }
@@ -59,30 +43,55 @@ export class ImageFileLost extends Error {
 /** Moves image files between hosts. Rendezvous hashing picks a file's holders, so no record lists them. */
 export class MeshImageFiles implements ImageFiles, Disposable {
   readonly #deps: Deps;
+  readonly #transfer: ImageTransfer;
   readonly #fetches = new Map<string, Promise<void>>();
   readonly #shutdown = new AbortController();
 
   constructor(deps: Deps) {
     this.#deps = deps;
-    const { transport, store } = deps;
-    WRITE.handle(transport, ({ checksum, chunk }) => store.write(checksum, chunk));
-    READ.handle(transport, ({ checksum, offset }) => store.read(checksum, offset));
+    this.#transfer = new ImageTransfer(deps);
   }
 
   isHolder(checksum: string): boolean {
     return this.#rankedHosts(checksum).slice(0, HOLDERS).includes(this.#deps.transport.self);
   }
 
-  async write(checksum: string, chunk: FileChunk): Promise<boolean> {
-    const { registry, transport, store } = this.#deps;
-    const holders = this.#rankedHosts(checksum).slice(0, HOLDERS);
-    const results = await Promise.allSettled(
-      holders.map(async (peer) =>
-        peer === transport.self
-          ? store.write(checksum, chunk)
-          : WRITE.call(transport, peer, { checksum, chunk }, { timeoutMs: WRITE_TIMEOUT_MS }),
-      ),
-    );
+  write(checksum: string, { size, offset, data }: FileChunk): Promise<boolean> {
+    const chunks = [Buffer.from(data, "base64")];
+    const { signal } = this.#shutdown;
+    return this.#writeToHolders({
+      checksum,
+      size,
+      offset,
+      source: () => chunks,
+      timeoutMs: WRITE_TIMEOUT_MS,
+      signal,
+    });
+  }
+
+  async writeFile(checksum: string, path: string, signal: AbortSignal): Promise<void> {
+    const { size } = await stat(path);
+    const source = (ended: AbortSignal) => chunksOf(path, ended);
+    if (
+      !(await this.#writeToHolders({
+        checksum,
+        size,
+        offset: 0,
+        source,
+        timeoutMs: WHOLE_FILE_TIMEOUT_MS,
+        signal,
+      }))
+    )
+      throw new AppError("change_refused", {
+        what: "store the file",
+        reason: "it is shorter than announced",
+      });
+  }
+
+  async #writeToHolders(upload: Upload): Promise<boolean> {
+    const { registry } = this.#deps;
+    const holders = this.#rankedHosts(upload.checksum).slice(0, HOLDERS);
+    const results = await Promise.allSettled(holders.map((peer) => this.#transfer.write(peer, upload)));
     const needed = Math.min(ACKNOWLEDGED_COPIES, registry.state.members.size);
     const stored = results.flatMap((one) => (one.status === "fulfilled" ? [one.value] : []));
     if (stored.length >= needed) return stored.filter(Boolean).length >= needed;
@@ -100,8 +109,26 @@ export class MeshImageFiles implements ImageFiles, Disposable {
     return chunk;
   }
 
+  async *readFile(checksum: string, signal: AbortSignal): AsyncGenerator<Uint8Array> {
+    let offset = 0;
+    for (const peer of this.#sources(checksum)) {
+      try {
+        const file = await this.#transfer.open(peer, checksum, offset, signal);
+        for await (const bytes of file?.content ?? []) {
+          offset += bytes.length;
+          yield bytes;
+        }
+        if (offset === file?.size) return;
+      } catch {
+        // The next host continues at the same offset.
+        signal.throwIfAborted();
+      }
+    }
+    throw new AppError("not_found", { what: `the image file ${checksum}` });
+  }
+
   async exists(checksum: string): Promise<boolean> {
-    return (await this.#readAnywhere(checksum, Number.MAX_SAFE_INTEGER)) !== null;
+    return (await this.#readAnywhere(checksum, PAST_THE_END)) !== null;
   }
 
   /** Copies a file to this host if it lacks it, and returns its path. Aborting ends only this caller's wait. */
@@ -130,13 +157,9 @@ export class MeshImageFiles implements ImageFiles, Disposable {
     let reason = areAllUp ? null : "no host that is up has it";
     for (const peer of this.#sources(checksum)) {
       try {
-        for (let offset = 0; ;) {
-          const chunk = await this.#readFrom(peer, checksum, offset);
-          if (chunk === null) break;
-          if (await this.#deps.store.write(checksum, { ...chunk, offset })) return;
-          if (chunk.data === "") break;
-          offset += Buffer.byteLength(chunk.data, "base64");
-        }
+        const file = await this.#transfer.open(peer, checksum, 0, this.#shutdown.signal);
+        if (file && (await this.#deps.store.writeAll(checksum, { size: file.size, offset: 0 }, file.content)))
+          return;
       } catch (error) {
         this.#shutdown.signal.throwIfAborted();
         reason = errorMessage(error);
@@ -150,14 +173,10 @@ export class MeshImageFiles implements ImageFiles, Disposable {
   /** Takes a file from the backup store. `ImageStore` verifies it. */
   async #restore(checksum: string): Promise<void> {
     const { store, archive } = this.#deps;
-    const signal = AbortSignal.any([this.#shutdown.signal, AbortSignal.timeout(RESTORE_TIMEOUT_MS)]);
+    const signal = AbortSignal.any([this.#shutdown.signal, AbortSignal.timeout(WHOLE_FILE_TIMEOUT_MS)]);
     const take = async (path: string): Promise<void> => {
       const { size } = await stat(path);
-      let offset = 0;
-      for await (const chunk of chunksOf(path, signal)) {
-        await store.write(checksum, { size, offset, data: chunk.toString("base64") });
-        offset += chunk.length;
-      }
+      await store.writeAll(checksum, { size, offset: 0 }, chunksOf(path, signal));
     };
     await archive?.withImageFile(checksum, take, signal).catch((error: unknown) => {
       this.#shutdown.signal.throwIfAborted();
@@ -167,25 +186,19 @@ export class MeshImageFiles implements ImageFiles, Disposable {
   }
 
   async #readAnywhere(checksum: string, offset: number): Promise<FileChunk | null> {
-    for (const peer of new Set([this.#deps.transport.self, ...this.#sources(checksum)])) {
-      const chunk = await this.#readFrom(peer, checksum, offset).catch(() => null);
+    for (const peer of this.#sources(checksum)) {
+      const chunk = await this.#transfer
+        .readChunk(peer, checksum, offset, this.#shutdown.signal)
+        .catch(() => null);
       if (chunk !== null) return chunk;
     }
     return null;
   }
 
-  #readFrom(peer: MemberId, checksum: string, offset: number): Promise<FileChunk | null> {
-    const { transport, store } = this.#deps;
-    const options = { timeoutMs: READ_TIMEOUT_MS, signal: this.#shutdown.signal };
-    return peer === transport.self
-      ? store.read(checksum, offset)
-      : READ.call(transport, peer, { checksum, offset }, options);
-  }
-
-  /** Starts at a random holder, which spreads the load of a release. Other hosts may have the file too. */
+  /** Lists this host, then a random holder, which spreads the load of a release. Other hosts may have the file too. */
   #sources(checksum: string): readonly MemberId[] {
     const ranked = this.#rankedHosts(checksum);
-    return [...new Set([...ranked.slice(randomInt(HOLDERS), HOLDERS), ...ranked])];
+    return [...new Set([this.#deps.transport.self, ...ranked.slice(randomInt(HOLDERS), HOLDERS), ...ranked])];
   }
 
   #rankedHosts(checksum: string): readonly MemberId[] {

@@ -10,8 +10,10 @@ import { usableBytes } from "#agent/instances/drivers/guest/image-cache.ts";
 import { syncDirectory } from "#agent/lib/files/atomic-write.ts";
 import { readDiskSpace, type DiskSpace } from "#agent/lib/files/disk-space.ts";
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
+import { writeHashed } from "#agent/lib/files/write-hashed.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { FileChunk } from "#agent/ports/images.ts";
+import type { ByteSource } from "#agent/ports/mesh-transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { CHUNK_BYTES } from "#agent/lib/files/read-chunks.ts";
 
@@ -27,6 +29,9 @@ interface Transfer {
   written: number;
   activeAtMs: number;
 }
+
+/** A position in a file whose whole size is `size`. */
+export type FilePosition = Omit<FileChunk, "data">;
 
 interface Deps {
   readonly clock: Clock;
@@ -64,9 +69,28 @@ export class ImageStore {
 
   /** Appends to a file and returns whether it is complete. Chunks come in order; one may be sent again. */
   write(checksum: string, chunk: FileChunk): Promise<boolean> {
+    return this.#write(checksum, chunk, Buffer.from(chunk.data, "base64"));
+  }
+
+  /** Appends consecutive chunks to a file, and returns whether it is complete. */
+  async writeAll(
+    checksum: string,
+    { size, offset }: FilePosition,
+    content: ReturnType<ByteSource>,
+  ): Promise<boolean> {
+    let at = offset;
+    for await (const bytes of content) {
+      if (await this.#write(checksum, { size, offset: at }, bytes)) return true;
+      at += bytes.length;
+    }
+    // An empty file has no chunks.
+    return size === 0 && this.#write(checksum, { size, offset }, Buffer.alloc(0));
+  }
+
+  #write(checksum: string, position: FilePosition, bytes: Uint8Array): Promise<boolean> {
     if (this.#writes.size >= QUEUED_CHUNKS_MAX) throw refused("too many chunks are waiting for the disk");
     return this.#writes.add(async () => {
-      if (!(await this.has(checksum))) return this.#append(checksum, chunk);
+      if (!(await this.has(checksum))) return this.#append(checksum, position, bytes);
       // A new timestamp keeps an unused file until its image has been added.
       const now = new Date(this.#deps.clock.now());
       await utimes(this.pathOf(checksum), now, now);
@@ -90,21 +114,19 @@ export class ImageStore {
     await rm(path, { force: true });
   }
 
-  async #append(checksum: string, { size, offset, data }: FileChunk): Promise<boolean> {
+  async #append(checksum: string, { size, offset }: FilePosition, bytes: Uint8Array): Promise<boolean> {
     const partial = `${this.pathOf(checksum)}.partial`;
     const nowMs = this.#deps.clock.monotonicMs();
     for (const [other, { activeAtMs }] of this.#transfers)
       if (nowMs - activeAtMs > TRANSFER_IDLE_MS) await this.#discard(other);
     const known = this.#transfers.get(checksum);
     const transfer = known?.size === size || offset > 0 ? known : await this.#begin(checksum, size);
-    const bytes = Buffer.from(data, "base64");
     if (transfer === undefined || offset > transfer.written) throw refused("the transfer was interrupted");
     if (offset + bytes.length > transfer.size) throw refused("the file is longer than announced");
     const fresh = bytes.subarray(transfer.written - offset);
     try {
       await using file = await open(partial, transfer.written === 0 ? "w" : "a", 0o600);
-      await file.writeFile(fresh);
-      transfer.hash.update(fresh);
+      await writeHashed(file, transfer.hash, fresh);
       transfer.written += fresh.length;
       transfer.activeAtMs = nowMs;
       if (transfer.written < transfer.size) return false;

@@ -6,7 +6,7 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { ImageArchive, LostImageFile } from "#agent/ports/images.ts";
 import type { SystemSetting } from "#agent/ports/instances.ts";
 import type { Log } from "#agent/ports/log.ts";
-import type { Transport } from "#agent/ports/mesh-transport.ts";
+import type { FileTransport } from "#agent/ports/mesh-transport.ts";
 import { IMAGE_MOUNT_POINT } from "#agent/ports/privileged.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
@@ -27,7 +27,7 @@ const QUORUM_TIMEOUT_MS = 2500;
 interface Deps {
   readonly registry: Pick<Registry, "state" | "watch" | "readBarrier">;
   readonly membership: { isAlive(peer: MemberId): boolean };
-  readonly transport: Pick<Transport, "self" | "request" | "onRequest">;
+  readonly transport: FileTransport;
   readonly archive?: ImageArchive;
   readonly clock: Clock;
   readonly log: Log;

@@ -7,7 +7,7 @@ import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { syncDirectory } from "#agent/lib/files/atomic-write.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { Transport } from "#agent/ports/mesh-transport.ts";
+import type { FileTransport } from "#agent/ports/mesh-transport.ts";
 import type { SystemUser } from "#agent/host/supervision/run-as-user.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { EXPORT_TASK, IMPORT_TASK } from "#shared/instances/operation-plans.ts";
@@ -17,10 +17,10 @@ import { ARRIVAL_MARKER, pack, type ArchiveStream } from "#agent/instances/stora
 import { parseOrBadRequest, PlainName, PlainUuid } from "#agent/instances/path-component-validation.ts";
 import { ARRIVING_SUFFIX } from "#agent/instances/storage/instance-storage.ts";
 import { ArchiveExtractor } from "#agent/instances/storage/archives/extractor.ts";
-import { defineRpc, badRequest, peerRefused } from "#agent/lib/rpc.ts";
-import { raceTimeout } from "#agent/lib/timeouts.ts";
+import { ASKS_FOR_STREAM, GRANTS_STREAM, defineRpc, badRequest, peerRefused } from "#agent/lib/rpc.ts";
+import { raceAbort, raceTimeout } from "#agent/lib/timeouts.ts";
 
-/** Size of one chunk of a disk transfer, before base64 encoding. */
+/** Size of one chunk of a disk transfer. */
 const CHUNK_BYTES = 512 * 1024;
 const REQUEST_TIMEOUT_MS = 30_000;
 const ARCHIVE_WAIT_MS = REQUEST_TIMEOUT_MS / 2;
@@ -28,6 +28,7 @@ const READ_BARRIER_TIMEOUT_MS = 5000;
 /** Attempts per chunk before the whole disk transfer has to restart. */
 const TRIES = 10;
 const RETRY_MS = 1000;
+const STALL_MS = TRIES * REQUEST_TIMEOUT_MS;
 /** An outgoing disk transfer is dropped after this long without a request. */
 const IDLE_MS = 60_000;
 
@@ -44,10 +45,11 @@ const ChunkRequest = Type.Intersect([
     /** Random ID chosen by the receiver to distinguish transfer attempts. */
     transfer: Type.String({ maxLength: 64 }),
     piece: Type.Integer({ minimum: 0 }),
+    ...ASKS_FOR_STREAM,
   }),
 ]);
 type ChunkRequest = Static<typeof ChunkRequest>;
-const ChunkResponse = Type.Object({ data: Type.String(), last: Type.Boolean() });
+const ChunkResponse = Type.Object({ data: Type.String(), last: Type.Boolean(), ...GRANTS_STREAM });
 const READ_CHUNK = defineRpc("instances.disks", "bulk", {
   request: ChunkRequest,
   response: ChunkResponse,
@@ -57,7 +59,7 @@ const READ_CHUNK = defineRpc("instances.disks", "bulk", {
 
 interface Deps {
   readonly registry: Pick<Registry, "state" | "readBarrier">;
-  readonly transport: Pick<Transport, "self" | "request" | "onRequest">;
+  readonly transport: FileTransport;
   readonly clock: Clock;
   readonly directoryOf: (uuid: string) => string;
   /** Streams an instance's directory as an archive. May be slow to start. */
@@ -97,9 +99,12 @@ interface Archive {
   readonly end: () => void;
 }
 
-type Chunk = Static<typeof ChunkResponse>;
+interface Chunk {
+  readonly parts: readonly Buffer[];
+  readonly last: boolean;
+}
 
-/** Copies instance disks between hosts as sparse archives, chunk by chunk. */
+/** Copies instance disks between hosts as sparse archives. */
 export class DiskTransfers implements Disposable {
   readonly #deps: Deps;
   readonly #outgoing = new Map<string, OutgoingTransfer>();
@@ -107,7 +112,14 @@ export class DiskTransfers implements Disposable {
 
   constructor(deps: Deps) {
     this.#deps = deps;
-    READ_CHUNK.handle(deps.transport, (body, from) => this.#serve(from, body));
+    READ_CHUNK.handle(deps.transport, async (body, from) => {
+      await this.#authorize(from, body);
+      const offer =
+        body.stream && deps.transport.streams?.offer(from, (signal) => this.#send(from, body, signal));
+      if (offer) return { data: "", last: false, ticket: offer.ticket };
+      const { parts, last } = await this.#serve(body);
+      return { data: Buffer.concat(parts).toString("base64"), last };
+    });
   }
 
   /** Fetches a moved instance's disks from its source host. Rejects if the instance is reassigned meanwhile. */
@@ -145,12 +157,15 @@ export class DiskTransfers implements Disposable {
     parseOrBadRequest(TransferSubject, subject);
     const diskMax = Math.max(0, ...disks.map(({ size }) => size));
     await using archive = await ArchiveExtractor.into(into, { diskMax, owner, keepsLinks: true });
-    const transfer = randomUUID();
-    for (let piece = 0, isLast = false; !isLast; piece += 1) {
+    check?.();
+    for await (const bytes of this.#receive(
+      source,
+      { ...subject, transfer: randomUUID(), piece: 0 },
+      signal,
+    )) {
       check?.();
-      const { data, last } = await this.#requestChunk(source, { ...subject, transfer, piece }, signal);
-      await archive.write(Buffer.from(data, "base64"));
-      isLast = last;
+      // The extractor keeps a chunk for longer than a byte stream does.
+      await archive.write(Buffer.from(bytes));
     }
     await archive.finish();
   }
@@ -160,9 +175,38 @@ export class DiskTransfers implements Disposable {
     this.#idleTimer?.[Symbol.dispose]();
   }
 
-  async #requestChunk(source: string, body: ChunkRequest, signal: AbortSignal): Promise<Chunk> {
+  async *#receive(source: string, first: ChunkRequest, signal: AbortSignal): AsyncGenerator<Buffer> {
+    const { self, streams } = this.#deps.transport;
+    if (source === self) return yield* this.#send(self, first, signal);
+    for (let piece = 0, isLast = false; !isLast; piece += 1) {
+      const request = { ...first, piece, stream: streams !== undefined };
+      const { data, last, ticket } = await this.#requestChunk(source, request, signal);
+      if (streams && ticket) return yield* streams.read(source, ticket, { stallMs: STALL_MS, signal });
+      yield Buffer.from(data, "base64");
+      isLast = last;
+    }
+  }
+
+  /** Yields an archive for as long as its receiver is authorized. */
+  async *#send(to: string, first: ChunkRequest, signal: AbortSignal): AsyncGenerator<Buffer> {
+    try {
+      for (let { piece } = first, isLast = false; !isLast; piece += 1) {
+        await this.#authorize(to, first);
+        const { parts, last } = await raceAbort(this.#serve({ ...first, piece }), signal);
+        yield* parts;
+        isLast = last;
+      }
+    } finally {
+      for (const [key, { transfer }] of this.#outgoing) if (transfer === first.transfer) this.#drop(key);
+    }
+  }
+
+  async #requestChunk(
+    source: string,
+    body: ChunkRequest,
+    signal: AbortSignal,
+  ): Promise<Static<typeof ChunkResponse>> {
     const { transport, clock } = this.#deps;
-    if (source === transport.self) return this.#serve(source, body);
     for (let tries = 1; ; tries += 1) {
       try {
         return await READ_CHUNK.call(transport, source, body, { timeoutMs: REQUEST_TIMEOUT_MS, signal });
@@ -174,8 +218,7 @@ export class DiskTransfers implements Disposable {
     }
   }
 
-  async #serve(from: string, body: ChunkRequest): Promise<Chunk> {
-    const { kind, of, transfer, piece } = body;
+  async #authorize(from: string, body: TransferSubject): Promise<void> {
     // Only the authorized host gets the disks. Its registry may be ahead, so catch up before refusing.
     if (!this.#isAuthorized(from, body)) await this.#catchUp();
     if (!this.#isAuthorized(from, body))
@@ -183,6 +226,10 @@ export class DiskTransfers implements Disposable {
         "send the instance's disks",
         "the registry does not list the requesting host as their destination",
       );
+  }
+
+  async #serve(body: ChunkRequest): Promise<Chunk> {
+    const { kind, of, transfer, piece } = body;
     // Several hosts may read an export concurrently. Other transfers have a single receiver.
     const key = kind === "export" ? transfer : `${kind} ${of}`;
     const known = this.#outgoing.get(key);
@@ -200,7 +247,7 @@ export class DiskTransfers implements Disposable {
   /** Returns an empty chunk if the archive is slow to start, so that the receiver does not time out. */
   async #nextChunk(archive: Promise<Archive>): Promise<Chunk> {
     const started = await raceTimeout(this.#deps.clock, ARCHIVE_WAIT_MS, archive, () => null);
-    return started === null ? { data: "", last: false } : readChunk(started);
+    return started === null ? { parts: [Buffer.alloc(0)], last: false } : readChunk(started);
   }
 
   async #catchUp(): Promise<void> {
@@ -227,7 +274,7 @@ export class DiskTransfers implements Disposable {
     const controller = new AbortController();
     const archive = this.#open({ kind, of }, controller.signal);
     archive.catch(() => undefined); // Opening the archive may fail while no request is awaiting it.
-    const lastResponse = Promise.resolve({ data: "", last: false });
+    const lastResponse = Promise.resolve({ parts: [], last: false });
     const outgoing = { transfer, archive, controller, piece: -1, lastResponse, isActive: true };
     this.#outgoing.set(key, outgoing);
     this.#idleTimer ??= this.#deps.clock.every(IDLE_MS, () => this.#dropIdle());
@@ -280,10 +327,10 @@ async function readChunk({ isComplete, chunks, end }: Archive): Promise<Chunk> {
     if (done === true) {
       end();
       if (!(await isComplete)) throw new Error("the disks of an instance cannot be read");
-      return { data: Buffer.concat(found).toString("base64"), last: true };
+      return { parts: found, last: true };
     }
     found.push(value);
     bytes += value.length;
   }
-  return { data: Buffer.concat(found).toString("base64"), last: false };
+  return { parts: found, last: false };
 }

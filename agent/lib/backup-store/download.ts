@@ -3,10 +3,36 @@ import { open } from "node:fs/promises";
 import { dirname, join } from "node:path";
 
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
+import { writeHashed } from "#agent/lib/files/write-hashed.ts";
 import type { StoredBackup } from "#shared/model/stored-backups.ts";
 import { MANIFEST_FILE, parseManifest, type BackupKind, type BackupSource } from "./store-interface.ts";
 
 const MANIFEST_BYTES_MAX = 64 * 2 ** 20;
+/** A file up to this size comes in one response, which saves the round trip that starts a stream. */
+const SMALL_FILE_BYTES = 32 * 1024;
+
+interface FileRange {
+  readonly id: string;
+  readonly file: string;
+  readonly at?: number;
+  /** No chunk is requested from this offset on. */
+  readonly end?: number;
+}
+
+/** Yields a backup file from the offset `at`, with one request per chunk. */
+export async function* chunksFrom(
+  source: BackupSource,
+  { id, file, at = 0, end = Infinity }: FileRange,
+  signal: AbortSignal,
+): AsyncGenerator<Uint8Array> {
+  for (let offset = at; offset < end;) {
+    signal.throwIfAborted();
+    const chunk = await source.readChunk(id, file, offset, signal);
+    if (chunk.length === 0) return;
+    offset += chunk.length;
+    yield chunk;
+  }
+}
 
 export async function fetchManifest<M extends StoredBackup>(
   kind: BackupKind<M>,
@@ -15,12 +41,8 @@ export async function fetchManifest<M extends StoredBackup>(
   signal: AbortSignal,
 ): Promise<M> {
   const chunks: Uint8Array[] = [];
-  for (let at = 0; at < MANIFEST_BYTES_MAX;) {
-    const chunk = await source.readChunk(id, MANIFEST_FILE, at, signal);
-    if (chunk.length === 0) break;
+  for await (const chunk of chunksFrom(source, { id, file: MANIFEST_FILE, end: MANIFEST_BYTES_MAX }, signal))
     chunks.push(chunk);
-    at += chunk.length;
-  }
   const manifest = parseManifest(kind, Buffer.concat(chunks).toString("utf8"));
   if (manifest === null) throw new Error(`${id} is not a backup that this version of muster can read`);
   return manifest;
@@ -38,13 +60,12 @@ export async function fetchBackup(
     await makeDirectory(dirname(to), 0o700);
     await using file = await open(to, "w", 0o600);
     const hash = createHash("sha256");
-    for (let at = 0; at < bytes;) {
-      signal.throwIfAborted();
-      const chunk = await source.readChunk(id, name, at, signal);
-      if (chunk.length === 0) break;
-      hash.update(chunk);
-      await file.writeFile(chunk);
-      at += chunk.length;
+    const stream = bytes > SMALL_FILE_BYTES ? source.readFile?.(id, name, signal) : undefined;
+    let received = 0;
+    for await (const chunk of stream ?? chunksFrom(source, { id, file: name, end: bytes }, signal)) {
+      await writeHashed(file, hash, chunk);
+      received += chunk.length;
+      if (received > bytes) break;
     }
     if (hash.digest("hex") !== sha256)
       throw new Error(`backup ${id} is damaged: ${name} does not match its checksum`);

@@ -1,11 +1,12 @@
 import { Type } from "typebox";
 
-import { defineRpc, badRequest } from "#agent/lib/rpc.ts";
+import { ASKS_FOR_STREAM, GRANTS_STREAM, defineRpc, badRequest } from "#agent/lib/rpc.ts";
 import type { BackupListing, Found } from "#agent/ports/backup-store.ts";
-import type { Transport } from "#agent/ports/mesh-transport.ts";
+import type { FileTransport } from "#agent/ports/mesh-transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { StoredBackup } from "#shared/model/stored-backups.ts";
+import { chunksFrom } from "./download.ts";
 import type { BackupKind, BackupSource } from "./store-interface.ts";
 
 const CHUNK_MS_MAX = 60_000;
@@ -27,9 +28,10 @@ function defineRpcs<M extends StoredBackup>({ directory, manifest }: BackupKind<
         id: BackupId,
         file: Files.items.properties.name,
         at: Type.Integer({ minimum: 0 }),
+        ...ASKS_FOR_STREAM,
       }),
       /** A chunk of a backup file, Base64-encoded. */
-      response: Type.Object({ piece: Type.String() }),
+      response: Type.Object({ piece: Type.String(), ...GRANTS_STREAM }),
       onBadRequest: badRequest("id", "must name a chunk of a backup file"),
       onBadResponse: () => {
         throw new TypeError("a host sent backup data in an unknown format");
@@ -49,21 +51,22 @@ export class MeshBackups<
   M extends StoredBackup,
   P extends BackupProvider<M> = BackupProvider<M>,
 > implements BackupListing<M> {
-  readonly #transport: Pick<Transport, "self" | "request">;
+  readonly #transport: FileTransport;
   readonly #rpcs: ReturnType<typeof defineRpcs<M>>;
   protected provider: P | null = null;
 
-  constructor(
-    kind: BackupKind<M>,
-    { transport }: { readonly transport: Pick<Transport, "self" | "request" | "onRequest"> },
-  ) {
+  constructor(kind: BackupKind<M>, { transport }: { readonly transport: FileTransport }) {
     this.#transport = transport;
     this.#rpcs = defineRpcs(kind);
     this.#rpcs.list.handle(transport, async () => ({
       backups: this.provider?.listsForPeers() === true ? await this.#localSummaries() : [],
     }));
-    this.#rpcs.readChunk.handle(transport, async ({ id, file, at }, _from, signal) => {
-      const piece = await this.#source().readChunk(id, file, at, signal);
+    this.#rpcs.readChunk.handle(transport, async ({ id, file, at, stream }, from, signal) => {
+      const source = this.#source();
+      const offer =
+        stream && transport.streams?.offer(from, (ended) => chunksFrom(source, { id, file, at }, ended));
+      if (offer) return { piece: "", ticket: offer.ticket };
+      const piece = await source.readChunk(id, file, at, signal);
       return { piece: Buffer.from(piece).toString("base64") };
     });
   }
@@ -81,7 +84,24 @@ export class MeshBackups<
         const response = await this.#rpcs.readChunk.call(this.#transport, peer, { id, file, at }, options);
         return Buffer.from(response.piece, "base64");
       },
+      readFile: (id, file, signal) => this.#readFile(peer, id, file, signal),
     };
+  }
+
+  async *#readFile(
+    peer: MemberId,
+    id: string,
+    file: string,
+    signal: AbortSignal,
+  ): AsyncGenerator<Uint8Array> {
+    const { streams } = this.#transport;
+    const request = { id, file, at: 0, stream: streams !== undefined };
+    const options = { timeoutMs: CHUNK_MS_MAX, signal };
+    const { piece, ticket } = await this.#rpcs.readChunk.call(this.#transport, peer, request, options);
+    if (streams && ticket) return yield* streams.read(peer, ticket, { stallMs: CHUNK_MS_MAX, signal });
+    const first = Buffer.from(piece, "base64");
+    yield first;
+    yield* chunksFrom(this.sourceAt(peer), { id, file, at: first.length }, signal);
   }
 
   #source(): BackupSource {

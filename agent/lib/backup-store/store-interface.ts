@@ -25,6 +25,8 @@ export const MANIFEST_FILE = "backup.json";
 export interface BackupSource {
   /** Reads a chunk of a backup file, of unspecified size, at offset `at`. Empty at the end of the file. */
   readChunk(id: string, file: string, at: number, signal: AbortSignal): Promise<Uint8Array>;
+  /** Yields a whole backup file faster than `readChunk`. Each chunk is valid only until the next. */
+  readFile?(id: string, file: string, signal: AbortSignal): AsyncIterable<Uint8Array>;
 }
 
 /** Storage for backups of one kind. A backup is visible either completely or not at all. */

@@ -4,7 +4,13 @@ const unused = (): Promise<never> => Promise.reject(new Error("this test has no 
 
 /** For tests of other routes. */
 export const IMAGES_AND_SECRETS_STUB: Pick<RestApiDeps, "imageFiles" | "secrets"> = {
-  imageFiles: { write: unused, read: unused, exists: async () => false },
+  imageFiles: {
+    write: unused,
+    read: unused,
+    writeFile: unused,
+    readFile: () => ({ [Symbol.asyncIterator]: () => ({ next: unused }) }),
+    exists: async () => false,
+  },
   secrets: { encrypt: unused, open: () => null },
 };
 
