@@ -47,7 +47,7 @@ export type PeerEvent =
   /** A member connected from a recovery of this cluster that is independent of this host's. */
   | { readonly type: "apart"; readonly peer: MemberId; readonly incarnation: number };
 
-/** Yields a byte stream's content, and may reuse its buffer. An empty chunk tells the reader to keep waiting. */
+/** Yields a byte stream's content, and may reuse its buffer. An empty chunk resets the stall deadline. */
 export type ByteSource = (signal: AbortSignal) => AsyncIterable<Uint8Array> | Iterable<Uint8Array>;
 
 /** An offer ends when it has been read or disposed, or has been unused for one to two minutes. */

@@ -6,7 +6,7 @@ import { epochMs } from "#shared/lib/time.ts";
 const FRAME_BYTES = 8192;
 const [MEASURED_FROM_MS, END_MS] = [30_000, 50_000];
 
-/** Runs senders that start two seconds apart, through one bottleneck with an unlimited queue. */
+/** Runs senders that start at intervals of two seconds, through one bottleneck with an unlimited queue. */
 function simulate(megabits: number, roundTripMs: number, count: number) {
   const frameMs = (8 * FRAME_BYTES) / (1000 * megabits);
   let [nowMs, freeAtMs, busyMs, queueMsMax] = [0, 0, 0, 0];
