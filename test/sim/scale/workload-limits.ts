@@ -71,7 +71,7 @@ export const WORKLOAD_LIMITS = {
   "Scaling groups": () =>
     groups(
       30,
-      (count) => range(0, count).map(() => ({ size: 1 })),
+      (count) => range(0, count).map((n) => ({ size: n <= 100 ? 1 : 0 })),
       ({ state }) => state.elasticClusters.size,
     ),
   Addresses: () =>
