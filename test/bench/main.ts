@@ -34,11 +34,14 @@ import { benchSettings } from "#test/bench/settings-propagation.ts";
 import { benchWriteLayers } from "#test/bench/write-layers.ts";
 import { benchIdleDatabases } from "#test/bench/idle-databases.ts";
 import { benchConfigurationSize } from "#test/bench/configuration-size.ts";
+import { benchContainerStart } from "#test/bench/container-start.ts";
+import { benchPackagedPrograms } from "#test/bench/packaged-programs.ts";
 
 // `npm run bench`: benchmarks bundled agents as processes on loopback against etcd and Serf, without assertions.
 // Regenerates docs/results/bench.md in about 90 minutes. `npm run bench -- --only commit,many` runs only the named
 // parts, and `--list` lists them. `--against` adds the agents of other commits to `start`, `commit` and `reads`.
-// `--redis-mb` and `--tarantool-mb` size `large-redis` and `large-tarantool`.
+// `--redis-mb` and `--tarantool-mb` size `large-redis` and `large-tarantool`. `programs` and `containers` install the
+// package, or the one that MUSTER_TEST_DEB names, on hosts with systemd; they need root and what .ci/setup installs.
 
 const { values } = parseArgs({
   options: {
@@ -82,6 +85,8 @@ const CHAPTERS: Readonly<Record<string, () => Promise<void>>> = {
   jobs: () => withFleet((fleet) => benchJobs(report, fleet, runs, seconds)),
   ganeti: () => withFleet((fleet) => benchGanetiApi(report, fleet, runs, Math.ceil(seconds / 2))),
   instances: () => withFleet((fleet) => benchInstanceMemory(report, fleet)),
+  programs: () => benchPackagedPrograms(report),
+  containers: () => benchContainerStart(report),
   machines: () => withFleet((fleet) => benchVms(report, fleet)),
   senlin: () => withFleet((fleet) => benchSenlinApi(report, fleet, runs, Math.ceil(seconds / 2))),
   reads: () => benchReads(report, comparison),

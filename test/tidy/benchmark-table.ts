@@ -15,6 +15,46 @@ type Row = readonly [
 
 const MANY = "50 clients";
 
+/** What users wait for. */
+const WAITS: readonly Row[] = [
+  [
+    "failover after a Redis primary is killed",
+    "failover-engines",
+    ["redis, kill -9 of its process, p50", "ms"],
+    ["Sentinel, set to 2.5 s", ["Redis Sentinel, kill -9 of the primary, down after 2500 ms, p50", "ms"]],
+  ],
+  [
+    "failover after a Redis primary's host crashes",
+    "failover-engines",
+    ["redis, kill -9 of its host's agent and databases, p50", "ms"],
+  ],
+  [
+    "failover after a Tarantool primary is killed",
+    "failover-engines",
+    ["tarantool, kill -9 of its process, p50", "ms"],
+  ],
+  [
+    "failover after a Tarantool primary's host crashes",
+    "failover-engines",
+    ["tarantool, kill -9 of its host's agent and databases, p50", "ms"],
+  ],
+  ["start of 100 programs on one host", "programs", ["muster, start", "s"], ["Nomad", ["Nomad, start", "s"]]],
+  ["their release, 25 at a time", "programs", ["muster, release", "s"], ["Nomad", ["Nomad, release", "s"]]],
+  ["drain of their host to two others", "programs", ["muster, drain", "s"], ["Nomad", ["Nomad, drain", "s"]]],
+  [
+    "an image's import and first container",
+    "containers",
+    ["muster, import and first container", "s"],
+    ["podman", ["podman, import and first container", "s"]],
+  ],
+  [
+    "start of a further container",
+    "containers",
+    ["muster, a further container, p50", "s"],
+    ["podman", ["podman, a further container, p50", "s"]],
+  ],
+];
+
 const ROWS: readonly Row[] = [
   [
     "agent startup, until the API responds",
@@ -69,27 +109,6 @@ const ROWS: readonly Row[] = [
     ["Serf", ["Serf, LAN defaults, 30 agents", "s after a power outage"]],
   ],
   ["cost of that recovery", "many", ["muster, 30 agents", "s of CPU per agent until then"]],
-  [
-    "failover after a Redis primary is killed",
-    "failover-engines",
-    ["redis, kill -9 of its process, p50", "ms"],
-    ["Sentinel, set to 2.5 s", ["Redis Sentinel, kill -9 of the primary, down after 2500 ms, p50", "ms"]],
-  ],
-  [
-    "failover after a Redis primary's host crashes",
-    "failover-engines",
-    ["redis, kill -9 of its host's agent and databases, p50", "ms"],
-  ],
-  [
-    "failover after a Tarantool primary is killed",
-    "failover-engines",
-    ["tarantool, kill -9 of its process, p50", "ms"],
-  ],
-  [
-    "failover after a Tarantool primary's host crashes",
-    "failover-engines",
-    ["tarantool, kill -9 of its host's agent and databases, p50", "ms"],
-  ],
   [
     "redis-py finds the new primary after a kill",
     "clients",
@@ -146,10 +165,22 @@ const ROWS: readonly Row[] = [
   ],
 ];
 
-export function measuredRows(): readonly (readonly string[])[] {
-  return ROWS.map(([text, name, own, other]) => {
+export const waitRows = (): readonly (readonly string[])[] => cellsOf(WAITS);
+export const measuredRows = (): readonly (readonly string[])[] => cellsOf(ROWS);
+
+/** Figures from different machines cannot be compared, so all in a table must come from one kind of processor. */
+function cellsOf(rows: readonly Row[]): readonly (readonly string[])[] {
+  const names = [...new Set(rows.map(([, name]) => name))];
+  if (new Set(names.map((name) => partOf(name).machine.split(",")[0])).size > 1)
+    throw new Error(
+      `a table's results come from several machines; run these parts on one: ${names.join(",")}`,
+    );
+  return rows.map(([text, name, own, other]) => {
     const part = partOf(name);
-    const compared = other === undefined ? "" : `${other[0]}: ${formatCell(part, other[1])}`;
+    const hasPeer =
+      other !== undefined &&
+      !part.figures.some(([chapter]) => chapter.endsWith(`${other[0]} is not installed`));
+    const compared = hasPeer ? `${other[0]}: ${formatCell(part, other[1])}` : "";
     return [text, formatCell(part, own), compared, `[${name}](results/bench.md#${name})`];
   });
 }
@@ -168,13 +199,9 @@ export function writeRows(): readonly (readonly string[])[] {
   });
 }
 
-/** Figures from different machines cannot be compared, so all in the tables must come from one kind of processor. */
 function partOf(name: string): Part {
-  const parts = readParts();
-  const part = parts.find((one) => one.part === name);
+  const part = readParts().find((one) => one.part === name);
   if (part === undefined) throw new Error(`${name} was not measured`);
-  if (part.machine.split(",")[0] !== parts[0]?.machine.split(",")[0])
-    throw new Error("the results come from several machines; run all benchmarks on one");
   return part;
 }
 

@@ -4,8 +4,8 @@ import { join } from "node:path";
 import { describeAllowedValues, defaultOf } from "#agent/config/help-text.ts";
 import { SETTINGS, type SettingKey } from "#agent/config/schema.ts";
 import { read, ROOT } from "#test/tidy/repository-files.ts";
-import { measuredRows, writeRows } from "#test/tidy/benchmark-table.ts";
 import { DOCUMENTED_LIMITS } from "#test/support/manual/documented-limits.ts";
+import { measuredRows, waitRows, writeRows } from "#test/tidy/benchmark-table.ts";
 
 // `node test/tidy/generate-doc-tables.ts` regenerates the documentation tables derived from code and benchmark results.
 
@@ -40,6 +40,11 @@ export const TABLES: readonly (readonly [page: string, head: string, rowsOf: () 
         what,
         `${most.toLocaleString("en")} ${unit}`.trim(),
       ]),
+  ],
+  [
+    "docs/MEASURED.md",
+    "| Operation | Duration | In the same run | Benchmark |\n|---|---|---|---|\n",
+    waitRows,
   ],
   [
     "docs/MEASURED.md",

@@ -17,7 +17,7 @@ export default async function makePackage(): Promise<(() => Promise<void>) | und
     return undefined;
   }
   // Build the hosts' base system here: the first build takes minutes and would exceed a test timeout.
-  const [deb] = await Promise.all([builtPackage() || build(), baseSystem()]);
+  const [deb] = await Promise.all([builtPackage() || buildPackage(), baseSystem()]);
   const directory = await mkdtemp(join(tmpdir(), "muster-package-"));
   process.env["MUSTER_TEST_DEB"] = deb;
   process.env["MUSTER_TEST_UNCOMPRESSED_DEB"] = await decompress(deb, directory);
@@ -31,7 +31,7 @@ async function decompress(deb: string, directory: string): Promise<string> {
   return join(directory, basename(deb));
 }
 
-async function build(): Promise<string> {
+export async function buildPackage(): Promise<string> {
   const { stdout } = await promisify(execFile)("npm", ["run", "--silent", "package"], { cwd: ROOT });
   return join(ROOT, stdout.slice(0, stdout.indexOf(":")));
 }

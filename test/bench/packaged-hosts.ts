@@ -1,0 +1,33 @@
+import { basename } from "node:path";
+
+import { hostsSkipReason, SystemdHosts } from "#test/package/systemd/hosts.ts";
+import { buildPackage, builtPackage } from "#test/package/systemd/package-setup.ts";
+
+/** Lets a host take many idle instances, whatever its number of cores. */
+const OVERCOMMIT = `muster jobs wait $(curl -sf --unix-socket /run/muster/muster.sock http://muster/2/modify -X PUT \
+  -H Content-Type:application/json -d '{"ipolicy": {"vcpu-ratio": 1000, "spindle-ratio": 1000}}')`;
+
+let deb = builtPackage();
+
+/** Boots hosts with the package, and creates a cluster on `h1`. */
+export async function bootPackagedHosts(
+  stack: AsyncDisposableStack,
+  { count, settings = {} }: { readonly count: number; readonly settings?: object },
+): Promise<SystemdHosts> {
+  const reason = hostsSkipReason();
+  if (reason !== null) throw new Error(reason);
+  deb ||= await buildPackage();
+  const hosts = stack.use(await SystemdHosts.boot(count));
+  for (let n = 1; n <= count; n += 1) {
+    await hosts.put(`h${n}`, deb, "/srv");
+    await hosts.run(
+      `h${n}`,
+      `mknod /dev/loop-control c 10 237; for n in $(seq 0 127); do mknod /dev/loop$n b 7 $n; done
+       mkdir -p /etc/muster; touch /etc/muster/allow-{containers,images}
+       echo '${JSON.stringify(settings)}' >/etc/muster/muster.json
+       dpkg --install --force-confold /srv/${basename(deb)}`,
+    );
+  }
+  await hosts.run("h1", `muster up; ${OVERCOMMIT}`);
+  return hosts;
+}
