@@ -123,16 +123,17 @@ export function describeInstance(
 }
 export type InstanceDescription = ReturnType<typeof describeInstance>;
 
-/** The values that a description may leave out. */
+/** The values that a description may leave out. `had` is for an older client, whose default is one vCPU. */
 export function instanceDefaults(
   { registry }: ClusterView,
   { disks, volumes }: Pick<InstanceDescription, "disks" | "volumes">,
   kind: Instance["kind"],
+  had?: number,
 ) {
   const { std } = policyOf(registry);
   const disk_template = disks.length > 0 || isSet(volumes) ? "file" : "diskless";
   return {
-    vcpus: vcpusFor(kind, defaultVcpus(registry.level, { standard: std["cpu-count"] })),
+    vcpus: vcpusFor(kind, defaultVcpus(registry.level, { standard: std["cpu-count"], had })),
     spindles: std["spindle-use"],
     disk_template,
     nics: [{}],

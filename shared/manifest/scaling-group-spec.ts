@@ -42,9 +42,9 @@ import { defaultVcpus } from "#shared/model/vcpus.ts";
 
 const TIMEOUT_S_DEFAULT = 3600;
 
-/** The values that a description may leave out. */
-export function scalingGroupDefaults({ registry }: ClusterView) {
-  return { vcpus: defaultVcpus(registry.level), min: 0, timeout_s: TIMEOUT_S_DEFAULT };
+/** The values that a description may leave out. `had` is for an older client, whose default is one vCPU. */
+export function scalingGroupDefaults({ registry }: ClusterView, had?: number) {
+  return { vcpus: defaultVcpus(registry.level, { had }), min: 0, timeout_s: TIMEOUT_S_DEFAULT };
 }
 
 export type ScalingGroup = GroupTemplate & {

@@ -36,6 +36,8 @@ import { benchIdleDatabases } from "#test/bench/idle-databases.ts";
 import { benchConfigurationSize } from "#test/bench/configuration-size.ts";
 import { benchContainerStart } from "#test/bench/container-start.ts";
 import { benchPackagedPrograms } from "#test/bench/packaged-programs.ts";
+import { benchEventLoopBlocks } from "#test/bench/event-loop-blocks.ts";
+import { benchTransfers } from "#test/bench/transfer-rate.ts";
 
 // `npm run bench`: benchmarks bundled agents as processes on loopback against etcd and Serf, without assertions.
 // Regenerates docs/results/bench.md in about 90 minutes. `npm run bench -- --only commit,many` runs only the named
@@ -117,6 +119,8 @@ const CHAPTERS: Readonly<Record<string, () => Promise<void>>> = {
   "large-redis": () => benchLarge("redis"),
   "large-tarantool": () => benchLarge("tarantool"),
   configuration: async () => benchConfigurationSize(report),
+  scale: () => benchEventLoopBlocks(report),
+  transfer: () => benchTransfers(report, runs),
   idle: () => withFleet((fleet) => benchIdleUsage(report, fleet)),
 };
 

@@ -163,7 +163,7 @@ function startAfterFailure({ uuid }: Instance): StepSpec {
 
 export const instancesSection: Section = {
   key: "instances",
-  export: ({ view, showsSecrets }) =>
+  export: ({ view, showsSecrets, hasNewFields }) =>
     sortedMap(
       standaloneInstances(view.registry).map((instance) => {
         const described = {
@@ -174,7 +174,7 @@ export const instancesSection: Section = {
           instance.name,
           compact(
             showsSecrets ? described : maskedSpec(described),
-            instanceDefaults(view, described, instance.kind),
+            instanceDefaults(view, described, instance.kind, hasNewFields ? undefined : instance.vcpus),
           ),
         ];
       }),

@@ -146,7 +146,9 @@ export const scalingGroupsSection: Section = {
       const group = older === null || typeof older === "string" ? short : older;
       const image = group.image && shortImageName(view, group.image);
       const shown = { ...(showsSecrets ? group : maskedScalingGroup(group)), image };
-      return [[name, compact(shown, scalingGroupDefaults(view))] as const];
+      return [
+        [name, compact(shown, scalingGroupDefaults(view, hasNewFields ? undefined : group.vcpus))] as const,
+      ];
     });
     return sortedMap(entries);
   },

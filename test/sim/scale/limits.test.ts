@@ -12,11 +12,13 @@ import { SCRIPTED_GROUP_LIMIT, WORKLOAD_LIMITS } from "./workload-limits.ts";
 type Name = (typeof DOCUMENTED_LIMITS)[number][0];
 
 const CASES: Readonly<Record<Name, LimitCase>> = { ...RECORD_LIMITS, ...WORKLOAD_LIMITS, ...AGENT_LIMITS };
-/** These take from ten seconds to minutes each, or up to 17,000 file descriptors. */
+/** These take from seconds to minutes each, or up to 17,000 file descriptors. */
 const EXTENDED_ONLY: readonly string[] = [
   "Instances",
   "Scaling groups",
   "Addresses",
+  "Service groups",
+  "Zones",
   "Registered database nodes",
   "Connections per API listen address",
   "Blocking reads per agent",

@@ -253,7 +253,7 @@ describe("a random spec survives", () => {
     forRandomInstances(specs, (view, original) => {
       const exported = (showsSecrets: boolean) =>
         throughJson(
-          exportManifest(view, { showsSecrets, openLogins, namesOrigin: false }).manifest,
+          exportManifest(view, { showsSecrets, openLogins, namesOrigin: true }).manifest,
         ) as Manifest;
       expect(JSON.stringify(exported(false))).not.toContain(SECRET);
       expect(plan(view, exported(false)).changes).toEqual([]);
