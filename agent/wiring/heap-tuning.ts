@@ -1,5 +1,6 @@
 import v8 from "node:v8";
-import vm from "node:vm";
+
+import { collector } from "#agent/lib/garbage-collection.ts";
 
 /**
  * Interval between checks for reclaimable memory. By the first check, a restarted agent has replayed its log and found
@@ -55,14 +56,6 @@ export function isCollectionDue(
     heap.grownBytes >= GROWN_BYTES_MIN &&
     heap.oldBytes <= OLD_BYTES_MAX
   );
-}
-
-/** Returns V8's `gc` function. The flag is reset at once to keep the code cache valid: see `growYoungHeap`. */
-function collector(): (options: { type: "major"; flavor: "last-resort" }) => void {
-  v8.setFlagsFromString("--expose-gc");
-  const collect = vm.runInNewContext("gc") as ReturnType<typeof collector>;
-  v8.setFlagsFromString("--no-expose-gc");
-  return collect;
 }
 
 function heapBytes(): number {

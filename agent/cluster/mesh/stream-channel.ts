@@ -2,6 +2,7 @@ import type { Connection, Stream } from "@libp2p/interface";
 import { type Static, Type } from "typebox";
 import { Uint8ArrayList } from "uint8arraylist";
 
+import { collectBuffersAfter } from "#agent/lib/garbage-collection.ts";
 import { StreamTicket } from "#agent/lib/rpc.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import { lazyValidator } from "#shared/lib/lazy-validator.ts";
@@ -101,6 +102,7 @@ export class StreamChannel {
     if (this.closed.aborted) return;
     try {
       this.#stream.send(frame);
+      collectBuffersAfter(frame.length);
       if (this.#stream.writeBufferLength > 2 * STREAM_BUFFER_BYTES_MAX) this.close();
     } catch (error) {
       this.close(error);
@@ -118,6 +120,7 @@ export class StreamChannel {
 
   #decode(data: Uint8Array | Uint8ArrayList): void {
     const input = this.#input;
+    collectBuffersAfter(data.byteLength);
     input.append(data);
     while (input.byteLength >= HEADER_BYTES && !this.closed.aborted) {
       const header = input.getUint32(0);

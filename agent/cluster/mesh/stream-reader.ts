@@ -9,10 +9,9 @@ import type { StreamReadOptions } from "#agent/ports/mesh-transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { type ChannelMessage, FRAME_BYTES_MAX, type StreamChannel } from "./stream-channel.ts";
+import { ReceiveBuffer } from "./stream-receive-buffer.ts";
 import { readRefusal } from "./wire-protocol.ts";
 
-/** Frames that have piled up are joined into chunks of up to this size, which saves the consumer system calls. */
-const CHUNK_BYTES_MAX = 2 * 2 ** 20;
 /** Connection attempts without any data, after which a stream fails. */
 const TRIES = 10;
 const RETRY_MS = 1000;
@@ -35,10 +34,9 @@ export class StreamReader {
   readonly #ticket: string;
   /** Aborts once `#outcome` is known. */
   readonly #ended = new AbortController();
-  readonly #frames: Uint8ArrayList[] = [];
+  readonly #buffer = new ReceiveBuffer();
   #outcome: "complete" | { readonly error: unknown } | null = null;
   #channel: StreamChannel | null = null;
-  #buffer = Buffer.alloc(0);
   #received = 0;
   #consumed = 0;
   #limit = 0;
@@ -57,14 +55,14 @@ export class StreamReader {
     signal.throwIfAborted();
     using _abort = addAbortListener(signal, () => this.fail(signal.reason));
     using _stall = this.#deps.clock.every(STALL_CHECK_MS, () => {
-      this.#stalledMs = this.#frames.length > 0 ? 0 : this.#stalledMs + STALL_CHECK_MS;
+      this.#stalledMs = this.#buffer.hasChunk ? 0 : this.#stalledMs + STALL_CHECK_MS;
       if (this.#stalledMs > stallMs) this.fail(new AppError("peer_timeout", { peer: this.#peer }));
     });
     this.#stayConnected().catch((error: unknown) => this.fail(error));
     try {
       for (;;) {
         signal.throwIfAborted();
-        if (this.#frames.length > 0) yield this.#take();
+        if (this.#buffer.hasChunk) yield this.#take();
         else if (this.#outcome === "complete") return;
         else if (this.#outcome === null) await new Promise<void>((resolve) => (this.#wake = resolve));
         else throw this.#outcome.error;
@@ -129,23 +127,15 @@ export class StreamReader {
       throw new Error("the sender exceeded the reader's limit");
     [this.#tries, this.#stalledMs] = [0, 0];
     this.#received += data.byteLength;
-    if (data.byteLength > 0 || this.#frames.length === 0) this.#frames.push(data);
+    this.#buffer.append(data, Math.min(this.#received, this.#deps.bufferBytes()));
     this.#scheduleAck();
   }
 
   #take(): Buffer {
-    const bytes = Math.min(this.#received - this.#consumed, CHUNK_BYTES_MAX);
-    if (this.#buffer.length < bytes) this.#buffer = Buffer.allocUnsafe(Math.min(2 * bytes, CHUNK_BYTES_MAX));
-    let length = 0;
-    while (length + (this.#frames[0]?.byteLength ?? Infinity) <= bytes) {
-      for (const part of this.#frames.shift() ?? []) {
-        this.#buffer.set(part, length);
-        length += part.length;
-      }
-    }
-    this.#consumed += length;
+    const chunk = this.#buffer.take();
+    this.#consumed += chunk.length;
     this.#scheduleAck();
-    return this.#buffer.subarray(0, length);
+    return chunk;
   }
 
   /** Acknowledges, and wakes the consumer, once for all frames of an event loop turn. */
