@@ -17,6 +17,7 @@ const EXTENDED_ONLY: readonly string[] = [
   "Instances",
   "Scaling groups",
   "Addresses",
+  "Instances per scaling group",
   "Service groups",
   "Zones",
   "Registered database nodes",

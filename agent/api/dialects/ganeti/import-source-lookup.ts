@@ -11,12 +11,13 @@ import { findNode } from "./name-lookup.ts";
 import type { OpcodeParams } from "./opcode-param-validation.ts";
 import { type OrFailure, unknownNode, wrongInput } from "./failing-job-steps.ts";
 import { isSet } from "#shared/model/instance-fields.ts";
-import { wholeVcpusOf } from "#shared/model/vcpus.ts";
 
 /** The instance export to import from, and the request parameters with the export's defaults applied. */
 interface Source {
   readonly from: { readonly peer: MemberId; readonly name: string };
   readonly params: OpcodeParams;
+  /** The export's vCPUs, which `beparams` cannot hold if they are a fraction. */
+  readonly vcpus: number;
 }
 
 export function exportNameIn(params: OpcodeParams): string {
@@ -43,6 +44,7 @@ export function resolveImportSource(queries: Queries, params: OpcodeParams): OrF
   if ("fails" in disks) return disks;
   return {
     from: { peer: host.peer, name: found.name },
+    vcpus: found.vcpus,
     params: { ...withExportDefaults(found, params), ...disks },
   };
 }
@@ -66,7 +68,7 @@ function withExportDefaults(found: InstanceExport, params: OpcodeParams): Opcode
     mode: "create",
     // The other parameters arrive with the disks, but the image is installed before that.
     ...(firmware && { osparams: { firmware, ...(params["osparams"] as OpcodeParams | undefined) } }),
-    beparams: { ...sizes, vcpus: wholeVcpusOf(found), spindle_use: spindles, auto_balance, ...overrides },
+    beparams: { ...sizes, spindle_use: spindles, auto_balance, ...overrides },
     nics: nics.length === 0 ? defaultNics : nics,
   };
 }

@@ -32,6 +32,7 @@ type ClusterQueries = Pick<Queries, "registry" | "membership">;
 export function parseInstanceSpec(
   queries: ClusterQueries,
   params: OpcodeParams,
+  exportedVcpus?: number,
 ): OrFailure<{ readonly wish: NewInstance; readonly where: PlacementRequest }> {
   const name = requireName("instance", params["instance_name"]);
   const refused = checkSupported(params) ?? checkAvailable(queries, params);
@@ -65,7 +66,7 @@ export function parseInstanceSpec(
       kind,
       system,
       memory: { min, max },
-      vcpus: beparams.vcpus ?? standard["cpu-count"],
+      vcpus: beparams.vcpus ?? exportedVcpus ?? standard["cpu-count"],
       spindles: beparams.spindles ?? standard["spindle-use"],
       disks,
       nics: nics.nics,

@@ -154,6 +154,7 @@ function creationOrder(queries: Queries, params: OpcodeParams, isDry: boolean): 
   const desired = parseInstanceSpec(
     queries,
     source?.params ?? (isRemote ? { ...params, mode: "create" } : params),
+    source?.vcpus,
   );
   if ("fails" in desired) return desired;
   // A dry run reports the node by UUID, as Ganeti does.

@@ -227,15 +227,15 @@ describe("a random spec survives", () => {
       );
     }));
 
-  test("an export and an import through Ganeti's API, which has only whole vCPUs", () =>
+  test("an export and an import through Ganeti's API", () =>
     forRandomInstances(specsOfGaneti, (view, original) => {
       const queries = withExports(view, [exportOf(original)]) as Queries;
       const request = { mode: "import", instance_name: "copy", src_path: "original", disks: [], nics: [] };
       const source = resolveImportSource(queries, request);
-      const parsed = "fails" in source ? source : parseInstanceSpec(queries, source.params);
+      const parsed = "fails" in source ? source : parseInstanceSpec(queries, source.params, source.vcpus);
       const creation = "fails" in parsed ? expect.unreachable(JSON.stringify(parsed)) : parsed.wish;
       expect(specOf(view, restore(view, creation, settingsForExport(original)))).toEqual(
-        specOf(view, { ...original, vcpus: Math.max(1, original.vcpus) }),
+        specOf(view, original),
       );
     }));
 
