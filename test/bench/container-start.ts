@@ -49,6 +49,8 @@ export async function benchContainerStart(report: Report): Promise<void> {
 
   stack.defer(async () => {
     await run(`${PODMAN} rm --all --force --time 0`);
+    // podman can leave its storage mounted.
+    await run("! mountpoint --quiet root/overlay || umount --lazy root/overlay");
   });
   await measure(report, {
     name: "podman",

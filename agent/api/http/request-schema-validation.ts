@@ -31,7 +31,11 @@ export function registerValidation(app: FastifyInstance): void {
         : check;
     }),
   );
-  const serializerOf = SerializerSelector()({}, {});
+  // A route's first response compiles a validator for each union in it, which blocks the event loop.
+  const serializerOf = SerializerSelector()(
+    {},
+    { ajv: { meta: false, messages: false, code: { optimize: false } } },
+  );
   app.setSerializerCompiler(({ httpStatus = "", ...response }) => {
     let write: ReturnType<typeof serializerOf> | null = null;
     return (value) => (write ??= serializerOf({ ...response, httpStatus }))(value);
