@@ -261,7 +261,7 @@ const finished = ruleSince(
         : [updated];
     });
     const own = existing.map(({ node }) => node);
-    return done([...touched, ...refreshClusters(state, own, entry)]);
+    return done([...touched, ...afterStatusChange(state, own, entry)]);
   },
 );
 
@@ -281,14 +281,20 @@ const recordHealth = ruleSince(
       const hasChanged = node.status !== status || node.reason !== reason || node.port !== port;
       return hasChanged ? [{ ...node, status, reason, port }] : [];
     });
-    const groups = [...new Set(changed.map(({ cluster }) => cluster))];
-    const touched = [
-      ...changed.map((node) => putNode(state, node)),
-      ...groups.flatMap((id) => voidPlannedSteps(state, id)),
-    ];
-    return done([...touched, ...refreshClusters(state, changed, entry)]);
+    const touched = changed.map((node) => putNode(state, node));
+    return done([...touched, ...afterStatusChange(state, changed, entry)]);
   },
 );
+
+/** Updates the groups of nodes whose status has changed. A step that a former leader planned before must not apply. */
+function afterStatusChange(
+  state: RegistryState,
+  nodes: readonly ElasticNode[],
+  entry: EntryContext,
+): readonly Touched[] {
+  const groups = [...new Set(nodes.map(({ cluster }) => cluster))];
+  return [...groups.flatMap((id) => voidPlannedSteps(state, id)), ...refreshClusters(state, nodes, entry)];
+}
 
 /** Fails the enclosing job if the elastic node is in error. */
 const conclude = ruleSince(2, { id: Uuid }, ({ elasticNodes }, { id }) => {

@@ -47,7 +47,14 @@ function validate(world: GroupWorld, command: Command, violations: string[]): ()
         const broken = after.filter(
           (node) => node.leaving === null && (node.status === "error" || !isHostUp(node)),
         ).length;
-        const promised = name === "store" ? desired - batch - broken : desired;
+        // An instance whose host was lost before it confirmed the fence cannot be replaced.
+        const awaitingFence = after.filter(
+          (node) =>
+            desiredState?.isExclusive &&
+            !isHostUp(node) &&
+            state.instances.get(node.instance)?.unfencedAt !== undefined,
+        ).length;
+        const promised = name === "store" ? desired - batch - broken : desired - awaitingFence;
         if (serving < promised)
           violates(`${name} has ${serving} ready instances of the promised ${promised}`);
       }
@@ -105,82 +112,86 @@ function change(world: GroupWorld, sizes: Record<Name, number>, asksRecovery: Se
   ])();
 }
 
-test.each(selectSeeds(400, 8))("groups keep their guarantees and converge (SIM_SEED=%i)", async (seed) => {
-  const world = new GroupWorld(seed);
-  const { prng, state } = world;
-  const sizes = { web: 1 + prng.below(6), worker: 1 + prng.below(6), store: 1 + prng.below(4) };
-  const specOf = (name: Name, release: string) => ({
-    image: "web",
-    ...KINDS[name],
-    size: sizes[name],
-    params: { release },
-  });
-  const applyAll = (release: string) =>
-    world.outcomeOf(world.apply(Object.fromEntries(NAMES.map((name) => [name, specOf(name, release)]))));
-  const violations: string[] = [];
-  const asksRecovery = new Set<string>();
-  world.watch = (command) => {
-    const done = validate(world, command, violations);
-    return () => {
-      done();
-      const marked = [...state.elasticNodes.values()].find(
-        ({ due, name }) => due === "replace" && name.startsWith("store"),
-      );
-      if (marked && !asksRecovery.has("store"))
-        violations.push(`${marked.name} is to be replaced without a request`);
+// In seed 252, an instance becomes ready just before a former leader's step drains it.
+test.each([...new Set([...selectSeeds(400, 7), 252])])(
+  "groups keep their guarantees and converge (SIM_SEED=%i)",
+  async (seed) => {
+    const world = new GroupWorld(seed);
+    const { prng, state } = world;
+    const sizes = { web: 1 + prng.below(6), worker: 1 + prng.below(6), store: 1 + prng.below(4) };
+    const specOf = (name: Name, release: string) => ({
+      image: "web",
+      ...KINDS[name],
+      size: sizes[name],
+      params: { release },
+    });
+    const applyAll = (release: string) =>
+      world.outcomeOf(world.apply(Object.fromEntries(NAMES.map((name) => [name, specOf(name, release)]))));
+    const violations: string[] = [];
+    const asksRecovery = new Set<string>();
+    world.watch = (command) => {
+      const done = validate(world, command, violations);
+      return () => {
+        done();
+        const marked = [...state.elasticNodes.values()].find(
+          ({ due, name }) => due === "replace" && name.startsWith("store"),
+        );
+        if (marked && !asksRecovery.has("store"))
+          violations.push(`${marked.name} is to be replaced without a request`);
+      };
     };
-  };
-  expect(await applyAll("good")).toBe("success");
+    expect(await applyAll("good")).toBe("success");
 
-  for (const endMs = world.nowMs + CHAOS_MS; world.nowMs < endMs; await world.tick()) {
-    try {
-      if (prng.chance(0.02)) change(world, sizes, asksRecovery);
-    } catch (error) {
-      // Such as a rollback without an earlier version.
-      if (!(error instanceof AppError)) throw error;
-    }
-    if (prng.chance(0.01)) world.changeLeader();
-    if (prng.chance(0.004) && world.down.size < 2) {
-      const peer = prng.pick(world.peers);
-      if (!world.down.has(peer)) {
-        world.down.set(peer, world.nowMs);
-        if (prng.chance(0.6)) world.cutOff.add(peer);
-        else world.cutOff.delete(peer);
+    for (const endMs = world.nowMs + CHAOS_MS; world.nowMs < endMs; await world.tick()) {
+      try {
+        if (prng.chance(0.02)) change(world, sizes, asksRecovery);
+      } catch (error) {
+        // Such as a rollback without an earlier version.
+        if (!(error instanceof AppError)) throw error;
       }
+      if (prng.chance(0.01)) world.changeLeader();
+      if (prng.chance(0.004) && world.down.size < 2) {
+        const peer = prng.pick(world.peers);
+        if (!world.down.has(peer)) {
+          world.down.set(peer, world.nowMs);
+          if (prng.chance(0.6)) world.cutOff.add(peer);
+          else world.cutOff.delete(peer);
+        }
+      }
+      for (const peer of world.down.keys()) if (prng.chance(0.006)) world.down.delete(peer);
+      const victim = prng.chance(0.005) ? prng.pick([...world.processes.values(), undefined]) : undefined;
+      if (victim !== undefined) victim.isHung = true;
+      if (violations.length > 0) throw new Error(violations[0]);
     }
-    for (const peer of world.down.keys()) if (prng.chance(0.006)) world.down.delete(peer);
-    const victim = prng.chance(0.005) ? prng.pick([...world.processes.values(), undefined]) : undefined;
-    if (victim !== undefined) victim.isHung = true;
-    if (violations.length > 0) throw new Error(violations[0]);
-  }
 
-  world.down.clear();
-  await world.until(() => liveJobs(state).length === 0);
-  // A release that a canceled job has left behind may fail, so the operator's last change must get through regardless.
-  const before = world.describe();
-  expect(await applyAll("final"), before).toBe("success");
-  const spreadOf = (name: Name): number => {
-    const counts = world.peers.map(
-      (peer) => world.instances(name).filter(({ host }) => host === peer).length,
+    world.down.clear();
+    await world.until(() => liveJobs(state).length === 0);
+    // A release that a canceled job has left behind may fail, so the operator's last change must get through regardless.
+    const before = world.describe();
+    expect(await applyAll("final"), before).toBe("success");
+    const spreadOf = (name: Name): number => {
+      const counts = world.peers.map(
+        (peer) => world.instances(name).filter(({ host }) => host === peer).length,
+      );
+      return Math.max(...counts) - Math.min(...counts);
+    };
+    await world.until(
+      () =>
+        spreadOf("web") <= 1 &&
+        spreadOf("worker") <= 1 &&
+        NAMES.every((name) => world.group(name).desiredState?.reason === "settled"),
     );
-    return Math.max(...counts) - Math.min(...counts);
-  };
-  await world.until(
-    () =>
-      spreadOf("web") <= 1 &&
-      spreadOf("worker") <= 1 &&
-      NAMES.every((name) => world.group(name).desiredState?.reason === "settled"),
-  );
-  for (const name of NAMES) {
-    expect(world.instances(name).map(({ params }) => params["release"])).toEqual(
-      Array(sizes[name]).fill("final"),
-    );
-    expect(world.group(name)).toMatchObject({ status: "active", action: null });
-  }
-  await world.run(30_000);
-  const { index } = state;
-  await world.run(30_000);
-  expect([violations[0], state.index, invariantViolations(state)]).toEqual([undefined, index, []]);
-  expect(state.instances.size).toBe(sizes.web + sizes.worker + sizes.store);
-  expect(new Set(world.processes.keys())).toEqual(new Set(state.instances.keys()));
-});
+    for (const name of NAMES) {
+      expect(world.instances(name).map(({ params }) => params["release"])).toEqual(
+        Array(sizes[name]).fill("final"),
+      );
+      expect(world.group(name)).toMatchObject({ status: "active", action: null });
+    }
+    await world.run(30_000);
+    const { index } = state;
+    await world.run(30_000);
+    expect([violations[0], state.index, invariantViolations(state)]).toEqual([undefined, index, []]);
+    expect(state.instances.size).toBe(sizes.web + sizes.worker + sizes.store);
+    expect(new Set(world.processes.keys())).toEqual(new Set(state.instances.keys()));
+  },
+);
