@@ -9,7 +9,7 @@ import { buildDashboard } from "./dashboard.ts";
 
 // `npm run bundle [-- --out DIR]` bundles the agent, the CLI and all libraries as plain JavaScript, next to the LevelDB
 // addon. The bundle starts faster and uses less memory than the sources, which need type stripping
-// (docs/results/bench.md). `node build/muster.js` is equivalent to `npm run muster`.
+// (docs/reference/results/bench.md). `node build/muster.js` is equivalent to `npm run muster`.
 
 const ROOT = join(import.meta.dirname, "..");
 

@@ -1,6 +1,6 @@
 import { globSync } from "node:fs";
 
-// Which test files run when. Patterns are relative to test/, without `.test.ts`. docs/DEVELOPING.md has the time limits.
+// Which test files run when. Patterns are relative to test/, without `.test.ts`. docs/internals/DEVELOPING.md has the time limits.
 
 /** Tests that need only Node. */
 const NODE_ONLY = ["{unit,tidy,contract,sim}/**/*", "e2e/cluster/cluster"];

@@ -90,7 +90,7 @@ export function settingsCheckCommand(config: Command): void {
       const unisolated = unisolatedEngines(settings);
       if (unisolated.length > 0)
         printLine(
-          `these databases are not isolated and run with all permissions of the agent's user: ${unisolated.join(", ")} (see docs/SECURITY.md)`,
+          `these databases are not isolated and run with all permissions of the agent's user: ${unisolated.join(", ")} (see docs/reference/SECURITY.md)`,
         );
       printLine("the settings are valid");
     });

@@ -4,7 +4,7 @@ import { Envelope } from "#shared/contract/tarantool-orchestrator.ts";
 
 import { call, CliError, responseError, type ApiResponse, type Target } from "./api-client.ts";
 
-/** Suggested next steps, keyed by the error names in docs/api/COMMON.md. Other errors include their own advice. */
+/** Suggested next steps, keyed by the error names in docs/reference/api/COMMON.md. Other errors include their own advice. */
 const ERROR_HINTS: Readonly<Record<string, string>> = {
   zone_exists: "run `muster zones` to list zones",
   zone_not_found: "run `muster zones` to list zones",

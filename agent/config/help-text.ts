@@ -38,13 +38,13 @@ export function describeSetting(key: SettingKey): string {
   );
 }
 
-export function defaultOf(key: SettingKey): string {
+function defaultOf(key: SettingKey): string {
   const { fallback, defaultText = "none" } = SETTINGS[key];
   const formatted = typeof fallback === "object" ? fallback.join(" ") : String(fallback ?? "");
   return formatted === "" ? defaultText : formatted;
 }
 
-export function describeAllowedValues(key: SettingKey): string {
+function describeAllowedValues(key: SettingKey): string {
   const { schema } = SETTINGS[key];
   const {
     minimum,

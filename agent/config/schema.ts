@@ -79,13 +79,16 @@ const TABLE = {
   persistent_path: path("directory for persistent data", "persist/ in data_dir"),
   ephemeral_path: path("directory for temporary data", "tmp/ in data_dir"),
   bigstore_path: path("directory on flash storage for large data", "none"),
-  engines: jsonList("databases on this host, as a JSON list; see docs/DATABASES.md", ENGINES_PER_HOST_MAX),
+  engines: jsonList(
+    "databases on this host, as a JSON list; see docs/reference/HOST-FILE.md",
+    ENGINES_PER_HOST_MAX,
+  ),
   "database.backup_path": path(
     "directory for backups of databases, VMs, images and the registry, which may be on a mounted file system",
     "databases/ in persistent_path",
   ),
   "database.backup_s3_endpoint": optionalText(
-    "URL of an S3 object store for backups, used instead of database.backup_path; see docs/DATABASES.md",
+    "URL of an S3 object store for backups, used instead of database.backup_path; see docs/guides/BACKUPS.md",
     Type.String({ minLength: 1, maxLength: 512 }),
   ),
   "database.backup_s3_bucket": optionalText(
@@ -155,11 +158,11 @@ const TABLE = {
     30,
   ),
   services: jsonList(
-    "services to monitor on this host, as a JSON list; see docs/SERVICES.md",
+    "services to monitor on this host, as a JSON list; see docs/reference/HOST-FILE.md",
     SERVICES_PER_HOST_MAX,
   ),
   images: jsonList(
-    "images (programs, VMs and containers) that instances may run on this host, as a JSON list; see docs/INSTANCES.md",
+    "images (programs, VMs and containers) that instances may run on this host, as a JSON list; see docs/reference/HOST-FILE.md",
     SYSTEMS_PER_HOST_MAX,
   ),
   instances_path: path("directory for the disks of instances", "instances/ in persistent_path"),
@@ -183,11 +186,11 @@ const TABLE = {
     "none",
   ),
   volume_group: optionalText(
-    "LVM volume group for the disks of VMs that use the `plain` disk template; see docs/VOLUMES.md",
+    "LVM volume group for the disks of VMs that use the `plain` disk template; see docs/guides/VM-DISKS.md",
     Type.String({ pattern: String.raw`^[\w+][\w+.-]{0,63}$` }),
   ),
   balancer_listen: optionalText(
-    "IP address on which this host's load balancer for scaling groups listens, 0.0.0.0 for all addresses, or off; by default, a host that allows images uses an address of api_listen; see docs/INSTANCES.md",
+    "IP address on which this host's load balancer for scaling groups listens, 0.0.0.0 for all addresses, or off; by default, a host that allows images uses an address of api_listen; see docs/reference/INSTANCE-BEHAVIOR.md",
     Type.String({ minLength: 1, maxLength: 45 }),
   ),
   service_down_s: integer(
@@ -257,15 +260,15 @@ const TABLE = {
     "none",
   ),
   "ganeti.users": path(
-    "users file of Ganeti's remote API on this host, reloaded when it changes; see docs/api/ganeti.md",
+    "users file of Ganeti's remote API on this host, reloaded when it changes; see docs/reference/api/ganeti.md",
     "none",
   ),
   "ganeti.domain_secret": path(
-    "file with the shared secret for moving instances between clusters; see docs/api/ganeti.md",
+    "file with the shared secret for moving instances between clusters; see docs/reference/api/ganeti.md",
     "none",
   ),
   "senlin.webhooks_to": list(
-    "networks (CIDR) that webhooks of scaling groups may reach despite the default block on loopback, link-local and cloud metadata addresses; see docs/SECURITY.md",
+    "networks (CIDR) that webhooks of scaling groups may reach despite the default block on loopback, link-local and cloud metadata addresses; see docs/reference/SECURITY.md",
   ),
   "senlin.delete_in_use": choice(
     "how the Senlin API handles deleting a scaling group that still has policies or receivers; refuse: respond with 409; detach: delete it anyway, which OpenStack Heat requires",
@@ -273,7 +276,7 @@ const TABLE = {
     "refuse",
   ),
   "openstack.identity": choice(
-    "whether OpenStack clients may log in through the Keystone-compatible API at /v3; see docs/api/senlin.md",
+    "whether OpenStack clients may log in through the Keystone-compatible API at /v3; see docs/reference/api/senlin.md",
     ["on", "off"],
     "off",
   ),

@@ -24,7 +24,7 @@ export interface FileUsers {
 }
 
 /**
- * Password hashing. Hashes run one at a time, because the log shares the thread pool (docs/DECISIONS.md). Both methods
+ * Password hashing. Hashes run one at a time, because the log shares the thread pool (docs/internals/DECISIONS.md). Both methods
  * reject with `overloaded` if the queue is full. `caller` selects whose share of the queue is used (see `FairShareLimiter`) and
  * defaults to the agent's.
  */

@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-// The parts of /v1/bootstrap responses (docs/api/redis.md) that the CLI reads. The schemas are deliberately loose:
+// The parts of /v1/bootstrap responses (docs/reference/api/redis.md) that the CLI reads. The schemas are deliberately loose:
 // unknown states and steps are displayed as received.
 
 /** Prefix of every join token, so that people and secret scanners recognize it. */

@@ -2,7 +2,7 @@ import { Type } from "typebox";
 
 import { CERTIFICATE_CHARS_MAX } from "#shared/registry/limits.ts";
 
-// The cluster's certificate authority, in the native API (docs/api/native.md).
+// The cluster's certificate authority, in the native API (docs/reference/api/native.md).
 
 const Pem = Type.String({ maxLength: CERTIFICATE_CHARS_MAX / 2 });
 

@@ -5,7 +5,7 @@ import { Nullable } from "#shared/model/nullable.ts";
 
 export const DISK_TEMPLATE_NAMES: readonly string[] = DiskTemplate.enum;
 
-// Resource usage of instances, in the native API (docs/api/native.md).
+// Resource usage of instances, in the native API (docs/reference/api/native.md).
 
 const Measurement = Nullable(Type.Number({ minimum: 0 }));
 
@@ -36,7 +36,7 @@ export type UsageOfInstance = Readonly<Static<typeof UsageOfInstance>>;
 
 export const UsageList = Type.Object({ instances: Type.Array(UsageOfInstance) });
 
-// Consoles of instances, in the native API (docs/api/native.md).
+// Consoles of instances, in the native API (docs/reference/api/native.md).
 
 export const CONSOLE_INPUT_BYTES_MAX = 48 * 1024;
 

@@ -4,7 +4,7 @@ import { LOG_LINES_MAX } from "#shared/lib/limits.ts";
 import { Finding as OneFinding, Issue as OneIssue } from "#shared/model/issues.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 
-// Diagnostic endpoints of the native API (docs/api/native.md).
+// Diagnostic endpoints of the native API (docs/reference/api/native.md).
 
 const Texts = Type.Array(Type.String());
 

@@ -16,7 +16,7 @@ import { ElasticName, ScalingGroupSpec } from "./scaling-groups.ts";
 import { CLUSTER_SETTINGS } from "./native-api.ts";
 import { ShardingRole, ShardWeight } from "#shared/model/sharding.ts";
 
-// The file of `muster apply` and `muster export`: docs/APPLY.md.
+// The file of `muster apply` and `muster export`: docs/reference/MANIFEST.md.
 
 const named = (pattern: string) => Type.String({ pattern });
 const WORD = "letters, digits, '_', '-' and '.'";

@@ -249,7 +249,7 @@ export const AgentStatus = Type.Object({
       members: Type.Integer(),
       /** Names of the hosts that the cluster counts as failed. */
       failed: Texts,
-      /** The cluster's active rules level (docs/UPGRADES.md). 0.1.0 supports only level 1 and omits this field. */
+      /** The cluster's active rules level (docs/guides/UPGRADES.md). 0.1.0 supports only level 1 and omits this field. */
       level: Type.Optional(Type.Integer()),
       /** The next rules level that this agent supports, and the hosts to upgrade first; null if there is none. */
       next_level: Type.Optional(Nullable(Type.Object({ level: Type.Integer(), held_back_by: Texts }))),

@@ -3,7 +3,7 @@ import { Type } from "typebox";
 import { Nullable } from "#shared/model/nullable.ts";
 import { GROUP_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
 
-// Networks in the native API (docs/api/native.md).
+// Networks in the native API (docs/reference/api/native.md).
 
 const Text = Type.String();
 const closed = { additionalProperties: false };

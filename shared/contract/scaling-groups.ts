@@ -6,7 +6,7 @@ import * as limits from "#shared/registry/limits.ts";
 import { about, byName, fields, Name, TEMPLATE_SPEC } from "./manifest-fields.ts";
 import { HealthPath, UpdateSettings } from "#shared/registry/records/desired-state.ts";
 
-// Scaling groups in a manifest and in the native API (docs/api/native.md).
+// Scaling groups in a manifest and in the native API (docs/reference/api/native.md).
 
 const Text = Type.String();
 const FreeForm = Type.Record(Type.String(), Type.Unknown());

@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-// Tags in the native API (docs/api/native.md).
+// Tags in the native API (docs/reference/api/native.md).
 
 const Name = Type.Optional(Type.String({ minLength: 1, maxLength: 256 }));
 

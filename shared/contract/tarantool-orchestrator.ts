@@ -2,7 +2,7 @@ import { Type, type Static } from "typebox";
 import { Nullable } from "#shared/model/nullable.ts";
 import { ShardingStatus } from "#shared/model/sharding-status.ts";
 
-// What the CLI reads of orchestrator API responses (docs/api/orchestrator.md): `data`, without logins.
+// What the CLI reads of orchestrator API responses (docs/reference/api/orchestrator.md): `data`, without logins.
 
 /** Envelope of orchestrator API responses. `message` is the error name, or `ok`. */
 export const Envelope = Type.Object({

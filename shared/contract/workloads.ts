@@ -5,7 +5,7 @@ import { INSTANCE_GRACE_S_MAX } from "#shared/registry/limits.ts";
 import { fields, InstanceSpec, Name, Size } from "./manifest-fields.ts";
 import { GuestState } from "#shared/model/instance-backups.ts";
 
-// Instances in the native API (docs/api/native.md).
+// Instances in the native API (docs/reference/api/native.md).
 
 const Text = Type.String();
 const Texts = Type.Record(Type.String(), Text);

@@ -10,7 +10,7 @@ const TEXTS: Readonly<Record<BackupGap, Text>> = {
     summary: "No backup leaves the cluster's hosts",
     meaning: "If all hosts are lost, so are the databases, images and secrets.",
     remedy:
-      'Store backups in a bucket or on a network share; see "Database backups" in DATABASES.md. To see the current location:',
+      "Store backups in a bucket or on a network share; see docs/guides/BACKUPS.md. To see the current location:",
     command: "muster config get database.backup_path",
   },
   registry_off: {
@@ -24,7 +24,7 @@ const TEXTS: Readonly<Record<BackupGap, Text>> = {
     kind: "backups_lack_login_keys",
     summary: "The login keys are not backed up, because there is no backup key to encrypt them with",
     meaning: "If all hosts are lost, databases get new passwords, and secrets must be entered again.",
-    remedy: 'Set a backup key; see "Encrypt backups" in DATABASES.md. To see the current setting:',
+    remedy: "Set a backup key; see docs/guides/BACKUPS.md. To see the current setting:",
     command: "muster config get database.backup_encryption_key_file",
   },
 };

@@ -166,7 +166,7 @@ function describeHostIssue(
         summary: `Registry on ${name} has stopped applying changes: ${why}`,
         meaning: "The host's agent rejects writes and serves stale data.",
         remedy:
-          "If this persists, reset the host and join it again, as OUTAGE.md describes. For details, see the agent's log:",
+          "If this persists, reset the host and join it again, as docs/guides/RECOVERY.md describes. For details, see the agent's log:",
         command: AGENT_LOG,
       };
     case "behind":
@@ -237,7 +237,7 @@ function describeHostIssue(
         summary: `Database credentials cannot be read on ${name}: ${why}`,
         meaning: "The host's agent cannot configure these databases or show their connection details.",
         remedy:
-          'The agent requests the decryption key from the other hosts. If no host has the key, restoring a lost database gives it new credentials; for others, see "Backups" in OPERATIONS.md. To check that the other hosts are reachable:',
+          "The agent requests the decryption key from the other hosts. If no host has the key, restoring a lost database gives it new credentials; for others, see docs/guides/RECOVERY.md. To check that the other hosts are reachable:",
         command: "muster doctor",
       };
     default:

@@ -2,7 +2,7 @@ import { isOlder } from "#shared/lib/compare-versions.ts";
 
 // Agents of different versions apply the same log, so they must use the same rules. The rules level selects them: a
 // replicated number that only increases, by a command, once every member supports the next level. See
-// docs/DEVELOPING.md for how to change a rule or add a record.
+// docs/internals/DEVELOPING.md for how to change a rule or add a record.
 //
 // Level 2: groups, tags and roles; routers, replica sets, their versions and primaries; services; instances and
 // networks; elastic clusters; jobs and filters; encrypted logins; minimum password length; case-insensitively unique

@@ -40,7 +40,7 @@ import { benchEventLoopBlocks } from "#test/bench/event-loop-blocks.ts";
 import { benchTransfers } from "#test/bench/transfer-rate.ts";
 
 // `npm run bench`: benchmarks bundled agents as processes on loopback against etcd and Serf, without assertions.
-// Regenerates docs/results/bench.md in about 90 minutes. `npm run bench -- --only commit,many` runs only the named
+// Regenerates docs/reference/results/bench.md in about 90 minutes. `npm run bench -- --only commit,many` runs only the named
 // parts, and `--list` lists them. `--against` adds the agents of other commits to `start`, `commit` and `reads`.
 // `--redis-mb` and `--tarantool-mb` size `large-redis` and `large-tarantool`. `programs` and `containers` install the
 // package, or the one that MUSTER_TEST_DEB names, on hosts with systemd; they need root and what .ci/setup installs.

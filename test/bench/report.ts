@@ -7,7 +7,7 @@ import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import { renderBenchPage, type Figure, type Part } from "#test/bench/markdown-report.ts";
 import { formatFigure } from "#test/bench/statistics.ts";
 
-const RESULTS_DIRECTORY = join(import.meta.dirname, "../../docs/results");
+const RESULTS_DIRECTORY = join(import.meta.dirname, "../../docs/reference/results");
 
 /** Collects benchmark results, prints each as it arrives and saves them at the end. Asserts nothing. */
 export class Report {

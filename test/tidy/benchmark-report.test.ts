@@ -10,7 +10,7 @@ import { readParts, Report } from "#test/bench/report.ts";
 import { read } from "#test/tidy/repository-files.ts";
 
 test("bench.md matches the stored benchmark results", () => {
-  expect(read("docs/results/bench.md")).toBe(renderBenchPage(readParts()));
+  expect(read("docs/reference/results/bench.md")).toBe(renderBenchPage(readParts()));
 });
 
 test("rerunning a benchmark part replaces only its own section", async () => {

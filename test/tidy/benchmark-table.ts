@@ -2,7 +2,7 @@ import type { Part } from "#test/bench/markdown-report.ts";
 import { readParts } from "#test/bench/report.ts";
 import { formatFigure } from "#test/bench/statistics.ts";
 
-// Selects the benchmark results shown in docs/MEASURED.md.
+// Selects the benchmark results shown in docs/reference/MEASURED.md.
 
 /** Selects a benchmark result by label and unit, and optionally by a substring of its chapter title. */
 type FigureSelector = readonly [what: string, unit: string, chapter?: string];

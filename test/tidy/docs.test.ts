@@ -1,4 +1,4 @@
-import { dirname, join } from "node:path";
+import { basename, dirname, join } from "node:path";
 
 import { expect, test } from "vitest";
 
@@ -28,4 +28,22 @@ test("packaged pages link only to packaged files", () => {
   );
   expect(targets.length).toBeGreaterThan(50);
   expect(targets.filter((path) => !isInstalled(path))).toEqual([]);
+});
+
+test("the manual stays within its length", () => {
+  const pages = files.filter((path) => /^docs\/(?!reference\/results\/).*\.md$/.test(path));
+  expect(pages.flatMap((page) => read(page).match(/\S+/g) ?? []).length).toBeLessThanOrEqual(33_400);
+});
+
+test("the README links to every page, and no two have the same name", () => {
+  const pages = files.filter((path) => /^docs\/(\w+\/)?[\w-]+\.md$/.test(path));
+  expect(pages.filter((page) => !read("README.md").includes(`(${page}`))).toEqual([]);
+  expect(new Set(pages.map((page) => basename(page))).size).toBe(pages.length);
+});
+
+test("every page that a message or comment names exists", () => {
+  const sources = files.filter((path) => /^(agent|shared|web|systemd|packaging)\//.test(path));
+  const named = sources.flatMap((path) => read(path).match(/\bdocs\/[\w/-]+\.md\b/g) ?? []);
+  expect(named.length).toBeGreaterThan(20);
+  expect(named.filter((page) => !files.includes(page))).toEqual([]);
 });

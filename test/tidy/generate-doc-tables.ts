@@ -1,39 +1,18 @@
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 
-import { describeAllowedValues, defaultOf } from "#agent/config/help-text.ts";
-import { SETTINGS, type SettingKey } from "#agent/config/schema.ts";
 import { read, ROOT } from "#test/tidy/repository-files.ts";
 import { DOCUMENTED_LIMITS } from "#test/support/manual/documented-limits.ts";
 import { measuredRows, waitRows, writeRows } from "#test/tidy/benchmark-table.ts";
 
 // `node test/tidy/generate-doc-tables.ts` regenerates the documentation tables derived from code and benchmark results.
 
-/** The settings that matter to most operators. `muster agent --help` lists all. */
-const NAMED_SETTINGS: readonly SettingKey[] = [
-  "name",
-  "data_dir",
-  "api_listen",
-  "api_advertise",
-  "mesh_listen",
-  "mesh_advertise",
-  "mesh_seeds",
-  "database.backup_path",
-  "disk.reserve_mb",
-  "log.level",
-];
-
 type Rows = readonly (readonly string[])[];
 
 /** The generated tables, each identified by its page and a header that occurs there exactly once. */
 export const TABLES: readonly (readonly [page: string, head: string, rowsOf: () => Rows])[] = [
   [
-    "docs/OPERATIONS.md",
-    "| Setting | Default | Meaning |\n|---|---|---|\n",
-    () => NAMED_SETTINGS.map(settingRow),
-  ],
-  [
-    "docs/OPERATIONS.md",
+    "docs/reference/LIMITS.md",
     "| Resource | Maximum |\n|---|---|\n",
     () =>
       DOCUMENTED_LIMITS.map(([what, most, unit = ""]) => [
@@ -42,17 +21,17 @@ export const TABLES: readonly (readonly [page: string, head: string, rowsOf: () 
       ]),
   ],
   [
-    "docs/MEASURED.md",
+    "docs/reference/MEASURED.md",
     "| Operation | Duration | In the same run | Benchmark |\n|---|---|---|---|\n",
     waitRows,
   ],
   [
-    "docs/MEASURED.md",
+    "docs/reference/MEASURED.md",
     "| Measurement | Result | Comparison | Benchmark |\n|---|---|---|---|\n",
     measuredRows,
   ],
   [
-    "docs/MEASURED.md",
+    "docs/reference/MEASURED.md",
     "| Three voters | One client, ms | 64 clients, writes/s | Leader CPU, cold, µs | Warm, µs |\n|---|---|---|---|---|\n",
     writeRows,
   ],
@@ -65,17 +44,6 @@ export function withTable(page: string, head: string, rows: Rows): string {
     throw new Error(`${page} must have once: ${head}`);
   const lines = rows.map((cells) => `| ${cells.join(" | ")} |\n`);
   return before + head + lines.join("") + after.replace(/^(\|.*\n)*/, "");
-}
-
-function settingRow(key: SettingKey): readonly string[] {
-  const { description, fallback } = SETTINGS[key];
-  const defaultText = defaultOf(key);
-  const isValue = fallback !== undefined && String(fallback) !== "";
-  return [
-    `\`${key}\``,
-    isValue ? `\`${defaultText}\`` : defaultText,
-    [description, describeAllowedValues(key)].filter(Boolean).join("; "),
-  ];
 }
 
 if (import.meta.main)

@@ -4,7 +4,7 @@ import { parse } from "yaml";
 
 import { checkDocument } from "#shared/contract/check-document.ts";
 import { Manifest, MANIFEST_SCHEMA } from "#shared/contract/manifest.ts";
-import { blocksIn, readPage } from "#test/support/manual/doc-commands.ts";
+import { blocksIn, PAGES, readPage } from "#test/support/manual/doc-commands.ts";
 
 test("the published schema is current; run vitest with --update to rewrite it", async () => {
   await expect(`${JSON.stringify(MANIFEST_SCHEMA, null, 2)}\n`).toMatchFileSnapshot(
@@ -14,10 +14,10 @@ test("the published schema is current; run vitest with --update to rewrite it", 
 
 test("the manual's manifests pass both the published schema and muster's own check", () => {
   const validate = new Ajv({ strictTypes: false }).compile(MANIFEST_SCHEMA);
-  const manifests = ["START", "APPLY", "IMAGES"]
+  const manifests = PAGES.filter((page) => page !== "MONITORING")
     .flatMap((page) => blocksIn(readPage(page), "yaml"))
-    .map((text) => parse(text) as unknown);
-  expect(manifests).toHaveLength(5);
+    .map((text) => parse(text, { merge: true }) as unknown);
+  expect(manifests.length).toBeGreaterThan(10);
   for (const manifest of manifests) {
     expect(validate(manifest) || validate.errors).toBe(true);
     expect(checkDocument(Manifest, manifest)).toHaveProperty("value");

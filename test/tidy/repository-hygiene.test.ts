@@ -145,11 +145,12 @@ describe("documents", () => {
   });
 
   test("every file referenced by the developer documentation exists", () => {
-    const missing = ["README.md", "docs/ARCHITECTURE.md", "docs/DEVELOPING.md"].flatMap((document) =>
-      [...read(document).matchAll(/`((?:agent|shared|test|systemd|docs|packaging|\.ci)\/[\w./-]+)`/g)]
-        .map(([, path = ""]) => path)
-        .filter((path) => !existsSync(join(ROOT, path)))
-        .map((path) => `${document}: ${path}`),
+    const missing = ["README.md", "docs/ARCHITECTURE.md", "docs/internals/DEVELOPING.md"].flatMap(
+      (document) =>
+        [...read(document).matchAll(/`((?:agent|shared|test|systemd|docs|packaging|\.ci)\/[\w./-]+)`/g)]
+          .map(([, path = ""]) => path)
+          .filter((path) => !existsSync(join(ROOT, path)))
+          .map((path) => `${document}: ${path}`),
     );
     expect(missing).toEqual([]);
   });

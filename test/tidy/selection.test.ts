@@ -14,5 +14,5 @@ test("only files that .ci/run selects have a short form", () => {
 });
 
 test.each(Object.keys(AREAS))("DEVELOPING says when to run the area %s", (area) => {
-  expect(read("docs/DEVELOPING.md")).toContain(`| \`${area}\` |`);
+  expect(read("docs/internals/DEVELOPING.md")).toContain(`| \`${area}\` |`);
 });

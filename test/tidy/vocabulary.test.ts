@@ -68,7 +68,7 @@ const FIXED_WORDING: readonly (readonly [path: RegExp, words: RegExp])[] = [
   // A changed header would reload every load balancer on upgrade.
   [/haproxy-config/, /anew/],
   // A CPU model name, and a method of a bundled library.
-  [/^docs\/results\//, /Processor/],
+  [/^docs\/reference\/results\//, /Processor/],
   [/^packaging\/bundle/, /seal/],
 ];
 

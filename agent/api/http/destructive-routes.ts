@@ -1,5 +1,5 @@
 /**
- * How a route that can destroy data, or interrupt a workload, is handled. docs/DATA-LOSS.md explains the classes to users.
+ * How a route that can destroy data, or interrupt a workload, is handled. docs/reference/DATA-LOSS.md explains the classes to users.
  * `requested`: the loss is what the caller asks for. `guarded`: a loss can be a side effect, which is refused without `force`. `foreign`: a
  * foreign API implies the loss, so a backup or the former files are kept.
  */

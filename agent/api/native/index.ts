@@ -88,7 +88,7 @@ export interface NativeDeps extends ApiDeps {
   readonly packBackup: () => Promise<{ readonly head: BackupHeader; readonly bytes: Buffer }>;
 }
 
-/** muster's own API, for the CLI, probes and other agents: docs/api/native.md. */
+/** muster's own API, for the CLI, probes and other agents: docs/reference/api/native.md. */
 export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }> = async (app, deps) => {
   trimBodies(app, { fields: ["group", "name", "to"], whole: ["manifest", "env", "files", "params"] });
   registerErrorFormat(app, toNativeError, { paths: [NATIVE_PREFIX] });

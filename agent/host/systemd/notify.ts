@@ -32,7 +32,7 @@ const MESSAGE_MS_MAX = 5000;
 
 /**
  * Reports the service's state to systemd. Node cannot send Unix datagrams, so each message spawns `systemd-notify`
- * (docs/DECISIONS.md). Without a socket, all calls are no-ops.
+ * (docs/internals/DECISIONS.md). Without a socket, all calls are no-ops.
  */
 export class Notifier {
   readonly #deps: { readonly log: Log; readonly clock: Clock };

@@ -4,9 +4,9 @@ import { expect, test } from "vitest";
 
 import { FakeApi } from "#test/support/fakes/fake-api.ts";
 
-const PAGE = readFileSync(new URL("../../../docs/api/cinder.md", import.meta.url), "utf8");
+const PAGE = readFileSync(new URL("../../../docs/reference/api/cinder.md", import.meta.url), "utf8");
 
-test("docs/api/cinder.md lists exactly the dialect's routes", async () => {
+test("docs/reference/api/cinder.md lists exactly the dialect's routes", async () => {
   const api = new FakeApi();
   await using _ = api;
   const routes: string[] = [];

@@ -3,7 +3,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import recorded from "./recorded.json" with { type: "json" };
 import { CinderFixture } from "./cinder-fixture.ts";
 
-// Checks that responses match a real cinder-api 21.3.1, except as listed in docs/api/cinder.md. Recorded requests are
+// Checks that responses match a real cinder-api 21.3.1, except as listed in docs/reference/api/cinder.md. Recorded requests are
 // replayed in order, since some are writes, against an agent with the same clusters. Whole responses are compared, with
 // times and addresses masked.
 
@@ -18,7 +18,7 @@ interface Recorded {
   readonly answer: unknown;
 }
 
-/** Expected cluster names and binaries for the cases under "Differences" in docs/api/cinder.md. */
+/** Expected cluster names and binaries for the cases under "Differences" in docs/reference/api/cinder.md. */
 const INTENDED_DIFFERENCES: ReadonlyMap<
   string,
   { readonly status: number; readonly names: readonly string[] }

@@ -193,8 +193,8 @@ test(
   },
 );
 
-test("the walkthrough covers every call and error in docs/api/orchestrator.md", () => {
-  const page = readFileSync(new URL("../../../docs/api/orchestrator.md", import.meta.url), "utf8");
+test("the walkthrough covers every call and error in docs/reference/api/orchestrator.md", () => {
+  const page = readFileSync(new URL("../../../docs/reference/api/orchestrator.md", import.meta.url), "utf8");
   const rows = [...page.matchAll(/^\| `([A-Z]+) ([^`]+)` \|([^|\n]*)\|[^|\n]*\|$/gm)];
   const promised = rows.flatMap(([, method, path, errors = ""]) => {
     const names = errors.includes("cannot occur")

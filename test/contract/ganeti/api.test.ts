@@ -7,7 +7,7 @@ import { basic } from "#test/support/fakes/fake-api.ts";
 
 import { GanetiCluster, type Recording, type GanetiResponse } from "./ganeti-fixture.ts";
 
-// Ganeti API behaviour that the recordings do not cover. See docs/api/ganeti.md.
+// Ganeti API behaviour that the recordings do not cover. See docs/reference/api/ganeti.md.
 
 let cluster: GanetiCluster;
 beforeEach(async () => {

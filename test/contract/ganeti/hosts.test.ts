@@ -7,7 +7,7 @@ import { ADMIN, FakeApi } from "#test/support/fakes/fake-api.ts";
 
 import { GanetiCluster, type Recording, type GanetiResponse } from "./ganeti-fixture.ts";
 
-// Tests adding and removing hosts, and their LVM volumes. See docs/api/ganeti.md.
+// Tests adding and removing hosts, and their LVM volumes. See docs/reference/api/ganeti.md.
 
 let cluster: GanetiCluster;
 beforeEach(async () => {

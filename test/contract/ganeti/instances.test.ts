@@ -3,7 +3,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { ADMIN } from "#test/support/fakes/fake-api.ts";
 import { GanetiCluster, type Recording, type GanetiResponse } from "./ganeti-fixture.ts";
 
-// Instance behaviour that the Ganeti recordings do not cover. See docs/api/ganeti.md.
+// Instance behaviour that the Ganeti recordings do not cover. See docs/reference/api/ganeti.md.
 
 let cluster: GanetiCluster;
 beforeEach(async () => {

@@ -2,7 +2,7 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { GanetiCluster, type Recording, type GanetiResponse } from "./ganeti-fixture.ts";
 
-// Network and job filter behaviour that the Ganeti recordings do not cover. See docs/api/ganeti.md.
+// Network and job filter behaviour that the Ganeti recordings do not cover. See docs/reference/api/ganeti.md.
 
 let cluster: GanetiCluster;
 beforeEach(async () => {

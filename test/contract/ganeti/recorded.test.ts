@@ -5,9 +5,9 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import { GanetiCluster, matchesRecording, RECORDINGS, type Recording } from "./ganeti-fixture.ts";
 
 // Replays requests recorded from Ganeti 3.0.2 and expects the same responses, except for the differences listed in
-// docs/api/ganeti.md.
+// docs/reference/api/ganeti.md.
 
-const PAGE = readFileSync(new URL("../../../docs/api/ganeti.md", import.meta.url), "utf8");
+const PAGE = readFileSync(new URL("../../../docs/reference/api/ganeti.md", import.meta.url), "utf8");
 
 /** Muster's expected response where it deliberately differs from Ganeti's. */
 interface Difference {

@@ -2,7 +2,7 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
 import { ADMIN, FakeApi, seedFacts } from "#test/support/fakes/fake-api.ts";
 
-// Native API guarantees that automated clients rely on. See docs/api/native.md.
+// Native API guarantees that automated clients rely on. See docs/reference/api/native.md.
 
 let api: FakeApi;
 beforeEach(async () => {

@@ -4,7 +4,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { AgentStatus, Cluster, HostList, Leader, Left, MemberList } from "#shared/contract/native-api.ts";
 import { ADMIN, FakeApi, seedFacts, SEED_TIME, SELF_PEER } from "#test/support/fakes/fake-api.ts";
 
-// Tests the cluster administration routes. See docs/api/native.md.
+// Tests the cluster administration routes. See docs/reference/api/native.md.
 
 let api: FakeApi;
 beforeEach(async () => {

@@ -5,7 +5,7 @@ import type { Group, MemberList } from "#shared/contract/native-api.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { ADMIN, FakeApi } from "#test/support/fakes/fake-api.ts";
 
-// Node groups over the native API: docs/api/native.md.
+// Node groups over the native API: docs/reference/api/native.md.
 
 let api: FakeApi;
 beforeEach(async ({ task }) => {

@@ -10,7 +10,7 @@ import { SELF_PEER, VIEWER } from "#test/support/fakes/fake-api.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { FakeMesh } from "#test/support/fakes/fake-mesh.ts";
 
-// Tests instance resource usage in the native API and CLI (docs/api/native.md). The agent on node3 does not support
+// Tests instance resource usage in the native API and CLI (docs/reference/api/native.md). The agent on node3 does not support
 // usage requests.
 
 const [SECOND, THIRD] = ["12D3KooWnode2", "12D3KooWnode3"];

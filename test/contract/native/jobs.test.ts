@@ -5,7 +5,7 @@ import { Job, JobList } from "#shared/contract/jobs.ts";
 import { jobCommand, type StepSpec } from "#shared/jobs/job-spec.ts";
 import { ADMIN, FakeApi, SELF_PEER } from "#test/support/fakes/fake-api.ts";
 
-// Jobs over the native API: docs/api/native.md.
+// Jobs over the native API: docs/reference/api/native.md.
 
 const PENDING_HOST_STEP: StepSpec = {
   do: "hosts",

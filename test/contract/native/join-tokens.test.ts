@@ -6,7 +6,7 @@ import { JoinTokenList, NewJoinToken } from "#shared/contract/native-api.ts";
 import { TOKENS_MAX } from "#shared/registry/limits.ts";
 import { ADMIN, basic, FakeApi } from "#test/support/fakes/fake-api.ts";
 
-// Join tokens over the native API: docs/api/native.md.
+// Join tokens over the native API: docs/reference/api/native.md.
 
 let api: FakeApi;
 beforeEach(async () => {

@@ -11,7 +11,6 @@ import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import { GanetiCluster } from "#test/contract/ganeti/ganeti-fixture.ts";
 import { CliRunner } from "#test/support/clients/cli-runner.ts";
 import { DIAGNOSTICS_STUB } from "#test/support/fakes/diagnostics-stub.ts";
-import { mentioned } from "#test/support/manual/doc-commands.ts";
 
 const [a, b, added] = ["web-1", "web-2", "web-3"];
 
@@ -77,7 +76,7 @@ afterEach(async () => {
 
 test("a group's log has each instance's last lines after its name, without control characters", async () => {
   outputs.set(a, "old\none\r\ntwo").set(b, "\u001b[31mred\u0007\n");
-  expect(await muster(`${mentioned("muster logs web").replace("muster ", "")} -n 2`)).toBe(
+  expect(await muster(`${"muster logs web".replace("muster ", "")} -n 2`)).toBe(
     `${a} | one\n${a} | two\n${b} | red\\u0007`,
   );
   const chunks = (await muster("logs web -n 1 --json")).split("\n").map((line) => JSON.parse(line));

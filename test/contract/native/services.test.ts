@@ -13,7 +13,7 @@ import { call, type CallOptions } from "#test/support/clients/http-client.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 
-// Services over the native API: docs/api/native.md.
+// Services over the native API: docs/reference/api/native.md.
 
 let dir: string;
 let api: FakeApi;

@@ -6,7 +6,7 @@ import { AgentStatus, YieldedCluster } from "#shared/contract/native-api.ts";
 import { ADMIN, FakeApi, VIEWER } from "#test/support/fakes/fake-api.ts";
 
 // Tests how the native API reports and resolves two live incarnations of one cluster (split brain). See
-// docs/api/native.md.
+// docs/reference/api/native.md.
 
 let api: FakeApi;
 beforeEach(async () => {

@@ -5,9 +5,9 @@ import { describe, expect, test } from "vitest";
 import { toOrchestratorError } from "#agent/api/dialects/tarantool-orchestrator/errors.ts";
 import { errorExamples } from "#test/support/error-examples.ts";
 
-// Error codes are a stable contract, so docs/api/COMMON.md and the implementation must agree.
+// Error codes are a stable contract, so docs/reference/api/COMMON.md and the implementation must agree.
 
-const PAGE = readFileSync(new URL("../../../docs/api/COMMON.md", import.meta.url), "utf8");
+const PAGE = readFileSync(new URL("../../../docs/reference/api/COMMON.md", import.meta.url), "utf8");
 
 interface Row {
   readonly code: number;

@@ -3,7 +3,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { OrchestratorFixture, type OrchestratorResponse } from "./orchestrator-fixture.ts";
 
 // Covers every error in the supported part of the Orchestrator API reference, and generic request errors. The reference
-// defines only the names; their place in the body, status and code are defined in docs/api/COMMON.md.
+// defines only the names; their place in the body, status and code are defined in docs/reference/api/COMMON.md.
 
 let api: OrchestratorFixture;
 beforeEach(async ({ task }) => {

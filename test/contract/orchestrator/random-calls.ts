@@ -11,7 +11,7 @@ import type { OrchestratorResponse } from "./orchestrator-fixture.ts";
 type Method = "GET" | "POST" | "PUT" | "DELETE";
 export interface Call {
   readonly method: Method;
-  /** Route as written in docs/api/orchestrator.md. */
+  /** Route as written in docs/reference/api/orchestrator.md. */
   readonly route: string;
   /** Value for the route's `{…}` placeholder. */
   readonly id?: string;
@@ -19,7 +19,7 @@ export interface Call {
 }
 
 /** The API docs, which list each call's errors in addition to the generic ones. */
-const PAGE = readFileSync(new URL("../../../docs/api/orchestrator.md", import.meta.url), "utf8");
+const PAGE = readFileSync(new URL("../../../docs/reference/api/orchestrator.md", import.meta.url), "utf8");
 const DOCUMENTED_ERRORS: ReadonlyMap<string, readonly (string | undefined)[]> = new Map(
   [...PAGE.matchAll(/^\| `([A-Z]+) ([^`]+)` \|([^|\n]*\|[^|\n]*)\|$/gm)].map(([, method, path, errors]) => [
     `${method} ${path}`,

@@ -13,7 +13,7 @@ import {
   type Call,
 } from "./random-calls.ts";
 
-// Sends small batches of random HTTP calls and checks the invariants of docs/api/orchestrator.md: one primary per
+// Sends small batches of random HTTP calls and checks the invariants of docs/reference/api/orchestrator.md: one primary per
 // replica set, a node in at most one set, no deleted zone with nodes, rejected calls change nothing and return a
 // documented error, and a changed response has a new ETag.
 //

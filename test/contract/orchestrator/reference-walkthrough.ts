@@ -8,7 +8,7 @@ import type { OrchestratorResponse } from "./orchestrator-fixture.ts";
 type Method = "GET" | "POST" | "PUT" | "DELETE";
 
 interface Step {
-  /** Method and route as written in docs/api/orchestrator.md. */
+  /** Method and route as written in docs/reference/api/orchestrator.md. */
   readonly call: `${Method} ${string}`;
   /** Value for the route's `{…}` placeholder. */
   readonly id?: string;

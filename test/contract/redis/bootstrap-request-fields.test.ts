@@ -5,7 +5,7 @@ import { FakeApi } from "#test/support/fakes/fake-api.ts";
 
 import { MINIMAL_REQUEST } from "./bootstrap-examples.ts";
 
-// Checks that each bootstrap request field is used, rejected or ignored as docs/api/redis.md specifies.
+// Checks that each bootstrap request field is used, rejected or ignored as docs/reference/api/redis.md specifies.
 
 let api: FakeApi;
 beforeEach(() => {

@@ -18,10 +18,10 @@ import { BOOTSTRAP_ERROR_CODES } from "#shared/cluster/bootstrap/state-machine.t
 import { STABLE_ERROR_CODES } from "#test/contract/stable-error-codes.ts";
 import { FakeApi } from "#test/support/fakes/fake-api.ts";
 
-// Checks that docs/api/redis.md lists every route, request field, and error code not in api/COMMON.md.
+// Checks that docs/reference/api/redis.md lists every route, request field, and error code not in api/COMMON.md.
 
-const PAGE = readFileSync(new URL("../../../docs/api/redis.md", import.meta.url), "utf8");
-const COMMON = readFileSync(new URL("../../../docs/api/COMMON.md", import.meta.url), "utf8");
+const PAGE = readFileSync(new URL("../../../docs/reference/api/redis.md", import.meta.url), "utf8");
+const COMMON = readFileSync(new URL("../../../docs/reference/api/COMMON.md", import.meta.url), "utf8");
 
 /** The text between a heading and the next one. */
 function section(heading: string): string {
@@ -73,7 +73,7 @@ const UNREACHABLE_ERRORS = [
   "node_in_use",
 ];
 
-describe("docs/api/redis.md", () => {
+describe("docs/reference/api/redis.md", () => {
   test("lists exactly the dialect's routes", async () => {
     const api = new FakeApi();
     await using _ = api;

@@ -118,8 +118,8 @@ test("a cached list reflects an update", async () => {
   expect((await list()).clusters).toMatchObject([{ timeout: 60 }]);
 });
 
-test("docs/api/senlin.md lists exactly the dialect's paths", async () => {
-  const page = readFileSync(new URL("../../../docs/api/senlin.md", import.meta.url), "utf8");
+test("docs/reference/api/senlin.md lists exactly the dialect's paths", async () => {
+  const page = readFileSync(new URL("../../../docs/reference/api/senlin.md", import.meta.url), "utf8");
   const other = new SenlinFixture();
   await using _ = other;
   const routes = new Set<string>();

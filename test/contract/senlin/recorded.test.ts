@@ -3,7 +3,7 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { SenlinFixture, PROFILE } from "./senlin-fixture.ts";
 import recorded from "./recorded.json" with { type: "json" };
 
-// Checks that errors match a real Senlin 14.0.0 in format and wording, except as listed in docs/api/senlin.md. Recorded
+// Checks that errors match a real Senlin 14.0.0 in format and wording, except as listed in docs/reference/api/senlin.md. Recorded
 // requests are replayed against a one-node cluster, as in the recording.
 
 interface RecordedError {
@@ -35,7 +35,7 @@ afterAll(() => api[Symbol.asyncDispose]());
 /** Recorded errors that need state this fixture lacks; separate tests cover them. */
 const TESTED_ELSEWHERE =
   /cooldown|already locked|conflicts with|is in status|still referenced|still attached|Authentication required|Multiple results|greater than the cluster's|not members|to be replaced|is not attached|NovaClient|Notifying non-message|not authorized/;
-/** Requests whose responses deliberately differ from Senlin's. See "Differences" in docs/api/senlin.md. */
+/** Requests whose responses deliberately differ from Senlin's. See "Differences" in docs/reference/api/senlin.md. */
 const INTENDED_DIFFERENCES =
   /attach_policy|GET \/v1\/clusters\/ |attrs\/ |webhooks|^GET \/clusters|"\{|GET \/v2|clusters\/ |0\.9$/;
 

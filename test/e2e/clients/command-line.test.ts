@@ -73,7 +73,7 @@ async function exerciseReplicaSet(agent: AgentProcess): Promise<void> {
     const { cluster } = (await agent.get("/muster/v1/status")).json;
     return cluster.next_level === null && cluster.level > 1;
   });
-  const script = printed("DATABASES", "(umask 077; printf", { tnt: "host-", "10.0.0.": "127.0.0." });
+  const script = printed("HOST-FILE", "(umask 077; printf", { tnt: "host-", "10.0.0.": "127.0.0." });
   expect(await runShellOn(agent, script, fleet.root)).toContain("topology version 1 is applied");
   const { out } = await muster(agent, "replicasets");
   expect(out.match(/ host-\d +\w+ +online /g)?.map((row) => row.trim().split(/ +/).slice(0, 2))).toEqual(
@@ -159,7 +159,7 @@ test("the CLI creates, joins, backs up and recovers a cluster", async () => {
     const { leader, quorum } = (await first.get("/muster/v1/status")).json.registry;
     return leader === null && quorum === false;
   });
-  const dryRunScript = printed("OUTAGE", "muster recover 10", {
+  const dryRunScript = printed("RECOVERY", "muster recover 10", {
     "10.0.0.2": at(second),
     "--admin admin": admin.join(" "),
   });
@@ -202,7 +202,7 @@ test("the CLI creates, joins, backs up and recovers a cluster", async () => {
     1,
     expect.stringMatching(/^muster: config_error: recovery_filename/) as string,
   ]);
-  const fromFile = printed("OUTAGE", "install", { "-o muster ": "", "/var/lib/muster": first.dir });
+  const fromFile = printed("RECOVERY", "install", { "-o muster ": "", "/var/lib/muster": first.dir });
   expect(await runShellOn(first, fromFile, fleet.root)).toContain("this host is in the cluster with uid 1");
   await second.start();
   expect(await runOrFail(second, "join", at(first), ...admin, "--uid", "2")).toBe(

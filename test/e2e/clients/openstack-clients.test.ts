@@ -10,7 +10,7 @@ import { runShellOn } from "#test/support/host-shell.ts";
 
 import { cell, row, run, type CliResult } from "./openstack-cli-helpers.ts";
 
-// Tests Debian's unmodified OpenStack CLIs against every agent, configured as in docs/api/cinder.md.
+// Tests Debian's unmodified OpenStack CLIs against every agent, configured as in docs/reference/api/cinder.md.
 
 const [USER = "", PASSWORD = ""] = AUTH.split(":");
 const CLUSTER = "mycluster@lvm";

@@ -264,7 +264,7 @@ test("after a partitioned host is recovered by mistake, both sides keep their da
 
   // Yield to the recovered side: the other hosts list the records that only they had, then rejoin.
   const yielded = JSON.parse(
-    await runShellOn(second, `${printed("OUTAGE", "muster cluster yield")} --json`),
+    await runShellOn(second, `${printed("RECOVERY", "muster cluster yield")} --json`),
   ) as YieldedCluster;
   expect(yielded).toMatchObject({ incarnation: 2, not_reached: [] });
   for (const { only_here } of yielded.hosts) {

@@ -83,9 +83,11 @@ test("the manual's commands for logins and TLS work, and a rotation interrupts n
   using open = await connect(urlOf("redis", `:${former}`, port));
   await open.set("a", "1");
 
-  expect(await typed(printed("DATABASES", "muster databases logins add"))).toMatch(
+  await typed("muster databases logins add shop grafana --role monitoring");
+  expect(await typed(printed("DATABASES", "muster databases logins"))).toMatch(
     /grafana +monitoring +[\w-]{32}/,
   );
+  await typed("muster databases logins remove shop grafana");
   await open.set("a", "2");
   const current = await passwordOf("shop", "shop");
   for (const login of [`shop:${former}`, `:${former}`, `shop:${current}`, `:${current}`])
@@ -98,12 +100,13 @@ test("the manual's commands for logins and TLS work, and a rotation interrupts n
     expect(await ask(urlOf("redis", login, port), "PING")).toContain("WRONGPASS");
 
   const login = `shop:${await passwordOf("shop", "shop")}`;
-  const [optional = "", ...rest] = printed("DATABASES", "muster databases change shop --tls").split("\n");
-  await typed(optional);
+  const applyTls = (mode: string) =>
+    typed(`echo 'databases: { shop: { tls: ${mode} } }' | muster apply -f -`);
+  await applyTls("optional");
   for (const scheme of ["redis", "rediss"])
     expect(await ask(urlOf(scheme, login, port), "INCR", "n")).toBeTypeOf("number");
-  await typed(`cd ${own.dir}\n${rest.join("\n")}`);
-  expect(await readFile(join(own.dir, "ca.pem"), "utf8")).toBe(ca);
+  expect(await typed("muster ca")).toBe(ca);
+  await applyTls("required");
   expect(await ask(urlOf("rediss", login, port), "INCR", "n")).toBe(3);
   const plaintext = new PipelineConnection({ host: own.address, port: port ?? 0 });
   expect(String(await plaintext.send([["PING"]]))).toContain("requires TLS");

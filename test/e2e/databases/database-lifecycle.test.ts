@@ -16,7 +16,7 @@ import {
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
 import { killWithWatchdog } from "#test/support/database-hosts.ts";
-import { printed } from "#test/support/manual/doc-commands.ts";
+import { commandsOf, savingManifest, printed } from "#test/support/manual/doc-commands.ts";
 import { MusterCommand } from "#test/support/clients/muster-command.ts";
 import { terminalOn, typeOn, runShellOn } from "#test/support/host-shell.ts";
 
@@ -287,8 +287,8 @@ test.each(["redis", "tarantool"])(
 
 test("the manual's commands work as written", async () => {
   const [agent] = agents as [AgentProcess];
-  const typed = (script: string) => runShellOn(agent, script);
-  await typed(printed("DATABASES", "muster databases create shop --replicas"));
+  const typed = (script: string) => runShellOn(agent, script, agent.dir);
+  await typed(savingManifest("DATABASES", "shop") + printed("DATABASES", "muster apply"));
   const { password, port } = await databases("show", "shop");
   // Debian's system Python has the Redis client. Test agents share `localhost`, so use the agent's address.
   const url = `redis://shop:${password}@${agent.address}:${port}`;
@@ -297,14 +297,15 @@ test("the manual's commands work as written", async () => {
   const visit = () => vi.waitFor(() => typed(application), LONG);
   expect(await visit()).toBe("1\n");
   await typed(printed("DATABASES", "muster databases switchover"));
-  await typed(printed("DATABASES", "muster databases backup"));
+  const [backUp, list, restoreAsNew, restore] = commandsOf(printed("BACKUPS", "muster databases backup"), 4);
+  expect(await typed(`${backUp}; ${list}`)).toContain("shop");
   expect(await typed(printed("DATA-LOSS", "muster databases delete"))).toMatch(/^Database shop \(1 key, /);
   expect(await typed("muster databases restore shop --force --dry-run")).toMatch(/is replaced by backup/);
-  await typed(printed("DATABASES", "muster databases create shop2"));
+  await typed(restoreAsNew);
   expect(await visit()).toBe("2\n");
-  await typed(printed("OUTAGE", "muster databases backups"));
+  await typed(restore);
   expect(await visit()).toBe("2\n");
-  await typed(printed("DATABASES", "muster databases delete"));
+  await typed("muster databases delete shop --force");
   await must("databases", "delete", "shop2", "--no-backup", "--force");
 });
 

@@ -14,7 +14,6 @@ import {
 import { runShellOn, terminalOn } from "#test/support/host-shell.ts";
 import { CONTAINER_SKIP_REASON } from "#test/support/instances/container-image.ts";
 import { makeOciLayout, OCI_SKIP_REASON } from "#test/support/instances/oci-images.ts";
-import { mentioned } from "#test/support/manual/doc-commands.ts";
 
 // Tests OCI images, and the CLI's commands on their containers. Images from the cluster's registry need the systemd
 // service: see test/package/systemd/vms-and-containers.test.ts.
@@ -29,8 +28,7 @@ describe.skipIf(SKIP_REASON !== null)(SKIP_REASON ?? "OCI images", () => {
   let root: string;
 
   const typed = (script: string) => runShellOn(own, script, root);
-  const inside = (script: string) =>
-    typed(`${mentioned("muster instances exec")} shop1 -- sh -c '${script}' </dev/null`);
+  const inside = (script: string) => typed(`muster instances exec shop1 -- sh -c '${script}' </dev/null`);
   const shown = async (name: string) =>
     (await own.get(`/muster/v1/instances/${name}`)).json as unknown as InstanceDetail;
   const hostOf = async (name: string): Promise<AgentProcess> => {
@@ -102,15 +100,15 @@ describe.skipIf(SKIP_REASON !== null)(SKIP_REASON ?? "OCI images", () => {
   });
 
   test("an instance is renamed, modified, exported, imported and reinstalled", async () => {
-    await typed(`${mentioned("muster instances rename")} job task
-      ${mentioned("muster instances modify")} task --memory 200M --env OSP_A=1 --env OSP_B=2
+    await typed(`muster instances rename job task
+      muster instances modify task --memory 200M --env OSP_A=1 --env OSP_B=2
       muster instances modify task --unset OSP_A; muster instances start task
       muster instances export task --to ${own.name}
-      ${mentioned("muster instances import")} copy --from task`);
+      muster instances import copy --from task`);
     expect(await shown("task")).toMatchObject({ memory_mb: 200, env: { OSP_B: "2" } });
     expect((await shown("task")).env).not.toHaveProperty("OSP_A");
     await untilPrinted("copy", "runs migrate up as 1000:");
-    const reinstall = `${mentioned("muster instances reinstall")} copy --image shop`;
+    const reinstall = `muster instances reinstall copy --image shop`;
     await expect(typed(reinstall)).rejects.toThrow("use --force");
     await typed(`${reinstall} --force`);
     await untilPrinted("copy", "runs serve as 1000:");

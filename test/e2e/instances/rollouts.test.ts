@@ -14,7 +14,7 @@ import {
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
-import { printed } from "#test/support/manual/doc-commands.ts";
+import { commandsOf, printed } from "#test/support/manual/doc-commands.ts";
 import { IS_EXTENDED } from "#test/support/extended.ts";
 
 // Sends requests through a real HAProxy while a scaling group is resized, updated, rolled back and moved. None may fail.
@@ -48,6 +48,8 @@ web.ThreadingHTTPServer(("", int(os.environ["PORT"])), Answer).serve_forever()
 `;
 
 const stack = new AsyncDisposableStack();
+const [ROLLBACK, RESTART] = commandsOf(printed("APPLICATIONS", "muster scaling-groups rollback"), 2);
+
 let agents: AgentProcess[];
 let balancer: AgentProcess;
 let cli: MusterCommand;
@@ -113,7 +115,7 @@ beforeAll(async () => {
   );
   await runShellOn(
     balancer,
-    `${printed("INSTANCES", "muster scaling-groups update farm --port")} --start-timeout 8`,
+    "muster scaling-groups update farm --port 8080 --health-path /health --start-timeout 8",
   );
   await change({ update: { min_healthy_s: IS_EXTENDED ? 6 : 1 } });
   await vi.waitFor(async () => expect([await request(), await request()]).toEqual(["first", "first"]), LONG);
@@ -127,9 +129,7 @@ test("`scaling-groups show` prints the load balancer's address", async () => {
 
 test("an update and its rollback drop no request, and keep the instances on different hosts", async () => {
   expect(await responsesDuring(() => succeeds(update("second")))).toEqual(["first", "second"]);
-  // The image is unchanged, so the manual's update does nothing.
-  const rollback = () =>
-    runShellOn(balancer, printed("INSTANCES", "muster scaling-groups update farm --image"));
+  const rollback = () => runShellOn(balancer, ROLLBACK);
   expect(await responsesDuring(rollback)).toEqual(["second", "first"]);
   expect([await request(), await request(), new Set(await hosts()).size]).toEqual(["first", "first", 2]);
 });
@@ -172,7 +172,7 @@ test.runIf(IS_EXTENDED)("a restart delivers a rotated secret, and drops no reque
   await setKey("-a");
   await change({ env: { OSP_KEY: { secret: "key" } } });
   await setKey("-b");
-  const restart = () => runShellOn(balancer, printed("INSTANCES", "muster scaling-groups restart"));
+  const restart = () => runShellOn(balancer, RESTART);
   expect(await responsesDuring(restart)).toEqual(["first-a", "first-b"]);
   expect([await request(), await request()]).toEqual(["first-b", "first-b"]);
   await change({ env: {} });

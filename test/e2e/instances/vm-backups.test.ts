@@ -18,7 +18,7 @@ import {
 import { ClusterGuest } from "#test/support/fleet/vm-fixture.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
 import { GUEST_MIB, makeGuest, VM_SKIP_REASON } from "#test/support/instances/vm-guest.ts";
-import { commandsOf, mentioned, printed } from "#test/support/manual/doc-commands.ts";
+import { commandsOf, printed } from "#test/support/manual/doc-commands.ts";
 import { HAS_SEAWEED, startSeaweed } from "#test/support/seaweedfs-server.ts";
 
 // Tests backups of real VMs, which run the real qemu-guest-agent.
@@ -114,7 +114,7 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "backups of VMs", () 
     await typed(`${clone.replace("vm2", "vm1")} --on ${other.name} --stopped`);
     expect(await shown("vm1")).toMatchObject({ nics: original.nics, backup_interval_h: 24 });
     await typed("muster instances modify vm1 --backup-every 0");
-    await typed(`${mentioned("muster instances delete-backup")} ${scheduled?.id}`);
+    await typed(`muster instances delete-backup ${scheduled?.id}`);
     expect((await backupsOf("vm1")).map(({ id }) => id)).not.toContain(scheduled?.id);
   });
 

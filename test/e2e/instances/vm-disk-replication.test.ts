@@ -138,7 +138,7 @@ async function migrateAndReplaceDisks(): Promise<void> {
     await guest.runJob("migrate");
     expect(await guest.info()).toMatchObject({ pnode: secondary.name, snodes: [primary.name] });
     await guest.runJob("replace-disks", { mode: "replace_on_primary" }, "POST");
-    expect(await runShellOn(third, `${mentioned("muster instances replica")} twice --resync`)).toBe(
+    expect(await runShellOn(third, `muster instances replica twice --resync`)).toBe(
       `the replica of twice is on ${primary.name}, and up to date\n`,
     );
     expect(await instances("replica", "twice", "--elsewhere")).toBe(
@@ -213,7 +213,7 @@ async function losePrimaryHostWithStaleReplica(): Promise<void> {
     SOON,
   );
   await third.until("it is moved", () =>
-    runShellOn(guest.asked, mentioned("muster instances move vm1 --even-if-behind", { vm1: "twice" })).then(
+    runShellOn(guest.asked, mentioned("muster instances move vm3 --even-if-behind", { vm3: "twice" })).then(
       () => true,
       async () => (await guest.info()).pnode === secondary.name,
     ),

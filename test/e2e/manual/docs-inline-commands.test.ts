@@ -76,10 +76,10 @@ async function inspectCluster(): Promise<void> {
     [mentioned("muster databases"), "shop"],
     [mentioned("muster databases show shop"), "redis://shop:"],
     [mentioned("muster replicasets"), "shop"],
-    [mentioned("muster replicasets --help"), "Usage"],
+    ["muster replicasets --help", "Usage"],
     [mentioned("muster nodes"), "shop"],
     [mentioned("muster cluster get"), "test.cluster"],
-    [mentioned("muster logs web1"), "serves"],
+    ["muster logs web1", "serves"],
     [mentioned("muster debug bundle"), "muster-"],
   ] as const;
   for (const [command, text] of expected) expect(await runScript(command), command).toContain(text);
@@ -93,21 +93,21 @@ async function inspectCluster(): Promise<void> {
 /** Checks that commands that change instances and databases work as documented. */
 async function changeWorkloads(): Promise<void> {
   await runScript(mentioned("muster instances restart web1"));
-  await runScript(mentioned("muster topology rollback 1"));
-  await runScript(mentioned("muster sharding set --help"));
+  await runScript("muster topology rollback 1");
+  await runScript("muster sharding set --help");
   await runScript(mentioned("muster topology apply"));
   await switchFromTwo();
   await runScript(mentioned("muster databases switchover shop --to two --force", { two: two.name }));
   await untilReplicating();
   expect((await shop()).nodes[0]?.host).toBe(two.name);
-  await runScript(mentioned("muster databases change shop --read-port 10100"));
+  await runScript("muster databases change shop --read-port 10100");
   await runScript(mentioned("muster databases change UUID --name shop --port 10000", { UUID: uuid }));
   expect(await shop()).toMatchObject({ port: 10_000, read_port: 10_100 });
   const { password } = await shop();
   await runScript(mentioned("muster databases change NAME --new-password", { NAME: "shop" }));
   expect((await shop()).password).not.toBe(password);
   await runScript("muster databases backup shop");
-  await runScript(mentioned("muster databases create shop2 --from shop"));
+  await runScript("muster databases create shop2 --from shop");
   await runScript("muster databases delete shop2 --force");
   await switchFromTwo();
   await runScript(mentioned("muster databases resync two:shop", { two: two.name }));
@@ -125,7 +125,7 @@ async function removeHost(): Promise<void> {
   await runScript(mentioned("muster remove three", { three: three.name }));
   await three.start();
   await three.untilState("idle");
-  expect(await runScript(mentioned("muster up"), three)).toContain("muster join");
+  expect(await runScript("muster up", three)).toContain("muster join");
   await runScript(mentioned("muster leave --force"), three);
   await three.untilState("idle");
 }

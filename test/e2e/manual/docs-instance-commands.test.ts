@@ -13,11 +13,17 @@ import {
 } from "#test/support/fleet/agent-processes.ts";
 import { freePorts } from "#test/support/fleet/free-port.ts";
 import { call } from "#test/support/clients/http-client.ts";
-import { commandsOf, mentioned, printed, documentedSetting } from "#test/support/manual/doc-commands.ts";
+import {
+  savingManifest,
+  commandsOf,
+  mentioned,
+  printed,
+  documentedSetting,
+} from "#test/support/manual/doc-commands.ts";
 import { terminalOn, runShellOn, runWithPassword } from "#test/support/host-shell.ts";
 
-// Runs the commands in docs/INSTANCES.md on hosts with the settings shown there. VMs and containers
-// are covered by test/package/systemd/vms-and-containers.test.ts.
+// Runs the guides to instances and applications on trial agents, which start images from the registry without systemd.
+// VMs and containers are covered by test/package/systemd/vms-and-containers.test.ts.
 
 let fleet: TestFleet;
 let one: AgentProcess;
@@ -25,39 +31,22 @@ let one: AgentProcess;
 const runScript = (script: string) => runShellOn(one, script, fleet.root);
 const instance = async (name: string) =>
   (await one.get(`/2/instances/${name}`)).json as { status: string; pnode: string; port?: number };
-const farm = async () => (await one.get("/clustering/v1/clusters/farm")).json.cluster;
 
 const untilRunning = (name: string) =>
   one.until(`${name} runs`, async () => (await instance(name)).status === "running");
 const untilServed = (address: string, port: number | undefined) =>
   one.until(`port ${port} serves`, async () => (await call(`http://${address}:${port}/`)).status === 200);
 
-/** Runs a script with the OpenStack client configured as in docs/api/senlin.md. */
-function withOpenStack(script: string): Promise<string> {
-  const setUp = printed("api/senlin", "export", {
-    "https://127.0.0.1:9443": one.url,
-    "=admin": `=${ADMIN.username}`,
-    "PASSWORD OF ADMIN": ADMIN.password,
-  });
-  return runScript(`${setUp.slice(0, setUp.indexOf("\n\n"))}\n${script}`);
-}
-
-const untilPolicies = (count: number) =>
-  one.until(`it has ${count} policies`, async () => {
-    const { status, policies } = await farm();
-    return status === "ACTIVE" && policies.length === count;
-  });
-
 beforeAll(async () => {
   fleet = await TestFleet.create();
   const shared = join(fleet.root, "shared");
   await mkdir(shared);
   const env = {
-    MUSTER_IMAGES: JSON.stringify(documentedSetting("INSTANCES", "images")),
+    MUSTER_IMAGES: JSON.stringify((documentedSetting("HOST-FILE", "images") as object[]).slice(0, 1)),
+    MUSTER_TRIAL: "on",
     MUSTER_SHARED_PATH: shared,
   };
   [one] = [await fleet.add(env), await fleet.add(env)];
-  one.env["MUSTER_BALANCER_LISTEN"] = one.address;
   await Promise.all(fleet.agents.map((agent) => agent.start()));
   await formCluster(fleet.agents);
   await untilCertified(fleet.agents);
@@ -70,8 +59,8 @@ beforeAll(async () => {
 afterAll(() => fleet[Symbol.asyncDispose]());
 
 test("the quick start creates, shows, moves and stops an instance", async () => {
-  const [create, show, watch, stop] = commandsOf(printed("INSTANCES", "muster instances create"), 4);
-  await runScript(create);
+  const [create, show, watch, stop] = commandsOf(printed("INSTANCES", "muster apply"), 4);
+  await runScript(savingManifest("INSTANCES", "web1") + create);
   await untilRunning("web1");
   const { pnode, port } = await instance("web1");
   expect(await runScript(show)).toMatch(new RegExp(`^host +${pnode}\nport +${port}$`, "m"));
@@ -97,25 +86,24 @@ test("an instance is created through the Ganeti API", async () => {
 });
 
 test("an instance gets an address from a network and disks on shared storage", async () => {
-  await runScript(printed("INSTANCES", "muster networks create"));
+  await runScript(`${savingManifest("INSTANCES", "networks:", { site: "web" })}muster apply -f cluster.yaml`);
+  expect(await instance("web2")).toMatchObject({ "nic.ips": ["10.1.0.2"] });
   await runScript(mentioned("muster instances allow sharedfile"));
   await runScript(
     "muster instances create far --image web --network lan --disk 1G --disk-template sharedfile --stopped",
   );
   expect(await instance("far")).toMatchObject({
-    "nic.ips": ["10.1.0.2"],
+    "nic.ips": ["10.1.0.3"],
     "nic.links": ["br0"],
     disk_template: "sharedfile",
   });
 });
 
-test("a scaling group grows, and gets a health policy and a load balancer", async () => {
-  await runScript(printed("INSTANCES", "muster scaling-groups create"));
-  expect((await farm()).nodes).toHaveLength(5);
-  await withOpenStack(printed("INSTANCES", "cat > heal.yaml"));
-  await untilPolicies(1);
+test("an application is served on every host's port", async () => {
   const port = await freePorts(one.address, 1);
-  await withOpenStack(printed("INSTANCES", "cat > balance.yaml", { 8080: String(port) }));
-  await untilPolicies(2);
-  await untilServed(one.address, port);
+  const saving = savingManifest("APPLICATIONS", "farm", { 8081: String(port) });
+  expect(await runScript(saving + printed("APPLICATIONS", "muster apply"))).toMatch(
+    /^farm-2 .*"GET \/ HTTP/m,
+  );
+  for (const { address } of fleet.agents) await untilServed(address, port);
 });

@@ -16,11 +16,11 @@ import { runShellOn } from "#test/support/host-shell.ts";
 import { blocksIn, commandsOf, mentioned, printed, readPage } from "#test/support/manual/doc-commands.ts";
 import { policiesWith } from "#shared/contract/scaling-group-policies.ts";
 
-// Runs docs/APPLY.md on real agents. Without systemd no image from the registry can start, so the images here are fake
+// Runs docs/guides/APPLY.md on real agents. Without systemd no image from the registry can start, so the images here are fake
 // ones with a file. test/package/systemd/ starts real ones.
 
 const LONG = { timeout: 90_000, interval: 200 };
-const [SECTIONS = ""] = blocksIn(readPage("APPLY"), "yaml");
+const [SECTIONS = ""] = blocksIn(readPage("MANIFEST"), "yaml");
 const WITH_HEALTH_POLICY = JSON.stringify({
   scaling_groups: { web: { image: "web", policies: policiesWith({}, { heal: true }) } },
 });
@@ -56,7 +56,10 @@ beforeEach(async () => {
 afterEach(() => fleet[Symbol.asyncDispose]());
 
 test("the example applies, changes, exports, and rebuilds another cluster", async () => {
-  const [exporting, dryRun, apply] = commandsOf(printed("APPLY", "muster export"), 3);
+  const [exporting, dryRun, apply] = commandsOf(
+    printed("APPLY", "muster export", { exported: "cluster" }),
+    3,
+  );
   await save("cluster.yaml", example());
   expect(await run(dryRun)).toMatch(/^\+ database shop$[^]*^Dry run: nothing was changed/m);
   expect(await run(apply)).toContain("applied 10 changes");
@@ -172,8 +175,8 @@ test("status and apply name instances with an outdated secret or password, until
   await untilApplyPrints(app, web);
   expect(await run("muster status || true")).toContain("muster scaling-groups restart web");
 
-  await run(`${mentioned("muster scaling-groups restart")} web`);
+  await run(`muster scaling-groups restart web`);
   await untilApplyPrints(app);
-  await run(`${mentioned("muster instances restart")} app`);
+  await run(`muster instances restart app`);
   await untilApplyPrints();
 });

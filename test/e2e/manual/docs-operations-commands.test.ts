@@ -37,10 +37,13 @@ const statusFor = async (auth: string) => (await one.call("/muster/v1/members", 
 const passwordIn = (output: string) => /(\S+) \(shown only once\)/.exec(output)?.[1] ?? expect.fail(output);
 
 async function joinByPasswordAndToken(): Promise<void> {
-  const own = { "10.0.0.1": at(one), "--admin admin": `--admin ${ADMIN.username}` };
-  expect(await asAdmin(mentioned("muster join 10.0.0.1 --admin admin", own), two)).toContain("with uid 2");
+  expect(await asAdmin(`muster join ${at(one)} --admin ${ADMIN.username}`, two)).toContain("with uid 2");
 
-  const [create, joinByToken] = commandsOf(printed("OPERATIONS", "(umask 077; muster token"), 2);
+  // Only a host with the package can allow images.
+  const [create, joinByToken] = commandsOf(
+    printed("HOSTS", "(umask 077; muster token", { " --allow-images": "" }),
+    2,
+  );
   await runScript(create);
   expect((await stat(join(fleet.root, "token"))).mode & 0o777).toBe(0o600);
   await runScript(joinByToken, three);
@@ -94,7 +97,7 @@ describe("hosts", () => {
 
   test("hand over leadership", async () => {
     const before = await leaderOf([one, two, three]);
-    await runScript(mentioned("muster leader"), before);
+    await runScript("muster leader", before);
     await one.until("another one leads", async () => (await leaderOf([one, two, three])) !== before);
     await runScript(mentioned("muster leader --to one", { one: before.name }));
     await one.until("it leads again", async () => (await member(before))?.role === "leader");
@@ -103,7 +106,7 @@ describe("hosts", () => {
   test("are drained, and kept from voting", async () => {
     const untilNoVoter = () =>
       one.until("it does not vote", async () => /learner|standby/.test((await member(two))?.role ?? ""));
-    const [drain, undrain] = commandsOf(printed("OPERATIONS", "muster drain", { two: two.name }), 2);
+    const [drain, undrain] = commandsOf(printed("HOSTS", "muster drain", { two: two.name }), 2);
     expect(await runScript(drain)).toContain(`${two.name} is drained`);
     expect((await member(two))?.role).toBe("voter");
     await runScript(undrain);
@@ -132,7 +135,7 @@ describe("the APIs", () => {
 
   test("can be queried from another host", async () => {
     const own = { "two:9443": at(two), "--user admin": `--user ${ADMIN.username}` };
-    expect(await asAdmin(printed("OPERATIONS", "muster status --url", own), four)).toContain(three.name);
+    expect(await asAdmin(printed("ACCESS", "muster status --url", own), four)).toContain(three.name);
   });
 
   test("create a zone and reject a stale conditional update", async () => {
@@ -157,7 +160,7 @@ describe("the APIs", () => {
     await runScript(`muster jobs wait ${job}`);
     expect((await one.get("/muster/v1/databases/sets/shop")).json.nodes).toHaveLength(3);
 
-    const output = await runScript(printed("OPERATIONS", "muster jobs", { "show 7": `show ${job}` }));
+    const output = await runScript(printed("HOSTS", "muster jobs", { "show 7": `show ${job}` }));
     expect(output).toMatch(new RegExp(`^${job} +success[^]*WAITED[^]*host-\\d`, "m"));
     await runScript("muster databases delete shop --force");
   });
@@ -176,7 +179,7 @@ describe("the APIs", () => {
 
 describe("users", () => {
   test("are created, get a new password, and are deleted", async () => {
-    const [create, change, remove] = commandsOf(printed("OPERATIONS", "muster users create ann"), 3);
+    const [create, change, remove] = commandsOf(printed("ACCESS", "muster users create ann"), 3);
     const first = `ann:${passwordIn(await runScript(create))}`;
     expect(await statusFor(first)).toBe(200);
     const second = `ann:${passwordIn(await runScript(change))}`;
@@ -187,7 +190,7 @@ describe("users", () => {
 
   test("have login tokens that work until revoked", async () => {
     const output = await runScript(
-      printed("OPERATIONS", "muster users create deploy", { "127.0.0.1:9443": at(one) }),
+      printed("ACCESS", "muster users create deploy", { "127.0.0.1:9443": at(one) }),
     );
     expect(JSON.parse(output.slice(output.indexOf("\n{")))).toHaveProperty("cluster.name", "test.cluster");
     const [{ id }] = (await one.get("/muster/v1/login-tokens")).json.tokens;
@@ -203,12 +206,12 @@ describe("users", () => {
     expect((await one.call("/v1/users", { method: "POST", auth, body: made })).status).toBe(200);
     const thief = `${made.email}:${made.password}`;
 
-    const found = await runScript(printed("OPERATIONS", "muster audit"));
+    const found = await runScript(printed("ACCESS", "muster audit"));
     expect(found.trim().split("\n").slice(1)).toEqual([expect.stringMatching(/ann.*web1/)]);
-    const saved = JSON.stringify(JSON.parse(await runScript(mentioned("muster audit --json --limit 4096"))));
+    const saved = JSON.stringify(JSON.parse(await runScript("muster audit --json --limit 4096")));
     for (const name of ["web1", "bystander"]) expect(saved).toContain(name);
 
-    const [show, takeBack] = commandsOf(printed("SECURITY", "muster users revoke"), 2);
+    const [show, takeBack] = commandsOf(printed("ACCESS", "muster users revoke"), 2);
     expect(show).toContain(mentioned("muster users revoke"));
     expect(await runScript(show)).toContain(made.email);
     expect(await statusFor(thief)).toBe(200);
@@ -220,7 +223,7 @@ describe("users", () => {
 
 describe("services", () => {
   test("are listed, disabled and enabled", async () => {
-    const [list, disable, enable] = commandsOf(printed("SERVICES", "muster services"), 3);
+    const [list, disable, enable] = commandsOf(printed("MONITORING", "muster services", { batch: "web" }), 3);
     await one.until("lists the service of each host", async () => {
       return (await runScript(list)).match(/ nginx +web /g)?.length === 3;
     });
@@ -234,7 +237,7 @@ describe("services", () => {
   });
 
   test("register themselves", async () => {
-    await runScript(printed("SERVICES", "local=", { [SOCKET]: two.socketPath }));
+    await runScript(printed("MONITORING", "local=", { [SOCKET]: two.socketPath }));
     await one.until("it is known to be well", async () => {
       const { services } = (await one.get("/muster/v1/services")).json;
       return (services as { name: string; cluster: string; up: boolean }[]).some(
@@ -246,7 +249,7 @@ describe("services", () => {
 
 test("the registry is saved, and the file inspected", async () => {
   expect((await one.post("/muster/v1/groups", { name: "annex" })).status).toBe(201);
-  expect(await runScript(printed("OPERATIONS", "muster backup save"))).toContain("test.cluster");
+  expect(await runScript(printed("BACKUPS", "muster backup save"))).toContain("test.cluster");
   await runScript(mentioned("muster backup save FILE", { FILE: "before.backup" }));
   for (const name of ["my.cluster.backup", "before.backup"]) expect(await file(name)).toContain("annex");
 });
@@ -256,7 +259,7 @@ test("the CA is printed, replaced by a custom CA, and renewed", async () => {
     agent.until(`${ca} proves it`, () =>
       runScript(`curl -s --cacert ${ca} ${agent.url}/muster/v1/health/live`).then(() => true),
     );
-  const [print, set, renew] = commandsOf(printed("OPERATIONS", "muster ca >"), 3);
+  const [print, set, renew] = commandsOf(printed("ACCESS", "muster ca >"), 3);
   await runScript(`rm ca.pem; ${print}`);
   await untilTrusted("ca.pem");
   await runScript(

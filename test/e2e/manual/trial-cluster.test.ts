@@ -50,7 +50,7 @@ test("START's manifest applies unchanged and survives the first host; Ctrl-C lea
   for (const [file, language] of Object.entries({ "app.py": "python", "cluster.yaml": "yaml" }))
     await writeFile(join(cwd, file), `${blocksIn(readPage("START"), language)[0]?.replace("8080", port)}\n`);
   const { stdout, stderr } = await muster("apply", "-f", "cluster.yaml");
-  expect(stdout).toContain("applied 4 changes");
+  expect(stdout).toContain("applied 3 changes");
   expect(stderr).toContain(`muster: using the trial cluster in ${cwd}/.muster-dev\n`);
 
   const visit = async (name: string): Promise<string> => {

@@ -5,7 +5,7 @@ import { parseArgs } from "node:util";
 
 import type { RunResult } from "#test/faults/histories/run-result.ts";
 
-// `npm run results`: runs all fault-injection scenarios on real agents and writes docs/results/faults.jsonl and
+// `npm run results`: runs all fault-injection scenarios on real agents and writes docs/reference/results/faults.jsonl and
 // faults.md. `npm run results -- --short` runs the short set. Exits with an error if a scenario fails.
 
 const { values } = parseArgs({ options: { short: { type: "boolean" }, help: { type: "boolean" } } });
@@ -14,7 +14,7 @@ if (values.help === true) {
   process.exit();
 }
 const short = values.short === true;
-const directory = join(import.meta.dirname, "../../../docs/results");
+const directory = join(import.meta.dirname, "../../../docs/reference/results");
 const lines = join(directory, "faults.jsonl");
 const vitest = ["vitest", "run", "-c", "test/vitest.config.ts"];
 
@@ -54,5 +54,5 @@ In the notes, "host-1 in 2" means that host-1 was the leader in term 2.
 ${rows.join("\n")}
 `,
 );
-console.log(`${results.length} results in docs/results/faults.md`);
+console.log(`${results.length} results in docs/reference/results/faults.md`);
 process.exitCode = runs.every(({ status }) => status === 0) ? 0 : 1;

@@ -27,7 +27,7 @@ const REGISTRY_ERRORS: ReadonlySet<string> = new Set([
   "node_already_registered",
   "node_not_registered",
 ]);
-/** Errors that guarantee that nothing was written (docs/api/COMMON.md). */
+/** Errors that guarantee that nothing was written (docs/reference/api/COMMON.md). */
 const NO_EFFECT: ReadonlySet<string> = new Set([
   "quorum_lost",
   "overloaded",

@@ -155,7 +155,7 @@ describe.each([
     const { a: primary, b: replica } = await formBackedUpSet(all);
     const keyFile = join(replica.backups, "backup.key");
     const addKey = (): Promise<string> => {
-      execFileSync("sh", ["-c", printed("DATABASES", "(umask 077; age-keygen")], {
+      execFileSync("sh", ["-c", printed("BACKUPS", "(umask 077; age-keygen")], {
         cwd: replica.backups,
         stdio: "pipe",
       });

@@ -322,12 +322,12 @@ test("a host that leaves its cluster stops its instances", async () => {
 
 test("two instances of the manual's example run on one host (needs python3)", async ({ skip }) => {
   skip(!(await hasProgram("python3")), "there is no python3");
-  const images = documentedSetting("INSTANCES", "images") as {
+  const images = documentedSetting("HOST-FILE", "images") as {
     name: string;
     command: [string, ...string[]];
   }[];
   await using other = await SingleHostCluster.create({
-    systems: images.map((one) => ({ ...one, kind: "process", user: null })),
+    systems: images.slice(0, 1).map((one) => ({ ...one, kind: "process", user: null })),
   });
   for (const n of [31, 32]) await other.runJob(createInstance(other.clusterView, makeInstanceSpec(n)));
   const { instances } = other.instances.reports();

@@ -2,7 +2,7 @@ import { basename } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
-import { blocksIn, mentioned, printed, readPage } from "#test/support/manual/doc-commands.ts";
+import { blocksIn, commandsOf, printed, readPage } from "#test/support/manual/doc-commands.ts";
 import { IS_EXTENDED } from "#test/support/extended.ts";
 
 import { REDIS_PIDS, SystemdHosts } from "./hosts.ts";
@@ -179,7 +179,7 @@ describe.skipIf(deb === "")("the getting started guide", () => {
     for (const [file, language] of Object.entries({ "app.py": "python", "cluster.yaml": "yaml" }))
       await hosts.run("h2", `cat >/srv/${file} <<'END'\n${blocksIn(readPage("START"), language)[0]}\nEND`);
 
-    expect(await apply()).toContain("applied 4 changes");
+    expect(await apply()).toContain("applied 3 changes");
     const instances = await webInstances();
     expect(new Set(instances.map(({ host }) => host))).toEqual(new Set(NAMES));
     for (const [index, name] of NAMES.entries())
@@ -202,10 +202,13 @@ describe.skipIf(deb === "")("the getting started guide", () => {
   }
 
   async function addHostAndRelease(): Promise<void> {
-    const [token = ""] = /muster1\.\S+/.exec(await hosts.run("h1", mentioned("muster token create"))) ?? [];
-    await hosts.run("h4", mentioned("muster join --allow-images TOKEN", { TOKEN: token }));
+    await hosts.run("h1", "muster config set database.backup_keep_days=30");
+    const [createToken, join] = commandsOf(printed("HOSTS", "(umask 077; muster token"), 2);
+    const token = await hosts.run("h1", `${createToken}; cat token`);
+    await hosts.run("h4", `echo '${token.trim()}' >token; ${join.replace(" --rack-id r4", "")}`);
     expect(await hosts.run("h4", "muster config get database.backup_keep_days")).toMatch(/ 30 +cluster/);
-    await hosts.run("h1", printed("START", "muster scaling-groups resize"));
+    await hosts.run("h2", "sed -i 's/size: 3/size: 4/' /srv/cluster.yaml");
+    await apply();
     const added = (await webInstances()).at(-1);
     expect(added?.host).toBe("h4");
     expect(await visit("h4:8080")).toBe("visit 4\n");
@@ -246,9 +249,12 @@ describe.skipIf(deb === "")("the getting started guide", () => {
     // Otherwise h4 might take over h3's replica before h3 returns.
     await hosts.run("h1", "muster drain h4 --keep-instances");
     await hosts.run("h1", "muster cluster set --failed-after-ms 1000");
-    await hosts.run("h3", printed("OUTAGE", "systemctl stop muster"));
+    await hosts.run("h3", printed("RECOVERY", "systemctl stop muster"));
     await hosts.run("h1", "until muster members | grep '^h3 .*failed'; do sleep 0.2; done");
-    const joining = printed("OUTAGE", "muster join", { "10.0.0.1": "10.88.0.1", "--uid 3": `--uid ${uid}` });
+    const joining = printed("RECOVERY", "muster join", {
+      "10.0.0.1": "10.88.0.1",
+      "--uid 3": `--uid ${uid}`,
+    });
     const output = await hosts.run("h3", `${joining} --admin-password-file - <<< '${adminPassword}'`);
     expect(output).toContain(`this host is in the cluster with uid ${uid}`);
     await untilAlive(hosts, 4);

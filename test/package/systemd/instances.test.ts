@@ -227,7 +227,7 @@ END
   test("gets the quota tools from the package named in the manual", async () => {
     const output = await hosts.run(
       "h1",
-      `${printed("INSTANCES", "apt-get install")}; dpkg --listfiles quota`,
+      `${printed("INSTANCE-BEHAVIOR", "apt-get install")}; dpkg --listfiles quota`,
     );
     for (const program of ["setquota", "quotacheck", "quotaon"]) expect(output).toContain(`bin/${program}\n`);
   });

@@ -53,7 +53,7 @@ describe.skipIf(deb === "" || !existsSync("/dev/loop-control"))(
         "h1",
         `rm -f /etc/muster/allow-volume-groups /etc/muster/allow-lvm-maintenance ${devices.join(" ")}
        for device in ${devices.join(" ")}; do mknod $device b 7 \${device#/dev/loop}; wipefs --all $device; done
-       ${printed("VOLUMES", "apt-get install", { "/dev/sdb": devices.join(" ") })}`,
+       ${printed("VM-DISKS", "apt-get install", { "/dev/sdb": devices.join(" ") })}`,
       );
     });
     afterAll(async () => {
@@ -70,13 +70,14 @@ describe.skipIf(deb === "" || !existsSync("/dev/loop-control"))(
     });
 
     test("can be enabled for instances as described in the manual", async () => {
+      expect(await hosts.run("h1", printed("VM-DISKS", "muster config set"))).toMatch(
+        /allowed for new instances: .*plain/,
+      );
+      expect(await hosts.run("h1", "muster config get volume_group")).toMatch(/guests +cluster/);
       await hosts.run("h1", `echo '{"volume_group": "guests"}' >/etc/muster/muster.json`);
       // Root has granted all permissions, so the check can fail only if the kernel lacks device-mapper.
       const checked = await hosts.run("h1", `${mentioned("muster config check")} 2>&1 || true`);
       expect(checked).toMatch(/the settings are valid|device.mapper/);
-      expect(await hosts.run("h1", printed("VOLUMES", "muster instances allow"))).toMatch(
-        /allowed for new instances: .*plain/,
-      );
     });
 
     test("cannot be modified in a volume group that root has not allowed", async () => {

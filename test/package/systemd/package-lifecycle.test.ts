@@ -72,7 +72,7 @@ describe.skipIf(deb === "")("Debian package", () => {
   });
 
   test("is ready when systemctl returns, and restarts after a kill or hang", async () => {
-    const output = await hosts.run("h1", `${printed("OPERATIONS", "muster agent --help")}\nmuster status`);
+    const output = await hosts.run("h1", `${printed("HOST-FILE", "muster agent --help")}\nmuster status`);
     expect(output).toMatch(/--data-dir[^]*the settings are valid/);
     const log = await hosts.run("h1", `journalctl --sync; ${mentioned("journalctl -u muster")}`);
     expect(log).toContain('"agent has stopped"');
@@ -233,7 +233,7 @@ describe.skipIf(deb === "")("Debian package", () => {
     const output = await hosts.run(
       "h1",
       `mkdir -m 0700 /etc/secrets; cp /var/lib/muster/api-*.pem /etc/secrets
-       ${printed("OPERATIONS", "mkdir -p /etc/systemd")}
+       ${printed("HOST-FILE", "mkdir -p /etc/systemd")}
        muster config check; readlink /var/lib/muster/api-key.pem
        muster ca > /srv/ca.pem; curl -s --fail --cacert /srv/ca.pem https://10.88.0.1:9443/muster/v1/health/live`,
     );

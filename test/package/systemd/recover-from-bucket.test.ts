@@ -59,9 +59,10 @@ describe.skipIf(deb === "" || !HAS_SEAWEED)("a cluster that has lost all hosts",
   const joinsIn = (output: string) =>
     [...output.matchAll(/^sudo (muster join .*)$/gm)].map(([, join = ""]) => join);
   const recover = (more = "", changes: Readonly<Record<string, string>> = {}) => {
-    const command = printed("OUTAGE", "muster recover --allow-images", {
+    const command = printed("RECOVERY", "muster recover --allow-images", {
       "https://s3.example.com": ENDPOINT,
       "our-backups": "backups",
+      " --s3-region eu-central-1": "",
       ...changes,
     });
     return hosts.run("h5", `cd /srv; ${command} ${more}`);
@@ -96,17 +97,20 @@ describe.skipIf(deb === "" || !HAS_SEAWEED)("a cluster that has lost all hosts",
   }
 
   async function backUpToBucket(): Promise<void> {
-    backupKey = await hosts.run("h1", "age-keygen 2>/dev/null");
-    for (const name of OLD) {
-      await write(name, "/etc/muster/backup.key", backupKey);
-      await write(name, "/etc/muster/s3.key", `tester:${S3_SECRET}`);
+    const creating = printed("BACKUPS", "(umask 077", { "ACCESS_KEY:SECRET_KEY": `tester:${S3_SECRET}` });
+    backupKey = await hosts.run("h1", `cd /srv; ${creating}; cat backup.key`);
+    for (const name of OLD.slice(1)) {
+      await write(name, "/srv/backup.key", backupKey);
+      await write(name, "/srv/s3.key", `tester:${S3_SECRET}`);
     }
+    await onAll(OLD, `cd /srv; ${printed("BACKUPS", "install")}`);
     const location = {
       "https://s3.example.com": ENDPOINT,
       "our-backups": "backups",
       " database.backup_s3_region=eu-central-1": "",
+      "database.backup_encryption_key_file=/etc/muster/backup.key": "",
     };
-    await hosts.run("h1", printed("DATABASES", "muster config set database.backup_s3_endpoint", location));
+    await hosts.run("h1", printed("BACKUPS", "muster config set database.backup_s3_endpoint", location));
     await hosts.run("h1", until("muster status --check | grep 'login keys are not backed up'"));
     // This setting is lost with the hosts, while the others are in the registry.
     const own = JSON.stringify({ database: { backup_encryption_key_file: "/etc/muster/backup.key" } });

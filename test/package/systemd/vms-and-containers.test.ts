@@ -11,7 +11,13 @@ import {
   CONTAINER_SKIP_REASON,
 } from "#test/support/instances/container-image.ts";
 import { makeGuest, VM_SKIP_REASON } from "#test/support/instances/vm-guest.ts";
-import { commandsOf, mentioned, printed, documentedSetting } from "#test/support/manual/doc-commands.ts";
+import {
+  savingManifest,
+  commandsOf,
+  mentioned,
+  printed,
+  documentedSetting,
+} from "#test/support/manual/doc-commands.ts";
 
 import { SystemdHosts } from "./hosts.ts";
 import { untilAlive } from "./wait-for-members.ts";
@@ -93,11 +99,13 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
       await hosts.run("h1", `for _ in $(seq 100); do ${tried} && exit 0; sleep 0.2; done; exit 1`);
     }
   };
-  /** Runs the command that checks the settings and restarts the agent, then waits until both hosts offer the OS. */
-  const restartAgent = async (line: string, os: string): Promise<void> => {
-    expect(await hosts.run("h1", line)).toContain("the settings are valid");
-    await untilOffered(os);
-  };
+  /** Returns a script that saves the manual's VM, with the test guest as its image. */
+  const savingVm = (): string =>
+    `cd /srv; qemu-img create -qf qcow2 debian-12-genericcloud-amd64.qcow2 1M
+     ${savingManifest("MACHINES", "vm1", {
+       "kind: vm,": `kind: vm, kernel: kernel, initrd: initrd, kernel_args: "${kernelArgs}",`,
+       "AAAA…": "AAAA ann",
+     })}`;
   const fetchNote = (at: string): Promise<string> =>
     hosts.run("h1", `curl -s --max-time 10 --retry 10 --retry-all-errors --retry-delay 1 --fail ${at}/note`);
 
@@ -109,13 +117,12 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
       { name: "small", kernel: "/srv/kernel", initrd: "/srv/initrd", kernel_args },
       { name: "box", image: "/srv/root.tar.gz", command: CONTAINER_COMMAND },
       { name: "own", definition: "/srv/os" },
-      { name: "debian", kernel: "/srv/kernel", initrd: "/srv/initrd", kernel_args },
       {
         name: "web",
         image: "/srv/root.tar.gz",
         command: ["sh", "-c", "echo serves; exec httpd -f -p $PORT -h /etc"],
       },
-      ...(documentedSetting("OS-DEFINITIONS", "images") as object[]),
+      ...(documentedSetting("HOST-FILE", "images") as object[]).slice(1),
     ];
     const archive = makeRootArchive(directory);
     hosts = await SystemdHosts.boot(HOSTS.length);
@@ -127,7 +134,7 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
           `mkdir -p /etc/muster; echo '${JSON.stringify({ images })}' >/etc/muster/muster.json
            ${printed("MACHINES", "apt-get install")}
            ${printed("CONTAINERS", "apt-get install")}
-           ${printed("OS-DEFINITIONS", "apt-get install")}
+           ${printed("HOST-FILE", "apt-get install")}
            ln -s /srv/kernel /vmlinuz; ln -s /srv/initrd /initrd.img
            mkdir /srv/os; echo /srv/os >>${DEFINITIONS}; echo 20 >/srv/os/ganeti_api_version
            printf 'word\\nfilesystem\\n' >/srv/os/parameters.list; echo default >/srv/os/variants.list
@@ -153,10 +160,7 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
 
   async function createBridgedVm(): Promise<void> {
     expect(await hosts.run("h1", "muster config check")).toContain("the settings are valid");
-    await hosts.run(
-      "h1",
-      `${mentioned("muster instances create")} vm --image small --disk 1G --bridge br0 --on h1`,
-    );
+    await hosts.run("h1", `muster instances create vm --image small --disk 1G --bridge br0 --on h1`);
     expect(Number(await hosts.run("h1", QEMU))).toBeGreaterThanOrEqual(0x70_00_00_00);
     const ping =
       "ip address add 192.0.2.2/24 dev eth0; ip link set eth0 up; ping -c1 192.0.2.1 | grep received";
@@ -176,7 +180,7 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
     const write =
       "until [ -b /dev/vdc ]; do sleep 1; done; echo kept >/note; dd if=/note of=/dev/vdc conv=fsync";
     await hosts.run("h1", inGuest(write));
-    await hosts.run("h1", `${mentioned("muster instances migrate")} vm`);
+    await hosts.run("h1", `muster instances migrate vm`);
     const read =
       "cat /note; dd if=/dev/vdc iflag=direct count=1 2>&- | head -c 4; ping -c1 192.0.2.1 | grep -c seq=";
     expect(await hosts.run("h1", inGuest(`ip neigh flush all >/dev/null; ${read}`))).toContain(
@@ -264,10 +268,8 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
   });
 
   test("the manual's quick start creates, connects to and migrates a VM", async () => {
-    const [restart, create, show, open, migrate] = commandsOf(printed("MACHINES", "muster config check"), 5);
-    const key = "mkdir -p ~/.ssh; echo ssh-ed25519 AAAA ann >~/.ssh/id_ed25519.pub";
-    await restartAgent(restart, "debian");
-    await hosts.run("h1", `${key}\n${create}`);
+    const [apply, show, open, migrate] = commandsOf(printed("MACHINES", "muster apply"), 4);
+    await hosts.run("h1", savingVm() + apply);
     await instanceField("vm1", "port");
     const output = await hosts.run("h1", show);
     expect(output).toContain("ssh_key=ssh-ed25519 AAAA ann");
@@ -289,15 +291,17 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
   });
 
   test("a VM replicates its disk to a separate unit and live-migrates to the replica", async () => {
-    const [allow, create, show, migrate] = commandsOf(printed("REPLICAS", "muster instances allow"), 4);
-    await hosts.run("h1", `${allow}\n${create}`);
-    await instanceField("vm1", "replica .*, up to");
-    const output = await hosts.run("h1", show);
+    const [allow, apply, wait, migrate] = commandsOf(
+      printed("VM-DISKS", "muster instances allow", { vm3: "vm1" }),
+      4,
+    );
+    const saving = savingManifest("VM-DISKS", "drbd", { vm3: "vm1", debian: "small" });
+    const output = await hosts.run("h1", `${saving}${allow}; ${apply}; ${wait}; muster instances show vm1`);
     const [, replica = ""] = /^replica +on (h\d), up to date$/m.exec(output) ?? expect.fail(output);
     const users = await hosts.run(replica, "ps -o uid= -p $(pgrep -f '^qemu.*replica-of-vm1')");
     expect(Number(users)).toBeGreaterThanOrEqual(0x70_00_00_00);
     await hosts.run("h1", inGuest("echo kept | dd of=/dev/vda conv=fsync", "vm1"));
-    expect(await hosts.run("h1", `${migrate}; ${mentioned("muster instances replica vm1")}`)).toMatch(
+    expect(await hosts.run("h1", `${migrate}; ${wait}`)).toMatch(
       new RegExp(`is now on ${replica}\n.*is on (?!${replica})h\\d, and up to date`),
     );
     const read = "dd if=/dev/vda iflag=direct count=1 2>&- | head -c 4";
@@ -315,8 +319,8 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
       `${create} slow --param word=wait >/dev/null 2>&1 &
        timeout 60 sh -c 'until pgrep -fx "sleep 999"; do sleep 0.1; done'
        job=$(${curl("/2/jobs", {}, "GET")} | grep -oE '[0-9]+' | sort -n | tail -n 1)
-       timeout 60 sh -c "until ${mentioned("muster jobs show")} $job | grep '0 slow wait'; do sleep 0.2; done"
-       ${mentioned("muster jobs cancel")} $job
+       timeout 60 sh -c "until muster jobs show $job | grep '0 slow wait'; do sleep 0.2; done"
+       muster jobs cancel $job
        timeout 60 sh -c 'while systemctl list-units "muster-install-*" | grep muster-install; do sleep 0.1; done'
        if pgrep -fx "sleep 999"; then exit 1; fi
        mv ${DEFINITIONS} /srv/allowed`,
@@ -331,9 +335,10 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
     );
   });
 
-  test("the manual's commands install a VM from an OS definition", async () => {
-    const [restart, create] = commandsOf(printed("OS-DEFINITIONS", "muster config check"), 2);
-    await restartAgent(restart, "debootstrap+default");
+  test("the manual's OS definition installs a VM", async () => {
+    const create =
+      "muster instances create vm1 --image debootstrap+default --disk 2G --param filesystem=ext4";
+    await untilOffered("debootstrap+default");
     // Debian's OS definition downloads from the internet, so run it only as far as its parameter validation.
     await expect(hosts.run("h1", create.replace("ext4", "fat"))).rejects.toThrow("Invalid value 'fat'");
     await hosts.run("h1", `! muster instances show vm1 || muster instances delete vm1`);
@@ -411,19 +416,18 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
       await expectNoStartWithoutPermission();
     });
 
-    test("is created, reached and moved by the manual's quick start", async () => {
-      const [restart, create, show, watch, move] = commandsOf(
-        printed("CONTAINERS", "muster config check"),
-        5,
-      );
-      await restartAgent(restart, "web");
-      await hosts.run("h1", create);
+    test("on the host's network is reached at its port, also after a move", async () => {
+      await untilOffered("web");
+      await hosts.run("h1", "muster instances create web1 --image web --memory 256M --disk 2G");
       await instanceField("web1", "port");
-      const output = await hosts.run("h1", show);
+      const output = await hosts.run("h1", "muster instances show web1");
       const [, from = "", port] = /^host +(\S+)\nport +(\d+)$/m.exec(output) ?? expect.fail(output);
       expect(await fetchNote(`${from}:${port}`)).toBe("shipped\n");
-      await hosts.run("h1", `${watch} >/tmp/web1 & ${untilIn("/tmp/web1", "serves")}; kill $!`);
-      await hosts.run("h1", move);
+      await hosts.run(
+        "h1",
+        `muster instances console web1 >/tmp/web1 & ${untilIn("/tmp/web1", "serves")}; kill $!`,
+      );
+      await hosts.run("h1", "muster instances move web1");
       const to = await instanceField("web1", "host");
       expect(to).not.toBe(from);
       expect(await fetchNote(`${to}:${await instanceField("web1", "port")}`)).toBe("shipped\n");
@@ -441,16 +445,25 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
   });
 
   test("images from the registry run only once root allows them, and get their secrets", async () => {
-    const [add, list, create] = commandsOf(printed("IMAGES", "muster images add"), 3);
-    const [setSecret, listSecrets] = commandsOf(printed("IMAGES", "muster secrets set"), 2);
+    const [setSecret, apply, list] = commandsOf(printed("IMAGES", "muster secrets set"), 3);
+    const add = "muster images add app --file app.tar.gz -- /run/image/app";
+    const create = savingManifest("IMAGES", "app1") + apply;
+    const sandboxes = async () =>
+      Number(await hosts.run("h2", "journalctl --output=cat | grep -c '^Started muster-sandbox-' || true"));
+    const sandboxesBefore = await sandboxes();
+    await using allowing = new AsyncDisposableStack();
+    for (const host of HOSTS) {
+      await hosts.run(host, "rm /etc/muster/allow-images");
+      allowing.defer(async () => void (await hosts.run(host, printed("IMAGES", "touch"))));
+    }
     const inSrv = (script: string) => hosts.run("h1", `cd /srv; ${script}`);
     await hosts.run(
       "h1",
       `cd /srv; mkdir app; echo '${REPORTER}' >app/app; chmod 700 app/app; tar -czf app.tar.gz -C app .`,
     );
     await expect(inSrv(add.replace("app", "box"))).rejects.toThrow("define an image box");
-    await inSrv(`${add}; echo hunter2 >key.txt; ${setSecret}; ${listSecrets}`);
-    expect(await inSrv(list)).toContain("do not run on h1, h2");
+    await inSrv(`${add}; echo hunter2 >key.txt; ${setSecret}`);
+    await expect.poll(() => inSrv(list)).toContain("do not run on h1, h2");
     await expect(inSrv(create)).rejects.toThrow("do not allow images from the registry");
     await hosts.run("h2", printed("IMAGES", "touch"));
     await inSrv(
@@ -484,7 +497,7 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
     expect(await hosts.run("h1", inGuest(credential, "guest"))).toContain("said:hunter2:");
     expect(await hosts.run("h1", inGuest("head -c 8 /dev/vda", "guest"))).toContain("said:uploaded:");
     // The archive of `app`, and the disk of `guest`.
-    expect(await hosts.run("h2", "journalctl --output=cat | grep -c '^Started muster-sandbox-'")).toBe("2\n");
+    expect(await sandboxes()).toBe(sandboxesBefore + 2);
     const visible =
       "ps -eww -o args=; journalctl --no-pager -u muster; grep -rsa hunte[r]2 /run/muster-privileged /var/lib/muster/*.json || true";
     expect(await hosts.run("h2", visible)).not.toContain("hunter2");
@@ -506,19 +519,21 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
       execFileSync("tar", ["-cf", archive, "-C", makeOciLayout(directory.path), "."]);
       for (const file of [archive, REGISTRY_PROGRAM]) await hosts.put("h1", file, "/srv");
       const registry = { version: 0.1, http: { addr: "127.0.0.1:5000" }, storage: { inmemory: {} } };
-      const script = printed("CONTAINERS", "muster images add", { "registry.example.com": "localhost:5000" });
-      const [add, create, exec] = commandsOf(script, 3);
-      for (const host of HOSTS) await hosts.run(host, printed("IMAGES", "touch"));
+      const saving = savingManifest("CONTAINERS", "shop1", {
+        "registry.example.com": "localhost:5000",
+        "env:": "host: h1\n    env:",
+      });
+      const [apply, exec] = commandsOf(printed("CONTAINERS", "muster apply"), 2);
       await hosts.run(
         "h1",
         `cd /srv; echo '${JSON.stringify(registry)}' >registry.yml; chmod +x docker-registry
        systemd-run --quiet --unit=registry /srv/docker-registry serve /srv/registry.yml
        curl -s --retry 20 --retry-all-errors --retry-delay 1 localhost:5000/v2/
-       skopeo copy --dest-tls-verify=false oci-archive:shop.tar docker://localhost:5000/team/shop:1
-       ${add}; ${add}; systemctl stop registry
-       timeout 60 sh -c 'while muster images | grep -q "do not run"; do sleep 0.2; done'; ${create} --on h1`,
+       skopeo copy --dest-tls-verify=false oci-archive:shop.tar docker://localhost:5000/shop:1
+       timeout 60 sh -c 'while muster images | grep -q "do not run"; do sleep 0.2; done'
+       ${saving}${apply}; ${apply}; systemctl stop registry`,
       );
-      expect((await hosts.run("h2", mentioned("muster images"))).match(/^shop\+.*/gm)).toEqual([
+      expect((await hosts.run("h2", "muster images")).match(/^oci\S*shop\+.*/gm)).toEqual([
         expect.stringContaining("shop:1@sha256:"),
       ]);
       const expectRunning = async (): Promise<void> => {
@@ -539,6 +554,7 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
       await expectRunning();
       await hosts.run("h2", "rm /etc/muster/allow-images");
       await expect(hosts.run("h1", exec)).rejects.toThrow("create /etc/muster/allow-images");
+      await hosts.run("h2", printed("IMAGES", "touch"));
     },
   );
 });

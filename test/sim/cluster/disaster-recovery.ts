@@ -78,7 +78,7 @@ export class Disaster {
 
   /**
    * Returns whether a host can never learn of the recovery, because its stale registry lists no member of the recovered
-   * cluster. The operator must clear it (docs/OUTAGE.md, "Recovering a lost cluster").
+   * cluster. The operator must clear it (docs/guides/RECOVERY.md).
    */
   isStranded(process: Process): boolean {
     const incarnationOf = (of: Process | null): number => of?.cluster.identity?.incarnation ?? 1;

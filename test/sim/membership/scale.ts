@@ -5,10 +5,10 @@ import { parseArgs } from "node:util";
 import { measure, type Crash, type Measured } from "./measurements.ts";
 
 // `npm run sim:scale` simulates the membership protocol with up to 1,000 agents in virtual time, and writes its traffic
-// and crash detection times to docs/results/membership-scale.md. The results are deterministic.
+// and crash detection times to docs/reference/results/membership-scale.md. The results are deterministic.
 // Options: --print (write no file), --agents N (run only that size).
 
-const FILE = new URL("../../../docs/results/membership-scale.md", import.meta.url).pathname;
+const FILE = new URL("../../../docs/reference/results/membership-scale.md", import.meta.url).pathname;
 const BEGIN = "<!-- begin: written by npm run sim:scale, not by hand -->";
 const END = "<!-- end -->";
 

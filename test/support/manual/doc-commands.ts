@@ -7,13 +7,14 @@ import { UNTESTED_COMMANDS } from "#test/support/manual/untested-doc-commands.ts
 
 const DOCS = new URL("../../../docs/", import.meta.url);
 
-/** Names of the documentation pages relative to docs/, such as `START` and `api/redis`. */
-export const PAGES: readonly string[] = [
-  "../README",
-  ...readdirSync(DOCS, { recursive: true, encoding: "utf8" }).flatMap((file) =>
-    file.endsWith(".md") ? [file.slice(0, -".md".length)] : [],
-  ),
-];
+/** The files of the pages, by names such as `START` and `api/redis`, which omit the part of the manual. */
+const FILES: ReadonlyMap<string, string> = new Map(
+  ["../README.md", ...readdirSync(DOCS, { recursive: true, encoding: "utf8" })]
+    .filter((file) => file.endsWith(".md"))
+    .map((file) => [file.replaceAll(/^[^/]+\/|\.md$/g, ""), file]),
+);
+
+export const PAGES: readonly string[] = [...FILES.keys()];
 
 /** Maps example values in the documentation, such as addresses, to the test's values. Applied in order. */
 type Substitutions = Readonly<Record<string, string>>;
@@ -22,7 +23,11 @@ type Substitutions = Readonly<Record<string, string>>;
 const COMMAND =
   /^(?:sudo )?(?:muster|systemctl|journalctl|apt-get|dpkg|curl|redis-cli|openstack|cinder|npm|npx|node) |^\.ci\//;
 
-export const readPage = (page: string): string => readFileSync(new URL(`${page}.md`, DOCS), "utf8");
+export function readPage(page: string): string {
+  const file = FILES.get(page);
+  if (file === undefined) throw new Error(`the manual has no page ${page}`);
+  return readFileSync(new URL(file, DOCS), "utf8");
+}
 
 /** Returns a page's fenced code blocks in the given languages. */
 export function blocksIn(text: string, languages = "sh|bash|shell|console"): readonly string[] {
@@ -58,6 +63,13 @@ export function mentioned(command: string, substitutions: Substitutions = {}): s
   if (!PAGES.some((page) => mentionedIn(readPage(page)).includes(command)))
     throw new Error(`no page mentions: ${command}`);
   return substitute(command, substitutions);
+}
+
+/** Returns a script that saves the page's first manifest containing `text` as cluster.yaml. */
+export function savingManifest(page: string, text: string, substitutions: Substitutions = {}): string {
+  const manifest = blocksIn(readPage(page), "yaml").find((block) => block.includes(text));
+  if (manifest === undefined) throw new Error(`${page} has no manifest with: ${text}`);
+  return `cat >cluster.yaml <<'END'\n${substitute(manifest, substitutions)}\nEND\n`;
 }
 
 type Texts<N extends number, Some extends string[] = []> = Some["length"] extends N

@@ -26,7 +26,7 @@ import { ADDRESS_PORTS } from "#shared/registry/records/address.ts";
 
 const MIB = 1024 * 1024;
 
-/** The table of limits in docs/OPERATIONS.md. test/sim/scale/limits.test.ts needs a case for each row. */
+/** The table of limits in docs/reference/LIMITS.md. test/sim/scale/limits.test.ts needs a case for each row. */
 export const DOCUMENTED_LIMITS = [
   ["Members", MEMBERS_MAX],
   ["Registered database nodes", NODES_MAX],

@@ -39,18 +39,11 @@ export const UNTESTED_COMMANDS: readonly { readonly why: string; readonly comman
     ],
   },
   {
-    why: "they fetch a whole system, or all dependencies of a commit, from the internet",
-    commands: [
-      "mmdebstrap --variant=apt --include=python3 bookworm /srv/web.tar",
-      "npm run released -- COMMIT",
-    ],
+    why: "it fetches all dependencies of a commit from the internet",
+    commands: ["npm run released -- COMMIT"],
   },
   {
     why: "the kernel of the CI has no format for quotas, and its hosts no root file system of their own",
     commands: ["mount -o remount,usrjquota=aquota.user,jqfmt=vfsv1 /", "quotacheck -ucm / && quotaon /"],
-  },
-  {
-    why: "the kernel of the CI has no device mapper, so no logical volume can be made",
-    commands: ["muster instances create vm1 --image debian --disk 10G --disk-template plain"],
   },
 ];

@@ -1,4 +1,4 @@
--- A client of the application in docs/SHARDING.md: `tarantool client.lua MODE URI [FIRST_ID]`.
+-- A client of the application in docs/guides/SHARDING.md: `tarantool client.lua MODE URI [FIRST_ID]`.
 -- `write` writes until the file `stop` exists, and lists the acknowledged ids in the file `acknowledged`.
 -- `check` prints how many of those are intact, and how many are lost.
 local ffi, fiber, fio = require('ffi'), require('fiber'), require('fio')

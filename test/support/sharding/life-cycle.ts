@@ -3,7 +3,6 @@ import { readFileSync } from "node:fs";
 import { expect, vi } from "vitest";
 
 import type { DatabaseAccess, ShardingStatus } from "#shared/contract/databases.ts";
-import { mentioned } from "#test/support/manual/doc-commands.ts";
 import { DRAIN, type Operator, type ShardingHosts } from "./operators.ts";
 
 const LONG = { timeout: 240_000, interval: 1000 };
@@ -70,5 +69,5 @@ export async function runShardingLifeCycle(
   process.stdout.write(`read back ${intact} acknowledged writes, lost ${lost}\n`);
   expect(lost).toBe(0);
   expect(intact).toBeGreaterThanOrEqual(written);
-  expect(await run(mentioned("muster sharding"))).toMatch(/^shard3 +2 +2000 +2000 /m);
+  expect(await run("muster sharding")).toMatch(/^shard3 +2 +2000 +2000 /m);
 }

@@ -3,7 +3,7 @@ import { randomUUID } from "node:crypto";
 import { expect, vi } from "vitest";
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
-import { commandsOf, printed } from "#test/support/manual/doc-commands.ts";
+import { savingManifest, commandsOf, printed } from "#test/support/manual/doc-commands.ts";
 
 /** Three hosts. The operator and the client are on the first, and the last gets lost. */
 export interface ShardingHosts {
@@ -30,23 +30,23 @@ export interface Operator {
 const [DRAIN, DELETE] = commandsOf(printed("SHARDING", "muster sharding drain"), 2);
 export { DRAIN };
 
-/** Follows docs/SHARDING.md. */
+/** Follows docs/guides/SHARDING.md. */
 export function manualOperator({ run, members, application }: ShardingHosts): Operator {
   const show = async (name: string) =>
     JSON.parse(await run(`muster databases show ${name} --json`)) as DatabaseAccess;
   return {
     async setUp() {
       await run(`cat >shop.lua <<'END'\n${application}\nEND`);
-      await run(printed("SHARDING", "muster databases create shard1"));
+      await run(savingManifest("SHARDING", "shard1") + printed("SHARDING", "muster apply"));
       await run("muster sharding set --disbalance-threshold 0; muster topology apply");
-      const { user, password, port } = await show("shop");
+      const { user, password, port } = await show("items");
       return `${user}:${password}@${members[0]?.address}:${port}`;
     },
     async addThird() {
       await run(
         "echo 'p@ss/word:1' >new; muster databases logins rotate shard2 --grace 0 --new-password-file new",
       );
-      await run(printed("SHARDING", "muster databases create shard3"));
+      await run(`${savingManifest("SHARDING", "shard3")}muster apply -f cluster.yaml`);
       const last = members.at(-1)?.name;
       for (const name of ["shard1", "shard3"])
         if ((await show(name)).nodes[0]?.host !== last)

@@ -16,7 +16,7 @@ import { versionRoutes } from "./version-discovery.ts";
 /** Mount points: with or without the `/volume` service prefix, and with or without a project id. */
 const PREFIXES = ["/v3", "/v3/:project", "/volume/v3", "/volume/v3/:project"];
 
-/** The Cinder clusters API and its version discovery documents. See docs/api/cinder.md. */
+/** The Cinder clusters API and its version discovery documents. See docs/reference/api/cinder.md. */
 export const cinderDialect: FastifyPluginAsync<CinderDeps> = async (app, deps) => {
   trimBodies(app, { fields: ["binary", "name"] });
   registerErrorFormat(app, toCinderError, { paths: ["/v3", "/volume"], unknown: READ.gate });

@@ -50,7 +50,7 @@ const TRIMMED_FIELDS = [
   "target_node",
 ];
 
-/** Ganeti's remote API. See docs/api/ganeti.md for coverage and differences. */
+/** Ganeti's remote API. See docs/reference/api/ganeti.md for coverage and differences. */
 export const ganetiDialect: FastifyPluginAsync<Omit<GanetiDeps, "responses">> = async (
   app,
   { commands, queries, jobs, clock },

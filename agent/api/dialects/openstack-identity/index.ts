@@ -8,7 +8,7 @@ import { projectRoutes } from "./projects.ts";
 import { tokenRoutes } from "./tokens.ts";
 
 /**
- * The subset of OpenStack Identity v3 needed for login and service discovery (docs/api/senlin.md). The volume service
+ * The subset of OpenStack Identity v3 needed for login and service discovery (docs/reference/api/senlin.md). The volume service
  * serves `/v3` itself and includes Identity's version document.
  */
 export const identityDialect: FastifyPluginAsync<Pick<ApiDeps, "commands" | "queries" | "clock">> = async (

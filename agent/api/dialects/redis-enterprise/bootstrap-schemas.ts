@@ -113,7 +113,7 @@ const Module = PartialObject({
 });
 
 /**
- * Body of `POST /v1/bootstrap/{action}` and its validation route, for all Redis Enterprise versions. docs/api/redis.md
+ * Body of `POST /v1/bootstrap/{action}` and its validation route, for all Redis Enterprise versions. docs/reference/api/redis.md
  * lists each field's effect. Unknown fields are allowed: real clients send many.
  */
 export const BootstrapBody = PartialObject({

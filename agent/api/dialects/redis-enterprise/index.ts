@@ -23,7 +23,7 @@ import { policyRoutes } from "./cluster-policy.ts";
 import { userRoutes } from "./users.ts";
 import { validateRoutes } from "./bootstrap-dry-run-routes.ts";
 
-/** The Redis Enterprise API: bootstrap (with and without `/v1`) and cluster management. See docs/api/redis.md. */
+/** The Redis Enterprise API: bootstrap (with and without `/v1`) and cluster management. See docs/reference/api/redis.md. */
 export const redisDialect: FastifyPluginAsync<RedisDeps> = async (app, deps) => {
   trimBodies(app, {
     fields: [

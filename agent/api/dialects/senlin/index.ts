@@ -17,7 +17,7 @@ import { CLUSTERING } from "./microversions.ts";
 import { typeRoutes } from "./profile-policy-type-routes.ts";
 import { versionRoutes } from "./version-discovery.ts";
 
-/** The Senlin clusters API: docs/api/senlin.md. Requests for `/v1` that name the clustering service are routed to `/clustering/v1`. */
+/** The Senlin clusters API: docs/reference/api/senlin.md. Requests for `/v1` that name the clustering service are routed to `/clustering/v1`. */
 export const senlinDialect: FastifyPluginAsync<SenlinDeps> = async (app, deps) => {
   const prefix = "/clustering/v1";
   trimBodies(app, {

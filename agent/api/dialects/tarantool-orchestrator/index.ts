@@ -14,7 +14,7 @@ import { shardingRoutes } from "./sharding.ts";
 import { versionRoutes } from "./config-versions.ts";
 import { zoneRoutes } from "./zones.ts";
 
-/** The Orchestrator API under `/api/v1`. See docs/api/orchestrator.md for coverage. */
+/** The Orchestrator API under `/api/v1`. See docs/reference/api/orchestrator.md for coverage. */
 export const orchestratorDialect: FastifyPluginAsync<{ commands: Commands; queries: Queries }> = async (
   app,
   { commands, queries },
