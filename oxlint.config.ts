@@ -286,7 +286,7 @@ export default defineConfig({
   categories: { correctness: "error", suspicious: "error" },
   env: { node: true, es2024: true },
   rules: {
-    "import/no-cycle": "error",
+    "import/no-cycle": ["error", { ignoreTypes: false }],
     "import/no-unassigned-import": "off",
     "typescript/no-floating-promises": "error",
     "typescript/no-misused-promises": "error",
@@ -341,5 +341,7 @@ export default defineConfig({
       rules: { "max-lines": ["error", 399], "max-lines-per-function": ["error", 59] },
     },
     { files: ["agent/cli/**", "test/**"], rules: { "no-console": "off" } },
+    // The parts of a simulation refer to each other's classes.
+    { files: ["test/**"], rules: { "import/no-cycle": ["error", { ignoreTypes: true }] } },
   ],
 });

@@ -4,7 +4,7 @@ import type { FastifyInstance } from "fastify";
 
 import type { Route } from "#agent/api/http/route-table.ts";
 import { createServer, type SharedServerDeps } from "#agent/api/http/server.ts";
-import type { NativeDeps } from "#agent/api/native/index.ts";
+import type { NativeDeps } from "#agent/api/native/native-deps.ts";
 import { openApiRoutes } from "#agent/api/openapi/routes.ts";
 
 import { DIALECT_SERVERS, serverOf, type DialectOptions, type ServerName } from "./dialect-servers.ts";

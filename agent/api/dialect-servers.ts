@@ -6,7 +6,8 @@ import { identityDialect } from "#agent/api/dialects/openstack-identity/index.ts
 import { orchestratorDialect } from "#agent/api/dialects/tarantool-orchestrator/index.ts";
 import { redisDialect } from "#agent/api/dialects/redis-enterprise/index.ts";
 import { senlinDialect } from "#agent/api/dialects/senlin/index.ts";
-import { nativeApi, type NativeDeps } from "#agent/api/native/index.ts";
+import { nativeApi } from "#agent/api/native/index.ts";
+import type { NativeDeps } from "#agent/api/native/native-deps.ts";
 import type { Jobs } from "./ports.ts";
 
 export interface DialectOptions {

@@ -1,8 +1,8 @@
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { effectivePolicies, type HealthPolicy } from "./effective-policies.ts";
+import type { NodeCondition } from "./node-observations.ts";
 import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
-import type { NodeCondition } from "./node-status.ts";
 
 const RECOVERY_INTERVAL_S_MIN = 5;
 

@@ -25,6 +25,16 @@ export interface NodeObservation {
   readonly failedSinceMs: number | null;
 }
 
+/** A node with what the leader knows of its instance. */
+export interface NodeCondition {
+  readonly node: ElasticNode;
+  readonly view: InstanceView | undefined;
+  readonly check: HealthCheck | null;
+  readonly seen: NodeObservation;
+  /** Whether its agent may be restarting, or its lease may last. Its instance probably runs then, and must not be replaced yet. */
+  readonly awaitsAgent: boolean;
+}
+
 export function observeNode(
   earlier: NodeObservation | undefined,
   node: ElasticNode,

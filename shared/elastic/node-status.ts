@@ -9,7 +9,13 @@ import { ROLLOUTS_SINCE, type ElasticCluster } from "#shared/registry/records/el
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import { balancingOf } from "./effective-policies.ts";
 import { healthCheckOf, type HealthCheck } from "./health-check.ts";
-import { healthOf, lastExitOf, observeNode, type NodeObservation } from "./node-observations.ts";
+import {
+  healthOf,
+  lastExitOf,
+  observeNode,
+  type NodeObservation,
+  type NodeCondition,
+} from "./node-observations.ts";
 import { unhealthyResult, healthyResult } from "./plans/cluster-actions.ts";
 import { probationMsOf } from "./reconciler/probation.ts";
 import { updateTimingOf } from "./update-timing.ts";
@@ -44,16 +50,6 @@ interface EvaluationOptions {
   readonly probe?: ProbeBackend | undefined;
   /** If omitted, no instance has requests. */
   readonly hasRequests?: HasRequests | undefined;
-}
-
-/** A node with what the leader knows of its instance. */
-export interface NodeCondition {
-  readonly node: ElasticNode;
-  readonly view: InstanceView | undefined;
-  readonly check: HealthCheck | null;
-  readonly seen: NodeObservation;
-  /** Whether its agent may be restarting, or its lease may last. Its instance probably runs then, and must not be replaced yet. */
-  readonly awaitsAgent: boolean;
 }
 
 export interface NodeUpdates {

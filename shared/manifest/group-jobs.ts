@@ -16,8 +16,9 @@ import { ROLLOUTS_SINCE, type ElasticCluster } from "#shared/registry/records/el
 import { STAGES_SINCE } from "#shared/registry/records/job.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import { beforeReleaseSteps } from "./before-release.ts";
+import type { ScalingGroup } from "./group-template.ts";
 import { definitionSteps, shrinksByScript, type GroupRequest } from "./reconciled-group-steps.ts";
-import { groupCreation, previousProfileCreation, type ScalingGroup } from "./scaling-group-spec.ts";
+import { groupCreation, previousProfileCreation } from "./scaling-group-spec.ts";
 import { ScriptedGroupPlan } from "./scripted-group-steps.ts";
 import { stepsOf } from "./section.ts";
 

@@ -1,6 +1,6 @@
 import { DEFAULT_START_TIMEOUT_S, policiesWith } from "#shared/contract/scaling-group-policies.ts";
 import { isRecord } from "#shared/lib/json.ts";
-import type { ScalingGroup } from "./scaling-group-spec.ts";
+import type { ScalingGroup } from "./group-template.ts";
 import { compact, isSame, sortedMap } from "./section.ts";
 
 // A scaling group's `port` stands for a load-balancing policy. So do `health` and `update.start_timeout_s` in a group

@@ -22,6 +22,8 @@ import { describeDisk, describeVolumes, parseDisk, parseVolumes } from "./instan
 import { compact, formatSize, mibOf, type Values } from "./section.ts";
 import { findGroup } from "./sections/cluster-and-hosts.ts";
 import { whyInvalidFiles } from "#shared/model/container-mounts.ts";
+import type { Https } from "#shared/model/https.ts";
+import type { UpdateSettings } from "#shared/registry/records/desired-state.ts";
 
 // Converts between a profile, and the fields of a scaling group that describe its instances.
 
@@ -36,6 +38,20 @@ export interface TypedSpec {
 
 export type GroupTemplate = Readonly<Pick<InstanceSpec, FieldWith<"inGroup", true>>> & {
   readonly profile?: TypedSpec;
+};
+
+export type ScalingGroup = GroupTemplate & {
+  readonly health?: string;
+  readonly update?: UpdateSettings;
+  readonly exclusive?: true;
+  readonly https?: Https;
+  readonly size: number;
+  readonly min: number;
+  readonly max: number | null;
+  readonly timeout_s: number;
+  readonly metadata: Values;
+  readonly config: Values;
+  readonly policies: Readonly<Record<string, TypedSpec & { readonly enabled?: false }>>;
 };
 
 /** Defaults are left out, so that a profile stays the same when the spec gets a new field. */

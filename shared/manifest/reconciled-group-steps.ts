@@ -12,14 +12,13 @@ import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import { invalid } from "./draft.ts";
 import { shortened } from "./group-shorthand.ts";
-import { profileSpecOf } from "./group-template.ts";
+import { profileSpecOf, type ScalingGroup } from "./group-template.ts";
 import {
   describeScalingGroup,
   namedBindings,
   policyCreation,
   profileCreation,
   type Owner,
-  type ScalingGroup,
 } from "./scaling-group-spec.ts";
 import { isSame } from "./section.ts";
 

@@ -12,7 +12,7 @@ import { checkSizeLimits } from "#shared/elastic/resize-calculation.ts";
 import { SpecValidationError } from "#shared/elastic/spec-property-resolver.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { isSecret, withoutSecrets } from "#shared/lib/mask-secrets.ts";
-import { HTTPS_PORT, HTTPS_SINCE, type Https } from "#shared/model/https.ts";
+import { HTTPS_PORT, HTTPS_SINCE } from "#shared/model/https.ts";
 import { type Environment } from "#shared/model/instance-environment.ts";
 import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
@@ -26,13 +26,13 @@ import {
   requireFieldsFitImage,
   requireSharableFields,
   TEMPLATE_FIELDS,
-  type GroupTemplate,
   type TypedSpec,
+  type ScalingGroup,
 } from "./group-template.ts";
 import { isRecord } from "#shared/lib/json.ts";
 import { pinImage } from "#shared/instances/image-offers.ts";
 import { ownedId } from "#shared/registry/queries/reconciled-groups.ts";
-import { RECONCILED_SINCE, type UpdateSettings } from "#shared/registry/records/desired-state.ts";
+import { RECONCILED_SINCE } from "#shared/registry/records/desired-state.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import { asPolicies, shortened, withPortPolicy } from "./group-shorthand.ts";
 import { isSet } from "#shared/model/instance-fields.ts";
@@ -46,20 +46,6 @@ const TIMEOUT_S_DEFAULT = 3600;
 export function scalingGroupDefaults({ registry }: ClusterView, had?: number) {
   return { vcpus: defaultVcpus(registry.level, { had }), min: 0, timeout_s: TIMEOUT_S_DEFAULT };
 }
-
-export type ScalingGroup = GroupTemplate & {
-  readonly health?: string;
-  readonly update?: UpdateSettings;
-  readonly exclusive?: true;
-  readonly https?: Https;
-  readonly size: number;
-  readonly min: number;
-  readonly max: number | null;
-  readonly timeout_s: number;
-  readonly metadata: Values;
-  readonly config: Values;
-  readonly policies: Readonly<Record<string, TypedSpec & { readonly enabled?: false }>>;
-};
 
 function typedSpecOf({ type, spec }: Pick<Profile, "type" | "spec">): TypedSpec {
   const at = type.lastIndexOf("-");

@@ -2,15 +2,9 @@ import { clusterOrderStep, type ElasticOrder } from "#shared/elastic/action-job-
 import { exactSize } from "#shared/elastic/resize-calculation.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
-import { profileSpecOf } from "./group-template.ts";
+import { profileSpecOf, type ScalingGroup } from "./group-template.ts";
 import type { GroupRequest } from "./reconciled-group-steps.ts";
-import {
-  groupCreation,
-  namedBindings,
-  policyCreation,
-  profileCreation,
-  type ScalingGroup,
-} from "./scaling-group-spec.ts";
+import { groupCreation, namedBindings, policyCreation, profileCreation } from "./scaling-group-spec.ts";
 import { isSame, stepsOf } from "./section.ts";
 
 /** Changes a group by a sequence of Senlin's actions: a cluster from the Senlin API, or any below rules level 5. */

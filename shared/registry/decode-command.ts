@@ -10,7 +10,8 @@ import { commandsIn, mayBeInJob } from "./nested-commands.ts";
 import { SUPPORTED_LEVEL } from "./rules-level.ts";
 import { COMMAND_DEPTH_MAX } from "./limits.ts";
 import { hasLevelGatedValues, levelGatedValues } from "#shared/registry/reducers/level-gated-values.ts";
-import { levelGatedFields, type Rule } from "#shared/registry/reducers/define-command.ts";
+import type { Rule } from "#shared/registry/reducers/define-command.ts";
+import { levelGatedFields } from "#shared/registry/reducers/level-gated-fields.ts";
 
 export type Decoded =
   /** A valid command, stripped of fields that the current rules level does not support. */

@@ -180,6 +180,21 @@ const MISTAKES: readonly (readonly [file: string, rule: string, code: string])[]
     "no-cycle",
     "import { a } from './loop-a.ts'; export const b = (): number => a();",
   ],
+  ...["agent/wiring", "shared/model", "web", "packaging"].flatMap((directory) => {
+    const from = directory === "packaging" ? "." : `#${directory}`;
+    return [
+      [
+        `${directory}/type-a.ts`,
+        "no-cycle",
+        `import type { B } from "${from}/type-b.ts"; export type A = B[];`,
+      ],
+      [
+        `${directory}/type-b.ts`,
+        "no-cycle",
+        `import type { A } from "${from}/type-a.ts"; export type B = A[];`,
+      ],
+    ] as const;
+  }),
 ];
 
 interface Diagnostic {

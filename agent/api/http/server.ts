@@ -12,7 +12,7 @@ import { registerDisconnectTracking } from "./client-disconnect.ts";
 import type { IndexStamps } from "#agent/api/qualified-log-indexes.ts";
 import { registerRequestMetrics } from "./request-metrics.ts";
 import { toUnknownPathError } from "#agent/api/native/errors.ts";
-import type { NativeDeps } from "#agent/api/native/index.ts";
+import type { NativeDeps } from "#agent/api/native/native-deps.ts";
 import { registerReads, type ReadCoordinator } from "#agent/api/read-consistency.ts";
 import { pathOf, registerRequestLog, RequestLog } from "./request-log.ts";
 import { collectRoutes, type RouteTable } from "./route-table.ts";

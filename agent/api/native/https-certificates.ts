@@ -4,8 +4,7 @@ import type { DocumentPath } from "#shared/contract/check-document.ts";
 import { invalid } from "#shared/manifest/draft.ts";
 import type { Https } from "#shared/model/https.ts";
 import { secretContext } from "#shared/registry/records/secret.ts";
-
-import type { NativeDeps } from "./index.ts";
+import type { NativeDeps } from "./native-deps.ts";
 
 type Deps = Pick<NativeDeps, "queries" | "secrets" | "clock">;
 

@@ -1,17 +1,10 @@
 import type { FastifyPluginAsync } from "fastify";
 
 import { dashboardRoutes } from "#agent/api/dashboard/routes.ts";
-import type { ApiDeps, Jobs } from "#agent/api/ports.ts";
+import type { Jobs } from "#agent/api/ports.ts";
 import { registerErrorFormat } from "#agent/api/http/error-responses.ts";
 import { trimBodies } from "#agent/api/http/trim-body-fields.ts";
-import type { Authorities } from "#agent/ports/credentials.ts";
-import type { Consoles, Usages } from "#agent/ports/instances.ts";
-import type { AgentLogs, Diagnostics, Issues, RecentHistory } from "#agent/ports/issues-and-diagnostics.ts";
-import type { Metrics } from "#agent/ports/metrics.ts";
-import type { LocalServices } from "#agent/ports/services.ts";
 import { NATIVE_PREFIX } from "#shared/contract/native-request.ts";
-import type { BackupHeader } from "#shared/contract/registry-backup-format.ts";
-import type { ClusterSettings } from "#agent/ports/settings.ts";
 
 import { toNativeError } from "./errors.ts";
 import { auditRoutes } from "./audit.ts";
@@ -48,8 +41,6 @@ import { settingsRoutes } from "./settings.ts";
 import { statusRoutes } from "./agent-status.ts";
 import { tokenRoutes } from "./join-tokens.ts";
 import { usageRoutes } from "./instance-usage.ts";
-import type { ImageFiles } from "#agent/ports/images.ts";
-import type { Secrets } from "#agent/ports/database-logins.ts";
 import { userRoutes } from "./users.ts";
 import { secretRoutes } from "./secrets.ts";
 import { imageRoutes } from "./images.ts";
@@ -59,34 +50,7 @@ import { instanceOperationRoutes } from "./instance-operations.ts";
 import { instanceImportRoutes } from "./instance-imports.ts";
 import { scalingGroupRoutes } from "./scaling-groups.ts";
 import { instanceBackupRoutes } from "./instance-backups.ts";
-import type { BackupListing } from "#agent/ports/backup-store.ts";
-import type { InstanceBackup } from "#shared/model/instance-backups.ts";
-
-export interface NativeDeps extends ApiDeps {
-  /** The cluster's incarnation as this agent has it on disk; null before it is in a cluster. */
-  readonly incarnation: () => number | null;
-  readonly metrics: Metrics;
-  readonly services: LocalServices;
-  readonly settings: ClusterSettings;
-  readonly imageFiles: ImageFiles;
-  readonly secrets: Pick<Secrets, "encrypt" | "open">;
-  readonly issues: Issues;
-  readonly diagnostics: Diagnostics;
-  /** Access to instance consoles. If absent, the console routes are disabled. */
-  readonly consoles?: Consoles;
-  /** Manages the cluster's certificate authority. If absent, no CA can be created. */
-  readonly authorities?: Authorities;
-  /** Source of instance resource usage. If absent, the usage routes are disabled. */
-  readonly usages?: Usages;
-  /** Lists the hosts' backups of VMs. If absent, none are listed. */
-  readonly instanceBackups?: BackupListing<InstanceBackup>;
-  /** Source of recent metrics. If absent, the metric history routes are disabled. */
-  readonly metricHistory?: RecentHistory;
-  /** Reads the agents' logs. If absent, the API returns them empty. */
-  readonly agentLogs?: AgentLogs;
-  /** Packs the local registry replica as a backup. Throws `not_in_cluster`. */
-  readonly packBackup: () => Promise<{ readonly head: BackupHeader; readonly bytes: Buffer }>;
-}
+import type { NativeDeps } from "./native-deps.ts";
 
 /** muster's own API, for the CLI, probes and other agents: docs/reference/api/native.md. */
 export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }> = async (app, deps) => {

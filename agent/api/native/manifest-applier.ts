@@ -21,7 +21,7 @@ import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts"
 
 import { requireCertificate } from "./https-certificates.ts";
 import { missingFiles, requireFiles } from "./images.ts";
-import type { NativeDeps } from "./index.ts";
+import type { NativeDeps } from "./native-deps.ts";
 import type { ImageSpec } from "#shared/contract/manifest-fields.ts";
 
 const BARRIER_MS_MAX = 10_000;

@@ -9,8 +9,7 @@ import {
 } from "#agent/api/http/declare-route.ts";
 import type { Jobs } from "#agent/api/ports.ts";
 import { NATIVE_ROUTES, type NativeEndpoint, type NativeRoutes } from "#shared/contract/native-routes.ts";
-
-import type { NativeDeps } from "./index.ts";
+import type { NativeDeps } from "./native-deps.ts";
 
 type RouteDeps = NativeDeps & { readonly jobs: Jobs };
 

@@ -1,7 +1,6 @@
 import { whyNoFailover } from "#shared/instances/failover.ts";
 import { isRunning, type InstanceView } from "#shared/instances/status-views.ts";
-import { healthOf, lastExitOf } from "#shared/elastic/node-observations.ts";
-import type { NodeCondition } from "#shared/elastic/node-status.ts";
+import { healthOf, lastExitOf, type NodeCondition } from "#shared/elastic/node-observations.ts";
 import { nodeReasonOf } from "#shared/elastic/plain-reasons.ts";
 import { updateTimingOf } from "#shared/elastic/update-timing.ts";
 import {

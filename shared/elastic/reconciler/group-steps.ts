@@ -1,4 +1,4 @@
-import type { NodeCondition } from "#shared/elastic/node-status.ts";
+import type { NodeCondition } from "#shared/elastic/node-observations.ts";
 import { type ClusterView } from "#shared/instances/cluster-view.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { tryCommand, type Command } from "#shared/registry/command-catalog.ts";

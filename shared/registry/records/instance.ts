@@ -13,7 +13,6 @@ import {
 } from "#shared/registry/limits.ts";
 import { Timestamp, Count, Id, Uuid } from "./shared-field-schemas.ts";
 import { longerSince, relaxedSince, valuesSince } from "#shared/registry/reducers/level-gated-values.ts";
-import { newSince } from "#shared/registry/reducers/define-command.ts";
 import { pickFields } from "#shared/lib/pick-fields.ts";
 import { isSet } from "#shared/model/instance-fields.ts";
 import { SECRETS_SINCE } from "./secret.ts";
@@ -24,6 +23,7 @@ import { AddressReference, environmentWith } from "#shared/model/instance-enviro
 import { BackupInterval } from "#shared/model/instance-backups.ts";
 import { CONTAINER_FIELDS_SINCE, ContainerFiles, MountPath } from "#shared/model/container-mounts.ts";
 import { Vcpus, FRACTIONAL_VCPUS_SINCE } from "#shared/model/vcpus.ts";
+import { newSince } from "#shared/registry/reducers/level-gated-fields.ts";
 
 // All sizes in MiB, as in Ganeti's remote API.
 

@@ -28,7 +28,8 @@ import {
 import { NewMember, pickMemberFields } from "#shared/registry/records/member.ts";
 import { PasswordVerifier } from "#shared/registry/records/user.ts";
 import { done, refuse, recordSet } from "./result-types.ts";
-import { newSince, rule } from "./define-command.ts";
+import { rule } from "./define-command.ts";
+import { newSince } from "./level-gated-fields.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const DnsSuffixes = Type.Array(DnsSuffix, { maxItems: DNS_SUFFIXES_MAX });

@@ -7,7 +7,8 @@ import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
 import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { EncryptedLogin, type RegisteredNode } from "#shared/registry/records/database-node.ts";
 import { done, refuse, recordSet, recordDeleted } from "./result-types.ts";
-import { newSince, rule } from "./define-command.ts";
+import { rule } from "./define-command.ts";
+import { newSince } from "./level-gated-fields.ts";
 
 type Cfg = RegisteredNode["cfg"];
 

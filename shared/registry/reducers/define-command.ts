@@ -1,4 +1,4 @@
-import { Type, type Static, type TObject, type TProperties, type TSchema } from "typebox";
+import { Type, type Static, type TObject, type TProperties } from "typebox";
 
 import type { EpochMs } from "#shared/lib/time.ts";
 import type { Outcome } from "./result-types.ts";
@@ -44,24 +44,4 @@ export function ruleSince<P extends TProperties, A extends ResultValue>(
   reduce: Reducer<Static<TObject<P>>, A>,
 ): Rule<TObject<P>, A> {
   return { ...rule(properties, reduce), since };
-}
-
-const SINCE = "since";
-
-/**
- * Marks a command field added at a later rules level. Older agents silently drop it, so below that level it must not be
- * sent and is ignored.
- */
-export function newSince<S extends TSchema>(level: number, field: S): S {
-  return Object.assign(field, { [SINCE]: level });
-}
-
-/** Returns a command's `newSince` fields with their levels. Only top-level fields can be gated. */
-export function levelGatedFields({
-  properties,
-}: TObject): readonly (readonly [field: string, level: number])[] {
-  return Object.entries(properties).flatMap(([field, schema]) => {
-    const level = (schema as { readonly [SINCE]?: number })[SINCE];
-    return level === undefined ? [] : [[field, level] as const];
-  });
 }

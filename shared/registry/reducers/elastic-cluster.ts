@@ -28,13 +28,14 @@ import {
 } from "./elastic-state-updates.ts";
 import { done, refuse, recordDeleted, type Refused } from "./result-types.ts";
 import { ElasticName, checkFreeFormSize } from "./elastic-profile-and-policy.ts";
-import { newSince, ruleSince } from "./define-command.ts";
+import { ruleSince } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { NodeTemplate } from "#shared/registry/records/instance-template.ts";
 import { createNodeInstance } from "./elastic-node-instance.ts";
 import { countedNodesOf, isReconciled, ownsProfile } from "#shared/registry/queries/reconciled-groups.ts";
 import { RECONCILED_SINCE } from "#shared/registry/records/desired-state.ts";
 import { withStableRelease, withState } from "./desired-state-updates.ts";
+import { newSince } from "./level-gated-fields.ts";
 
 const MaxSize = Type.Integer({ minimum: -1, maximum: ELASTIC_CLUSTER_NODES_MAX });
 const TimeoutS = Type.Integer({ minimum: 0, maximum: ELASTIC_TIMEOUT_S_MAX });

@@ -35,7 +35,8 @@ import {
 import { done, refuse, recordSet, recordDeleted, type Refused, type Done } from "./result-types.ts";
 import { updateAddresses } from "./address-ports.ts";
 import { addressesIn } from "#shared/model/instance-environment.ts";
-import { newSince, ruleSince, type EntryContext } from "./define-command.ts";
+import { ruleSince, type EntryContext } from "./define-command.ts";
+import { newSince } from "./level-gated-fields.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { pickFields } from "#shared/lib/pick-fields.ts";
 import { BackupInterval, INSTANCE_BACKUPS_SINCE } from "#shared/model/instance-backups.ts";

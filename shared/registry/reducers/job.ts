@@ -72,7 +72,8 @@ import {
   type Refused,
   type Touched,
 } from "./result-types.ts";
-import { newSince, ruleSince, type EntryContext } from "./define-command.ts";
+import { ruleSince, type EntryContext } from "./define-command.ts";
+import { newSince } from "./level-gated-fields.ts";
 import { versionKey, type ResultValue, type RegistryState } from "#shared/registry/state.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
 import { RECONCILED_SINCE } from "#shared/registry/records/desired-state.ts";

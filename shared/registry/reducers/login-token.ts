@@ -13,8 +13,9 @@ import { UserName } from "#shared/registry/records/shared-field-schemas.ts";
 import { TokenKeys } from "#shared/registry/records/join-token.ts";
 import type { LoginToken } from "#shared/registry/records/login-token.ts";
 import { done, refuse, recordSet, recordDeleted, type Touched } from "./result-types.ts";
-import { newSince, ruleSince } from "./define-command.ts";
+import { ruleSince } from "./define-command.ts";
 import { TokenId } from "./join-token.ts";
+import { newSince } from "./level-gated-fields.ts";
 import { Login } from "#shared/registry/records/user.ts";
 import { isLoginValid } from "#shared/registry/permissions.ts";
 

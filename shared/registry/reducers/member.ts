@@ -15,7 +15,8 @@ import {
 import { checkAdmission, Candidate } from "./join-admission.ts";
 import { done, refuse, recordSet, recordDeleted, type Refused, type Touched } from "./result-types.ts";
 import { vacateMemberSlot, renameNodes } from "./member-replacement.ts";
-import { newSince, rule } from "./define-command.ts";
+import { rule } from "./define-command.ts";
+import { newSince } from "./level-gated-fields.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** Changed addresses, URLs or version, submitted by the member itself after a restart. */

@@ -12,7 +12,8 @@ import { detectedNode } from "#shared/registry/queries/database-nodes.ts";
 import { Count, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { Readiness, type Primary, type RoleChange } from "#shared/registry/records/replica-set-primary.ts";
 import { done, refuse, recordSet, type Refused, type Touched } from "./result-types.ts";
-import { newSince, ruleSince } from "./define-command.ts";
+import { ruleSince } from "./define-command.ts";
+import { newSince } from "./level-gated-fields.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 

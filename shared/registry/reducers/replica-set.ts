@@ -15,7 +15,8 @@ import {
   type Refused,
   type Touched,
 } from "./result-types.ts";
-import { newSince, ruleSince } from "./define-command.ts";
+import { ruleSince } from "./define-command.ts";
+import { newSince } from "./level-gated-fields.ts";
 import { nextUid } from "./replica-set-uids.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { DIRECT_WRITES_SINCE, keepsDirectWrites } from "#shared/registry/queries/direct-writes.ts";

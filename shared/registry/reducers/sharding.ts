@@ -9,7 +9,8 @@ import type { Configuration } from "#shared/registry/records/database-config.ts"
 import { InitialBuckets, SHARDING_ROLES_SINCE, type Sharding } from "#shared/registry/records/sharding.ts";
 import { Count, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { newSince, ruleSince } from "./define-command.ts";
+import { ruleSince } from "./define-command.ts";
+import { newSince } from "./level-gated-fields.ts";
 import { done, recordSet, refuse, type Touched } from "./result-types.ts";
 
 /** Key of the single sharding record. */

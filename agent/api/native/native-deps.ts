@@ -1,0 +1,38 @@
+import type { ApiDeps } from "#agent/api/ports.ts";
+import type { BackupListing } from "#agent/ports/backup-store.ts";
+import type { Authorities } from "#agent/ports/credentials.ts";
+import type { Secrets } from "#agent/ports/database-logins.ts";
+import type { ImageFiles } from "#agent/ports/images.ts";
+import type { Consoles, Usages } from "#agent/ports/instances.ts";
+import type { AgentLogs, Diagnostics, Issues, RecentHistory } from "#agent/ports/issues-and-diagnostics.ts";
+import type { Metrics } from "#agent/ports/metrics.ts";
+import type { LocalServices } from "#agent/ports/services.ts";
+import type { ClusterSettings } from "#agent/ports/settings.ts";
+import type { BackupHeader } from "#shared/contract/registry-backup-format.ts";
+import type { InstanceBackup } from "#shared/model/instance-backups.ts";
+
+export interface NativeDeps extends ApiDeps {
+  /** The cluster's incarnation as this agent has it on disk; null before it is in a cluster. */
+  readonly incarnation: () => number | null;
+  readonly metrics: Metrics;
+  readonly services: LocalServices;
+  readonly settings: ClusterSettings;
+  readonly imageFiles: ImageFiles;
+  readonly secrets: Pick<Secrets, "encrypt" | "open">;
+  readonly issues: Issues;
+  readonly diagnostics: Diagnostics;
+  /** Access to instance consoles. If absent, the console routes are disabled. */
+  readonly consoles?: Consoles;
+  /** Manages the cluster's certificate authority. If absent, no CA can be created. */
+  readonly authorities?: Authorities;
+  /** Source of instance resource usage. If absent, the usage routes are disabled. */
+  readonly usages?: Usages;
+  /** Lists the hosts' backups of VMs. If absent, none are listed. */
+  readonly instanceBackups?: BackupListing<InstanceBackup>;
+  /** Source of recent metrics. If absent, the metric history routes are disabled. */
+  readonly metricHistory?: RecentHistory;
+  /** Reads the agents' logs. If absent, the API returns them empty. */
+  readonly agentLogs?: AgentLogs;
+  /** Packs the local registry replica as a backup. Throws `not_in_cluster`. */
+  readonly packBackup: () => Promise<{ readonly head: BackupHeader; readonly bytes: Buffer }>;
+}
