@@ -14,8 +14,10 @@ const OUTBOUND = "#agent/lib/outbound/**";
 const BACKUP_STORE = "#agent/lib/backup-store/**";
 const AUDIT = "#agent/telemetry/audit/**";
 const LIB = ["#agent/lib/*.ts", "#agent/lib/clock/debounce.ts"];
+/** Imports allowed to a directory of agent/lib, which lies below all components. */
+const LIBRARY = [OWN, ...PORTS, FILES, ...LIB, ...NODE];
 /** Imports allowed to an agent component in addition to its libraries. Only agent/wiring imports other components. */
-const PART = [OWN, ...PORTS, FILES, PROGRAMS, ...LIB, ...NODE];
+const PART = [...LIBRARY, PROGRAMS];
 /** An agent that runs as root calls the root helper's modules directly. */
 const INSTANCES = [
   ...PART,
@@ -79,7 +81,7 @@ export const WALLS: Walls = {
   "agent/wiring": ["#agent/**", "#shared/**", ...NODE],
   "agent/ports": PORTS,
   "agent/lib/files": [...NODE, "#shared/lib/system-error-code.ts"],
-  "agent/host/programs": [OWN, ...NODE],
+  "agent/host/programs": [OWN, "#agent/lib/run-tool.ts", ...NODE],
   "agent/host/programs/container-runtimes.ts": [
     "#agent/ports/privileged.ts",
     "#agent/privileged/container-config.ts",
@@ -87,6 +89,7 @@ export const WALLS: Walls = {
   ],
   "agent/host/programs/os-definition-checks.ts": ["#agent/privileged/os-definitions.ts", ...NODE],
   "agent/host/programs/lvm-requests.ts": [
+    "#agent/lib/run-tool.ts",
     "#agent/ports/privileged.ts",
     "#agent/privileged/lvm-volumes.ts",
     ...NODE,
@@ -109,9 +112,9 @@ export const WALLS: Walls = {
   "agent/privileged": [OWN, "#agent/ports/privileged.ts", ...NODE],
   "agent/credentials": [...PART, ...TYPEBOX],
   "agent/cluster/backup": [...PART, BACKUP_STORE],
-  "agent/lib/clock": PART,
-  "agent/lib/outbound": PART,
-  "agent/lib/backup-store": [...PART, ...TYPEBOX, "aws4"],
+  "agent/lib/clock": LIBRARY,
+  "agent/lib/outbound": LIBRARY,
+  "agent/lib/backup-store": [...LIBRARY, ...TYPEBOX, "aws4"],
   "agent/jobs": [...PART, ...TYPEBOX, OUTBOUND],
   "agent/config": [...PART, ...TYPEBOX, "ipaddr.js"],
   "agent/cluster/membership": [...PART, ...TYPEBOX],
@@ -125,7 +128,7 @@ export const WALLS: Walls = {
     [...INSTANCES, "#agent/instances/drivers/*.ts"],
   ),
   "agent/instances/drivers": INSTANCES.filter((name) => name !== OWN),
-  "agent/lib/fair-scheduling": PART,
+  "agent/lib/fair-scheduling": LIBRARY,
   "agent/telemetry/audit": PART,
   "agent/telemetry/issues": [...PART, ...TYPEBOX, SUPERVISION],
   "agent/instances/balancers": [...PART, ...TYPEBOX, SUPERVISION],

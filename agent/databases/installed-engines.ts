@@ -4,7 +4,7 @@ import { isDeepStrictEqual } from "node:util";
 
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { runTool } from "#agent/host/programs/run-tool.ts";
+import { runTool } from "#agent/lib/run-tool.ts";
 import { firstProgram } from "#agent/host/programs/find-program.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { ENGINES, EngineKind } from "#shared/model/engine-kinds.ts";

@@ -8,7 +8,7 @@ import type { Log } from "#agent/ports/log.ts";
 import type { Timings } from "#agent/ports/metrics.ts";
 import { findRuntimes } from "#agent/host/programs/container-runtimes.ts";
 import { findQemu, readCpuFlags, whyEmulated } from "#agent/host/programs/qemu-detection.ts";
-import { runTool } from "#agent/host/programs/run-tool.ts";
+import { runTool } from "#agent/lib/run-tool.ts";
 import { findPrivileged } from "#agent/host/supervision/root-helper-client.ts";
 import { timedCalls } from "#agent/host/supervision/measure-method-durations.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";

@@ -3,7 +3,7 @@ import { join } from "node:path";
 
 import type { HostTask, TaskHandler } from "#agent/ports/jobs.ts";
 import type { LvmRequest, PrivilegedResponse } from "#agent/ports/privileged.ts";
-import { runTool } from "#agent/host/programs/run-tool.ts";
+import { runTool } from "#agent/lib/run-tool.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { JOB_RESPONSE_CHARS_MAX } from "#shared/registry/limits.ts";
 

@@ -75,6 +75,7 @@ const FORBIDDEN_IMPORTS: readonly (readonly [file: string, imported: string])[] 
   ["agent/host/supervision/a.ts", "#agent/databases/host-databases.ts"],
   ["agent/lib/fair-scheduling/a.ts", "#agent/api/http/access-control.ts"],
   ["agent/telemetry/audit/a.ts", "#agent/api/http/access-control.ts"],
+  ["agent/lib/backup-store/a.ts", "#agent/host/programs/find-program.ts"],
   ["agent/lib/outbound/a.ts", "#agent/jobs/http-post.ts"],
   ["agent/databases/discovery/a.ts", "#agent/databases/host-databases.ts"],
   ["agent/telemetry/issues/a.ts", "#agent/databases/host-databases.ts"],

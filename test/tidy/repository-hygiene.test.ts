@@ -90,7 +90,7 @@ describe("sources", () => {
   });
 
   test("child processes do not inherit the agent's environment", () => {
-    const parts = sources.filter((path) => /^agent\/(?!cli|privileged|host\/programs).*\.ts$/.test(path));
+    const parts = sources.filter((path) => /^agent\/(?!cli|privileged|lib\/run-tool).*\.ts$/.test(path));
     expect(findMatches(parts, /\bexecFile\b/)).toEqual([]);
     const starts = parts.flatMap((path) =>
       read(path)

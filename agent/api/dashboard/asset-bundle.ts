@@ -1,6 +1,6 @@
 import { fileURLToPath } from "node:url";
 
-import { runTool } from "#agent/host/programs/run-tool.ts";
+import { runTool } from "#agent/lib/run-tool.ts";
 
 const BUILDER = "../../../packaging/dashboard.ts";
 const BUILD_MS_MAX = 120_000;

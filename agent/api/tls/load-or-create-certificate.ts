@@ -10,7 +10,7 @@ import { permittedBy } from "./name-constraints.ts";
 import { CROSS_FILE } from "./certificate-chain.ts";
 import type { CertificateSubject, GeneratedCertificate } from "./generate-certificate.ts";
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
-import { runTool } from "#agent/host/programs/run-tool.ts";
+import { runTool } from "#agent/lib/run-tool.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { TextEncodingError, decodeTextFile } from "#shared/lib/decode-text.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";

@@ -1,7 +1,7 @@
 import { fileURLToPath } from "node:url";
 
 import type { Clock } from "#agent/ports/clock.ts";
-import { runTool } from "#agent/host/programs/run-tool.ts";
+import { runTool } from "#agent/lib/run-tool.ts";
 import { startTimer } from "#agent/lib/timeouts.ts";
 
 /** Host facts read once in a child process, as reading takes tenths of a second and spawns processes. */

@@ -3,7 +3,7 @@ import { access, readdir, readFile, realpath, stat } from "node:fs/promises";
 import os from "node:os";
 
 import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
-import { runTool } from "#agent/host/programs/run-tool.ts";
+import { runTool } from "#agent/lib/run-tool.ts";
 
 /** Size and free space of a filesystem, in bytes. */
 export interface FilesystemSpace {

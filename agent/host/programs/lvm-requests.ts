@@ -2,7 +2,7 @@ import { existsSync } from "node:fs";
 
 import type { PrivilegedResponse, VolumeRequest } from "#agent/ports/privileged.ts";
 import { requireAllowedGroup, volumeCommand } from "#agent/privileged/lvm-volumes.ts";
-import { runTool, toolErrorMessage } from "./run-tool.ts";
+import { runTool, toolErrorMessage } from "#agent/lib/run-tool.ts";
 
 const SEARCH_PATH = ["/usr/sbin", "/sbin", "/usr/bin", "/bin"];
 const REQUEST_TIMEOUT_MS = 60_000;

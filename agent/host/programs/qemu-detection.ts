@@ -1,6 +1,6 @@
 import { access, constants, readFile } from "node:fs/promises";
 
-import { runTool } from "./run-tool.ts";
+import { runTool } from "#agent/lib/run-tool.ts";
 
 export const QEMU = "qemu-system-x86_64";
 const COMMAND_TIMEOUT_MS = 20_000;

@@ -2,7 +2,7 @@ import type { FileHandle } from "node:fs/promises";
 import { join } from "node:path";
 
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
-import { OUTPUT_BYTES_MAX } from "#agent/host/programs/child-environment.ts";
+import { OUTPUT_BYTES_MAX } from "#agent/lib/child-environment.ts";
 
 const { hosted: BYTES_MAX, lastWords: TAIL_BYTES } = OUTPUT_BYTES_MAX;
 

@@ -1,6 +1,6 @@
 import { userInfo } from "node:os";
 
-import { runTool } from "#agent/host/programs/run-tool.ts";
+import { runTool } from "#agent/lib/run-tool.ts";
 import type { CommandLine } from "#shared/services/service-config.ts";
 
 export interface SystemUser {

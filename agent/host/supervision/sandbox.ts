@@ -3,8 +3,8 @@ import { open, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { OUTPUT_BYTES_MAX, childEnvironment } from "#agent/host/programs/child-environment.ts";
-import { runTool } from "#agent/host/programs/run-tool.ts";
+import { OUTPUT_BYTES_MAX, childEnvironment } from "#agent/lib/child-environment.ts";
+import { runTool } from "#agent/lib/run-tool.ts";
 import { identify, isAlive } from "./process-identity.ts";
 import { findPrivileged, type Privileged } from "./root-helper-client.ts";
 

@@ -4,7 +4,7 @@ import { mkdir, stat, utimes } from "node:fs/promises";
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import { UNIT_RESTARTED, type PrivilegedResponse, type StartUnitRequest } from "#agent/ports/privileged.ts";
-import { childEnvironment } from "#agent/host/programs/child-environment.ts";
+import { childEnvironment } from "#agent/lib/child-environment.ts";
 import { identify, isAlive, type ProcessIdentity } from "./process-identity.ts";
 import { whyNotShareable, type IsolationTrial } from "./unit-isolation-fallback.ts";
 import { rotateOutput, openOutput, outputLogPath } from "./output-log.ts";

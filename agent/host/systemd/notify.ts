@@ -1,6 +1,6 @@
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
-import { runTool } from "#agent/host/programs/run-tool.ts";
+import { runTool } from "#agent/lib/run-tool.ts";
 
 export interface NotifySettings {
   /** systemd's notification socket: the path of a Unix datagram socket, or `@name` for an abstract one. */

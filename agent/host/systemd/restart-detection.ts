@@ -1,6 +1,6 @@
 import { readFile } from "node:fs/promises";
 
-import { runTool } from "#agent/host/programs/run-tool.ts";
+import { runTool } from "#agent/lib/run-tool.ts";
 
 const QUERY_TIMEOUT_MS = 300;
 

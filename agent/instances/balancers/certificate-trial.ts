@@ -1,6 +1,6 @@
 import { mkdir } from "node:fs/promises";
 
-import { runTool, toolErrorMessage } from "#agent/host/programs/run-tool.ts";
+import { runTool, toolErrorMessage } from "#agent/lib/run-tool.ts";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { HAPROXY_PROGRAM } from "./haproxy.ts";
 

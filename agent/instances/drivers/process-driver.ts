@@ -16,8 +16,8 @@ import type { Log } from "#agent/ports/log.ts";
 import { HOST_RESTARTED } from "#shared/model/instance-reports.ts";
 import type { InstanceUsage, SystemSetting } from "#agent/ports/instances.ts";
 import { containerLaunchCommand } from "#agent/privileged/container-config.ts";
-import { OUTPUT_BYTES_MAX, childEnvironment } from "#agent/host/programs/child-environment.ts";
-import { runTool } from "#agent/host/programs/run-tool.ts";
+import { OUTPUT_BYTES_MAX, childEnvironment } from "#agent/lib/child-environment.ts";
+import { runTool } from "#agent/lib/run-tool.ts";
 import {
   currentBoot,
   identify,

@@ -1,6 +1,6 @@
 import type { SystemSetting } from "#agent/ports/instances.ts";
 import { mountPointOf } from "#agent/privileged/container-config.ts";
-import { childEnvironment } from "#agent/host/programs/child-environment.ts";
+import { childEnvironment } from "#agent/lib/child-environment.ts";
 import { hasProgram } from "#agent/host/programs/find-program.ts";
 import { expandCommand } from "#shared/instances/command-expansion.ts";
 import type { DesiredInstance, LaunchSpec } from "./driver-interface.ts";

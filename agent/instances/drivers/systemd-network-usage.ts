@@ -1,5 +1,5 @@
 import type { InstanceUsage } from "#agent/ports/instances.ts";
-import { runTool } from "#agent/host/programs/run-tool.ts";
+import { runTool } from "#agent/lib/run-tool.ts";
 
 /** Units per network traffic query. Each takes systemd several milliseconds, so more are queried in rotation. */
 const UNITS_PER_QUERY_MAX = 16;

@@ -3,7 +3,7 @@ import { createHash } from "node:crypto";
 import { chmod, copyFile, mkdir, readdir, readFile, rename, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 
-import { runTool } from "#agent/host/programs/run-tool.ts";
+import { runTool } from "#agent/lib/run-tool.ts";
 import { exists } from "#agent/instances/drivers/file-exists.ts";
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { raceAbort } from "#agent/lib/timeouts.ts";

@@ -2,7 +2,7 @@ import { readFile, rm } from "node:fs/promises";
 import { dirname, join } from "node:path";
 
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
-import { runTool, toolErrorMessage } from "#agent/host/programs/run-tool.ts";
+import { runTool, toolErrorMessage } from "#agent/lib/run-tool.ts";
 import { parseBackupKeys } from "#shared/lib/backup-encryption-keys.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
 import { ENCRYPTED_VERSION, type StoredBackup } from "#shared/model/stored-backups.ts";

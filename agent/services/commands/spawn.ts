@@ -1,6 +1,6 @@
 import { spawn, type ChildProcess } from "node:child_process";
 
-import { OUTPUT_BYTES_MAX, childEnvironment } from "#agent/host/programs/child-environment.ts";
+import { OUTPUT_BYTES_MAX, childEnvironment } from "#agent/lib/child-environment.ts";
 import type { CommandLine } from "#shared/services/service-config.ts";
 import { CHECK_MARKER_VARIABLE } from "./orphan-reaper.ts";
 import { asUser, type SystemUser } from "#agent/host/supervision/run-as-user.ts";

@@ -19,7 +19,7 @@ import { readOutputLog } from "#agent/instances/drivers/output-reader.ts";
 import { ProcessDriver } from "#agent/instances/drivers/process-driver.ts";
 import { usageOf } from "#agent/instances/drivers/resource-usage.ts";
 import { FENCE_FILE } from "#agent/instances/leases.ts";
-import { OUTPUT_BYTES_MAX } from "#agent/host/programs/child-environment.ts";
+import { OUTPUT_BYTES_MAX } from "#agent/lib/child-environment.ts";
 import { hasProgram } from "#agent/host/programs/find-program.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import { asUser } from "#agent/host/supervision/run-as-user.ts";

@@ -8,7 +8,7 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { identify } from "#agent/host/supervision/process-identity.ts";
-import { OUTPUT_BYTES_MAX } from "#agent/host/programs/child-environment.ts";
+import { OUTPUT_BYTES_MAX } from "#agent/lib/child-environment.ts";
 import { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";

@@ -3,7 +3,7 @@ import { join } from "node:path";
 
 import { LvmVolumes } from "#agent/instances/storage/disks/lvm-volumes.ts";
 import { volumeCommand } from "#agent/privileged/lvm-volumes.ts";
-import { runTool, toolErrorMessage } from "#agent/host/programs/run-tool.ts";
+import { runTool, toolErrorMessage } from "#agent/lib/run-tool.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 
 interface VolumeGroup {

@@ -2,7 +2,7 @@ import { join, resolve } from "node:path";
 
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
-import { runTool } from "#agent/host/programs/run-tool.ts";
+import { runTool } from "#agent/lib/run-tool.ts";
 import { readIfExists } from "#agent/databases/engines/state-file.ts";
 import { DEFAULT_USER } from "#shared/databases/proxy-user-variants.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";

@@ -1,6 +1,6 @@
 import { spawn, type ChildProcess } from "node:child_process";
 
-import { childEnvironment } from "#agent/host/programs/child-environment.ts";
+import { childEnvironment } from "#agent/lib/child-environment.ts";
 import type { RedisRequest } from "./messages.ts";
 
 /** The argument that starts a watchdog as a standby. */

@@ -5,7 +5,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { CONTAINER_IDS } from "#agent/privileged/container-config.ts";
-import { runTool, toolErrorMessage } from "#agent/host/programs/run-tool.ts";
+import { runTool, toolErrorMessage } from "#agent/lib/run-tool.ts";
 
 // A container disk is an ext4 image file, so it has a fixed size and is moved and exported like any disk.
 

@@ -18,7 +18,7 @@ import { dirname, join } from "node:path";
 import PQueue from "p-queue";
 import { Value } from "typebox/value";
 
-import { runTool } from "#agent/host/programs/run-tool.ts";
+import { runTool } from "#agent/lib/run-tool.ts";
 import type { Runner } from "#agent/instances/drivers/driver-interface.ts";
 import { withinDiskReserve } from "#agent/instances/drivers/guest/expand-in-sandbox.ts";
 import type { ImageCache } from "#agent/instances/drivers/guest/image-cache.ts";

@@ -7,7 +7,7 @@ import type { InstanceUsage } from "#agent/ports/instances.ts";
 import type { BridgePort, TapRequest } from "#agent/ports/privileged.ts";
 import { linesOf } from "#agent/privileged/os-definitions.ts";
 import { tapCommands } from "#agent/privileged/tap-devices.ts";
-import { runTool, toolErrorMessage } from "#agent/host/programs/run-tool.ts";
+import { runTool, toolErrorMessage } from "#agent/lib/run-tool.ts";
 import type { Privileged } from "#agent/host/supervision/root-helper-client.ts";
 import type { ResolvedNic } from "#shared/instances/nics.ts";
 

@@ -10,7 +10,7 @@ import { redactImageSource } from "#agent/instances/drivers/guest/image-cache.ts
 import { expandInSandbox } from "#agent/instances/drivers/guest/expand-in-sandbox.ts";
 import { SCRATCH_PREFIX } from "#agent/instances/drivers/driver-interface.ts";
 import type { Image } from "#agent/ports/instances.ts";
-import { runTool, toolErrorMessage } from "#agent/host/programs/run-tool.ts";
+import { runTool, toolErrorMessage } from "#agent/lib/run-tool.ts";
 
 const MIB = 1024 * 1024;
 /** Magic numbers of compressed and archive formats, which are not accepted as disk images. */

@@ -2,7 +2,7 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { createInterface } from "node:readline";
 
-import { childEnvironment } from "#agent/host/programs/child-environment.ts";
+import { childEnvironment } from "#agent/lib/child-environment.ts";
 import { blockRangeOf, type BlockRange } from "#shared/instances/block-ranges.ts";
 
 const MAP_TIMEOUT_MS = 100_000;

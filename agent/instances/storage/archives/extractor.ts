@@ -5,7 +5,7 @@ import { dirname, join } from "node:path/posix";
 import { PassThrough } from "node:stream";
 
 import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
-import { runTool } from "#agent/host/programs/run-tool.ts";
+import { runTool } from "#agent/lib/run-tool.ts";
 import type { SystemUser } from "#agent/host/supervision/run-as-user.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { INSTANCE_FILES_MAX, IMPORT_RESERVE_BYTES, IMPORT_RESERVE_RATIO } from "#shared/lib/limits.ts";

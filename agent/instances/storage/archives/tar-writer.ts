@@ -1,7 +1,7 @@
 import { spawn, type ChildProcess } from "node:child_process";
 import { PassThrough, pipeline, type Readable } from "node:stream";
 
-import { childEnvironment } from "#agent/host/programs/child-environment.ts";
+import { childEnvironment } from "#agent/lib/child-environment.ts";
 import { ROOT_FILE_PREFIX } from "#agent/instances/drivers/driver-interface.ts";
 
 /** Marker file in an instance's directory that records which move delivered its disks. Never archived. */

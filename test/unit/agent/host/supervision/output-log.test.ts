@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
-import { OUTPUT_BYTES_MAX } from "#agent/host/programs/child-environment.ts";
+import { OUTPUT_BYTES_MAX } from "#agent/lib/child-environment.ts";
 import { readOutputTail, rotateOutput } from "#agent/host/supervision/output-log.ts";
 import { start } from "#agent/host/supervision/start-or-adopt-process.ts";
 

@@ -1,7 +1,7 @@
 import { afterEach, expect, test, vi } from "vitest";
 
-import { OUTPUT_BYTES_MAX, childEnvironment } from "#agent/host/programs/child-environment.ts";
-import { runTool } from "#agent/host/programs/run-tool.ts";
+import { OUTPUT_BYTES_MAX, childEnvironment } from "#agent/lib/child-environment.ts";
+import { runTool } from "#agent/lib/run-tool.ts";
 
 /** Example environment of the agent process, including secrets that child processes must not inherit. */
 const AGENT_ENV = {
