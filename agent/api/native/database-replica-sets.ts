@@ -3,6 +3,7 @@ import type { Type } from "typebox";
 
 import { described, Flag } from "#agent/api/openapi/operation.ts";
 import type { DatabaseChange } from "#shared/contract/databases.ts";
+import { databaseSpec } from "#shared/databases/database-spec.ts";
 import { databaseJobSpec, orderStep } from "#shared/databases/plans/plan-dispatch.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { restoreMaskedSecrets } from "#shared/lib/mask-secrets.ts";
@@ -67,7 +68,7 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
     .describe("changeDatabase", "Reconfigure a running database")
     .about(`Set an option to null to restore its default. ${JOB_NOTE}`)
     .handle(async (request, reply) => {
-      const { uuid: replicaset, name = replicaset, nodes } = requireSet(queries, request.params.set);
+      const { uuid: replicaset, name = replicaset } = requireSet(queries, request.params.set);
       const { copies: count, memory_mb: memory, ...changes } = withStoredNames(request.body);
       if (changes.tls !== undefined)
         requireRulesLevel(queries.registry, DATABASE_ACCESS_SINCE, "TLS for databases");
@@ -76,7 +77,7 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
       requireShardingLevel(queries, changes);
       changes.options &&= restoreMaskedSecrets(
         changes.options,
-        queries.registry.nodes.get(nodes[0]?.uuid ?? "")?.cfg ?? {},
+        databaseSpec(queries.registry, replicaset).options,
       );
       if (Object.keys(request.body).length === 0)
         throw new AppError("bad_request", {

@@ -12,7 +12,7 @@ import { ROLLBACK_SINCE } from "#shared/registry/records/job.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { parseMemorySize } from "#shared/databases/backup-policy.ts";
+import { databaseSpec } from "#shared/databases/database-spec.ts";
 import { hasNoHost, type NodeLocation } from "#shared/databases/ha/replica-set-members.ts";
 import { majorityOf } from "#shared/databases/ha/write-quorum.ts";
 import { optionsThatVoidSafe } from "#shared/model/durability-options.ts";
@@ -156,7 +156,7 @@ export function scaleSteps(
   const [same = 0] = ports;
   const own = ports.size === 1 ? same : portFor(view, NODE_PORTS);
   if (own === null) return refused(what, "no port is free");
-  const memory = parseMemorySize(first?.node.cfg[ENGINES[engine].memory.option]) || null;
+  const { memory } = databaseSpec(registry, replicaset, places);
   const spec = { replicaset, name, engine, promise, memory, port: set.port ?? null };
   const found = hostsFor(view, {
     ...spec,

@@ -1,7 +1,8 @@
 import { Type, type Static } from "typebox";
 
+import { engineOfCfg } from "#shared/databases/database-spec.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
-import { EngineKind, ENGINES } from "#shared/model/engine-kinds.ts";
+import { EngineKind } from "#shared/model/engine-kinds.ts";
 import { REPLICA_SET_NODES_MAX } from "#shared/registry/limits.ts";
 import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { restoreStep, type RestoreSpec } from "./backup-restore-reinitialize.ts";
@@ -34,7 +35,7 @@ export function restoreLostSteps(
   const what = `restore ${backup}`;
   if (former === undefined) return refused(what, "the database's nodes are not registered");
   if (set.source !== undefined) return refused(what, `the database follows ${set.source}`);
-  const [other] = Object.entries(ENGINES).find(([, { memory }]) => memory.option in former.cfg) ?? [engine];
+  const other = engineOfCfg(former.cfg) ?? engine;
   if (other !== engine) return refused(what, `it is from ${engine}, but this database runs ${other}`);
   const { uuid: replicaset, name = former.name, promise = "fast" as const, port = null } = set;
   const spec = { replicaset, name, engine, promise, port, memory: memoryOf(former.cfg, engine) };

@@ -1,5 +1,6 @@
 import { Type, type Static } from "typebox";
 
+import { databaseSpec } from "#shared/databases/database-spec.ts";
 import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -151,7 +152,7 @@ export function changeSteps(view: ClusterView, { set, places }: PlacedSet, reque
   if (at === undefined) return refused(what, "none of the database's hosts is responding");
   const away = unreachable.map(({ node }) => node.hostname);
   const obstacle =
-    whyUnsafe(set, requested, { engine, cfg: first.node.cfg }) ??
+    whyUnsafe(set, requested, { engine, cfg: databaseSpec(registry, set.uuid, places).options }) ??
     whyUnsupported(registry, set, requested, engine) ??
     whyNoSharding(registry, engine, requested) ??
     whyAllMustRespond(requested, away);

@@ -1,5 +1,5 @@
 import type { Manifest } from "#shared/contract/manifest.ts";
-import { parseMemorySize } from "#shared/databases/backup-policy.ts";
+import { databaseSpec } from "#shared/databases/database-spec.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import { backupJobSpec, lockOf } from "#shared/databases/plans/backup-restore-reinitialize.ts";
 import { orderStep } from "#shared/databases/plans/plan-dispatch.ts";
@@ -37,24 +37,20 @@ type DatabaseSpec = NonNullable<Manifest["databases"]>[string];
 const MIB = 2 ** 20;
 
 function describe(state: State, set: ReplicaSet) {
-  const locations = nodeLocationsOf(state);
-  const [engine = "redis"] = set.nodes.flatMap(({ uuid }) => locations.get(uuid)?.engine ?? []);
-  const { [ENGINES[engine].memory.option]: limit, ...options } =
-    state.nodes.get(set.nodes[0]?.uuid ?? "")?.cfg ?? {};
-  const bytes = parseMemorySize(limit);
+  const { engine = "redis", memory, options } = databaseSpec(state, set.uuid);
   // Before that rules level, the role cannot be chosen.
   const role = state.level < SHARDING_ROLES_SINCE ? "none" : shardingRoleOf(state, set);
   return {
     engine,
     replicas: set.copies ?? set.nodes.length,
     durability: set.promise ?? ("fast" as const),
-    memory: bytes ? formatSize(Math.ceil(bytes / MIB)) : null,
+    memory: memory === null ? null : formatSize(Math.ceil(memory / MIB)),
     port: set.port ?? null,
     read_port: set.readPort ?? null,
     tls: set.tls ?? null,
     sharding: role === "none" ? null : role,
     weight: set.weight ?? null,
-    options: options as Values,
+    options,
   };
 }
 type Database = ReturnType<typeof describe>;

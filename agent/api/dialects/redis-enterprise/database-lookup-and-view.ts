@@ -1,19 +1,15 @@
 import type { Queries } from "#agent/api/ports.ts";
+import { databaseSpec, type DatabaseSpec } from "#shared/databases/database-spec.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import { liveReportOf } from "#shared/instances/cluster-view.ts";
-import { parseSizeMib } from "#shared/lib/parse-size.ts";
-import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import { hasEnded } from "#shared/registry/records/job.ts";
-import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 
 import { listActions, toAction, type Action } from "./database-action-view.ts";
 import { storageSettingsOf } from "./database-persistence.ts";
 import { FIXED_BDB_FIELDS, type BdbSettings, type BdbView } from "./database-response-schemas.ts";
 import { RedisApiError } from "./errors.ts";
-
-const MIB = 2 ** 20;
 
 /** A Redis Enterprise database (BDB): any Redis replica set, or one that is being created. */
 export interface Bdb {
@@ -41,8 +37,7 @@ export function listBdbs({ registry }: Queries): readonly Bdb[] {
     const isIsolated = registry.cluster?.rackAware === true && new Set(racks).size === racks.length;
     const own = actions.filter(({ replicaset }) => replicaset === set.uuid);
     const action = own.find(({ job }) => !hasEnded(job)) ?? null;
-    const nodes = set.nodes.flatMap(({ uuid }) => registry.nodes.get(uuid) ?? []);
-    const settings = settingsOf(set, uid, { nodes, isIsolated });
+    const settings = settingsOf(set, uid, { spec: databaseSpec(registry, set.uuid, locations), isIsolated });
     found.push({ replicaset: set.uuid, set, action, history: own, settings, status: statusOf(action) });
   }
   const names = new Set(found.map(({ settings }) => settings.name));
@@ -109,26 +104,19 @@ function statusOf(action: Action | null): BdbView["status"] {
 function settingsOf(
   set: ReplicaSet,
   uid: number,
-  { nodes, isIsolated }: { readonly nodes: readonly RegisteredNode[]; readonly isIsolated: boolean },
+  { spec, isIsolated }: { readonly spec: DatabaseSpec; readonly isIsolated: boolean },
 ): BdbSettings {
-  const cfg = nodes[0]?.cfg ?? {};
   const nodeCount = set.nodes.length;
   return {
     uid,
     name: set.name ?? set.uuid,
-    memory_size: nodeCount * parseBytes(cfg[ENGINES.redis.memory.option]),
+    memory_size: nodeCount * (spec.memory ?? 0),
     port: set.port ?? 0,
     replication: nodeCount > 1,
     rack_aware: isIsolated && nodeCount > 1,
-    ...storageSettingsOf(cfg, set.promise),
+    ...storageSettingsOf(spec.options, set.promise),
     tls_mode: set.tls === "required" ? "enabled" : "disabled",
   };
-}
-
-/** Redis also accepts sizes with units, such as `100mb`. */
-function parseBytes(value: unknown): number {
-  const plain = Number(value ?? 0);
-  return Number.isFinite(plain) ? plain : (parseSizeMib(value) ?? 0) * MIB;
 }
 
 /** The endpoint lists every healthy host, as each proxies to the primary; without a proxy port, the primary. */

@@ -11,9 +11,9 @@ import {
   type DatabaseOrder,
 } from "#shared/databases/plans/plan-dispatch.ts";
 import { memoryInUse } from "#shared/databases/data-loss-warnings.ts";
+import { databaseSpec } from "#shared/databases/database-spec.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { ROLLBACK_SINCE } from "#shared/registry/records/job.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 
@@ -107,14 +107,14 @@ function planChange(queries: Queries, bdb: Bdb, body: BdbBody): Change {
   const before = set.nodes.length;
   const nodeCount =
     (body.replication ?? settings.replication) === settings.replication ? before : nodeCountOf(body);
-  const cfg = registry.nodes.get(set.nodes[0]?.uuid ?? "")?.cfg ?? {};
+  const { options: cfg, memory: limit } = databaseSpec(registry, replicaset);
   const requestedCfg = toRedisOptions(body, cfg);
   const options = Object.fromEntries(
     Object.entries(requestedCfg).filter(([option, value]) => cfg[option] !== value),
   );
   const isSame = memory_size === settings.memory_size && nodeCount === before;
   const memory = isSame ? undefined : memoryPerNode(memory_size, nodeCount);
-  const isLimited = memory !== undefined && memory !== (Number(cfg[ENGINES.redis.memory.option]) || null);
+  const isLimited = memory !== undefined && memory !== limit;
   const isSecure = (body.tls_mode || settings.tls_mode) === "enabled";
   const tls_mode = isSecure ? "enabled" : "disabled";
   if (isSecure) requireTls(registry);
