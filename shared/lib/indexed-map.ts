@@ -4,17 +4,28 @@
 /** Names the groups that a record belongs to. Nullish entries are skipped. */
 export type KeysOf<V> = (record: V) => readonly (string | null | undefined)[];
 
+/** Returns the integer that a record adds to its index's total. */
+export type WeightOf<V> = (record: V) => number;
+
 const NO_RECORDS: ReadonlySet<never> = new Set();
 
 /** The records of one map, grouped by key. */
 export class Index<V> {
   readonly #keysOf: KeysOf<V>;
+  readonly #weightOf: WeightOf<V> | undefined;
   readonly #groups = new Map<string, Set<V>>();
   readonly #summaries = new Map<string, { readonly by: unknown; readonly value: unknown }>();
+  #totalWeight = 0;
 
-  constructor(keysOf: KeysOf<V>, records: Iterable<V>) {
+  constructor(keysOf: KeysOf<V>, records: Iterable<V>, weightOf?: WeightOf<V>) {
     this.#keysOf = keysOf;
+    this.#weightOf = weightOf;
     for (const record of records) this.add(record);
+  }
+
+  /** The weight of all records, including those in no group. */
+  get totalWeight(): number {
+    return this.#totalWeight;
   }
 
   has(key: string): boolean {
@@ -36,6 +47,7 @@ export class Index<V> {
   }
 
   add(record: V): void {
+    if (this.#weightOf !== undefined) this.#totalWeight += this.#weightOf(record);
     for (const key of this.#keysOf(record)) {
       if (typeof key !== "string") continue;
       if (this.#groups.get(key)?.add(record) === undefined) this.#groups.set(key, new Set([record]));
@@ -44,6 +56,7 @@ export class Index<V> {
   }
 
   remove(record: V): void {
+    if (this.#weightOf !== undefined) this.#totalWeight -= this.#weightOf(record);
     for (const key of this.#keysOf(record)) {
       if (typeof key !== "string") continue;
       const group = this.#groups.get(key);
@@ -63,10 +76,10 @@ export class IndexedMap<K, V> extends Map<K, V> {
     return copy;
   }
 
-  index(keysOf: KeysOf<V>): Index<V> {
+  index(keysOf: KeysOf<V>, weightOf?: WeightOf<V>): Index<V> {
     this.#indexes ??= new Map();
     let index = this.#indexes.get(keysOf);
-    if (index === undefined) this.#indexes.set(keysOf, (index = new Index(keysOf, this.values())));
+    if (index === undefined) this.#indexes.set(keysOf, (index = new Index(keysOf, this.values(), weightOf)));
     return index;
   }
 
@@ -95,6 +108,10 @@ export class IndexedMap<K, V> extends Map<K, V> {
 }
 
 /** Defines an index, and returns the function that looks it up in a map. A plain map is scanned on every call. */
-export function defineIndex<V>(keysOf: KeysOf<V>): (map: ReadonlyMap<unknown, V>) => Index<V> {
-  return (map) => (map instanceof IndexedMap ? map.index(keysOf) : new Index(keysOf, map.values()));
+export function defineIndex<V>(
+  keysOf: KeysOf<V>,
+  weightOf?: WeightOf<V>,
+): (map: ReadonlyMap<unknown, V>) => Index<V> {
+  return (map) =>
+    map instanceof IndexedMap ? map.index(keysOf, weightOf) : new Index(keysOf, map.values(), weightOf);
 }

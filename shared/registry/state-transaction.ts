@@ -1,6 +1,6 @@
 import type { RegistryState } from "./state.ts";
 import { COLLECTIONS, type Collections } from "./tables.ts";
-import { defineIndex, IndexedMap, type Index, type KeysOf } from "#shared/lib/indexed-map.ts";
+import { defineIndex, IndexedMap, type Index, type KeysOf, type WeightOf } from "#shared/lib/indexed-map.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
 /** An in-memory transaction: reducers' changes to the state are either committed or rolled back. */
@@ -71,8 +71,8 @@ class UndoableMap<K, V> extends IndexedMap<K, V> {
       else this.#target.set(key, record);
   }
 
-  override index(keysOf: KeysOf<V>): Index<V> {
-    return defineIndex(keysOf)(this.#target);
+  override index(keysOf: KeysOf<V>, weightOf?: WeightOf<V>): Index<V> {
+    return defineIndex(keysOf, weightOf)(this.#target);
   }
 
   override get size(): number {

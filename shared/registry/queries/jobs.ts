@@ -1,5 +1,5 @@
 import type { MemberId } from "#shared/lib/ids.ts";
-import { jobIndex } from "#shared/registry/job-index.ts";
+import { defineIndex } from "#shared/lib/indexed-map.ts";
 import { JOBS_RUNNING_MAX } from "#shared/registry/limits.ts";
 import { matchingJobFilter } from "./job-filters.ts";
 import {
@@ -27,9 +27,19 @@ type Verdict =
   /** A dependency of the job finished with an unacceptable status. */
   | { readonly kind: "fails"; readonly reason: string };
 
+const jobIndex = defineIndex<Job>(
+  (job) => (hasEnded(job) ? [] : ["live"]),
+  ({ size }) => size,
+);
+
+export const liveJobCount = ({ jobs }: State): number => jobIndex(jobs).get("live").size;
+
+/** Returns the size of all job records, in characters. */
+export const totalJobChars = ({ jobs }: State): number => jobIndex(jobs).totalWeight;
+
 /** Returns unfinished jobs: running ones first, then the rest in start order. */
 export function liveJobs({ jobs }: Pick<State, "jobs">): readonly Job[] {
-  const live = [...jobIndex(jobs).live].flatMap((id) => jobs.get(id) ?? []);
+  const live = [...jobIndex(jobs).get("live")];
   return live.length > 1 ? live.sort(bySchedulingOrder) : live;
 }
 

@@ -1,7 +1,6 @@
 import { canonicalJson } from "#shared/lib/canonical-json.ts";
-import { dropJob, jobIndex, setJob } from "#shared/registry/job-index.ts";
 import { JOBS_CHARS_MAX, JOBS_MAX } from "#shared/registry/limits.ts";
-import { nextJobTransition, type JobTransition } from "#shared/registry/queries/jobs.ts";
+import { nextJobTransition, type JobTransition, totalJobChars } from "#shared/registry/queries/jobs.ts";
 import { hasEnded, type Job } from "#shared/registry/records/job.ts";
 import {
   endJob,
@@ -47,7 +46,7 @@ function applyTransition(context: JobContext, { job, verdict }: JobTransition): 
 export function putJob({ state, touched }: Pick<JobContext, "state" | "touched">, job: Job): void {
   const text = canonicalJson(job);
   const record = JSON.parse(text) as Job;
-  setJob(state.jobs, { ...record, size: text.length });
+  state.jobs.set(job.id, { ...record, size: text.length });
   const id = String(job.id);
   touched.push(recordSet("jobs", id));
   if (hasEnded(job) && state.jobStages.delete(id)) touched.push(recordDeleted("jobStages", id));
@@ -58,9 +57,9 @@ export function evictFinishedJobs({ state, touched }: JobContext): void {
   const { jobs } = state;
   // Job IDs only increase and snapshots store jobs in order, so every agent iterates oldest first.
   for (const job of jobs.values()) {
-    if (jobs.size < JOBS_MAX && jobIndex(jobs).chars <= JOBS_CHARS_MAX) return;
+    if (jobs.size < JOBS_MAX && totalJobChars(state) <= JOBS_CHARS_MAX) return;
     if (!hasEnded(job)) continue;
-    dropJob(jobs, job);
+    jobs.delete(job.id);
     touched.push(recordDeleted("jobs", String(job.id)));
   }
 }

@@ -2,7 +2,6 @@ import { Type, type Static, type TObject } from "typebox";
 
 import type { Refusal } from "#shared/errors/kinds.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { jobIndex, setJob } from "#shared/registry/job-index.ts";
 import {
   JOB_PLAN_CHARS_MAX,
   JOB_RESPONSE_CHARS_MAX,
@@ -28,6 +27,7 @@ import {
   isJobRunning,
   currentOpIndex,
   liveChildrenOf,
+  liveJobCount,
 } from "#shared/registry/queries/jobs.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { Count, Peer, UserName } from "#shared/registry/records/shared-field-schemas.ts";
@@ -141,12 +141,11 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
     const { id } = job;
     const tooLarge = checkJobSize(state, job);
     if (tooLarge !== null && !finishesOnSubmit(state, job)) return tooLarge;
-    if (jobIndex(state.jobs).live.size >= JOBS_LIVE_MAX)
-      return refuse("overloaded", { what: "the queue of jobs" });
+    if (liveJobCount(state) >= JOBS_LIVE_MAX) return refuse("overloaded", { what: "the queue of jobs" });
     const context: JobContext = { state, entry, ruleOf, touched: [], budget: JOB_COMMANDS_MAX };
     evictFinishedJobs(context);
     state.nextJobId += 1;
-    setJob(state.jobs, job);
+    state.jobs.set(job.id, job);
     if (command.stages !== undefined) {
       state.jobStages.set(String(id), { job: String(id), stages: command.stages });
       context.touched.push(recordSet("jobStages", String(id)));

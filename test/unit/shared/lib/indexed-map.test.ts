@@ -7,10 +7,13 @@ import { beginTransaction, type StateTransaction } from "#shared/registry/state-
 
 type Zone = { readonly id: number; readonly name: string };
 
-const byLetter = defineIndex(({ name }: Zone) => name.split(""));
+const byLetter = defineIndex(
+  ({ name }: Zone) => name.split(""),
+  ({ name }) => 1 + name.length,
+);
 const idsOf = (zones: Iterable<Zone>) => [...zones].map(({ id }) => id).sort((a, b) => a - b);
 
-test("an index and its summaries equal a scan, through nested transactions", () => {
+test("an index, its summaries and its weight equal a scan, through nested transactions", () => {
   const action = fc.constantFrom("set", "set", "delete", "begin", "commit", "rollback", "read", "read");
   const steps = fc.array(fc.tuple(action, fc.nat(4), fc.constantFrom("", "a", "ab", "bb")), {
     minLength: 30,
@@ -30,6 +33,9 @@ test("an index and its summaries equal a scan, through nested transactions", () 
           const scanned = idsOf(state.zones.values().filter((zone) => zone.name.includes(letter)));
           const index = byLetter(state.zones);
           expect([index.summary(letter, idsOf), index.has(letter)]).toEqual([scanned, scanned.length > 0]);
+          expect(index.totalWeight).toBe(
+            state.zones.values().reduce((sum, zone) => sum + 1 + zone.name.length, 0),
+          );
         }
       }
     }),
