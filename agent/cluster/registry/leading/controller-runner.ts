@@ -98,6 +98,7 @@ export class ControllerRunner {
   /** Resets the controllers, which are reused when consensus restarts. */
   stop(): void {
     this.#wasLeader = false;
+    this.#next = 0;
     this.#earlyRun.cancel();
     for (const controller of this.#deps.controllers) controller.reset();
   }

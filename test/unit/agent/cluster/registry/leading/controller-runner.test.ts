@@ -88,3 +88,17 @@ test("after a slow controller, the others run in the next turn", async () => {
   await clock.advance(1);
   expect(done).toEqual(["voters", "first", "voters", "second"]);
 });
+
+test("begins with the first controller after a stop in the middle of a run", () => {
+  let nowMs = clock.monotonicMs();
+  Object.assign(clock, { monotonicMs: () => nowMs });
+  const runner = makeRunner(() => {
+    done.push("first");
+    nowMs += 1000;
+  });
+  runner.onTurn();
+  runner.stop();
+  done = [];
+  runner.onTurn();
+  expect(done).toEqual(["voters", "first"]);
+});
