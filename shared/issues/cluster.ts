@@ -1,3 +1,4 @@
+import { architectureOf } from "#shared/instances/image-offers.ts";
 import { isOlder } from "#shared/lib/compare-versions.ts";
 import { shellQuote, formatNameList } from "#shared/lib/human-readable-format.ts";
 import { massFailureOf, PACE_INTERVAL_MS } from "#shared/registry/queries/mass-failure.ts";
@@ -112,8 +113,7 @@ function versionIssues(context: IssueContext): DetectedIssue[] {
   const next = older.find(({ peer }) => isAliveOrSuspect(membership.view(peer))) ?? older[0];
   if (next === undefined) return [];
   const upgraded = members.flatMap((one) => (one.software_version === newest ? (one.changedAt ?? []) : []));
-  const architecture = membership.view(next.peer).report?.facts.static.cpu.architecture ?? "";
-  const file = `./muster_${newest}_${/arm|aarch/.test(architecture) ? "arm64" : "amd64"}.deb`;
+  const file = `./muster_${newest}_${architectureOf(context, next.peer) === "arm64" ? "arm64" : "amd64"}.deb`;
   return [
     {
       kind: "versions_differ",
