@@ -485,7 +485,7 @@ export class Databases implements AsyncDisposable {
   }
 
   async #restore(task: HostTask): Promise<unknown> {
-    const { from } = task.params as unknown as RestoreParams;
+    const { from } = task.params as RestoreParams;
     const database = this.#databaseFor(task);
     const sources = this.#backups.restoreSources(from);
     const result = await database.restore(task, { ...sources, neighbours: this.#neighbours });

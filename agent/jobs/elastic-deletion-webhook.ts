@@ -54,7 +54,7 @@ export function deletionHookHandler(
   return {
     name: DELETION_HOOK_TASK,
     execute: async (task) => {
-      const { cluster: id, action } = task.params as unknown as DeletionHookParams;
+      const { cluster: id, action } = task.params as DeletionHookParams;
       const cluster = registry.state.elasticClusters.get(id);
       const hook = cluster === undefined ? null : effectivePolicies(registry.state, cluster).deletion?.hook;
       if (typeof hook?.url !== "string") return null;

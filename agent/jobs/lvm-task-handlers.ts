@@ -22,12 +22,12 @@ const KINDS = {
 type Kind = keyof typeof KINDS;
 type Column = string | number | boolean;
 /** Parameters of a `storage.list` task. `node` is the name shown in the list; `part` selects the page. */
-interface ListParams {
+type ListParams = {
   readonly kind: Kind;
   readonly node: string;
   readonly fields: readonly string[];
   readonly part: number;
-}
+};
 
 interface Options {
   readonly paths?: readonly string[];
@@ -66,7 +66,7 @@ export function lvmTaskHandlers({ paths = PATHS, privileged = null }: Options = 
     {
       name: "storage.list",
       execute: async (task) => {
-        const { kind, node, fields, part } = task.params as unknown as ListParams;
+        const { kind, node, fields, part } = task.params as ListParams;
         if (latest?.job !== task.job)
           latest = { job: task.job, units: unitsOf(kind, (...of) => run(...of, task)) };
         const rows = (await latest.units).map((unit) =>

@@ -28,7 +28,7 @@ export async function runReinitializeTask(
   parts: Parts,
 ): Promise<object> {
   const { clock, localState, reinitializer } = parts;
-  const { keeps } = params as unknown as ReinitializeParams;
+  const { keeps } = params as ReinitializeParams;
   if (localState.current.renewedBy !== job) {
     const spec = { job, keeps, reason: "an operator asked for a resync" };
     const deadlineMs = clock.monotonicMs() + PRIMARY_RETRY_MS;

@@ -81,7 +81,7 @@ interface Parts extends RestoreDeps {
 export async function runRestoreTask(task: HostTask, parts: Parts): Promise<object> {
   const { job, params, signal, appendLog } = task;
   const { registry, clock, uuid, reinitializer, report } = parts;
-  const { backup: id } = params as unknown as RestoreParams;
+  const { backup: id } = params as RestoreParams;
   const refused = (reason: string) => new AppError("change_refused", { what: `restore ${id}`, reason });
   // A previous run of this agent may have submitted the restore already.
   await registry.readBarrier({ timeoutMs: ENGINE_LEASE_MS, signal });
@@ -124,7 +124,7 @@ export async function runRestoreTask(task: HostTask, parts: Parts): Promise<obje
 async function stageBackup(task: HostTask, replicaset: string, parts: Parts): Promise<void> {
   const { job, params, signal, appendLog } = task;
   const { uuid, kind, registry, reinitializer, data } = parts;
-  const { dump: location } = params as unknown as RestoreParams;
+  const { dump: location } = params as RestoreParams;
   if (!reinitializer.isManaged)
     throw new Error(
       "muster does not manage this replica's process and cannot replace its files; specify another replica",
@@ -191,7 +191,7 @@ async function fetchStored(
   cfg: RegisteredNode["cfg"],
   { kind, source, reinitializer, report, encryptionKeyFile }: Parts,
 ): Promise<Fetched> {
-  const { backup: id } = params as unknown as RestoreParams;
+  const { backup: id } = params as RestoreParams;
   const backup = await fetchManifest(DATABASE_BACKUPS, source, id, signal);
   const incompatibility = whyNotRestorable(backup, { engine: kind, release: await report(), cfg });
   if (incompatibility !== null) throw new Error(incompatibility);

@@ -24,10 +24,10 @@ export type DumpLocation = Readonly<Static<typeof DumpLocation>>;
 /** Binds an encrypted URL to its purpose. */
 export const DUMP_URL_CONTEXT = "import URL";
 
-export interface RestoreParams extends Omit<Static<typeof RestoreSpec>, "replicaset"> {
+export type RestoreParams = Omit<Static<typeof RestoreSpec>, "replicaset"> & {
   /** Uuid of the database node that receives the restored data first. */
   readonly node: string;
-}
+};
 
 export const ExportParams = Type.Object({
   node: Uuid,
@@ -35,11 +35,11 @@ export const ExportParams = Type.Object({
   path: Type.Optional(Type.String()),
 });
 
-export interface ReinitializeParams {
+export type ReinitializeParams = {
   readonly node: string;
   /** Whether to retain a copy of the node's current data. */
   readonly keeps: boolean;
-}
+};
 /** Request to restore a backup into a replica set. The primary receives the data first. */
 export const RestoreSpec = Type.Object({
   replicaset: Uuid,

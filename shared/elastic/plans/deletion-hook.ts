@@ -9,10 +9,10 @@ export const DELETION_HOOK_TASK = "elastic.tell";
 /** Bounds on how long webhook delivery is retried. */
 const WEBHOOK_TIMEOUT_S = { min: 10, max: 60 };
 
-export interface DeletionHookParams {
+export type DeletionHookParams = {
   readonly cluster: string;
   readonly action: string;
-}
+};
 
 /** Returns steps that hold nodes before removal until a client releases them or the hook times out. */
 export function deletionHookSteps(
