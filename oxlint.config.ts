@@ -94,7 +94,7 @@ export const WALLS: Walls = {
     "#agent/privileged/lvm-volumes.ts",
     ...NODE,
   ],
-  "agent/cluster/store": [...PART, ...TYPEBOX, "level", "classic-level"],
+  "agent/cluster/store": [...PART, ...TYPEBOX, "level", "classic-level", "p-queue"],
   "agent/cluster/mesh": [
     ...PART,
     ...TYPEBOX,
@@ -110,8 +110,8 @@ export const WALLS: Walls = {
   "agent/host/systemd": PART,
   // The root helper has minimal imports, so that it can be audited in full.
   "agent/privileged": [OWN, "#agent/ports/privileged.ts", ...NODE],
-  "agent/credentials": [...PART, ...TYPEBOX],
-  "agent/cluster/backup": [...PART, BACKUP_STORE],
+  "agent/credentials": [...PART, ...TYPEBOX, "p-queue"],
+  "agent/cluster/backup": [...PART, BACKUP_STORE, "p-queue"],
   "agent/lib/clock": LIBRARY,
   "agent/lib/outbound": LIBRARY,
   "agent/lib/backup-store": [...LIBRARY, ...TYPEBOX, "aws4"],

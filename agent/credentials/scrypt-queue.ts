@@ -1,5 +1,7 @@
 import { scrypt } from "node:crypto";
 
+import PQueue from "p-queue";
+
 import { DerivedKeyCache } from "./derived-key-cache.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { PASSWORD_HASHES_WAITING_MAX } from "#shared/lib/limits.ts";
@@ -22,7 +24,7 @@ export interface ScryptCost {
 export class ScryptQueue {
   readonly recent = new DerivedKeyCache();
   readonly #slots: FairShareLimiter;
-  #last: Promise<unknown> = Promise.resolve();
+  readonly #queue = new PQueue({ concurrency: 1 });
 
   constructor(options: { readonly waitingMax?: number } = {}) {
     // One slot for the running password hash, the rest for queued ones.
@@ -36,10 +38,8 @@ export class ScryptQueue {
   async derive(password: string, salt: Uint8Array, cost: ScryptCost, caller = ""): Promise<Buffer> {
     const release = this.#slots.take(caller);
     if (release === null) throw new AppError("overloaded", { what: "the number of pending password checks" });
-    const turn = this.#last.then(() => hash(password.normalize("NFC"), salt, cost));
-    this.#last = turn.catch(() => undefined);
     try {
-      return await turn;
+      return await this.#queue.add(() => hash(password.normalize("NFC"), salt, cost));
     } finally {
       release();
     }

@@ -2,6 +2,8 @@ import { constants } from "node:fs";
 import { mkdir, open, readdir, rename, rm, stat, type FileHandle } from "node:fs/promises";
 import { dirname, isAbsolute, join } from "node:path";
 
+import PQueue from "p-queue";
+
 import { type BackupOrigin, packBackup, type PackedBackup, unpackBackup } from "./serialization.ts";
 import { verifyBackup } from "./verify.ts";
 import { syncDirectory, writeSynced } from "#agent/lib/files/atomic-write.ts";
@@ -45,7 +47,7 @@ type BackupCreator = Omit<BackupOrigin, "at">;
 export class BackupDirectory implements Backups, BackupHealth {
   readonly #deps: Deps;
   readonly #creator: BackupCreator;
-  #saveQueue: Promise<unknown> = Promise.resolve();
+  readonly #saveQueue = new PQueue({ concurrency: 1 });
   #lastSuccessAt: EpochMs | null = null;
   #failures = 0;
   #failure: string | null = null;
@@ -81,9 +83,7 @@ export class BackupDirectory implements Backups, BackupHealth {
   /** Writes a registry backup. The state is captured before the first await; concurrent saves run in sequence. */
   save(state: Readonly<RegistryState>, identity: ClusterIdentity): Promise<BackupFile> {
     const packed = this.pack(state, identity);
-    const saving = this.#saveQueue.then(async () => this.#save(await packed));
-    this.#saveQueue = saving.catch(() => undefined);
-    return saving;
+    return this.#saveQueue.add(async () => this.#save(await packed));
   }
 
   /**

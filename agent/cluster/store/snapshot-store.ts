@@ -3,6 +3,7 @@ import { setImmediate } from "node:timers/promises";
 import { promisify } from "node:util";
 import { crc32, zstdCompress, zstdDecompress } from "node:zlib";
 
+import PQueue from "p-queue";
 import { Type, type Static } from "typebox";
 
 import { lazyValidator } from "#shared/lib/lazy-validator.ts";
@@ -50,7 +51,8 @@ export class LevelSnapshotStore implements SnapshotStore {
   readonly #db: Database;
   readonly #writes: JournaledWriter;
   readonly #log: Log;
-  #queue: Promise<unknown> = Promise.resolve();
+  /** Serializes snapshot operations, so that cleanup never deletes the parts of a save in progress. */
+  readonly #queue = new PQueue({ concurrency: 1 });
 
   constructor(deps: { readonly db: Database; readonly writes: JournaledWriter; readonly log: Log }) {
     this.#db = deps.db;
@@ -59,11 +61,11 @@ export class LevelSnapshotStore implements SnapshotStore {
   }
 
   load(): Promise<Snapshot | null> {
-    return this.#enqueue(() => this.#load());
+    return this.#queue.add(() => this.#load());
   }
 
   save(meta: SnapshotMeta, body: Uint8Array): Promise<void> {
-    return this.#enqueue(() => this.#save(meta, body));
+    return this.#queue.add(() => this.#save(meta, body));
   }
 
   /** Reads the newest intact snapshot, changing nothing; safe during writes. Rejects with `StoreDamaged`. */
@@ -80,7 +82,7 @@ export class LevelSnapshotStore implements SnapshotStore {
     body: Uint8Array,
     commit: (steps: readonly BatchOperation[]) => Promise<void>,
   ): Promise<void> {
-    return this.#enqueue(async () => {
+    return this.#queue.add(async () => {
       const generations = await this.#generations();
       const { generation, head } = await this.#stage(meta, body, generations);
       const heads = generations.map((old): BatchOperation => ({ type: "del", key: headKey(old) }));
@@ -94,7 +96,7 @@ export class LevelSnapshotStore implements SnapshotStore {
    * Rejects with StoreDamaged.
    */
   check(part: number): Promise<number | null> {
-    return this.#enqueue(async () => {
+    return this.#queue.add(async () => {
       const generation = (await this.#generations()).at(-1);
       if (generation === undefined) return null;
       const head = await this.#head(generation);
@@ -106,13 +108,6 @@ export class LevelSnapshotStore implements SnapshotStore {
       }
       return part + 1;
     });
-  }
-
-  /** Serializes snapshot operations, so that cleanup never deletes the parts of a save in progress. */
-  #enqueue<T>(work: () => Promise<T>): Promise<T> {
-    const turn = this.#queue.then(work);
-    this.#queue = turn.catch(() => undefined);
-    return turn;
   }
 
   async #load(): Promise<Snapshot | null> {
