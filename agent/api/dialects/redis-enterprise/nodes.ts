@@ -1,4 +1,5 @@
 import { Type, type Static } from "typebox";
+import { IsIPv4, IsIPv6 } from "typebox/format";
 
 import type { Queries } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
@@ -12,7 +13,6 @@ import type { Member } from "#shared/registry/records/member.ts";
 import { NotAcceptable } from "./errors.ts";
 import { READ_NODES, WRITE, defineRoutes } from "./route-access.ts";
 import { factsOf, HOST_FIELDS, toHostFields } from "./host-facts.ts";
-import { isIpAddress } from "./ip-address.ts";
 import { livenessOf, NODE_STATUS } from "./member-liveness.ts";
 import { omitUnset } from "./bootstrap-request.ts";
 
@@ -129,7 +129,7 @@ export function memberOf({ registry }: Queries, uid: string): Member {
 
 function checkAddresses(fields: Readonly<Record<string, readonly string[]>>): void {
   for (const [field, addresses] of Object.entries(fields)) {
-    if (addresses.every(isIpAddress)) continue;
+    if (addresses.every((address) => IsIPv4(address) || IsIPv6(address))) continue;
     throw new AppError("bad_request", { field, rule: "must be an IPv4 or IPv6 address, without a port" });
   }
 }
