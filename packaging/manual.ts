@@ -1,9 +1,9 @@
 import type { Command, Option } from "commander";
 
-import { allCommands, commandPath, subcommand } from "#agent/cli/command-tree.ts";
-import { EXIT_CODES_HELP } from "#agent/cli/exit-codes.ts";
-import { examplesOf } from "#agent/cli/help-examples.ts";
-import { COMMAND_GROUPS } from "#agent/cli/help.ts";
+import { allCommands, commandPath, subcommand } from "#agent/cli/command/command-tree.ts";
+import { EXIT_CODES_HELP } from "#agent/cli/output/exit-codes.ts";
+import { examplesOf } from "#agent/cli/help/help-examples.ts";
+import { COMMAND_GROUPS } from "#agent/cli/help/help.ts";
 import { describeSetting } from "#agent/config/help-text.ts";
 import { flagOf, SETTING_KEYS, variableOf } from "#agent/config/schema.ts";
 

@@ -16,7 +16,7 @@ import { dirname, join, relative } from "node:path";
 import { parseArgs } from "node:util";
 import { gzipSync } from "node:zlib";
 
-import { bashCompletion, zshCompletion } from "#agent/cli/shell-completion.ts";
+import { bashCompletion, zshCompletion } from "#agent/cli/help/shell-completion.ts";
 import { musterCommand } from "#agent/cli/root-command.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";

@@ -13,7 +13,7 @@ const SLOW = [
   "contract/server/{blocking-reads,certificate,certificate-chain,data-loss-checks,listeners,openapi}",
   "{sim,tidy}/**/*",
   "unit/agent/api/tls/cluster-ca",
-  "unit/agent/cli/{commands,help}",
+  "unit/agent/cli/{commands,help/help}",
   "unit/agent/cluster/backup/backup-directory",
   "unit/agent/cluster/bootstrap/actions/{join-cluster,recover-cluster,recover-cluster-timers}",
   "unit/agent/cluster/membership/{host-facts-gossip,large-cluster}",

@@ -1,13 +1,13 @@
 import { errorCode } from "#shared/lib/system-error-code.ts";
 
-import { CliError, CommandTimeoutError } from "./api-client.ts";
-import { print } from "./connection-options.ts";
+import { CliError, CommandTimeoutError } from "./client/api-client.ts";
+import { print } from "./command/connection-options.ts";
 import { DevClusterError } from "./dev/agent-setup.ts";
-import { EXIT } from "./exit-codes.ts";
-import { NoWaitExit } from "./jobs.ts";
-import { DryRunExit } from "./confirm-data-loss.ts";
+import { EXIT } from "./output/exit-codes.ts";
+import { NoWaitExit } from "./command/jobs.ts";
+import { DryRunExit } from "./command/confirm-data-loss.ts";
 import { musterCommand } from "./root-command.ts";
-import { printError } from "./terminal-output.ts";
+import { printError } from "./output/terminal-output.ts";
 
 // EPIPE is not a failure: the reader, such as `head`, has closed the pipe.
 process.stdout.on("error", (error) => {

@@ -3,23 +3,23 @@ import { Command, Option } from "commander";
 import { nativeRequest } from "#shared/contract/native-request.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 
-import { auditCommand } from "./audit.ts";
-import { authorityCommands } from "./certificate-authority.ts";
-import { backupCommands } from "./registry-backup-commands.ts";
-import { bootstrapCommands } from "./bootstrap-commands.ts";
+import { auditCommand } from "./administration/audit.ts";
+import { authorityCommands } from "./administration/certificate-authority.ts";
+import { backupCommands } from "./administration/registry-backup-commands.ts";
+import { bootstrapCommands } from "./setup/bootstrap-commands.ts";
 import {
   changeCluster,
   clusterTable,
   transferLeadership,
   readCluster,
   yieldResultTable,
-} from "./cluster-admin-client.ts";
-import { completionCommand } from "./shell-completion.ts";
-import { settingsCommands } from "./cluster-settings.ts";
-import { restartCommand } from "./rolling-restart.ts";
-import { settingsCheckCommand } from "./agent-settings-check.ts";
-import { callApi } from "./api-client.ts";
-import { versionCommands } from "./database-config-versions.ts";
+} from "./client/cluster-admin-client.ts";
+import { completionCommand } from "./help/shell-completion.ts";
+import { settingsCommands } from "./configuration/cluster-settings.ts";
+import { restartCommand } from "./hosts/rolling-restart.ts";
+import { settingsCheckCommand } from "./diagnosis/agent-settings-check.ts";
+import { callApi } from "./client/api-client.ts";
+import { versionCommands } from "./orchestrator/database-config-versions.ts";
 import {
   allowLeadingConnectionFlags,
   print,
@@ -29,40 +29,40 @@ import {
   fetchAndPrint,
   type ConnectionOptions,
   clientCommand,
-} from "./connection-options.ts";
-import { databaseCommands } from "./database-list-and-backups.ts";
-import { debugCommands } from "./debug-bundle.ts";
+} from "./command/connection-options.ts";
+import { databaseCommands } from "./databases/database-list-and-backups.ts";
+import { debugCommands } from "./diagnosis/debug-bundle.ts";
 import { runDev } from "./dev/run-cluster.ts";
-import { doctorCommand } from "./doctor.ts";
-import { elasticCommands } from "./elastic-clusters.ts";
-import { subcommand } from "./command-tree.ts";
-import { configureHelp } from "./help.ts";
-import { addLegacyAliases } from "./legacy-aliases.ts";
-import { eventAndLogCommands } from "./events-and-logs.ts";
-import { hostCommands } from "./hosts.ts";
-import { instanceMaintenanceCommands } from "./instance-restart-grow-export.ts";
-import { instanceCommands } from "./instances.ts";
-import { jobCommands } from "./jobs.ts";
-import { groupCommands } from "./host-groups.ts";
-import { reviewLosses, RISKY_COMMANDS, type ForceOptions } from "./confirm-data-loss.ts";
-import { listMembers, membersTable } from "./members-client.ts";
-import { networkCommands } from "./networks.ts";
-import { nodeCommands } from "./database-nodes.ts";
-import { replicaSetCommands } from "./replica-sets.ts";
-import { routerCommands } from "./vshard-routers.ts";
-import { shardingCommands } from "./sharding.ts";
-import { statusCommands } from "./status-commands.ts";
-import { tagCommands } from "./tags.ts";
-import { serviceCommands } from "./services.ts";
-import { tokenCommands } from "./join-tokens.ts";
-import { upCommand } from "./cluster-up.ts";
-import { userCommands } from "./users.ts";
-import { weightCommands } from "./zone-weights.ts";
-import { zoneCommands } from "./zones.ts";
-import { manifestCommands } from "./apply-and-export.ts";
-import { imageCommands } from "./images.ts";
-import { secretCommands } from "./secrets.ts";
-import { warnOfRepeatedFlags } from "./repeated-values.ts";
+import { doctorCommand } from "./diagnosis/doctor.ts";
+import { elasticCommands } from "./instances/elastic-clusters.ts";
+import { subcommand } from "./command/command-tree.ts";
+import { configureHelp } from "./help/help.ts";
+import { addLegacyAliases } from "./command/legacy-aliases.ts";
+import { eventAndLogCommands } from "./status/events-and-logs.ts";
+import { hostCommands } from "./hosts/hosts.ts";
+import { instanceMaintenanceCommands } from "./instances/instance-restart-grow-export.ts";
+import { instanceCommands } from "./instances/instances.ts";
+import { jobCommands } from "./command/jobs.ts";
+import { groupCommands } from "./hosts/host-groups.ts";
+import { reviewLosses, RISKY_COMMANDS, type ForceOptions } from "./command/confirm-data-loss.ts";
+import { listMembers, membersTable } from "./client/members-client.ts";
+import { networkCommands } from "./administration/networks.ts";
+import { nodeCommands } from "./orchestrator/database-nodes.ts";
+import { replicaSetCommands } from "./orchestrator/replica-sets.ts";
+import { routerCommands } from "./sharding/vshard-routers.ts";
+import { shardingCommands } from "./sharding/sharding.ts";
+import { statusCommands } from "./status/status-commands.ts";
+import { tagCommands } from "./administration/tags.ts";
+import { serviceCommands } from "./administration/services.ts";
+import { tokenCommands } from "./setup/join-tokens.ts";
+import { upCommand } from "./setup/cluster-up.ts";
+import { userCommands } from "./administration/users.ts";
+import { weightCommands } from "./orchestrator/zone-weights.ts";
+import { zoneCommands } from "./orchestrator/zones.ts";
+import { manifestCommands } from "./configuration/apply-and-export.ts";
+import { imageCommands } from "./images/images.ts";
+import { secretCommands } from "./configuration/secrets.ts";
+import { warnOfRepeatedFlags } from "./command/repeated-values.ts";
 import { DEFAULT_DEV_DIR } from "./dev/agent-setup.ts";
 
 interface Settings {

@@ -20,13 +20,13 @@ test("clients call a foreign API for hosts, instances or networks only to keep r
   const foreign = /["`}](\/(?:2\/|clustering\b|volume\b|v1\/(?:nodes|clusters?)\b)[^"`]*)/g;
   // The dashboard sends the calls of remedies.
   expect(pathsMatching(foreign, [...CLIENT_FILES, "shared/issues/remedies.ts"])).toEqual([
-    "agent/cli/elastic-clusters.ts /clustering/v1${below}",
+    "agent/cli/administration/networks.ts /2/networks?bulk=1",
     // Not a call: it selects an error message.
-    "agent/cli/ganeti-client.ts /2/instances/",
-    "agent/cli/instance-disks.ts /2/modify",
-    "agent/cli/instances.ts /2/instances/${found.uuid}",
-    "agent/cli/instances.ts /2/instances?bulk=1",
-    "agent/cli/networks.ts /2/networks?bulk=1",
+    "agent/cli/client/ganeti-client.ts /2/instances/",
+    "agent/cli/instances/elastic-clusters.ts /clustering/v1${below}",
+    "agent/cli/instances/instance-disks.ts /2/modify",
+    "agent/cli/instances/instances.ts /2/instances/${found.uuid}",
+    "agent/cli/instances/instances.ts /2/instances?bulk=1",
   ]);
 });
 

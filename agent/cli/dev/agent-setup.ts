@@ -4,7 +4,7 @@ import { randomBytes } from "node:crypto";
 import { createServer } from "node:net";
 import { dirname, join, resolve } from "node:path";
 
-import type { Credentials } from "#agent/cli/api-client.ts";
+import type { Credentials } from "#agent/cli/client/api-client.ts";
 import { tryParseJson, isRecord } from "#shared/lib/json.ts";
 import { UNIX_PATH_BYTES_MAX } from "#shared/lib/limits.ts";
 

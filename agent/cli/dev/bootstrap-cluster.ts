@@ -1,4 +1,10 @@
-import { call, CliError, type ApiResponse, type Credentials, type Target } from "#agent/cli/api-client.ts";
+import {
+  call,
+  CliError,
+  type ApiResponse,
+  type Credentials,
+  type Target,
+} from "#agent/cli/client/api-client.ts";
 
 import { DevClusterError, type DevAgent } from "./agent-setup.ts";
 

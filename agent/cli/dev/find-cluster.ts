@@ -2,7 +2,7 @@ import { existsSync } from "node:fs";
 import { lstat } from "node:fs/promises";
 import { dirname, join } from "node:path";
 
-import type { Target } from "#agent/cli/api-client.ts";
+import type { Target } from "#agent/cli/client/api-client.ts";
 
 import { DevPidFile } from "./agent-processes.ts";
 import { DEFAULT_DEV_DIR } from "./agent-setup.ts";

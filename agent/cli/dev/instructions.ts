@@ -2,7 +2,7 @@ import { existsSync } from "node:fs";
 import { cp, readFile, writeFile } from "node:fs/promises";
 import { join, relative, resolve } from "node:path";
 
-import type { Credentials } from "#agent/cli/api-client.ts";
+import type { Credentials } from "#agent/cli/client/api-client.ts";
 import { shellQuote } from "#shared/lib/human-readable-format.ts";
 
 import { CA_FILE, DEFAULT_DEV_DIR, foreignFileError, socketFlags, type DevAgent } from "./agent-setup.ts";

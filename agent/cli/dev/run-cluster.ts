@@ -2,8 +2,8 @@ import { X509Certificate } from "node:crypto";
 import { mkdir, readFile, writeFile } from "node:fs/promises";
 import { join, resolve } from "node:path";
 
-import { listMembers } from "#agent/cli/members-client.ts";
-import { printLine } from "#agent/cli/terminal-output.ts";
+import { listMembers } from "#agent/cli/client/members-client.ts";
+import { printLine } from "#agent/cli/output/terminal-output.ts";
 
 import { DevAgentProcesses, DevPidFile, type ExitDescription } from "./agent-processes.ts";
 import { bootstrapDevCluster, targetOf } from "./bootstrap-cluster.ts";

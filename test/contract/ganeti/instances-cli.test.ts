@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import { instanceCommands } from "#agent/cli/instances.ts";
+import { instanceCommands } from "#agent/cli/instances/instances.ts";
 import { CliRunner } from "#test/support/clients/cli-runner.ts";
 
 import { GanetiCluster } from "./ganeti-fixture.ts";

@@ -2,7 +2,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { Value } from "typebox/value";
 
-import { statusTable } from "#agent/cli/agent-status.ts";
+import { statusTable } from "#agent/cli/status/agent-status.ts";
 import {
   AgentStatus,
   Host,

@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
 import { AUDIT_WINDOW_MS } from "#agent/telemetry/audit/record-event.ts";
-import { auditCommand } from "#agent/cli/audit.ts";
+import { auditCommand } from "#agent/cli/administration/audit.ts";
 import type { AuditEntry } from "#shared/contract/audit.ts";
 import { AUDIT_ENTRIES_MAX, AUDIT_EVENT_ENTRIES_MAX } from "#shared/registry/limits.ts";
 import { recoverState } from "#shared/registry/build-recovered-state.ts";

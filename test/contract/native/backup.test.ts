@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { Listeners } from "#agent/api/socket-listeners.ts";
-import { statusTable } from "#agent/cli/agent-status.ts";
+import { statusTable } from "#agent/cli/status/agent-status.ts";
 import { unpackBackup } from "#agent/cluster/backup/serialization.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { encodeState } from "#shared/registry/snapshot-codec.ts";

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
-import { formatDatabase } from "#agent/cli/format-database.ts";
+import { formatDatabase } from "#agent/cli/databases/format-database.ts";
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
 import { ADMIN, FakeApi } from "#test/support/fakes/fake-api.ts";

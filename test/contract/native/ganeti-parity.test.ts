@@ -1,11 +1,11 @@
 import type { Command } from "commander";
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import { hostCommands } from "#agent/cli/hosts.ts";
-import { instanceMaintenanceCommands } from "#agent/cli/instance-restart-grow-export.ts";
-import { instanceCommands } from "#agent/cli/instances.ts";
-import { networkCommands } from "#agent/cli/networks.ts";
-import { tagCommands } from "#agent/cli/tags.ts";
+import { hostCommands } from "#agent/cli/hosts/hosts.ts";
+import { instanceMaintenanceCommands } from "#agent/cli/instances/instance-restart-grow-export.ts";
+import { instanceCommands } from "#agent/cli/instances/instances.ts";
+import { networkCommands } from "#agent/cli/administration/networks.ts";
+import { tagCommands } from "#agent/cli/administration/tags.ts";
 import type { Job } from "#shared/contract/jobs.ts";
 import type { Method } from "#shared/contract/native-request.ts";
 import { GanetiCluster } from "#test/contract/ganeti/ganeti-fixture.ts";

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import { groupCommands } from "#agent/cli/host-groups.ts";
+import { groupCommands } from "#agent/cli/hosts/host-groups.ts";
 import { CliRunner } from "#test/support/clients/cli-runner.ts";
 import { FakeApi } from "#test/support/fakes/fake-api.ts";
 

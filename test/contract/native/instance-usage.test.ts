@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import { instanceCommands } from "#agent/cli/instances.ts";
+import { instanceCommands } from "#agent/cli/instances/instances.ts";
 import { MeshUsage } from "#agent/instances/resource-usage-rpc.ts";
 import type { NamedUsage } from "#agent/instances/usage-sampling.ts";
 import type { UsageOfInstance } from "#shared/contract/instances.ts";

@@ -5,7 +5,7 @@ import { text } from "node:stream/consumers";
 
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
-import { CliError } from "#agent/cli/api-client.ts";
+import { CliError } from "#agent/cli/client/api-client.ts";
 import { musterCommand } from "#agent/cli/root-command.ts";
 import * as remedies from "#shared/issues/remedies.ts";
 import type { RemedyCall } from "#shared/model/issues.ts";

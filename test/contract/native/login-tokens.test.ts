@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import { userCommands } from "#agent/cli/users.ts";
+import { userCommands } from "#agent/cli/administration/users.ts";
 import { LOGIN_TOKENS_MAX, SCRIPT_TOKENS_MAX } from "#shared/registry/limits.ts";
 import { encodeState } from "#shared/registry/snapshot-codec.ts";
 import { CliRunner } from "#test/support/clients/cli-runner.ts";

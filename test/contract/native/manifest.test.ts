@@ -3,7 +3,7 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 
-import { manifestCommands } from "#agent/cli/apply-and-export.ts";
+import { manifestCommands } from "#agent/cli/configuration/apply-and-export.ts";
 import { MASK } from "#shared/lib/mask-secrets.ts";
 import { instanceNamed } from "#shared/registry/queries/instances.ts";
 import { CliRunner } from "#test/support/clients/cli-runner.ts";

@@ -1,10 +1,10 @@
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
-import { clientCommand, targetOf, type ConnectionOptions } from "#agent/cli/connection-options.ts";
-import { elasticCommands } from "#agent/cli/elastic-clusters.ts";
-import { eventAndLogCommands } from "#agent/cli/events-and-logs.ts";
-import { instanceCommands } from "#agent/cli/instances.ts";
-import { ScalingGroupLog } from "#agent/cli/scaling-group-logs.ts";
+import { clientCommand, targetOf, type ConnectionOptions } from "#agent/cli/command/connection-options.ts";
+import { elasticCommands } from "#agent/cli/instances/elastic-clusters.ts";
+import { eventAndLogCommands } from "#agent/cli/status/events-and-logs.ts";
+import { instanceCommands } from "#agent/cli/instances/instances.ts";
+import { ScalingGroupLog } from "#agent/cli/status/scaling-group-logs.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { resolveInstance } from "#shared/registry/queries/instances.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";

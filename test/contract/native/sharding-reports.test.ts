@@ -2,8 +2,8 @@ import { Registry } from "prom-client";
 import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { refreshTriggersOf } from "#agent/api/dashboard/watchable-urls.ts";
-import { formatDatabase } from "#agent/cli/format-database.ts";
-import { statusCommands } from "#agent/cli/status-commands.ts";
+import { formatDatabase } from "#agent/cli/databases/format-database.ts";
+import { statusCommands } from "#agent/cli/status/status-commands.ts";
 import { workloadMetrics } from "#agent/telemetry/metrics/workload-metrics.ts";
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import { CliRunner } from "#test/support/clients/cli-runner.ts";

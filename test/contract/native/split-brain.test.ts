@@ -1,7 +1,7 @@
 import { Value } from "typebox/value";
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import { statusTable } from "#agent/cli/agent-status.ts";
+import { statusTable } from "#agent/cli/status/agent-status.ts";
 import { AgentStatus, YieldedCluster } from "#shared/contract/native-api.ts";
 import { ADMIN, FakeApi, VIEWER } from "#test/support/fakes/fake-api.ts";
 

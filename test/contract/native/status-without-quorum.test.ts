@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
-import { agentTable } from "#agent/cli/agent-status.ts";
+import { agentTable } from "#agent/cli/status/agent-status.ts";
 import type { HostRow } from "#shared/contract/issues-and-diagnostics.ts";
 import type { AgentStatus } from "#shared/contract/native-api.ts";
 import { ADMIN, FakeApi } from "#test/support/fakes/fake-api.ts";

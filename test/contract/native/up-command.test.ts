@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { upCommand } from "#agent/cli/cluster-up.ts";
+import { upCommand } from "#agent/cli/setup/cluster-up.ts";
 import { CliRunner } from "#test/support/clients/cli-runner.ts";
 import { FakeApi } from "#test/support/fakes/fake-api.ts";
 

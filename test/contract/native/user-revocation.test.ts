@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import { userCommands } from "#agent/cli/users.ts";
+import { userCommands } from "#agent/cli/administration/users.ts";
 import { Deeds } from "#shared/contract/user-revocation.ts";
 import { validOrNull } from "#shared/contract/schema-validation.ts";
 import { CliRunner } from "#test/support/clients/cli-runner.ts";

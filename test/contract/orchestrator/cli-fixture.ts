@@ -5,7 +5,7 @@ import { text } from "node:stream/consumers";
 
 import { vi } from "vitest";
 
-import { CliError } from "#agent/cli/api-client.ts";
+import { CliError } from "#agent/cli/client/api-client.ts";
 import { musterCommand } from "#agent/cli/root-command.ts";
 
 import { OrchestratorFixture } from "./orchestrator-fixture.ts";

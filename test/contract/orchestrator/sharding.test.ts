@@ -4,9 +4,9 @@ import { join } from "node:path";
 import type { InjectOptions } from "fastify";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { databaseLifecycleCommands } from "#agent/cli/database-lifecycle.ts";
-import { shardingCommands } from "#agent/cli/sharding.ts";
-import { routerCommands } from "#agent/cli/vshard-routers.ts";
+import { databaseLifecycleCommands } from "#agent/cli/databases/database-lifecycle.ts";
+import { shardingCommands } from "#agent/cli/sharding/sharding.ts";
+import { routerCommands } from "#agent/cli/sharding/vshard-routers.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { SenlinFixture } from "#test/contract/senlin/senlin-fixture.ts";

@@ -3,7 +3,7 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import { userCommands } from "#agent/cli/users.ts";
+import { userCommands } from "#agent/cli/administration/users.ts";
 import { CliRunner } from "#test/support/clients/cli-runner.ts";
 import { basic, FakeApi } from "#test/support/fakes/fake-api.ts";
 

@@ -4,7 +4,7 @@ import { join } from "node:path";
 import type { InjectOptions } from "fastify";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 
-import { DryRunExit, RISKY_COMMANDS } from "#agent/cli/confirm-data-loss.ts";
+import { DryRunExit, RISKY_COMMANDS } from "#agent/cli/command/confirm-data-loss.ts";
 import { musterCommand } from "#agent/cli/root-command.ts";
 import type { RecoveryPlan } from "#shared/cluster/bootstrap/recovery-planning.ts";
 import type { Losses } from "#shared/contract/dry-run.ts";

@@ -145,7 +145,7 @@ const PORTS: readonly Port[] = [
 
 /** Source files that create a server not covered by `PORTS`, with the reason for each exemption. */
 const EXEMPT: Readonly<Record<string, string>> = {
-  "agent/cli/instance-console.ts": "the command line, on loopback",
+  "agent/cli/instances/instance-console.ts": "the command line, on loopback",
   "agent/cli/dev/agent-setup.ts": "only checks that a port is free",
   "agent/host/supervision/port-bind-check.ts": "only checks that a port is free",
   "agent/credentials/verify-client-chain.ts": "a handshake in memory",

@@ -5,7 +5,7 @@ import { join } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 
-import { checkGuestPrerequisites } from "#agent/cli/guest-prerequisites.ts";
+import { checkGuestPrerequisites } from "#agent/cli/diagnosis/guest-prerequisites.ts";
 import { parseSystem } from "#agent/config/guest-os-settings.ts";
 import type { SystemSetting } from "#agent/ports/instances.ts";
 import type { InstallOsRequest } from "#agent/ports/privileged.ts";

@@ -12,7 +12,7 @@ const MUSTER = `${NODE} muster.mjs`;
 const HAS_SUDO = spawnSync("sudo", ["-n", "true"]).status === 0;
 const spawning = `(await import("node:child_process")).spawnSync("${NODE}", ["muster.mjs"], { stdio: "inherit" })`;
 const FILES = {
-  "muster.mjs": `import { invocation } from "${join(process.cwd(), "agent/cli/invocation.ts")}";
+  "muster.mjs": `import { invocation } from "${join(process.cwd(), "agent/cli/command/invocation.ts")}";
     if (process.argv[2] === "relaunch") ${spawning}; else console.log("<" + invocation() + ">");`,
   "script.mjs": spawning,
   "script.sh": '"$@"\ntrue',

@@ -5,7 +5,7 @@ import { join } from "node:path";
 
 import { expect, test } from "vitest";
 
-import { bashCompletion, zshCompletion } from "#agent/cli/shell-completion.ts";
+import { bashCompletion, zshCompletion } from "#agent/cli/help/shell-completion.ts";
 import { musterCommand } from "#agent/cli/root-command.ts";
 import { MUSTER } from "#test/support/fleet/agent-processes.ts";
 import { Terminal } from "#test/support/clients/pseudo-terminal.ts";

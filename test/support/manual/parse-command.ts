@@ -1,6 +1,6 @@
 import { CommanderError, type Command } from "commander";
 
-import { allCommands } from "#agent/cli/command-tree.ts";
+import { allCommands } from "#agent/cli/command/command-tree.ts";
 import { musterCommand } from "#agent/cli/root-command.ts";
 import { readConfig } from "#agent/config/read-config-sources.ts";
 

@@ -11,8 +11,8 @@ import { text } from "node:stream/consumers";
 import { Command } from "commander";
 import { afterAll, beforeAll, beforeEach, describe, expect, test, vi } from "vitest";
 
-import { bootstrapCommands } from "#agent/cli/bootstrap-commands.ts";
-import { CliError } from "#agent/cli/api-client.ts";
+import { bootstrapCommands } from "#agent/cli/setup/bootstrap-commands.ts";
+import { CliError } from "#agent/cli/client/api-client.ts";
 import { issueTestCertificate } from "#test/support/certificates.ts";
 
 // Checks each command's request and output against a fake agent that accepts everything. Spawning is slow, so only

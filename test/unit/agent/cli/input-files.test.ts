@@ -5,9 +5,9 @@ import { join } from "node:path";
 
 import { beforeEach, expect, test, vi } from "vitest";
 
-import { readPublicKeys, readUserData } from "#agent/cli/cloud-init-files.ts";
-import { readText } from "#agent/cli/read-text-file.ts";
-import { parseZoneWeights } from "#agent/cli/parse-zone-weights.ts";
+import { readPublicKeys, readUserData } from "#agent/cli/instances/cloud-init-files.ts";
+import { readText } from "#agent/cli/command/read-text-file.ts";
+import { parseZoneWeights } from "#agent/cli/orchestrator/parse-zone-weights.ts";
 
 const KEY = "ssh-ed25519 AAAAC3Nz ann";
 let file: string;

@@ -5,7 +5,7 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import { checkBackupPath } from "#agent/cli/backup-path-check.ts";
+import { checkBackupPath } from "#agent/cli/diagnosis/backup-path-check.ts";
 import { DirectoryStore } from "#agent/lib/backup-store/directory-store.ts";
 import { BackupDirectory } from "#agent/lib/files/mount-checked-backup-directory.ts";
 import { DATABASE_BACKUPS } from "#agent/databases/backups/peer-transfer.ts";

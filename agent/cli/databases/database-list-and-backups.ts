@@ -1,0 +1,240 @@
+import { existsSync } from "node:fs";
+import { dirname } from "node:path";
+
+import type { Command } from "commander";
+
+import { callApi, CliError, type Target } from "#agent/cli/client/api-client.ts";
+import { reviewLosses, type ForceOptions } from "#agent/cli/command/confirm-data-loss.ts";
+import {
+  print,
+  targetOf,
+  fetchAndPrint,
+  type ConnectionOptions,
+  clientCommand,
+  defaultCommand,
+} from "#agent/cli/command/connection-options.ts";
+import { runJob } from "#agent/cli/command/jobs.ts";
+import { downloadImageFile } from "#agent/cli/images/image-files.ts";
+import { findRegistered, listNodes, NODE_HELP } from "#agent/cli/orchestrator/database-nodes.ts";
+import { formatOverdueBackup, unreachableHostWarnings } from "#agent/cli/output/format-backups.ts";
+import { bytes, table, formatTime } from "#agent/cli/output/format-table.ts";
+import type { BackupList, DatabaseList } from "#shared/contract/databases.ts";
+import { nativeRequest } from "#shared/contract/native-request.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
+
+import { fetchDatabaseAccess, isDumpFile, uploadDump } from "./database-client.ts";
+import { databaseLifecycleCommands } from "./database-lifecycle.ts";
+import { databaseLoginCommands } from "./database-logins.ts";
+
+const DATABASE_OR_NODE_HELP = `database name, or one replica (${NODE_HELP})`;
+
+export function databaseCommands(program: Command): void {
+  const databases = program.command("databases").description("create and manage replicated databases");
+
+  defaultCommand(databases, "list", "list the databases with their errors and warnings").action(
+    fetchAndPrint(listDatabases, databasesTable),
+  );
+
+  clientCommand(databases, "backups", "list database backups and report overdue ones").action(
+    fetchAndPrint(listBackups, backupsTable),
+  );
+
+  clientCommand(databases, "backup", "back up a database, from a non-primary replica if there is one")
+    .argument("<name>", DATABASE_OR_NODE_HELP)
+    .action(async (text: string, options: ConnectionOptions) => {
+      const target = await targetOf(options);
+      const { uuid, name } = await resolveDatabaseOrNode(target, text);
+      const job = await runJob(target, nativeRequest("POST /databases/:node/backup", { node: uuid }));
+      const [{ id: backup = "" } = {}] = (job.operations[0]?.result ?? []) as readonly { id?: string }[];
+      print(options, job, () => `backed up ${escapeControls(name)} as ${escapeControls(backup)}`);
+    });
+
+  clientCommand(databases, "export", "save a Redis database's current data as a plain RDB file")
+    .argument("<name>", DATABASE_OR_NODE_HELP)
+    .argument("<file>", "the file to create")
+    .action(async (text: string, file: string, options: ConnectionOptions) => {
+      if (existsSync(file)) throw new CliError(`${file} already exists`);
+      if (!existsSync(dirname(file))) throw new CliError(`the directory ${dirname(file)} does not exist`);
+      const target = { ...(await targetOf(options)), waitsForJobs: true };
+      const { uuid, name } = await resolveDatabaseOrNode(target, text);
+      const job = await runJob(target, nativeRequest("POST /databases/:node/export", { node: uuid }));
+      const [{ checksum = "" } = {}] = (job.operations[0]?.result ?? []) as readonly { checksum?: string }[];
+      await downloadImageFile(target, checksum, file);
+      print(options, { file, sha256: checksum }, () => escapeControls(`exported ${name} to ${file}`));
+    });
+
+  clientCommand(
+    databases,
+    "restore",
+    "restore a backup to all replicas of a database; the replaced data is retained on disk",
+  )
+    .argument(
+      "<name>",
+      `${DATABASE_OR_NODE_HELP}; if you name a replica, it becomes the primary and the others resync from it`,
+    )
+    .argument(
+      "[backup]",
+      "backup ID from `muster databases backups`, or an RDB file (default: the database's latest backup)",
+    )
+    .option("--force", "confirm the operation without a prompt")
+    .action(async (text: string, id: string | undefined, options: ForceOptions) => {
+      const target = await targetOf(options);
+      const { uuid, name, isSet } = await resolveDatabaseOrNode(target, text);
+      const { databases: known } = await listDatabases(target);
+      const replicaset = isSet ? uuid : (known.find((one) => one.uuid === uuid)?.replicaset ?? null);
+      if (replicaset === null)
+        throw new CliError(
+          `${name} is not in a replica set of the applied topology; run \`muster replicasets create ${name}\`, then \`muster topology apply\``,
+        );
+      const set = known.filter((one) => one.replicaset === replicaset);
+      const { body, from, warnings } = await dataToRestore(target, id, { name, replicaset });
+      const request = nativeRequest("POST /databases/:node/restore", { node: uuid, body });
+      const force = options.force ?? options.yes;
+      if (!(await reviewLosses(target, options, { ...request, force, notes: warnings })))
+        throw new CliError(
+          [
+            ...warnings,
+            `this would restore ${isSet ? name : set.map((one) => one.name).join(", ")} from ${from} and roll back all later writes; each replica would retain its previous data on disk; use --force to confirm`,
+          ].join("; "),
+        );
+      const job = await runJob(target, request);
+      const lines = [
+        `${name} was restored from ${from} and accepts writes`,
+        ...warnings,
+        ...job.log.map((line) => line.text),
+      ];
+      print(options, job, () => lines.map(escapeControls).join("\n"));
+    });
+
+  clientCommand(databases, "resync", "resync a replica from its primary, retaining its previous data on disk")
+    .argument("<node>", NODE_HELP)
+    .option("--discard", "do not retain the replica's previous data")
+    .action(async (text: string, options: ConnectionOptions & { readonly discard?: true }) => {
+      const target = await targetOf(options);
+      const { uuid, name } = await findReplica(target, text);
+      const body = { keep_copy: options.discard !== true };
+      const request = nativeRequest("POST /databases/:node/renew", { node: uuid, body });
+      await reviewLosses(target, options, request);
+      const job = await runJob(target, request);
+      const lines = [`resynced ${name}`, ...job.log.map((line) => line.text)];
+      print(options, job, () => lines.map(escapeControls).join("\n"));
+    });
+
+  databaseLifecycleCommands(databases);
+  databaseLoginCommands(databases);
+}
+
+async function resolveDatabaseOrNode(
+  target: Target,
+  text: string,
+): Promise<{ readonly uuid: string; readonly name: string; readonly isSet: boolean }> {
+  const set = await fetchDatabaseAccess(target, text).catch((error: unknown) => {
+    if (error instanceof CliError) return null;
+    throw error;
+  });
+  if (set !== null && (set.name === text || set.replicaset === text))
+    return { uuid: set.replicaset, name: set.name, isSet: true };
+  return { ...(await findReplica(target, text)), isSet: false };
+}
+
+/** A renamed database's replicas keep their former name. It finds them only until another database has it. */
+async function findReplica(
+  target: Target,
+  text: string,
+): Promise<{ readonly uuid: string; readonly name: string }> {
+  const { databases } = await listDatabases(target);
+  const nodes = (await listNodes(target)).map((node) => {
+    const called = databases.find(({ uuid }) => uuid === node.uuid)?.called;
+    const usesCurrentName =
+      text.split(":").at(-1) === called || databases.some((one) => one.called === node.name);
+    return called && usesCurrentName ? { ...node, name: called } : node;
+  });
+  const { uuid, name } = findRegistered(nodes, text);
+  return { uuid, name };
+}
+
+export function listDatabases(target: Target): Promise<DatabaseList> {
+  return callApi(target, "GET /databases");
+}
+
+function listBackups(target: Target): Promise<BackupList> {
+  return callApi(target, "GET /databases/backups");
+}
+
+function databasesTable({ databases, late }: DatabaseList): string {
+  if (databases.length === 0) return "no databases; create one with `muster databases create NAME`";
+  const roleOf = ({ replicaset, takes_writes: writes }: DatabaseList["databases"][number]): string => {
+    if (writes === null) return "unreachable";
+    if (replicaset === null) return "standalone";
+    return writes ? "primary" : "replica";
+  };
+  const rows = databases.map((one) => [
+    one.name,
+    one.host,
+    one.version === null ? one.engine : `${one.engine} ${one.version.replace(/^tarantool /i, "")}`,
+    roleOf(one),
+    bytes(one.data_bytes),
+    one.called ?? one.replicaset ?? "-",
+  ]);
+  const notes = databases.flatMap(({ name, error, warning }) =>
+    [error, warning].flatMap((text) => (text === null ? [] : [escapeControls(`${name}: ${text}`)])),
+  );
+  const missing = late.map((set) => `LATE  ${formatOverdueBackup(set)}`);
+  const head = ["DATABASE", "HOST", "ENGINE", "ROLE", "DATA", "REPLICASET"];
+  return [table(head, rows), ...notes, ...missing].join("\n");
+}
+
+/** Finds the backup, or uploads the RDB file, that the argument of `restore` names. */
+async function dataToRestore(
+  target: Target,
+  text: string | undefined,
+  database: { readonly name: string; readonly replicaset: string },
+) {
+  if (text !== undefined && isDumpFile(text))
+    return { body: { file: await uploadDump(target, text) }, from: text, warnings: [] };
+  const listed = await listBackups(target);
+  const { id, at_ms: atMs } = selectBackup(listed, text, database);
+  const warnings = text === undefined ? unreachableHostWarnings(listed) : [];
+  return { body: { backup: id }, from: `backup ${id} (taken ${formatTime(atMs)})`, warnings };
+}
+
+function selectBackup(
+  listed: BackupList,
+  id: string | undefined,
+  { name, replicaset }: { readonly name: string; readonly replicaset: string },
+): BackupList["backups"][number] {
+  const { backups } = listed;
+  const found =
+    id === undefined
+      ? backups.find((one) => one.replicaset === replicaset)
+      : backups.find((one) => one.id === id);
+  if (found !== undefined) return found;
+  const what = id === undefined ? `the replica set of ${name} has no backup` : `backup ${id} was not found`;
+  throw new CliError(
+    [
+      what,
+      ...unreachableHostWarnings(listed),
+      "run `muster databases backups` to list the available backups",
+    ].join("; "),
+  );
+}
+
+function backupsTable(listed: BackupList): string {
+  const { backups, late } = listed;
+  const rows = backups.map((one) => [
+    one.id,
+    one.called ?? one.replicaset,
+    `${one.engine} ${one.engine_version}`,
+    formatTime(one.at_ms),
+    bytes(one.bytes),
+    one.checked,
+    one.found_at,
+  ]);
+  const missing = late.map((set) => `LATE  ${formatOverdueBackup(set)}`);
+  const head = ["BACKUP", "REPLICASET", "ENGINE", "TIME", "SIZE", "CHECKED", "HOST"];
+  const warnings = unreachableHostWarnings(listed).map(escapeControls);
+  const none = warnings.length === 0 ? "no backups" : "no backups on the reachable hosts";
+  const known =
+    rows.length === 0 ? `${none}; create one with \`muster databases backup NAME\`` : table(head, rows);
+  return [known, ...missing, ...warnings].join("\n");
+}

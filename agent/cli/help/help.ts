@@ -1,0 +1,86 @@
+import type { Command, Help, HelpConfiguration } from "commander";
+
+import { allCommands, commandPath, subcommand } from "#agent/cli/command/command-tree.ts";
+import { EXIT_CODES_HELP } from "#agent/cli/output/exit-codes.ts";
+import { closestMatch } from "#shared/lib/closest-match.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
+
+import { examplesOf } from "./help-examples.ts";
+
+/** The top-level commands by task, in the order of `muster --help` and of the manual page. */
+export const COMMAND_GROUPS: Readonly<Record<string, readonly string[]>> = {
+  "Daily work": ["status", "watch", "databases", "instances", "scaling-groups", "logs", "events", "jobs"],
+  Configuration: ["apply", "export", "config", "images", "secrets"],
+  Hosts: ["members", "host", "drain", "undrain", "restart", "role", "leader", "remove", "leave", "groups"],
+  Setup: ["up", "create", "join", "token", "bootstrap", "agent", "dev", "completion"],
+  Administration: ["cluster", "users", "audit", "ca", "networks", "services", "tags"],
+  "Diagnosis and recovery": ["doctor", "debug", "backup", "recover"],
+  "Orchestrator (replica sets assembled by hand)": [
+    "nodes",
+    "replicasets",
+    "zones",
+    "routers",
+    "sharding",
+    "topology",
+  ],
+};
+
+/** Omits legacy aliases, which Commander would print beside each name. */
+const WITHOUT_ALIASES: HelpConfiguration = {
+  commandUsage: (command) => `${commandPath(command)} ${command.usage()}`,
+  subcommandTerm: (command) => command.name(),
+};
+
+/** Sets up the help of all commands: groups, examples, and suggestions for mistyped subcommands. */
+export function configureHelp(program: Command): void {
+  for (const command of allCommands(program).slice(1)) {
+    command.configureHelp(WITHOUT_ALIASES).addHelpText("after", () => footerOf(command));
+    command.hook("preSubcommand", rejectUnknownSubcommand);
+  }
+  program.configureHelp({ formatHelp: rootHelp });
+}
+
+function rootHelp(program: Command, help: Help): string {
+  const section = (title: string, rows: readonly (readonly [string, string])[], width: number): string =>
+    [`${title}:`, ...rows.map(([term, text]) => help.formatItem(term, width, text, help))].join("\n");
+  const nameWidth = Math.max(...program.commands.map((command) => command.name().length));
+  const groups = Object.entries(COMMAND_GROUPS).map(([title, names]) =>
+    section(
+      title,
+      names.map((name) => [name, subcommand(program, name).description()]),
+      nameWidth,
+    ),
+  );
+  const flags = help.visibleOptions(program).map((option) => [option.flags, option.description] as const);
+  return [
+    "Usage: muster [options] <command>",
+    program.description(),
+    ...groups,
+    section("Common options", flags, help.longestOptionTermLength(program, help)),
+    EXIT_CODES_HELP,
+    "Run `muster <command> --help` for a command's options and examples.\n",
+  ].join("\n\n");
+}
+
+function footerOf(command: Command): string {
+  const examples = examplesOf(command).map((example) => `  ${example}`);
+  const callsAgent = allCommands(command).some(({ options }) => options.some(({ long }) => long === "--url"));
+  return [
+    examples.length === 1 ? "\nExample:" : "\nExamples:",
+    ...examples,
+    ...(callsAgent ? ["\nSee `muster --help` for the common options, such as --url and --json."] : []),
+  ].join("\n");
+}
+
+/** Without this hook, Commander passes a mistyped subcommand to the default one and reports too many arguments. */
+function rejectUnknownSubcommand(parent: Command, selected: Command): void {
+  const [word] = parent.args;
+  if (word === undefined || word.startsWith("-") || selected.registeredArguments.length > 0) return;
+  if ([selected.name(), ...selected.aliases()].includes(word)) return;
+  const names = parent.commands.map((child) => child.name());
+  const match = closestMatch(word, names);
+  const hint = match === null ? `Available commands: ${names.join(", ")}` : `Did you mean ${match}?`;
+  parent.error(`error: unknown command '${escapeControls(word)}'\n(${hint})`, {
+    code: "commander.unknownCommand",
+  });
+}

@@ -1,0 +1,118 @@
+import { Option, type Command } from "commander";
+
+import { callApi, CliError, type Target } from "#agent/cli/client/api-client.ts";
+import { reviewLosses, type ForceOptions } from "#agent/cli/command/confirm-data-loss.ts";
+import {
+  clientCommand,
+  print,
+  targetOf,
+  wholeNumber,
+  type ConnectionOptions,
+} from "#agent/cli/command/connection-options.ts";
+import { runJob } from "#agent/cli/command/jobs.ts";
+import { unreachableHostWarnings } from "#agent/cli/output/format-backups.ts";
+import { bytes, formatTime, table } from "#agent/cli/output/format-table.ts";
+import { nativeRequest } from "#shared/contract/native-request.ts";
+import type { InstanceBackupList } from "#shared/contract/workloads.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
+
+import { fetchInstance, INSTANCE_HELP } from "./instances-client.ts";
+
+export function backupIntervalOption(): Option {
+  return new Option("--backup-every <hours>", "hours between a VM's scheduled backups; 0 for none").argParser(
+    (text) => wholeNumber(0, 8760)(text.replace(/h$/i, "")),
+  );
+}
+
+export function instanceBackupCommands(instances: Command): void {
+  clientCommand(instances, "snapshot", "save a VM's disks to the backup store, without stopping it")
+    .alias("backup")
+    .argument("<instance>", INSTANCE_HELP)
+    .action(async (instance: string, options: ConnectionOptions) => {
+      const job = await runJob(
+        await targetOf(options),
+        nativeRequest("POST /instances/:instance/snapshot", { instance }),
+      );
+      const [{ id = "", guest = "" } = {}] = (job.operations[0]?.result ?? []) as readonly Record<
+        string,
+        string
+      >[];
+      const notes = job.log
+        .map(({ text }) => text)
+        .filter((text) => guest === "running" && text.includes("frozen"));
+      print(options, job, () => [`saved ${instance} as ${id}`, ...notes].map(escapeControls).join("\n"));
+    });
+
+  clientCommand(instances, "backups", "list the snapshots and scheduled backups of VMs")
+    .alias("snapshots")
+    .argument("[name]", "name of a VM, which may have been deleted (default: all)")
+    .action(async (name: string | undefined, options: ConnectionOptions) => {
+      const all = await listBackups(await targetOf(options));
+      const backups = all.backups.filter(
+        ({ instance, instance_uuid: uuid }) =>
+          name === undefined || [instance.toLowerCase(), uuid].includes(name.toLowerCase()),
+      );
+      print(options, { ...all, backups }, () => backupsTable({ ...all, backups }));
+    });
+
+  clientCommand(instances, "restore", "replace a VM's disks with those of a backup; a running VM restarts")
+    .argument("<instance>", INSTANCE_HELP)
+    .argument("[backup]", "backup ID from `muster instances backups` (default: the VM's latest backup)")
+    .option("--force", "confirm the operation without a prompt")
+    .action(async (text: string, id: string | undefined, options: ForceOptions) => {
+      const target = await targetOf(options);
+      const [{ uuid, name }, listed] = [await fetchInstance(target, text), await listBackups(target)];
+      const backup = listed.backups.find((one) =>
+        id === undefined ? one.instance_uuid === uuid : one.id === id,
+      );
+      const notes = unreachableHostWarnings(listed);
+      if (backup === undefined)
+        throw new CliError(
+          [id === undefined ? `${name} has no backup` : `backup ${id} was not found`, ...notes].join("; "),
+        );
+      const from = `backup ${backup.id} (taken ${formatTime(backup.at_ms)})`;
+      const request = nativeRequest("POST /instances/:instance/restore", {
+        instance: uuid,
+        body: { backup: backup.id },
+      });
+      const force = options.force ?? options.yes;
+      if (!(await reviewLosses(target, options, { ...request, force, notes, promptsInDoubt: true })))
+        throw new CliError(
+          [...notes, `this would replace the disks of ${name} with ${from}; use --force to confirm`].join(
+            "; ",
+          ),
+        );
+      const job = await runJob(target, request);
+      print(options, job, () => [`restored ${name} from ${from}`, ...notes].map(escapeControls).join("\n"));
+    });
+
+  clientCommand(instances, "delete-backup", "delete a VM's snapshot or scheduled backup")
+    .argument("<backup>", "backup ID from `muster instances backups`")
+    .action(async (id: string, options: ConnectionOptions) => {
+      const target = await targetOf(options);
+      const request = nativeRequest("DELETE /instance-backups/:backup", { backup: id });
+      await reviewLosses(target, options, { ...request, promptsInDoubt: true });
+      print(options, await runJob(target, request), () => escapeControls(`deleted backup ${id}`));
+    });
+}
+
+function listBackups(target: Target): Promise<InstanceBackupList> {
+  return callApi(target, "GET /instance-backups");
+}
+
+function backupsTable(listed: InstanceBackupList): string {
+  const rows = listed.backups.map((one) => [
+    one.id,
+    one.instance,
+    one.kind,
+    formatTime(one.at_ms),
+    bytes(one.bytes),
+    one.guest,
+    one.found_at,
+  ]);
+  const known =
+    rows.length === 0
+      ? "no backups; create one with `muster instances snapshot NAME`"
+      : table(["BACKUP", "INSTANCE", "KIND", "TIME", "SIZE", "GUEST", "HOST"], rows);
+  return [known, ...unreachableHostWarnings(listed).map(escapeControls)].join("\n");
+}

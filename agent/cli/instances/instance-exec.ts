@@ -1,0 +1,67 @@
+import { once } from "node:events";
+import { Transform, Writable } from "node:stream";
+import { callbackify } from "node:util";
+
+import type { Command } from "commander";
+
+import { callApi, type Target } from "#agent/cli/client/api-client.ts";
+import { clientCommand, targetOf, type ConnectionOptions } from "#agent/cli/command/connection-options.ts";
+import { decodeFrames, encodeFrame, encodeSize, FRAME } from "#shared/contract/exec-frames.ts";
+
+import { relay } from "./instance-console.ts";
+import { INSTANCE_HELP } from "./instances-client.ts";
+
+export function execCommand(instances: Command): void {
+  clientCommand(instances, "exec", "run a command in a container, and exit with its exit code")
+    .argument("<instance>", INSTANCE_HELP)
+    .argument("<command...>", "program and arguments, after --")
+    .action(async (instance: string, command: readonly string[], options: ConnectionOptions) => {
+      process.exitCode = await exec(await targetOf(options), instance, command);
+    });
+}
+
+/** The command gets a terminal if this process has one. Its output is passed on unfiltered, as with ssh. */
+async function exec(target: Target, instance: string, command: readonly string[]): Promise<number> {
+  const { stdin, stdout } = process;
+  const isTerminal = stdin.isTTY && stdout.isTTY;
+  const size = () => ({ rows: stdout.rows || 24, columns: stdout.columns || 80 });
+  const body = { command, ...(isTerminal && { terminal: size() }) };
+  const { session } = await callApi(target, "POST /instances/:instance/exec", { instance, body });
+
+  const input = new Transform({
+    transform: (data: Buffer, _, done) => done(null, encodeFrame({ type: FRAME.stdin, data })),
+  });
+  const send = (type: number, data: Uint8Array): void => {
+    if (!input.writableEnded) input.push(encodeFrame({ type, data }));
+  };
+  stdin.once("end", () => input.write(Buffer.alloc(0))).pipe(input, { end: false });
+  stdout.on("resize", () => send(FRAME.size, encodeSize(size())));
+  let exitCode = 1;
+  const leave = (code: number): void => {
+    exitCode = code;
+    stdin.unpipe(input).destroy();
+    input.end();
+  };
+  process.once("SIGINT", () => leave(130));
+  if (isTerminal) stdin.setRawMode(true);
+  try {
+    await relay(target, session, { input, output: demultiplexer(leave), escapeByte: null });
+  } finally {
+    stdin.destroy();
+  }
+  return exitCode;
+}
+
+function demultiplexer(onExit: (code: number) => void): Writable {
+  let pending: Uint8Array = new Uint8Array();
+  const write = async (chunk: Buffer): Promise<void> => {
+    const { frames, rest } = decodeFrames(Buffer.concat([pending, chunk]));
+    pending = rest;
+    for (const { type, data } of frames) {
+      const stream = type === FRAME.stderr ? process.stderr : process.stdout;
+      if (type === FRAME.exit) onExit(data[0] ?? 1);
+      else if (!stream.write(data)) await once(stream, "drain");
+    }
+  };
+  return new Writable({ write: callbackify((chunk: Buffer, _encoding: string) => write(chunk)) });
+}

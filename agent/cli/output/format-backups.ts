@@ -1,0 +1,23 @@
+import type { BackupList, OverdueBackupSet } from "#shared/contract/databases.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
+import { formatNameList } from "#shared/lib/human-readable-format.ts";
+
+import { formatTime } from "./format-table.ts";
+
+export function formatOverdueBackup(set: OverdueBackupSet): string {
+  const { replicaset, name, nodes = [], newest_ms: newest, error } = set;
+  const [node = replicaset] = name === undefined ? nodes : [name];
+  const last = newest === null ? "has no backup" : `was last backed up at ${formatTime(newest)}`;
+  const reason = error === null ? "" : `: ${error}`;
+  return escapeControls(
+    `database ${name ?? (nodes.join("/") || replicaset)} ${last}${reason}; run \`muster databases backup ${node}\` to retry`,
+  );
+}
+
+export function unreachableHostWarnings({
+  not_reached: hosts = [],
+}: Pick<BackupList, "not_reached">): string[] {
+  return hosts.length === 0
+    ? []
+    : [`no response from ${formatNameList(hosts)}: backups stored only there are not included`];
+}

@@ -1,0 +1,81 @@
+import { expect, test } from "vitest";
+
+import { allCommands, commandPath } from "#agent/cli/command/command-tree.ts";
+import { COMMAND_GROUPS } from "#agent/cli/help/help.ts";
+import { musterCommand } from "#agent/cli/root-command.ts";
+import { helpText } from "#agent/config/help-text.ts";
+import { parseCommand, validateQuotedCommand } from "#test/support/manual/parse-command.ts";
+
+const program = musterCommand();
+const parser = musterCommand();
+const parse = (line: string) => parseCommand(line.split(" ").slice(1), parser);
+const examplesIn = (help: string) => help.split(/^Examples?:$/m)[1]?.match(/(?<=^ {2})muster .*/gm) ?? [];
+
+test("every top-level command is in exactly one group", () => {
+  const names = program.commands.map((command) => command.name());
+  expect(Object.values(COMMAND_GROUPS).flat().toSorted()).toEqual(names.toSorted());
+});
+
+test("the main help starts with the daily commands and lists the common flags", () => {
+  const { output } = parse("muster --help");
+  expect(output).toMatch(
+    /\n\nDaily work:\n {2}status .*\n\nOrchestrator.*\n\nCommon options:.* --insecure /s,
+  );
+  expect(output.split("\n").filter((line) => line.length > 80)).toEqual([]);
+});
+
+test.each(allCommands(program).slice(1).map(commandPath))(
+  "%s --help has examples that parse, and no common flags or legacy names",
+  (path) => {
+    const { output } = parse(`${path} --help`);
+    expect(output).not.toMatch(/^ {2}--(url|insecure|copies|promise|system)\b|^(Usage:| {2}\w+)[ \w-]*\|/m);
+    expect(examplesIn(output)).not.toEqual([]);
+    for (const example of examplesIn(output)) {
+      const { command, error } = parse(example);
+      expect(error).toBeNull();
+      expect(command && commandPath(command)).toContain(path);
+    }
+  },
+);
+
+test("the example in the agent's own help parses", () => {
+  expect(examplesIn(helpText()).map((line) => validateQuotedCommand(line.split(" ").slice(1)))).toEqual([
+    null,
+  ]);
+});
+
+test.each([
+  ["muster statsu", "Did you mean status?"],
+  ["muster databases crate shop", "unknown command 'crate'\n(Did you mean create?)"],
+  ["muster --json zones weights lod x", "Did you mean load?"],
+  ["muster backup svae x", "Did you mean save?"],
+  ["muster jobs frobnicate", "Available commands: list, show, wait, cancel"],
+])("%s gets a suggestion", (line, suggestion) => {
+  expect(parse(line).error?.message).toContain(suggestion);
+});
+
+test.each([
+  ["authority renew", "ca renew"],
+  ["version", "topology diff"],
+  ["version rollback 3", "topology rollback 3"],
+  ["elastic create a --system b", "scaling-groups create a --image b"],
+  ["cluster set --copy-after-ms 5000", "cluster set --rebuild-after-ms 5000"],
+  ["databases create a --copies 2 --promise safe", "databases create a --replicas 2 --durability safe"],
+  ["databases change a --copies=2 --promise=safe", "databases change a --replicas 2 --durability safe"],
+  ["databases renew a --dry-run", "databases resync a --dry-run"],
+  ["databases switch a --no-wait", "databases switchover a --no-wait"],
+  ["instances create a --system b", "instances create a --image b"],
+  ["instances remake a", "instances rebuild a"],
+  ["instances replica a --anew", "instances replica a --resync"],
+  ["replicasets create a b --master b", "replicasets create a b --primary b"],
+  ["replicasets master a", "replicasets primary a"],
+  ["replicasets promise a safe", "replicasets durability a safe"],
+  ["services clusters", "services groups"],
+])("the released form `%s` means `%s`", (...lines) => {
+  const [released, current] = lines.map((line) => {
+    const { command } = parse(`muster ${line}`);
+    return command && [commandPath(command), command.processedArgs, command.opts()];
+  });
+  expect(released).not.toBeNull();
+  expect(released).toEqual(current);
+});
