@@ -4,6 +4,7 @@ import { Https } from "#shared/model/https.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import * as limits from "#shared/registry/limits.ts";
 import { about, byName, fields, Name, TEMPLATE_SPEC } from "./manifest-fields.ts";
+import { InstanceDetail } from "./workloads.ts";
 import { HealthPath, UpdateSettings } from "#shared/registry/records/desired-state.ts";
 
 // Scaling groups in a manifest and in the native API (docs/reference/api/native.md).
@@ -90,6 +91,10 @@ export const ScalingGroupDetail = Type.Object({
       image: Nullable(Text),
       /** `HOST:PORT` where the instance accepts connections. */
       address: Nullable(Text),
+      /** The instance's own name and status. Absent if it does not exist, and before 0.5. */
+      observed: Type.Optional(
+        Type.Pick(InstanceDetail, ["name", "status", "state", "is_failing", "problem"]),
+      ),
     }),
   ),
   policies: Type.Array(Type.Object({ name: Text, type: Text, enabled: Type.Boolean() })),

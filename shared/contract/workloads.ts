@@ -16,6 +16,10 @@ export const InstanceSummary = Type.Object({
   uuid: Text,
   /** `running`, or a state with the prefix `ADMIN_`, `USER_` or `ERROR_`. */
   status: Text,
+  /** Whether the instance has crashed or cannot start, also during the short runs of a crash loop. Since 0.5. */
+  is_failing: Type.Optional(Type.Boolean()),
+  /** The result of its scaling group's health check, if any: `starting`, `passing` or `failing`. Since 0.5. */
+  health: Type.Optional(Text),
   /** The desired state: `up`, `down` or `offline`. */
   state: Text,
   host: Nullable(Text),

@@ -1,22 +1,18 @@
 import { nativeRequest } from "#shared/contract/native-request.ts";
+import { shownGroupStatus, shownMemberStatus } from "#shared/contract/status-words.ts";
 import { linkTo } from "#web/data/hash-route.ts";
 import { useWatched } from "#web/data/query-hooks.ts";
-import { capitalize, count, type Tone } from "#web/data/formatting.ts";
+import { capitalize, count } from "#web/data/formatting.ts";
 import { Action, withLossPreview } from "#web/components/action-button.tsx";
 import { TimeSeriesChart } from "#web/components/time-series-chart.tsx";
 import { Field, type FormValues } from "#web/components/form-fields.tsx";
 import { Card, DefinitionList, Item, Loaded, Page } from "#web/components/page-layout.tsx";
 import { RolloutButtons } from "#web/components/rollout-buttons.tsx";
 import { Badge, CopyableText, HostLink } from "#web/components/small-display-components.tsx";
+import { StatusBadge, toneOfStatus } from "#web/components/status-badge.tsx";
 import { imageLabel } from "#web/components/workload-fields.tsx";
 import type { ScalingGroupDetail, ScalingGroupSummary } from "#shared/contract/scaling-groups.ts";
 
-const TONES: Readonly<Record<string, Tone>> = {
-  active: "good",
-  warning: "warn",
-  unknown: "warn",
-  error: "bad",
-};
 const POLICY_TYPES: Readonly<Record<string, string>> = {
   loadbalance: "Balances requests across the instances",
   health: "Recovers instances that fail",
@@ -28,10 +24,6 @@ const POLICY_TYPES: Readonly<Record<string, string>> = {
 };
 const ADDRESSES_SHOWN_MAX = 3;
 
-export function ElasticBadge({ status }: { readonly status: string }) {
-  return <Badge tone={TONES[status] ?? "busy"}>{capitalize(status)}</Badge>;
-}
-
 export function limitsOf({ min, max }: ScalingGroupSummary): string {
   return max === null ? `min ${min}` : `min ${min}, max ${max}`;
 }
@@ -39,6 +31,7 @@ export function limitsOf({ min, max }: ScalingGroupSummary): string {
 export function ElasticCluster({ id }: { readonly id: string }) {
   const query = useWatched(nativeRequest("GET /elastic-clusters/:id", { id }));
   const one = query.value;
+  const status = one && shownGroupStatus(one);
   const sizes = useWatched(one && nativeRequest("GET /elastic-clusters/:id/sizes", { id: one.id }));
   const resize = (values: FormValues) =>
     nativeRequest("POST /elastic-clusters/:id/resize", { id, body: { size: Number(values("size")) } });
@@ -46,7 +39,7 @@ export function ElasticCluster({ id }: { readonly id: string }) {
     <Page
       title={one?.name ?? "Scaling group"}
       under={["Instances", "instances"]}
-      badge={one && <ElasticBadge status={one.status} />}
+      badge={status && <StatusBadge word={status.word} />}
       about={one && `Desired size: ${count(one.size, "instance")} (${limitsOf(one)})`}
       actions={
         one && (
@@ -75,9 +68,7 @@ export function ElasticCluster({ id }: { readonly id: string }) {
       <Loaded read={query}>
         {(cluster) => (
           <>
-            {cluster.status !== "active" && (
-              <p class={`note ${TONES[cluster.status] ?? "busy"}`}>{cluster.reason}</p>
-            )}
+            {status?.reason && <p class={`note ${toneOfStatus(status.word)}`}>{capitalize(status.reason)}</p>}
             <Details {...cluster} />
             <section class="card" aria-label="Size over time">
               <Loaded read={sizes}>
@@ -97,30 +88,7 @@ export function ElasticCluster({ id }: { readonly id: string }) {
               <Card title="Instances">
                 <ul class="list">
                   {cluster.instances.map((node) => (
-                    <Item
-                      key={node.instance ?? node.name}
-                      title={
-                        node.instance === null ? (
-                          node.name
-                        ) : (
-                          <a href={linkTo("instances", node.instance)}>{node.name}</a>
-                        )
-                      }
-                      about={
-                        <>
-                          {[node.image && imageLabel(node.image), node.address].filter(Boolean).join(" · ")}
-                          {node.host && (
-                            <>
-                              {" "}
-                              · on <HostLink name={node.host} />
-                            </>
-                          )}
-                          {node.status !== "active" && <div>{node.reason}</div>}
-                        </>
-                      }
-                    >
-                      <ElasticBadge status={node.status} />
-                    </Item>
+                    <Member key={node.instance ?? node.name} {...node} />
                   ))}
                 </ul>
               </Card>
@@ -147,6 +115,31 @@ export function ElasticCluster({ id }: { readonly id: string }) {
         )}
       </Loaded>
     </Page>
+  );
+}
+
+function Member(member: ScalingGroupDetail["instances"][number]) {
+  const { instance, image, address, host } = member;
+  const { name } = member.observed ?? member;
+  const { word, reason } = shownMemberStatus(member);
+  return (
+    <Item
+      title={instance === null ? name : <a href={linkTo("instances", instance)}>{name}</a>}
+      about={
+        <>
+          {[image && imageLabel(image), address].filter(Boolean).join(" · ")}
+          {host && (
+            <>
+              {" "}
+              · on <HostLink name={host} />
+            </>
+          )}
+          {reason && <div>{capitalize(reason)}</div>}
+        </>
+      }
+    >
+      <StatusBadge word={word} />
+    </Item>
   );
 }
 

@@ -1,13 +1,15 @@
 import { nativeRequest } from "#shared/contract/native-request.ts";
+import { instanceStatusWord } from "#shared/contract/status-words.ts";
 import { linkTo } from "#web/data/hash-route.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
 import { useWatched } from "#web/data/query-hooks.ts";
-import { bytes, capitalize, count, UNKNOWN, type Tone } from "#web/data/formatting.ts";
+import { bytes, capitalize, count, UNKNOWN } from "#web/data/formatting.ts";
 import { Action, withLossPreview } from "#web/components/action-button.tsx";
 import { Console } from "#web/components/instance-console.tsx";
 import { Card, DefinitionList, Loaded, Page } from "#web/components/page-layout.tsx";
 import { Issues } from "#web/components/issue-list.tsx";
-import { Badge, HostLink, Stat, RelativeTime } from "#web/components/small-display-components.tsx";
+import { HostLink, Stat, RelativeTime } from "#web/components/small-display-components.tsx";
+import { StatusBadge } from "#web/components/status-badge.tsx";
 import { useVmBackups, VmBackups } from "#web/components/vm-backups.tsx";
 import { imageLabel, KIND_NAMES } from "#web/components/workload-fields.tsx";
 import { callApi } from "#web/data/api-client.ts";
@@ -15,24 +17,6 @@ import { callApi } from "#web/data/api-client.ts";
 import { UnreachableHostsNote } from "./backups.tsx";
 
 const MIB = 2 ** 20;
-
-/** Badge colour and label for each instance status. */
-const STATES: Readonly<Record<string, readonly [Tone, string]>> = {
-  running: ["good", "Running"],
-  ADMIN_down: ["quiet", "Stopped"],
-  ADMIN_offline: ["quiet", "Offline"],
-  USER_down: ["quiet", "Shut down"],
-  ERROR_down: ["bad", "Not running"],
-  ERROR_up: ["warn", "Still running"],
-  ERROR_nodedown: ["bad", "Host is down"],
-  ERROR_nodeoffline: ["bad", "Host is offline"],
-  ERROR_wrongnode: ["warn", "On the wrong host"],
-};
-
-export function InstanceBadge({ status }: { readonly status: string }) {
-  const [tone, text] = STATES[status] ?? ["warn", status];
-  return <Badge tone={tone}>{text}</Badge>;
-}
 
 export function Instance({ called }: { readonly called: string }) {
   const query = useWatched(nativeRequest("GET /instances/:instance", { instance: called }));
@@ -75,7 +59,7 @@ export function Instance({ called }: { readonly called: string }) {
     <Page
       title={name}
       under={["Instances", "instances"]}
-      badge={query.value && <InstanceBadge status={query.value.status} />}
+      badge={query.value && <StatusBadge word={instanceStatusWord(query.value)} />}
       actions={query.value && actions}
     >
       <Issues issues={issues} />

@@ -1,4 +1,5 @@
 import { nativeRequest } from "#shared/contract/native-request.ts";
+import { instanceStatusWord, shownGroupStatus } from "#shared/contract/status-words.ts";
 import { linkTo } from "#web/data/hash-route.ts";
 import { useWatched } from "#web/data/query-hooks.ts";
 import { bytes, count } from "#web/data/formatting.ts";
@@ -7,9 +8,9 @@ import { Images } from "#web/components/image-list.tsx";
 import { imageChoicesOf, imageLabel, useImages } from "#web/components/workload-fields.tsx";
 import { Card, Empty, Item, Loaded, Page } from "#web/components/page-layout.tsx";
 import { HostLink, Meter } from "#web/components/small-display-components.tsx";
+import { StatusBadge } from "#web/components/status-badge.tsx";
 
-import { ElasticBadge, limitsOf } from "./elastic-cluster.tsx";
-import { InstanceBadge } from "./instance.tsx";
+import { limitsOf } from "./elastic-cluster.tsx";
 
 export function Instances() {
   const query = useWatched(nativeRequest("GET /instances"));
@@ -37,7 +38,7 @@ export function Instances() {
               <a key={one.id} class="tile" href={linkTo("elastic", one.id)}>
                 <div class="row">
                   <h3 class="grow">{one.name}</h3>
-                  <ElasticBadge status={one.status} />
+                  <StatusBadge word={shownGroupStatus(one).word} />
                 </div>
                 <p class="muted small">
                   {one.running_count} of {count(one.size, "instance")} running · {limitsOf(one)}
@@ -59,10 +60,10 @@ export function Instances() {
           ) : (
             <Card
               title="All instances"
-              aside={`${all.filter(({ status }) => status === "running").length} of ${all.length} running`}
+              aside={`${all.filter((one) => instanceStatusWord(one) === "running").length} of ${all.length} running`}
             >
               <ul class="list">
-                {all.map(({ name, image, host, status, vcpus, memory_mb, scaling_group: group }) => (
+                {all.map(({ name, image, host, vcpus, memory_mb, scaling_group: group, ...rest }) => (
                   <Item
                     key={name}
                     title={
@@ -83,7 +84,7 @@ export function Instances() {
                       </>
                     }
                   >
-                    <InstanceBadge status={status} />
+                    <StatusBadge word={instanceStatusWord(rest)} />
                   </Item>
                 ))}
               </ul>

@@ -17,6 +17,7 @@ import {
   visibleParamsOf,
   type InstanceView,
 } from "#shared/instances/status-views.ts";
+import { isFailing } from "#shared/issues/instance-failure.ts";
 import { requireAddressTargets } from "#shared/manifest/address-targets.ts";
 import { beforeReleaseSteps } from "#shared/manifest/before-release.ts";
 import { creationOrder, defineInstance, describeInstance } from "#shared/manifest/instance-spec.ts";
@@ -54,7 +55,7 @@ export const instanceRoutes = defineRoutes("Instances", (route, deps) => {
     .describe("listInstances", "List instances")
     .handle(async () => {
       const groups = scalingGroupNames(queries);
-      return { instances: instanceViews(queries).map((view) => toSummary(view, groups)) };
+      return { instances: instanceViews(queries).map((view) => toSummary(queries, view, groups)) };
     });
 
   route("GET /instances/:instance", READ_INSTANCES)
@@ -164,15 +165,19 @@ function scalingGroupNames({ registry }: Queries): ReadonlyMap<string, string | 
 }
 
 function toSummary(
-  { instance, host, status, report }: InstanceView,
+  queries: Queries,
+  view: InstanceView,
   groups: ReturnType<typeof scalingGroupNames>,
 ): InstanceSummary {
+  const { instance, host, status, report } = view;
   const { name, uuid, system: image, kind, memory, nics, wanted: state } = instance;
   const addresses = nics.flatMap(({ ip }) => ip ?? []);
   return {
     name,
     uuid,
     status,
+    is_failing: isFailing(queries, view),
+    ...(report?.health && { health: report.health.state }),
     state,
     host: host?.name ?? null,
     image,
@@ -190,7 +195,7 @@ function toDetail(queries: Queries, instance: Instance, showsSecrets: boolean): 
   const { disks, nics, replica, env = {}, hvparams = {}, tags } = instance;
   const { end } = view.report ?? {};
   return {
-    ...toSummary(view, scalingGroupNames(queries)),
+    ...toSummary(queries, view, scalingGroupNames(queries)),
     problem: problemOf(queries.registry, view),
     disks_mb: disks.map(({ size }) => size),
     disk_template: instance.diskTemplate,

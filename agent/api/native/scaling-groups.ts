@@ -9,8 +9,10 @@ import { clusterSubject, orderJobSpec, type ActionRequest } from "#shared/elasti
 import { balancerAddressesOf } from "#shared/elastic/balancer-backends.ts";
 import { profilesColocatedWith } from "#shared/elastic/colocation.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { instanceViews, isRunning } from "#shared/instances/status-views.ts";
+import { problemOf } from "#shared/instances/failover.ts";
+import { instanceViews, isRunning, type InstanceView } from "#shared/instances/status-views.ts";
 import { pinImage } from "#shared/instances/image-offers.ts";
+import { isFailing } from "#shared/issues/instance-failure.ts";
 import { isRegistryStale, isResponding } from "#shared/issues/rule-types.ts";
 import type { JobSpec } from "#shared/jobs/job-spec.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
@@ -26,7 +28,6 @@ import { requireAddressTargets } from "#shared/manifest/address-targets.ts";
 import { requireReferences } from "#shared/manifest/workload-references.ts";
 import { whyAddressIsNeeded } from "#shared/registry/queries/addresses.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
-import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import { type ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
@@ -227,12 +228,15 @@ function toSummary(
 
 function toDetail(queries: Queries, group: ElasticCluster): ScalingGroupDetail {
   const { registry } = queries;
-  const instances = nodesOfCluster(registry, group.id).map((node) => {
+  const nodes = nodesOfCluster(registry, group.id);
+  const own = nodes.flatMap((node) => registry.instances.get(node.instance) ?? []);
+  const views = new Map(instanceViews(queries, own).map((view) => [view.instance.uuid, view]));
+  const instances = nodes.map((node) => {
     const { name, status, port } = node;
-    const instance = registry.instances.get(node.instance);
-    const host = instance && registry.members.get(assignedHostOf(instance) ?? "");
+    const view = views.get(node.instance);
+    const { instance, host = null } = view ?? {};
     const isDraining = status === "active" && isLeaving(group, node);
-    const address = host === undefined || port === null ? null : `${hostInUrl(host.addr)}:${port}`;
+    const address = host === null || port === null ? null : `${hostInUrl(host.addr)}:${port}`;
     return {
       name,
       ...currentStatus(queries, status, isDraining ? "Finishing its requests" : nodeReasonOf(node)),
@@ -240,6 +244,7 @@ function toDetail(queries: Queries, group: ElasticCluster): ScalingGroupDetail {
       host: host?.name ?? null,
       image: instance?.system ?? null,
       address,
+      ...(view && { observed: toObserved(queries, view) }),
     };
   });
   const policies = [...namedBindings(queries, group)].map(([name, { policy, enabled }]) => ({
@@ -249,7 +254,7 @@ function toDetail(queries: Queries, group: ElasticCluster): ScalingGroupDetail {
   }));
   const spec = editableMapsOf(queries, group);
   return {
-    ...toSummary(queries, group, nodesOfCluster(registry, group.id), runningInstances(queries)),
+    ...toSummary(queries, group, nodes, runningInstances(queries)),
     image: imageOf(queries, registry.profiles.get(group.profile)),
     previous_image: imageOf(queries, group.previous),
     health: healthCheckOf(registry, { cluster: group.id, profile: group.profile })?.http?.path ?? null,
@@ -262,6 +267,12 @@ function toDetail(queries: Queries, group: ElasticCluster): ScalingGroupDetail {
     policies,
     spec,
   };
+}
+
+function toObserved(queries: Queries, view: InstanceView) {
+  const { name, wanted: state } = view.instance;
+  const problem = problemOf(queries.registry, view);
+  return { name, status: view.status, state, is_failing: isFailing(queries, view), problem };
 }
 
 /** Muster's own profile type calls its image `system`; Senlin's types call it `image`. */

@@ -32,6 +32,7 @@ import {
 } from "#shared/contract/native-request.ts";
 import { policiesWith, type Policies } from "#shared/contract/scaling-group-policies.ts";
 import type { ScalingGroupDetail } from "#shared/contract/scaling-groups.ts";
+import { shownGroupStatus, shownMemberStatus } from "#shared/contract/status-words.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import { isRecord } from "#shared/lib/json.ts";
@@ -120,17 +121,14 @@ export function elasticCommands(program: Command): void {
     const target = await targetOf(options);
     if (options.json) return print(options, await readSenlin(target, "clusters", "/clusters"), () => "");
     const { elastic_clusters: groups } = await callApi(target, "GET /elastic-clusters");
-    const rows = groups.map((one) => [
-      one.name,
-      one.status.toUpperCase(),
-      String(one.running_count),
-      String(one.size),
-      one.reason,
-    ]);
+    const rows = groups.map((one) => {
+      const { word, reason } = shownGroupStatus(one);
+      return [one.name, word, String(one.running_count), String(one.size), reason];
+    });
     print(options, groups, () =>
       rows.length === 0
         ? "no scaling groups; create one with `muster scaling-groups create NAME --image IMAGE`"
-        : table(["GROUP", "STATUS", "RUNNING", "DESIRED", "REASON"], rows),
+        : tableWithReasons(["GROUP", "STATUS", "RUNNING", "DESIRED"], rows),
     );
   });
 
@@ -255,14 +253,15 @@ async function runAction(
 
 async function show(target: Target, text: string, options: ConnectionOptions): Promise<void> {
   const group = await fetchGroup(target, text);
-  const { id, name, status, reason, instances, min, max, addresses } = group;
+  const { id, name, instances, min, max, addresses } = group;
   if (options.json) {
     const nodes = await readSenlin(target, "nodes", `/nodes?cluster_id=${id}`);
     return print(options, { ...(await readSenlin(target, "cluster", `/clusters/${id}`)), nodes }, () => "");
   }
+  const status = shownGroupStatus(group);
   const head = keyValueTable([
     ["scaling group", name],
-    ["status", `${status.toUpperCase()}: ${reason}`],
+    ["status", [status.word, status.reason].filter(Boolean).join(": ")],
     [
       "instances",
       `${group.running_count} of ${group.size} running; at least ${min}${max === null ? "" : `, at most ${max}`}`,
@@ -272,17 +271,21 @@ async function show(target: Target, text: string, options: ConnectionOptions): P
     ...(group.exclusive ? [["exclusive", "yes"]] : []),
     ...(addresses.length === 0 ? [] : [["load balancers", formatNameList(addresses)]]),
   ]);
-  const rows = instances.map((one) => [
-    one.name,
-    one.status.toUpperCase(),
-    ...[one.instance, one.image, one.host, one.address].map((cell) => cell ?? "-"),
-    one.reason,
-  ]);
+  const rows = instances.map((one) => {
+    const { word, reason } = shownMemberStatus(one);
+    const cells = [one.image, one.host, one.address].map((cell) => cell ?? "-");
+    return [one.observed?.name ?? one.name, word, ...cells, reason];
+  });
   print(options, group, () =>
     rows.length === 0
       ? head
-      : `${head}\n\n${table(["NAME", "STATUS", "INSTANCE", "IMAGE", "HOST", "ADDRESS", "REASON"], rows)}`,
+      : `${head}\n\n${tableWithReasons(["INSTANCE", "STATUS", "IMAGE", "HOST", "ADDRESS"], rows)}`,
   );
+}
+
+/** Each row ends in a reason. That column gets a heading only if it is not empty. */
+function tableWithReasons(head: readonly string[], rows: readonly (readonly string[])[]): string {
+  return table([...head, rows.some((row) => row.at(-1) !== "") ? "REASON" : ""], rows);
 }
 
 function fetchGroup(target: Target, text: string): Promise<ScalingGroupDetail> {

@@ -22,6 +22,7 @@ import { GanetiObjects } from "#shared/contract/ganeti-responses.ts";
 import { DISK_TEMPLATE_NAMES, type Usage, type UsageOfInstance } from "#shared/contract/instances.ts";
 import type { Job } from "#shared/contract/jobs.ts";
 import { nativeRequest, type BodyOf } from "#shared/contract/native-request.ts";
+import { instanceStatusWord } from "#shared/contract/status-words.ts";
 import type { InstanceDetail, InstanceSummary } from "#shared/contract/workloads.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
@@ -289,7 +290,7 @@ function instancesTable(
     ["INSTANCE", "STATUS", "HOST", "IMAGE", "MEMORY", "VCPUS", "ADDRESS", ...USAGE_HEAD],
     instances.map((one) => [
       one.name,
-      one.status,
+      instanceStatusWord(one),
       one.host ?? "-",
       one.image,
       bytes(one.memory_mb * MIB),
@@ -311,7 +312,7 @@ function instanceTable(one: InstanceDetail, usageReport: UsageOfInstance | null)
   return keyValueTable([
     ["instance", one.name],
     ["uuid", one.uuid],
-    ["status", one.status],
+    ["status", instanceStatusWord(one)],
     ...ifSet("problem", one.problem),
     ["host", one.host ?? "-"],
     ...ifSet("port", one.port),

@@ -1,6 +1,8 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { instanceCommands } from "#agent/cli/instances/instances.ts";
+import { instanceRunId } from "#shared/issues/local-detection.ts";
+import { HOST_RESTARTED } from "#shared/model/instance-reports.ts";
 import { CliRunner } from "#test/support/clients/cli-runner.ts";
 
 import { GanetiCluster } from "./ganeti-fixture.ts";
@@ -39,7 +41,7 @@ test("creates, stops, starts, moves and deletes an instance", async () => {
     ["web", "running", "node2.gnt.test", "dummy+one", "256.0 MiB", "2", "-", "-", "-"],
   ]);
   expect(await instances("stop", "web")).toBe("stopped instance web");
-  expect(await instances("show", "web")).toMatch(/status +ADMIN_down[^]*parameters +A=b=c/);
+  expect(await instances("show", "web")).toMatch(/status +stopped[^]*parameters +A=b=c/);
   expect(await instances("start", "web")).toBe("started instance web");
   expect(await instances("move", "web", "--to", "node3")).toBe("instance web is now on node3.gnt.test");
   expect(await instances("delete", "web")).toBe("deleted instance web");
@@ -56,7 +58,7 @@ test("shows why an instance is down", async () => {
   const down = reported.instances.map((one) => ({ ...one, state: "failed" as const, end }));
   membership.receive({ ...report, instances: { ...reported, instances: down } });
   expect(await instances("show", "web")).toMatch(
-    /status +ERROR_down[^]*last exit +2023-11-14T22:13:20.000Z exited with code 78\n +I try\n +no file/,
+    /status +failed[^]*last exit +2023-11-14T22:13:20.000Z exited with code 78\n +I try\n +no file/,
   );
   const { answer: response } = await cluster.request({
     method: "GET",
@@ -87,4 +89,31 @@ test("failed commands report the reason", async () => {
     "letters, digits, '_'",
   );
   await expect(instances("start", "web")).rejects.toThrow("the instance web does not exist");
+});
+
+const CRASH = { why: "exited with code 1", code: 1, at: 0, said: "" };
+
+test.each([
+  ["that waits for its image", "starting", { state: "making" }, false],
+  ["after a reboot", "starting", { state: "failed", end: { why: HOST_RESTARTED, at: 0, said: "" } }, false],
+  ["that cannot start", "failed", { state: "failed", why: "no such file" }, false],
+  ["that waits after a crash", "failed", { state: "failed", end: CRASH }, false],
+  ["that restarts in a crash loop", "failed", { state: "starting", end: CRASH }, true],
+  ["that briefly runs in a crash loop", "failed", { state: "up", end: CRASH }, true],
+  ["that has recovered", "running", { state: "up", end: CRASH }, false],
+] as const)("lists an instance %s as %s", async (_what, word, change, hasIssue) => {
+  await instances("create", "web", "--image", "dummy+one");
+  const { membership, registry } = cluster.api;
+  const [instance] = registry.state.instances.values();
+  const { report } = membership.view(instance?.host ?? "");
+  if (instance === undefined || report?.instances === undefined) throw new Error("the host has no report");
+  membership.receive({
+    ...report,
+    instances: {
+      ...report.instances,
+      instances: report.instances.instances.map((one) => ({ ...one, ...change })),
+    },
+    troubles: hasIssue ? [{ kind: "instance_failing", of: instanceRunId(instance), why: "", since: 0 }] : [],
+  });
+  expect(await instances("list")).toMatch(new RegExp(`^web +${word} `, "m"));
 });

@@ -447,10 +447,10 @@ test("the CLI covers routine scaling group and instance operations", async () =>
   );
   expect((await runShell("muster scaling-groups create farm --image idle")).err).toContain("already exists");
   expect(await runOrFail("muster scaling-groups resize farm 2")).toMatch(
-    /^status +ACTIVE[^]*^instances +2 of 2/m,
+    /^status +running[^]*^instances +2 of 2/m,
   );
   expect(await runOrFail("muster scaling-groups recover farm && muster scaling-groups")).toMatch(
-    /^farm +ACTIVE +2 +2/m,
+    /^farm +running +2 +2/m,
   );
   await runOrFail("muster scaling-groups delete farm --force");
 

@@ -200,7 +200,7 @@ describe.skipIf(CHROMIUM === null)("in the dashboard", () => {
     await confirm("The scaling group is created");
     await untilServed(address, "blue hello");
     await waitForText(page, /^in web$/);
-    await page.getByRole("link", { name: /^web Active/ }).click();
+    await page.getByRole("link", { name: /^web Running/ }).click();
     await waitForText(page.getByRole("definition"), address);
     await waitForText(page, "Recovers instances that fail");
     const [first] = (await read<ScalingGroupDetail>("elastic-clusters/web")).instances;

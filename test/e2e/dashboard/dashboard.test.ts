@@ -360,7 +360,7 @@ describe.skipIf(CHROMIUM === null)("in a running cluster", () => {
     await go("Instances");
     await waitForText(page, "2 of 2 running");
     await auditPage(page, "instances");
-    await follow(/^web Active/);
+    await follow(/^web Running/);
     await page.getByRole("img", { name: /^Instances over time: \d to 2/ }).waitFor();
     await press(page, "Resize");
     await page.getByRole("dialog").getByLabel("Instances").fill("1");
@@ -370,7 +370,7 @@ describe.skipIf(CHROMIUM === null)("in a running cluster", () => {
     await expectNotice("web is resized");
     await page.getByRole("img", { name: /^Instances over time: \d to 3/ }).waitFor();
     await auditPage(page, "elastic-cluster");
-    await page.getByRole("listitem").filter({ hasText: "Active" }).getByRole("link").first().click();
+    await page.getByRole("listitem").filter({ hasText: "Running" }).getByRole("link").first().click();
     await press(page, "Open console");
     await waitForText(page.getByRole("log", { name: /^Console of/ }), MARKUP);
     await auditPage(page, "instance");

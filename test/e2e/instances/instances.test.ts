@@ -119,7 +119,7 @@ async function abandonHost(host: AgentProcess, asked: AgentProcess): Promise<voi
     "it is missed",
     async () => (await asked.get("/2/instances/anew")).json?.status === "ERROR_nodedown",
   );
-  expect(await runShellOn(asked, `muster instances show anew`)).toContain("ERROR_nodedown");
+  expect(await runShellOn(asked, "muster instances show anew")).toContain("host down");
   await runShellOn(asked, `${mentioned("muster instances rebuild")} anew`);
   await asked.until("it runs on another host", async () => {
     const { status, pnode } = (await asked.get("/2/instances/anew")).json;

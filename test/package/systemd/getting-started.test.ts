@@ -111,7 +111,9 @@ describe.skipIf(deb === "")("the getting started guide", () => {
     const applying = "cd /srv; muster apply -f plain.yaml";
     await expect(hosts.run("h2", applying)).rejects.toThrow(/install haproxy on a host that allows images/);
     await hosts.run("h2", `touch /etc/muster/allow-images; ${applying}`);
-    expect(await hosts.run("h1", "muster scaling-groups show worker")).toMatch(/(ACTIVE[^]*){2}/);
+    expect(await hosts.run("h1", "muster scaling-groups show worker")).toMatch(
+      /(^worker-\d+ +running [^]*){2}/m,
+    );
     await onAll("touch /etc/muster/allow-images");
     await hosts.run("h4", "mv /srv/haproxy /usr/sbin");
     for (const name of [...NAMES, "h4"]) await visit(`${name}:8080`);

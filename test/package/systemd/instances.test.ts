@@ -97,7 +97,7 @@ describe.skipIf(deb === "")("an instance under systemd", () => {
     await hosts.run("h1", restartUnitsScript("muster-instance-*"));
     await hosts.run(
       "h1",
-      `systemctl stop muster-instance-${await uuidOf("parent")}; ${until("parent", "USER_down")}`,
+      `systemctl stop muster-instance-${await uuidOf("parent")}; ${until("parent", "stopped")}`,
     );
     await hosts.run("h1", `muster instances delete parent; ${until("polite", "running")}`);
   });
@@ -128,7 +128,7 @@ describe.skipIf(deb === "")("an instance under systemd", () => {
        timeout 60 sh -c "until ${pid} | grep -vx -e 0 -e $before; do sleep 0.1; done"
        ${until("web1", "running")}`,
     );
-    await hosts.run("h1", `muster instances stop web1; ( ${until("web1", "ADMIN_down")} )`);
+    await hosts.run("h1", `muster instances stop web1; ( ${until("web1", "stopped")} )`);
     const owners = await hosts.run("h1", "find /var/lib/muster/persist/instances -name own -printf %u");
     await hosts.run("h1", "muster instances delete web1");
     expect(owners.trim()).toBe("muster");
@@ -149,7 +149,7 @@ describe.skipIf(deb === "")("an instance under systemd", () => {
     );
     const details = await hosts.run(
       "h1",
-      `( ${until("hog", "USER_down")} ); muster instances show hog; muster instances
+      `( ${until("hog", "stopped")} ); muster instances show hog; muster instances
        muster instances delete hog; umount --lazy ${directory}; systemctl restart muster`,
     );
     expect(details).toMatch(/stopped for filling the host's disk/);
