@@ -10,7 +10,7 @@ import { jobOf, waitForJob, failureOf } from "#web/data/notifications.ts";
 import { Action } from "./action-button.tsx";
 import { callAsPreviewed } from "./data-loss-preview.tsx";
 import type { FormValues } from "./form-fields.tsx";
-import { Badge, CopyableText, RelativeTime } from "./small-display-components.tsx";
+import { Badge, CopyableText, RelativeTime, TextWithCode } from "./small-display-components.tsx";
 
 /** Issues of one kind collapse above this count, so that many failed hosts cannot hide a lost primary. */
 const ISSUES_PER_KIND_MAX = 2;
@@ -100,13 +100,6 @@ function IssueItem(issue: Issue) {
         </Action>
       )}
     </li>
-  );
-}
-
-/** Renders the spans in backticks as code. The text is never parsed as HTML. */
-function TextWithCode({ text }: { readonly text: string }) {
-  return (
-    <>{text.split(/`([^`]+)`/).map((part, at) => (at % 2 === 0 ? part : <code key={at}>{part}</code>))}</>
   );
 }
 

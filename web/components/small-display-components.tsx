@@ -124,3 +124,10 @@ export function Output(props: {
     </pre>
   );
 }
+
+/** Renders the spans in backticks as code. The text is never parsed as HTML. */
+export function TextWithCode({ text }: { readonly text: string }) {
+  return (
+    <>{text.split(/`([^`]+)`/).map((part, at) => (at % 2 === 0 ? part : <code key={at}>{part}</code>))}</>
+  );
+}

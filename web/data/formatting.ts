@@ -12,8 +12,9 @@ export function count(n: number, thing: string, things = `${thing}s`): string {
   return `${n.toLocaleString("en")} ${n === 1 ? thing : things}`;
 }
 
+/** Leaves a leading name, such as `web-1` or `log.level`, as it is. */
 export function capitalize(text: string): string {
-  return text.charAt(0).toUpperCase() + text.slice(1);
+  return /^[a-z-]*(?:\d|[._]\w)/.test(text) ? text : text.charAt(0).toUpperCase() + text.slice(1);
 }
 
 export function bytes(n: number | null | undefined): string {

@@ -152,7 +152,7 @@ function Summary({ zones, nodes, replicasets }: Content) {
     return (
       <div key={id}>
         {copies[0]?.name}{" "}
-        <span class="muted">on {formatList(copies.map(({ hostname }) => hostname).toSorted())}</span>
+        <div class="muted small">on {formatList(copies.map(({ hostname }) => hostname).toSorted())}</div>
       </div>
     );
   });

@@ -24,8 +24,14 @@ const POLICY_TYPES: Readonly<Record<string, string>> = {
 };
 const ADDRESSES_SHOWN_MAX = 3;
 
-export function limitsOf({ min, max }: ScalingGroupSummary): string {
-  return max === null ? `min ${min}` : `min ${min}, max ${max}`;
+export function sizeText({ running_count: running, size, min, max }: ScalingGroupSummary): string {
+  return [
+    `${running} of ${count(size, "instance")} running`,
+    min > 0 && `min ${min}`,
+    max !== null && `max ${max}`,
+  ]
+    .filter(Boolean)
+    .join(" · ");
 }
 
 export function ElasticCluster({ id }: { readonly id: string }) {
@@ -40,7 +46,7 @@ export function ElasticCluster({ id }: { readonly id: string }) {
       title={one?.name ?? "Scaling group"}
       under={["Instances", "instances"]}
       badge={status && <StatusBadge word={status.word} />}
-      about={one && `Desired size: ${count(one.size, "instance")} (${limitsOf(one)})`}
+      about={one && sizeText(one)}
       actions={
         one && (
           <>
@@ -86,6 +92,7 @@ export function ElasticCluster({ id }: { readonly id: string }) {
             </section>
             <div class="columns">
               <Card title="Instances">
+                {cluster.instances.length === 0 && <p class="muted">No instances.</p>}
                 <ul class="list">
                   {cluster.instances.map((node) => (
                     <Member key={node.instance ?? node.name} {...node} />
@@ -143,7 +150,8 @@ function Member(member: ScalingGroupDetail["instances"][number]) {
   );
 }
 
-function Details({ image, previous_image: previous, addresses, instances }: ScalingGroupDetail) {
+function Details(group: ScalingGroupDetail) {
+  const { image, previous_image: previous, addresses, instances } = group;
   const hosts = [...new Set(instances.flatMap(({ host }) => host ?? []))].toSorted();
   return (
     <Card title="Details">
@@ -158,6 +166,8 @@ function Details({ image, previous_image: previous, addresses, instances }: Scal
               ))}
             </span>
           ),
+          "Health check": group.health,
+          HTTPS: group.https_host,
           Address:
             addresses.length === 0 ? (
               "No load balancer. Each instance has its own address."

@@ -166,7 +166,7 @@ function Workloads({ databases, instances }: LiveHost) {
               </>
             }
           >
-            <Badge tone="quiet">Instance</Badge>
+            <span class="muted small">Instance</span>
           </Item>
         ))}
       </ul>

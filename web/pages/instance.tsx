@@ -28,7 +28,7 @@ export function Instance({ called }: { readonly called: string }) {
   const isVm = query.value?.kind === "vm";
   const backups = useVmBackups(isVm);
   const actions =
-    query.value?.state === "up" ? (
+    query.value?.state === "up" && query.value.status !== "USER_down" ? (
       <>
         <Action
           label="Restart"
@@ -123,7 +123,7 @@ export function Instance({ called }: { readonly called: string }) {
                   Addresses: addresses.join(", "),
                   Port: port,
                   Tags: tags.join(", "),
-                  Problem: problem,
+                  Problem: problem && capitalize(problem),
                   "Last exit": last_exit && (
                     <>
                       {capitalize(last_exit.reason)}, <RelativeTime ms={last_exit.at_ms} />

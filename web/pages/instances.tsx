@@ -10,7 +10,7 @@ import { Card, Empty, Item, Loaded, Page } from "#web/components/page-layout.tsx
 import { HostLink, Meter } from "#web/components/small-display-components.tsx";
 import { StatusBadge } from "#web/components/status-badge.tsx";
 
-import { limitsOf } from "./elastic-cluster.tsx";
+import { sizeText } from "./elastic-cluster.tsx";
 
 export function Instances() {
   const query = useWatched(nativeRequest("GET /instances"));
@@ -40,9 +40,7 @@ export function Instances() {
                   <h3 class="grow">{one.name}</h3>
                   <StatusBadge word={shownGroupStatus(one).word} />
                 </div>
-                <p class="muted small">
-                  {one.running_count} of {count(one.size, "instance")} running · {limitsOf(one)}
-                </p>
+                <p class="muted small">{sizeText(one)}</p>
                 {one.max !== null && one.max > 0 && (
                   <Meter calm label="Share of maximum size" share={one.instance_count / one.max} />
                 )}

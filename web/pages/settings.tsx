@@ -15,7 +15,7 @@ import {
 } from "#web/components/form-fields.tsx";
 import { Issues } from "#web/components/issue-list.tsx";
 import { Card, Item, Loaded, Page } from "#web/components/page-layout.tsx";
-import { Badge, RelativeTime } from "#web/components/small-display-components.tsx";
+import { Badge, RelativeTime, TextWithCode } from "#web/components/small-display-components.tsx";
 
 type Setting = HostSettings["settings"][number];
 
@@ -211,7 +211,7 @@ function SettingItem({ setting }: { readonly setting: Setting }) {
           {key} {textOf(value) !== "" && <code class="chip quiet">{textOf(value)}</code>}
         </>
       }
-      about={[capitalize(description), ORIGINS[origin]].filter(Boolean).join(" · ")}
+      about={<TextWithCode text={[capitalize(description), ORIGINS[origin]].filter(Boolean).join(" · ")} />}
     >
       {needsRestart && <Badge tone="warn">After a restart</Badge>}
       {isHostOnly ? (
@@ -224,7 +224,9 @@ function SettingItem({ setting }: { readonly setting: Setting }) {
           {...withLossPreview(change)}
           done={`${key} is set`}
         >
-          <p>{capitalize(description)}.</p>
+          <p>
+            <TextWithCode text={`${capitalize(description)}.`} />
+          </p>
           <Field
             label="Value"
             name="value"

@@ -264,7 +264,7 @@ async function show(target: Target, text: string, options: ConnectionOptions): P
     ["status", [status.word, status.reason].filter(Boolean).join(": ")],
     [
       "instances",
-      `${group.running_count} of ${group.size} running; at least ${min}${max === null ? "" : `, at most ${max}`}`,
+      `${group.running_count} of ${group.size} running${min === 0 ? "" : `; at least ${min}`}${max === null ? "" : `; at most ${max}`}`,
     ],
     ...(group.health ? [["health check", group.health]] : []),
     ...(group.https_host ? [["https", group.https_host]] : []),
