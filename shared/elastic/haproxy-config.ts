@@ -126,6 +126,8 @@ export function haproxyConfig(spec: HaproxySpec, servers: readonly (Backend | nu
         ? []
         : [
             "option httpchk",
+            // By default, HAProxy resets the connection after the headers, which many servers log as an error.
+            ...(servers === null ? [] : ["http-check connect default linger"]),
             `http-check send meth ${monitor.http.method} uri '${monitor.http.path}'`,
             `http-check expect status ${monitor.http.codes}`,
           ]),

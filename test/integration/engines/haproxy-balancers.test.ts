@@ -419,3 +419,13 @@ test("an HAProxy that 0.4.0 started keeps running until its settings change", as
   await untilCookie(true);
   await untilServedBy("0", "2");
 });
+
+test("a health check closes its connection without a reset", async () => {
+  await attach({ health_monitor: { ...CHECKED.health_monitor, url_path: "/slow" } });
+  const [{ socket }, response] = (await once(servers[0] as Server, "request")) as [
+    IncomingMessage,
+    ServerResponse,
+  ];
+  response.flushHeaders();
+  await expect(once(socket, "end")).resolves.toEqual([]);
+});
