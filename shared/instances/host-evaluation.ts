@@ -122,7 +122,7 @@ export class HostEvaluator {
       (options.hasPortInUse ? PENALTIES.portInUse : 0) +
       (offered.emulated && guest.hvparams?.["kvm_flag"] !== "disabled" ? PENALTIES.emulated : 0) +
       (group?.allocPolicy === "last_resort" ? PENALTIES.lastResort : 0);
-    const fullness = utilization(capacity, after, policy["vcpu-ratio"]);
+    const fullness = utilization(capacity, contendedLoad(guest, after), policy["vcpu-ratio"]);
     return { host, zone: this.#zone, capacity, penalty, fullness };
   }
 
@@ -166,6 +166,11 @@ function sharesDisks(
   // Read the shared directory ID from the last report of the instance's host, even if it is unresponsive.
   const theirs = peer === null ? null : (membership.view(peer).report?.instances?.shared ?? null);
   return shared !== null && (theirs === null || theirs === shared);
+}
+
+/** Omits the resources that the instance does not reserve. Otherwise its kind would pile up where those are least used. */
+function contendedLoad({ vcpus, disks }: AllocationRequest, load: HostUsage): HostUsage {
+  return { ...load, ...(vcpus === 0 && { vcpus: 0 }), ...(disks.length === 0 && { disk: 0, volumes: 0 }) };
 }
 
 /** A host with too many vCPUs or spindles still takes an instance that needs none. */

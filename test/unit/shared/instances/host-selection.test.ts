@@ -48,3 +48,23 @@ test("instances that are placed together get the hosts and reasons that they wou
     }),
   );
 });
+
+test("unrelated instances that reserve no CPU spread over hosts whose scarcest resource is the CPU", () => {
+  const log = withHosts(3, { level: 5 });
+  const view = clusterViewOf(
+    log,
+    [1, 2, 3].map(() => makeHostView({}, { memory: 65_536 })),
+  );
+  const hosts = [1, 1, 1, 0, 0, 0].map((vcpus, n) => {
+    const guest = {
+      ...makeInstanceSpec(n, { vcpus }),
+      disks: [],
+      nics: [],
+      diskTemplate: "diskless" as const,
+    };
+    const host = allocate(view, [guest], { ignorePolicy: true })[0]?.host?.peer ?? "";
+    log.must({ type: "instance.create", ...guest, host });
+    return host;
+  });
+  expect(hosts.slice(3)).toEqual(["peer-1", "peer-2", "peer-3"]);
+});
