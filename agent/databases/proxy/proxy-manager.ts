@@ -81,6 +81,8 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
   /** Serializes starts and stops of the proxy process. */
   #lifecycleQueue: Promise<void> = Promise.resolve();
   #link: { readonly controller: AbortController; readonly done: Promise<void> } | null = null;
+  /** Whether the proxy process has reported another version than the agent's. */
+  #isOutdated = false;
   #ports: readonly PortReport[] = [];
   #closed: readonly ClosedPort[] = [];
   readonly #listeners = new Set<() => void>();
@@ -185,10 +187,14 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
       await this.#stopProcess();
       this.#updatePorts([]);
     } else if (this.#link === null) {
-      this.#supervisor.run({ command: [...SMALL_NODE, PROXY_SCRIPT], workDir: this.#options.directory });
+      this.#startProcess();
       const controller = new AbortController();
       this.#link = { controller, done: this.#maintainLink(controller.signal) };
     }
+  }
+
+  #startProcess(): void {
+    this.#supervisor.run({ command: [...SMALL_NODE, PROXY_SCRIPT], workDir: this.#options.directory });
   }
 
   async #stopProcess(): Promise<void> {
@@ -207,6 +213,7 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
     let isReported = false;
     while (!signal.aborted) {
       const failure = await this.#runControlSession(signal);
+      if (this.#isOutdated && !signal.aborted) await this.#replaceProcess();
       if (failure === null) [fromMs, isReported] = [clock.monotonicMs(), false];
       else if (!isReported && clock.monotonicMs() - fromMs > START_MS_MAX) {
         isReported = true;
@@ -229,7 +236,7 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
       const socket = connect(join(this.#options.directory, CONTROL_SOCKET));
       const disconnect = (): void => void socket.destroy();
       signal.addEventListener("abort", disconnect, { once: true });
-      const lines = new LineSplitter((line) => this.#handleReport(line));
+      const lines = new LineSplitter((line) => this.#handleReport(line, disconnect));
       socket.on("data", (bytes) => lines.push(bytes));
       socket.on("error", (error) => {
         if (this.#sendConfig === null) failure = error;
@@ -247,19 +254,20 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
     });
   }
 
-  #handleReport(line: string): void {
-    const { log } = this.#deps;
-    const { directory } = this.#options;
+  #handleReport(line: string, disconnect: () => void): void {
     const { version, ports } = JSON.parse(line) as ProxyReport;
-    if (version !== SOFTWARE_VERSION) {
-      // The supervisor restarts the proxy from the installed version, and its clients reconnect.
-      void this.#supervisor.kill(directory, { timeoutMs: STOP_TIMEOUT_MS }).catch((err: unknown) => {
-        log.warn({ err }, "failed to stop the outdated proxy process");
-      });
-      return;
-    }
-    if (!Value.Check(ProxyReport, { version, ports })) return;
-    this.#updatePorts(ports);
+    this.#isOutdated = version !== SOFTWARE_VERSION;
+    if (this.#isOutdated) disconnect();
+    else if (Value.Check(ProxyReport, { version, ports })) this.#updatePorts(ports);
+  }
+
+  /** Replaces a proxy of another version. Its ports are closed meanwhile, so the delay after a crash must not apply. */
+  async #replaceProcess(): Promise<void> {
+    this.#isOutdated = false;
+    await this.#stopProcess().catch((err: unknown) => {
+      this.#deps.log.warn({ err }, "failed to stop the outdated proxy process");
+    });
+    this.#startProcess();
   }
 
   #updatePorts(ports: readonly PortReport[]): void {
