@@ -36,7 +36,7 @@ export function agentService({ registry }: Deps): BuiltInService {
     check: async ({ begin }) => {
       begin();
       const { halted } = registry.status();
-      return halted === null ? pass(SOFTWARE_VERSION) : fail(halted);
+      return halted === null ? { ...pass(SOFTWARE_VERSION), isStable: true } : fail(halted);
     },
   };
 }
@@ -52,7 +52,7 @@ export function databaseServices(deps: Deps): (database: DeclaredEngine) => Buil
       if (status === undefined || status.report === null)
         return fail(status?.error ?? "the database does not respond");
       if (status.error !== null) return { state: "warning", output: status.error };
-      return pass(`${engine} ${status.report.version}`);
+      return { ...pass(`${engine} ${status.report.version}`), isStable: true };
     },
   });
 }

@@ -7,10 +7,12 @@ export type ServiceState = ServiceReport["state"];
 export interface Verdict {
   readonly state: ServiceState;
   readonly output: string;
+  /** Set if the output changes seldom, like a version. Other output is reported only when the state changes. */
+  readonly isStable?: true;
 }
 
 /** A service's health, derived from its check results so far. */
-export interface Health extends Verdict {
+export interface Health extends Omit<Verdict, "isStable"> {
   /** When the service's health state last changed, or null before the first check. */
   readonly since: EpochMs | null;
   /** When the service was last found healthy. */
@@ -29,7 +31,7 @@ export function uncheckedHealth(wellAt: EpochMs | null = null): Health {
 /** Applies a check result. The first sets the state; a later change needs `fall` or `rise` results in a row. */
 export function applyVerdict(
   health: Health,
-  { state, output }: Verdict,
+  { state, output, isStable }: Verdict,
   { at, fall, rise }: { readonly at: EpochMs; readonly fall: number; readonly rise: number },
 ): Health {
   const isNew = health.since === null;
@@ -41,7 +43,8 @@ export function applyVerdict(
   }
   // A single passing check does not yet count as healthy for a failed service.
   const wellAt = state === "fail" || health.state === "fail" ? health.wellAt : at;
-  return { ...health, wellAt, pendingChange: state === health.state ? null : { state, times } };
+  if (state !== health.state) return { ...health, wellAt, pendingChange: { state, times } };
+  return { ...health, ...(isStable && { output: truncateOutput(output) }), wellAt, pendingChange: null };
 }
 
 /** Collapses whitespace in a health check's output and truncates it, leaving no broken surrogate pair. */

@@ -46,3 +46,9 @@ test("the reported details stay constant while the state is unchanged", () => {
     output: "fail 3",
   });
 });
+
+test("a new version is reported although the state stays", () => {
+  const upgraded = { state: "pass", output: "0.5.0", isStable: true } as const;
+  const health = applyVerdict(healthAfter(["pass"]), upgraded, { at: epochMs(9), fall: 3, rise: 2 });
+  expect(health).toMatchObject({ output: "0.5.0", since: 0 });
+});
