@@ -233,7 +233,7 @@ function groupIssues(
       ...about,
       kind: "elastic_degraded",
       summary: `Scaling group ${name} is degraded: ${cause ?? groupReasonOf(group, nodes)}`,
-      meaning: `${serving} of its ${desired} instances are known to serve.`,
+      meaning: `Instances known to serve: ${serving} of ${desired}.`,
     },
   ];
 }

@@ -137,6 +137,7 @@ export function instanceDefaults(
     spindles: std["spindle-use"],
     disk_template,
     nics: [{}],
+    container_port: 0,
     auto_balance: true,
     state: "up",
   };

@@ -218,7 +218,7 @@ export function elasticCommands(program: Command): void {
       const request = nativeRequest("DELETE /elastic-clusters/:id", { id });
       if (!(await reviewLosses(target, options, { ...request, force: options.force ?? options.yes })))
         throw new CliError(
-          `this would delete scaling group ${name} with its ${count} instances and their disks; use --force to confirm`,
+          `this would delete scaling group ${name} with its instances (${count}) and their disks; use --force to confirm`,
         );
       await run(target, request);
       print(options, { deleted: name }, () => `deleted scaling group ${escapeControls(name)}`);

@@ -295,7 +295,7 @@ function instancesTable(
       one.image,
       bytes(one.memory_mb * MIB),
       String(one.vcpus),
-      one.addresses.join(", ") || "-",
+      one.addresses.join(", ") || (one.host === null || one.port === null ? "-" : `${one.host}:${one.port}`),
       ...usageCells(used.get(one.uuid) ?? null),
     ]),
   );

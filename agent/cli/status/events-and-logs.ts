@@ -24,6 +24,7 @@ const POLL_INTERVAL_MS = 1000;
 const TOPIC_LABELS: Readonly<Record<string, string>> = {
   groups: "host groups",
   configVersions: "topology",
+  settingsRevisions: "settings history",
   masters: "primaries",
   serviceClusters: "service groups",
   elasticClusters: "scaling groups",

@@ -60,14 +60,16 @@ afterAll(() => fleet[Symbol.asyncDispose]());
 
 test("the quick start creates, shows, moves and stops an instance", async () => {
   const [create, show, watch, stop] = commandsOf(printed("INSTANCES", "muster apply"), 4);
-  await runScript(savingManifest("INSTANCES", "web1") + create);
+  expect(await runScript(savingManifest("INSTANCES", "web1") + create)).toContain("vcpus: 1\n\n");
   await untilRunning("web1");
   const { pnode, port } = await instance("web1");
   expect(await runScript(show)).toMatch(new RegExp(`^host +${pnode}\nport +${port}$`, "m"));
   await untilServed(one.address, port);
   await using terminal = terminalOn(one, watch);
   await terminal.waitForOutput(/"GET \/ HTTP/);
-  expect(await runScript(mentioned("muster instances"))).toMatch(/^web1 +running .* 256(?:\.0)? MiB/m);
+  expect(await runScript(mentioned("muster instances"))).toMatch(
+    new RegExp(`^web1 +running .* 256.0 MiB .* ${pnode}:${port} `, "m"),
+  );
   await runScript(`${mentioned("muster instances move")} web1`);
   expect((await instance("web1")).pnode).not.toBe(pnode);
   await runScript(stop);
