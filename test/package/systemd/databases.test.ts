@@ -5,6 +5,7 @@ import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 import { SystemdHosts } from "./hosts.ts";
 import { untilAlive } from "./wait-for-members.ts";
 import { uncompressedPackage, reinstallAgentScript, restartUnitsScript } from "./package-setup.ts";
+import type { DatabaseAccess } from "#shared/contract/databases.ts";
 
 // Tests databases under the installed package, each in its own systemd unit with its own user.
 
@@ -189,6 +190,38 @@ END
     );
     expect(output.trim()).toBe("15");
     for (const host of HOSTS) expect(await hosts.run(host, "ls /var/lib/muster")).not.toContain("escaped");
+  });
+
+  test("syncs each new log file of a `safe` Tarantool, and renews its lease while it is busy or has no agent", async () => {
+    const created = await hosts.run(
+      "h1",
+      "muster databases create kept --engine tarantool --replicas 1 --durability safe --json",
+    );
+    const { port, password, nodes } = JSON.parse(created) as DatabaseAccess;
+    const run = (script: string) => hosts.run(nodes[0]?.host ?? "", script);
+    const evaluate = (lua: string) =>
+      run(
+        `tarantool -e "print(require('net.box').connect('kept:${password}@127.0.0.1:${port}'):eval([[${lua}]])) os.exit()"`,
+      );
+    const attributes = () => run("lsattr -d /var/lib/muster/databases/kept");
+    expect(await attributes()).toContain("S");
+    await expect.poll(() => run("muster status --all")).not.toContain("wal_mode");
+
+    // Each wait outlasts the longest lease.
+    const busy =
+      "local clock = require('clock') local ends = clock.monotonic() + 12 while clock.monotonic() < ends do end";
+    expect(await evaluate(`${busy} return box.info.ro`)).toBe("false\n");
+    for (const host of HOSTS) await hosts.run(host, "systemctl stop muster");
+    try {
+      expect(await evaluate("require('fiber').sleep(12) return box.info.ro")).toBe("false\n");
+    } finally {
+      for (const host of HOSTS) await hosts.run(host, "systemctl start muster");
+      await untilAlive(hosts, HOSTS.length);
+    }
+
+    await run("muster databases change kept --durability fast");
+    await expect.poll(attributes).not.toContain("S");
+    await run("muster databases delete kept --force");
   });
 
   test("is created from an RDB file, serves TLS, and is exported and imported again", async () => {

@@ -4,7 +4,9 @@ import { dirname } from "node:path";
 
 import type { Lease } from "#agent/databases/engines/engine-interface.ts";
 import type { Locate } from "#agent/databases/engines/untrusted-paths.ts";
+import { runTool } from "#agent/lib/run-tool.ts";
 import type { Clock } from "#agent/ports/clock.ts";
+import { ENGINE_RESPONSE_MS_MAX } from "#shared/lib/limits.ts";
 import { AdminConsole } from "./admin-console.ts";
 import { writeLeaseFile } from "./lease-file.ts";
 
@@ -33,6 +35,11 @@ export interface ControlChannel {
   call(name: string, request: object, timeoutMs: number): Promise<unknown>;
   /** Leaves a lease where Tarantool finds it if it is too busy for a call. */
   storeLease(lease: Lease): Promise<void>;
+  /**
+   * Sets or clears the sync attribute of the database's directory (journal.lua). That takes its owner, which an isolated
+   * Tarantool is not. Never rejects, because Tarantool reports a missing attribute.
+   */
+  syncNewFiles(shouldSync: boolean): Promise<void>;
 }
 
 interface Options {
@@ -58,6 +65,10 @@ export function consoleChannel(
       return console.run(await program, [name, request], timeoutMs);
     },
     storeLease: (lease) => writeLeaseFile(dirname(adminSocket), lease),
+    async syncNewFiles(shouldSync) {
+      const options = { cwd: dirname(adminSocket), timeout: ENGINE_RESPONSE_MS_MAX };
+      await runTool(["chattr", shouldSync ? "+S" : "-S", "."], options).catch(() => undefined);
+    },
   };
 }
 

@@ -53,6 +53,8 @@ export class TarantoolEngine implements Engine, ShardingDriver {
   #starting: EngineReport | null = null;
   /** The calls of `report` that wait in the queue, maybe behind `start`. */
   readonly #reporters = new Set<(report: EngineReport) => void>();
+  /** The sync attribute that this driver last gave the directory. */
+  #syncsNewFiles: boolean | null = null;
   /** Whether the application calls `box.cfg` before muster does, in which case its data cannot be replaced. */
   isSelfConfigured = false;
 
@@ -168,6 +170,10 @@ export class TarantoolEngine implements Engine, ShardingDriver {
     }
     if (!isRunning(state)) throw new EngineUnreachable(`Tarantool is not ready yet: ${state.status}`);
     const { change, names } = planChange(self, state, desired);
+    if (change.is_safe !== this.#syncsNewFiles && this.#options.isSupervised === true) {
+      await this.#channel.syncNewFiles(change.is_safe);
+      this.#syncsNewFiles = change.is_safe;
+    }
     if (names.length > 0 || change.master !== state.master) {
       await this.#execute("change", change, ENGINE_CHANGE_MS_MAX);
       state = await this.#inspect();

@@ -316,7 +316,10 @@ function calls.change(change)
     if change.set_uuid ~= nil then call_set(change.set_uuid) end
     if change.logins ~= nil then set_logins(change.logins) end
     make_barrier()
-    if change.is_safe ~= (kept.is_safe == true) then promise(change.is_safe) end
+    if change.is_safe ~= (kept.is_safe == true) then
+        promise(change.is_safe)
+        pcall(settle_journal)
+    end
     if change.sources ~= nil then follow_sources(change) end
     return DONE
 end

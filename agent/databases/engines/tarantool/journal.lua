@@ -13,7 +13,7 @@ end
 
 -- In `safe` mode an acknowledged write must be on disk, because all hosts may lose power at once. `wal_mode` can be set
 -- only at startup, so use the file system's sync attribute (`chattr +S`), which applies immediately. New files inherit
--- it from their directory.
+-- it from their directory, where the agent sets it for an isolated database.
 local FLAGS = {get = 0x80086601, set = 0x40086602, sync = 8}
 pcall(ffi.cdef, 'int ioctl(int fd, unsigned long request, ...);')
 

@@ -4,6 +4,7 @@ import type { Lease } from "#agent/databases/engines/engine-interface.ts";
 const LEASE_FILE = "muster.lease";
 /** Fixed length, so that each lease record fully overwrites the previous one. */
 const RECORD_CHARS = 48;
+const READABLE = 0o644;
 
 /**
  * Writes the lease expiry to a file. After a long command, Tarantool handles queued client requests before the agent's
@@ -12,6 +13,8 @@ const RECORD_CHARS = 48;
  */
 export async function writeLeaseFile(directory: string, { term, untilMs }: Lease): Promise<void> {
   const text = `${term} ${Math.floor(untilMs)}`.padEnd(RECORD_CHARS - 1);
-  await using file = await new WorkloadPath(directory).below(LEASE_FILE).open("upsert", 0o644);
+  await using file = await new WorkloadPath(directory).below(LEASE_FILE).open("upsert", READABLE);
   await file.write(`${text}\n`, 0);
+  // The service's umask would hide the file from an isolated Tarantool, which runs as another user.
+  if (((await file.stat()).mode & READABLE) !== READABLE) await file.chmod(READABLE);
 }

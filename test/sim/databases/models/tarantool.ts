@@ -65,6 +65,8 @@ function channelOf(agent: AgentProcess): ControlChannel {
       return promise;
     },
 
+    async syncNewFiles() {},
+
     async storeLease({ term, untilMs }) {
       const lease = running()?.lease;
       if (agent.life.alive && lease?.term === term) lease.ends = Math.max(lease.ends, untilMs);
