@@ -12,8 +12,8 @@ Version: ${version}
 Architecture: ${architecture}
 Maintainer: ${MAINTAINER}
 Installed-Size: ${kib}
-Depends: e2fsprogs, libc6 (>= 2.28), libgcc-s1, libstdc++6 (>= 8), systemd
-Recommends: bash-completion
+Depends: libc6 (>= 2.28), libgcc-s1, libstdc++6 (>= 8), systemd
+Recommends: bash-completion, e2fsprogs
 Suggests: age, haproxy, qemu-system-x86, qemu-utils, lvm2, iproute2, runc | crun, catatonit, passt, e2fsprogs, skopeo, umoci, zstd, ovmf
 Section: admin
 Priority: optional

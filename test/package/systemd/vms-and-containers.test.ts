@@ -454,7 +454,9 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
     await using allowing = new AsyncDisposableStack();
     for (const host of HOSTS) {
       await hosts.run(host, "rm /etc/muster/allow-images");
-      allowing.defer(async () => void (await hosts.run(host, printed("IMAGES", "touch"))));
+      allowing.defer(async () => {
+        await hosts.run(host, printed("IMAGES", "touch"));
+      });
     }
     const inSrv = (script: string) => hosts.run("h1", `cd /srv; ${script}`);
     await hosts.run(
