@@ -1,3 +1,4 @@
+import type { Issue } from "./issues-and-diagnostics.ts";
 import type { ScalingGroupDetail, ScalingGroupSummary } from "./scaling-groups.ts";
 import type { InstanceDetail } from "./workloads.ts";
 
@@ -33,6 +34,11 @@ const GROUP_ACTIVITIES: Readonly<Record<string, string>> = {
 
 const REDUNDANT_REASON =
   /^(?:(?:Operation \S+|\w+) succeeded|\w+ in progress|Initializing|Adopted|Running|Not known to be running|all instances are active|Cluster resize started\.|Check: Node is .*)$/;
+
+/** An advisory issue is a `warning` in the API, but has its own severity in the metrics and the manual. */
+export function severityWord({ severity, advisory }: Issue): Issue["severity"] | "advisory" {
+  return advisory ? "advisory" : severity;
+}
 
 export function instanceStatusWord(instance: InstanceFacts): string {
   const { status, state, is_failing: isFailing, health = "", problem } = instance;

@@ -1,10 +1,11 @@
 import { useId, useState } from "preact/hooks";
 
 import type { Issue } from "#shared/contract/issues-and-diagnostics.ts";
+import { severityWord } from "#shared/contract/status-words.ts";
 import { call, callApi } from "#web/data/api-client.ts";
 import { linkTo, currentRoute } from "#web/data/hash-route.ts";
 import { useStore } from "#web/data/observable-store.ts";
-import { count } from "#web/data/formatting.ts";
+import { capitalize, count } from "#web/data/formatting.ts";
 import { jobOf, waitForJob, failureOf } from "#web/data/notifications.ts";
 
 import { Action } from "./action-button.tsx";
@@ -50,17 +51,18 @@ function IssueGroup({ issues }: { readonly issues: readonly Issue[] }) {
   );
 }
 
+const SEVERITY_TONES = { critical: "bad", warning: "warn", advisory: "quiet" } as const;
+
 function IssueItem(issue: Issue) {
-  const { severity, summary, since_ms, meaning, remedy, command, run_on, action } = issue;
+  const { summary, since_ms, meaning, remedy, command, run_on, action } = issue;
+  const severity = severityWord(issue);
   const id = useId();
   const title = <TextWithCode text={summary} />;
   const page = detailRouteOf(issue);
   const isCurrentPage = page?.[0] === useStore(currentRoute)[0];
   return (
     <li>
-      <Badge tone={severity === "critical" ? "bad" : "warn"}>
-        {severity === "critical" ? "Critical" : "Warning"}
-      </Badge>
+      <Badge tone={SEVERITY_TONES[severity]}>{capitalize(severity)}</Badge>
       <div class="grow">
         <p>
           <b id={id}>{page === null || isCurrentPage ? title : <a href={linkTo(...page)}>{title}</a>}</b>{" "}

@@ -1,6 +1,7 @@
 import { bytes, table } from "#agent/cli/output/format-table.ts";
 import type { ShardingStatus } from "#shared/contract/databases.ts";
 import type { HostRow, Issue, IssueList } from "#shared/contract/issues-and-diagnostics.ts";
+import { severityWord } from "#shared/contract/status-words.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { formatDuration } from "#shared/lib/human-readable-format.ts";
 
@@ -38,11 +39,11 @@ export function issuesText({ issues, more, now_ms }: IssueList, { all = false } 
 }
 
 function issueText(issue: Issue, nowMs: number): string {
-  const { kind, severity, since_ms, summary, meaning, remedy, command, run_on: host } = issue;
+  const { kind, since_ms, summary, meaning, remedy, command, run_on: host } = issue;
   const [first = ""] = kind.split("_");
   const word = Object.hasOwn(KIND_LABELS, first) ? (KIND_LABELS[first] ?? "") : first.toUpperCase();
   const age = nowMs - since_ms < 1000 ? "just detected" : `for ${formatDuration(nowMs - since_ms)}`;
-  const lines = [summary, `${severity}, ${age}. ${meaning}`, remedy].flatMap(wrapLines);
+  const lines = [summary, `${severityWord(issue)}, ${age}. ${meaning}`, remedy].flatMap(wrapLines);
   const commandLine = `${host === null ? "" : `on ${host} `}$ ${command}`;
   return [...lines, escapeControls(commandLine)]
     .map((line, i) => (i === 0 ? `${escapeControls(word)} ` : "").padEnd(INDENT) + line)

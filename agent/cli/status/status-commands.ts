@@ -27,7 +27,7 @@ const CLEAR = "\u001b[H\u001b[2J";
 export function statusCommands(program: Command): void {
   clientCommand(program, "status", "show cluster health, and how to fix any issues")
     .option("--all", "show all hosts and issues instead of a shortened list")
-    .option("--check", `exit with code ${EXIT.unhealthy} if there are any issues, except advice on backups`)
+    .option("--check", `exit with code ${EXIT.unhealthy} if there are any issues that are not advisory`)
     .action(async (options: ConnectionOptions & { readonly all?: true; readonly check?: true }) => {
       const target = await targetOf(options);
       const overview = await readOverview(target);

@@ -77,14 +77,16 @@ test("muster status fits on one screen with 300 hosts, 100 of them dead", async 
   expect((await muster.run("status", "--all")).match(/ is down$/gm)).toHaveLength(100);
 });
 
-test("backups that stay on the hosts are a warning that fails no check, also of an older CLI", async () => {
+test("backups that stay on the hosts are advisory and fail no check, also of an older CLI", async () => {
   const peer = await addHost("b");
   const report = { peer, name: "b", facts: seedFacts(), apiUrls: [], meshAddrs: [] };
   api.membership.receive({
     ...report,
     troubles: [{ kind: "backup_gap", of: "on_hosts", why: "", since: 0 }],
   });
-  expect(await muster.run("status", "--check")).toMatch(/^BACKUPS +No backup leaves the cluster's hosts$/m);
+  expect(await muster.run("status", "--check")).toMatch(
+    /^BACKUPS +No backup leaves the cluster's hosts\n +advisory, /m,
+  );
   expect(process.exitCode).toBeUndefined();
   const advice = [{ kind: "backups_stay_on_hosts", severity: "warning", advisory: true }];
   expect((await get("issues")).json().issues).toMatchObject(advice);
