@@ -17,8 +17,8 @@ import { ROOT } from "#test/tidy/repository-files.ts";
 
 import { membersOf, untilClusterHealthy, untilSettled } from "#test/e2e/cluster/cluster-helpers.ts";
 
-// Runs the commands from the OPERATIONS, SECURITY, SERVICES, UPGRADES and API docs on a cluster that those commands
-// build. Commands that need the installed package are in test/package/systemd/.
+// Runs the manual's commands for hosts, access, monitoring and the APIs on a cluster that those commands build.
+// Commands that need the installed package are in test/package/systemd/.
 
 const SOCKET = "/run/muster/muster.sock";
 
@@ -219,6 +219,14 @@ describe("users", () => {
     expect([await statusFor(thief), await statusFor(auth), await statusFor(now)]).toEqual([401, 401, 200]);
     await runScript("muster users delete ann");
   });
+});
+
+test("Prometheus's user and CA file give access to the metrics", async () => {
+  await runScript(printed("MONITORING", "(umask 077; openssl"));
+  const login = '--cacert ca.pem -u "prometheus:$(cat muster-password)"';
+  expect(await runScript(`curl -fsS ${login} https://${at(one)}/muster/v1/metrics`)).toMatch(
+    /^muster_issues/m,
+  );
 });
 
 describe("services", () => {
