@@ -169,6 +169,14 @@ export function catchUp(instance: Named): Remedy {
   );
 }
 
+export function rebuildDiskReplica(instance: Named): Remedy {
+  return remedy(
+    `instances replica ${cliName(instance)} --elsewhere`,
+    { label: "Rebuild disk replica", done: `The disk replica of ${instance.name} is up to date` },
+    { method: "POST", path: `${instancePath(instance)}/replica`, body: { mode: "move" } },
+  );
+}
+
 export function restartGroup(group: Named): Remedy {
   return remedy(
     `scaling-groups restart ${cliName(group)}`,

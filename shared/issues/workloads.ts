@@ -1,6 +1,6 @@
 import { cliNameOrId } from "#shared/lib/human-readable-format.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { membersByUid, nameOf, withHostNames } from "#shared/registry/queries/members.ts";
+import { membersByUid, withHostNames } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { databaseNameOf } from "#shared/services/service-cluster-views.ts";
@@ -13,7 +13,14 @@ import {
   type DetectedIssue,
   type IssueContext,
 } from "./rule-types.ts";
-import { catchUp, enableServices, moveToReplica, recreateDisks, restart } from "./remedies.ts";
+import {
+  catchUp,
+  enableServices,
+  moveToReplica,
+  rebuildDiskReplica,
+  recreateDisks,
+  restart,
+} from "./remedies.ts";
 import { failureCauseOf, instanceRunId } from "./local-detection.ts";
 import { outdatedSecretIssues } from "./outdated-secrets.ts";
 
@@ -177,15 +184,28 @@ function unmirroredIssues({ registry }: IssueContext): DetectedIssue[] {
   return [...registry.instances.values()].flatMap(
     ({ uuid, name, made, wanted: desired, replica }): DetectedIssue[] => {
       if (!made || desired !== "up" || replica?.state !== "behind") return [];
-      const host = nameOf(registry, replica.host);
+      const host = registry.members.get(replica.host)?.name;
+      const issue = {
+        kind: "instance_unmirrored",
+        subject: name,
+        since: null,
+        meaning: "The instance cannot fail over, and its newest data is on one host only.",
+      } as const;
+      if (host === undefined)
+        return [
+          {
+            ...issue,
+            hosts: [],
+            summary: `Instance ${name} has lost its disk replica, whose host is no longer in the cluster`,
+            remedy: "Build a new replica:",
+            ...rebuildDiskReplica({ name, uuid }),
+          },
+        ];
       return [
         {
-          kind: "instance_unmirrored",
-          subject: name,
+          ...issue,
           hosts: [host],
-          since: null,
           summary: `Disk replica of instance ${name} on ${host} is out of sync`,
-          meaning: "The instance cannot fail over, and its newest data is on one host only.",
           remedy: `The replica catches up automatically while ${host} is up. This command waits until it is in sync; add --elsewhere if ${host} is permanently lost:`,
           ...catchUp({ name, uuid }),
         },

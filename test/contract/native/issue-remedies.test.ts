@@ -104,6 +104,7 @@ beforeEach(async () => {
     moveToReplica: remedies.moveToReplica(web),
     restart: remedies.restart(web),
     catchUp: remedies.catchUp(web),
+    rebuildDiskReplica: remedies.rebuildDiskReplica(web),
     restartGroup: remedies.restartGroup(farm),
     recoverNodes: remedies.recoverNodes(farm),
     enableServices: remedies.enableServices({ name: "batch", id: batch?.id ?? 0 }, "worker"),

@@ -54,6 +54,14 @@ describe("an instance", () => {
     ]);
   });
 
+  test("whose replica's host was replaced is told to build a new replica", () => {
+    addInstance("behind");
+    api.registry.state.members.delete(B);
+    expect(listed(/^instance/)).toMatchObject([
+      { kind: "instance_unmirrored", hosts: [], command: "muster instances replica web --elsewhere" },
+    ]);
+  });
+
   test.each<[string, Parameters<typeof addInstance>]>([
     ["whose replica is mirrored", ["mirrored"]],
     ["whose replica is equal", ["equal"]],
