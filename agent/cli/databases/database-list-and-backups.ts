@@ -99,9 +99,9 @@ export function databaseCommands(program: Command): void {
         );
       const job = await runJob(target, request);
       const lines = [
+        ...job.log.map((line) => line.text),
         `${name} was restored from ${from} and accepts writes`,
         ...warnings,
-        ...job.log.map((line) => line.text),
       ];
       print(options, job, () => lines.map(escapeControls).join("\n"));
     });
@@ -116,7 +116,7 @@ export function databaseCommands(program: Command): void {
       const request = nativeRequest("POST /databases/:node/renew", { node: uuid, body });
       await reviewLosses(target, options, request);
       const job = await runJob(target, request);
-      const lines = [`resynced ${name}`, ...job.log.map((line) => line.text)];
+      const lines = [...job.log.map((line) => line.text), `resynced ${name}`];
       print(options, job, () => lines.map(escapeControls).join("\n"));
     });
 

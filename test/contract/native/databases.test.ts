@@ -40,7 +40,7 @@ test("databases resync sends the task to the database's host", async () => {
     "The replica's previous data is retained in /srv/x.",
   ]);
   expect(await cli.muster("databases resync db")).toBe(
-    "resynced db\nThe replica's previous data is retained in /srv/x.",
+    "The replica's previous data is retained in /srv/x.\nresynced db",
   );
   const params = { node: "db", keeps: true };
   expect(await requestedTask).toMatchObject({ work: "databases.renew", peer: "peer-2", params });
@@ -159,7 +159,7 @@ describe("a backup", () => {
       "The replica's previous data is retained in /srv/x.",
     ]);
     expect(await cli.muster("databases restore db --force")).toBe(
-      "db was restored from backup new (taken 1970-01-01T00:00:05Z) and accepts writes\nThe replica's previous data is retained in /srv/x.",
+      "The replica's previous data is retained in /srv/x.\ndb was restored from backup new (taken 1970-01-01T00:00:05Z) and accepts writes",
     );
     const params = { node: "db", backup: "new", from: "peer-1" };
     expect(await requestedTask).toMatchObject({ work: "databases.restore", peer: "peer-2", params });
