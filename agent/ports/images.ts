@@ -28,4 +28,6 @@ export interface ImageArchive {
     use: (path: string) => Promise<void>,
     signal: AbortSignal,
   ): Promise<boolean>;
+  /** Whether `withImageFile` has found a copy of the file, and is still reading it. */
+  isReadingImageFile(checksum: string): boolean;
 }

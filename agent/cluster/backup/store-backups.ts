@@ -81,6 +81,7 @@ interface Contents {
 export class StoreBackups implements ImageArchive, StoreBackupHealth, AsyncDisposable {
   readonly #deps: Deps;
   readonly #scheduler: BackupScheduler;
+  readonly #imageReads = new Set<string>();
   #setting: StoreBackupSetting;
   #opened: Promise<{ backups: BackupStore<RegistryBackup>; images: BackupStore<ImageBackup> }> | null = null;
   #contents: Contents | null = null;
@@ -135,6 +136,7 @@ export class StoreBackups implements ImageArchive, StoreBackupHealth, AsyncDispo
       .toSorted((a, b) => b.at - a.at);
     for (const copy of copies)
       try {
+        this.#imageReads.add(checksum);
         await using staging = await this.#makeStaging(2 * copy.bytes);
         await fetchFiles(
           images,
@@ -146,8 +148,14 @@ export class StoreBackups implements ImageArchive, StoreBackupHealth, AsyncDispo
         return true;
       } catch (error) {
         if (copy === copies.at(-1)) throw error;
+      } finally {
+        this.#imageReads.delete(checksum);
       }
     return false;
+  }
+
+  isReadingImageFile(checksum: string): boolean {
+    return this.#imageReads.has(checksum);
   }
 
   [Symbol.asyncDispose](): Promise<void> {

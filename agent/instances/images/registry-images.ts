@@ -67,7 +67,11 @@ export class RegistryImages implements AsyncDisposable {
 
   async lostFiles(): Promise<readonly LostImageFile[]> {
     const lost = [];
-    for (const one of this.#lost) if (!(await this.files.exists(one.checksum))) lost.push(one);
+    for (const one of this.#lost) {
+      // After a recovery, the first attempt may precede the store's settings and keys, and the second takes long.
+      const isArriving = this.#deps.archive?.isReadingImageFile(one.checksum) ?? false;
+      if (!isArriving && !(await this.files.exists(one.checksum))) lost.push(one);
+    }
     return lost;
   }
 

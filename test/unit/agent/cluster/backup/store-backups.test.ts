@@ -10,6 +10,7 @@ import { storedBackupReader } from "#agent/cluster/backup/read-from-store.ts";
 import { StoreBackups, type StoreBackupSetting } from "#agent/cluster/backup/store-backups.ts";
 import { MeshImageFiles } from "#agent/instances/images/image-replication.ts";
 import { ImageStore } from "#agent/instances/images/image-store.ts";
+import { RegistryImages } from "#agent/instances/images/registry-images.ts";
 import type { RecoveryStore } from "#shared/model/registry-backups.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { recordSet } from "#shared/registry/reducers/result-types.ts";
@@ -199,6 +200,22 @@ test("a host takes a lost image file from the store, unless it is another file",
   expect(await readFile(await files.fetch(checksumOf("app"), signal), "utf8")).toBe("app");
   await expect(files.fetch(checksumOf("swapped"), signal)).rejects.toThrow("does not match the checksum");
   await expect(files.fetch(checksumOf("unknown"), signal)).rejects.toThrow("muster images upload");
+});
+
+test("an image file is not reported as lost while it is read from the store", async () => {
+  const { runAfter, addImage, backups: archive, registry } = startLeader("one");
+  await addImage("app");
+  const transport = { self: "peer-1", request: vi.fn(), onRequest: vi.fn() };
+  await using images = new RegistryImages(
+    { registry, membership: { isAlive: () => true }, transport, archive, clock, log: new RecordingLog() },
+    root,
+  );
+  images.start();
+  await expect.poll(() => images.lostFiles()).toHaveLength(1);
+  await runAfter(0);
+  const expectNoneLost = async () => expect(await images.lostFiles()).toEqual([]);
+  expect(await archive.withImageFile(checksumOf("app"), expectNoneLost, signal)).toBe(true);
+  expect(await images.lostFiles()).toHaveLength(1);
 });
 
 describe("a recovery", () => {
