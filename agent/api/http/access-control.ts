@@ -161,7 +161,7 @@ export class AccessControl {
 
   /**
    * Authenticates and authorizes a request, and sets `request.principal`. Throws or rejects with an `AppError`.
-   * Synchronous unless a password must be hashed.
+   * Synchronous unless a password must be hashed, or the registry must catch up.
    */
   admit(request: FastifyRequest, gate: Gate): void | Promise<void> {
     const inCluster = isMember(this.#queries.bootstrap.state);
@@ -221,14 +221,17 @@ export class AccessControl {
   #admitAs(principal: Principal | null, request: FastifyRequest, gate: Gate): void | Promise<void> {
     this.#authorize(request, gate, principal);
     if (gate.confirmsLogin === true && principal?.login !== undefined)
-      return this.#confirmWithQuorum(request);
-  }
-
-  async #confirmWithQuorum(request: FastifyRequest): Promise<void> {
-    const lost = (): AppError =>
-      this.#quorumLost(
+      return this.#catchUpWithQuorum(
+        request,
         "your permissions cannot be verified without quorum; send the request through the agent's unix socket on the host",
       );
+    // A restarted agent has only its last snapshot until it reaches a leader, and would not find newer objects.
+    if (gate.needs === "quorum" && this.#queries.status().ageMs === null)
+      return this.#catchUpWithQuorum(request);
+  }
+
+  async #catchUpWithQuorum(request: FastifyRequest, whyRefused?: string): Promise<void> {
+    const lost = (): AppError => this.#quorumLost(whyRefused);
     if (isWriteUnavailable(this.#queries.status())) throw lost();
     try {
       await this.#registry.readBarrier({

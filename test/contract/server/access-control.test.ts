@@ -163,6 +163,18 @@ describe("in a cluster", () => {
     expect((await api.app.inject({ method, url, headers: ADMIN })).statusCode).toBeLessThan(300);
   });
 
+  test("a restarted agent catches up before it looks for the target of a write", async () => {
+    const { registry } = api;
+    const status = registry.status.bind(registry);
+    registry.status = () => ({ ...status(), ageMs: null });
+    registry.readBarrier = async () => {
+      addViewer("eve", "look");
+      return registry.state.index;
+    };
+    const response = await api.app.inject({ method: "DELETE", url: "/v1/users/2", headers: ADMIN });
+    expect(response.statusCode, response.body).toBe(200);
+  });
+
   test("without a quorum, writes fail fast and name the missing hosts, while reads succeed", async () => {
     const peer = await api.addMember();
     const status = api.registry.status.bind(api.registry);
