@@ -275,6 +275,16 @@ describe("divergence detection", () => {
     },
   );
 
+  test("a restarted primary does not take a slow write for a blocked queue", async () => {
+    await a.restart();
+    await follow(a, a);
+    await a.process.evalAsAdmin(`local space = box.space._muster_barrier
+      local get = space.get
+      rawset(space, 'get', function(...) require('fiber').sleep(0.3) return get(...) end)`);
+    await takeWritesAgain("new");
+    expect(await a.read("new")).toBe("9");
+  });
+
   test("a primary that lost its own epoch vouches for no position, and its replicas can take over", async () => {
     await a.engine.fenceWrites();
     const [name, size] = (await newestWal(a)) as [string, number];

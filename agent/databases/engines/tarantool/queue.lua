@@ -4,6 +4,7 @@
 -- How long queued writes may still wait for replicas when the primary is fenced.
 local QUEUE_S = 0.1
 local QUEUE_CHECK_S = 0.002
+local SLOW_WAL_S = 5
 -- Interval between checks of replica progress, and how many checks a replica may lag by.
 local QUEUE_COUNT_S = 0.3
 local QUEUE_COUNTS_MAX = 5
@@ -140,7 +141,8 @@ local function release_queue()
         kept.probe = fiber.channel(1)
         fiber.create(function() kept.probe:put((pass_barrier())) end)
     end
-    if kept.probe:get(QUEUE_S) == nil then
+    -- Without synchronous spaces, a late barrier means a slow disk rather than a blocked queue.
+    if kept.probe:get(has_sync_spaces() and QUEUE_S or SLOW_WAL_S) == nil then
         kept.has_probed = true
         error('the replica stopped with unconfirmed writes, so another replica must become primary first', 0)
     end
