@@ -15,6 +15,10 @@ const run = promisify(execFile);
 
 /** An end user's environment: the system's Node and npm, and nothing from this checkout. */
 const env = {
+  // Without the machine's proxy and CA, npm would retry each of its hundreds of requests.
+  ...Object.fromEntries(
+    Object.entries(process.env).filter(([name]) => /^(NODE_EXTRA_CA_CERTS|(https?|no)_proxy)$/i.test(name)),
+  ),
   HOME: process.env["HOME"],
   PATH: "/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin",
   // Do not stall on an unreachable npm registry; `npm ci` has already cached the required packages.
