@@ -46,11 +46,15 @@ export function manualOperator({ run, members, application }: ShardingHosts): Op
       await run(
         "echo 'p@ss/word:1' >new; muster databases logins rotate shard2 --grace 0 --new-password-file new",
       );
-      await run(`${savingManifest("SHARDING", "shard3")}muster apply -f cluster.yaml`);
+      // No bucket moves before the switchovers, which can outlast all moves.
+      await run(
+        `${savingManifest("SHARDING", "shard3")}sed 's/weight: 2/weight: 0/' cluster.yaml | muster apply -f -`,
+      );
       const last = members.at(-1)?.name;
       for (const name of ["shard1", "shard3"])
         if ((await show(name)).nodes[0]?.host !== last)
           await run(`muster databases switchover ${name} --to ${last}`);
+      await run("muster apply -f cluster.yaml");
     },
     removeFirst: () => run(DELETE),
   };
