@@ -24,7 +24,6 @@ const env = {
   // Do not stall on an unreachable npm registry; `npm ci` has already cached the required packages.
   npm_config_prefer_offline: "true",
   npm_config_fetch_retries: "1",
-  npm_config_fetch_timeout: "20000",
 };
 /** Local path of muster's bundled Node package. npm would silently skip it if the download failed. */
 const NODE = join(ROOT, "node_modules", `node-linux-${process.arch}`);
