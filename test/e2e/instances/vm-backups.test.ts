@@ -72,15 +72,12 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "backups of VMs", () 
   afterAll(() => stack.disposeAsync());
 
   test("the manual's commands save unflushed files and all disks at one instant, and restore them", async () => {
-    const [snapshot, schedule, list, clone, restore] = commandsOf(
-      printed("MACHINES", "muster instances snapshot"),
-      5,
-    );
+    const [snapshot, list, clone, restore] = commandsOf(printed("MACHINES", "muster instances snapshot"), 4);
     await create("vm1", "--disk 1G,1G,1G --param secret=hunter2");
     await inside("vm1", `${MOUNT}; ${START_AGENT}; ${COUNT}; echo saved >/mnt/file`);
     const bootId = await inside("vm1", "cat /proc/sys/kernel/random/boot_id");
     expect(await typed(snapshot)).toMatch(/^saved vm1 as \S+\n$/);
-    await typed(schedule);
+    await typed("muster instances modify vm1 --backup-every 24");
     await vi.waitFor(async () => expect(await backupsOf("vm1")).toHaveLength(2), SLOW);
     expect(await typed(list)).toMatch(/vm1 +scheduled .* frozen +host-2\n.*vm1 +snapshot .* frozen/);
     expect(await inside("vm1", "echo later >/mnt/file; sync; cat /proc/sys/kernel/random/boot_id")).toBe(
