@@ -83,7 +83,8 @@ export type ResponseSource =
   /** The response depends on one registry record, whose id is in this path parameter. */
   | { readonly record: { readonly topic: Topic; readonly param: string } };
 
-const READ_BARRIER_TIMEOUT_MS = 5000;
+/** As long as a write waits for an election. */
+const READ_BARRIER_TIMEOUT_MS = 10_000;
 
 /** Matches a Bearer Authorization header (RFC 6750, section 2.1). */
 const BEARER = /^Bearer +(\S+)$/i;
