@@ -91,6 +91,18 @@ describe("synchronous spaces", () => {
     await failOverAndBack();
   });
 
+  test("a restarted replica does not take a slow write for a blocked queue", async () => {
+    await a.write("after", "the confirmation");
+    await untilReplicated(b, "after", "the confirmation");
+    await b.restart();
+    await b.engine.configure(memberSpec(b, [a, b, c]));
+    await b.process.evalAsAdmin(`local space = box.space._muster_barrier
+      local get = space.get
+      rawset(space, 'get', function(...) require('fiber').sleep(0.3) return get(...) end)`);
+    await b.engine.promote({ after: await a.engine.fenceWrites(), timeoutMs: LONG_MS });
+    expect(await b.process.evalAsAdmin(PAY, 2)).toBe(true);
+  });
+
   async function failOverAndBack(): Promise<void> {
     await b.engine.promote({ after: null, timeoutMs: LONG_MS });
     for (const each of [a, c]) await each.engine.configure(memberSpec(each, [b, a, c]));
@@ -274,16 +286,6 @@ describe("divergence detection", () => {
       expect(await b.read("lost")).toBeNull();
     },
   );
-
-  test("a restarted primary does not take a slow write for a blocked queue", async () => {
-    await a.restart();
-    await follow(a, a);
-    await a.process.evalAsAdmin(`local space = box.space._muster_barrier
-      local get = space.get
-      rawset(space, 'get', function(...) require('fiber').sleep(0.3) return get(...) end)`);
-    await takeWritesAgain("new");
-    expect(await a.read("new")).toBe("9");
-  });
 
   test("a primary that lost its own epoch vouches for no position, and its replicas can take over", async () => {
     await a.engine.fenceWrites();

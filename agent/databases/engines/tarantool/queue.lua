@@ -134,6 +134,13 @@ local function commit_own_queue()
 end
 jit.off(commit_own_queue)
 
+local function may_have_queued_writes()
+    if not IS_2_6_0 then return has_sync_spaces() end
+    -- The queue is a circular list, whose head points to itself when it is empty.
+    local head = limbo().queue
+    return head[0] ~= ffi.cast('void *', head)
+end
+
 local function release_queue()
     if kept.quorum == nil then return end
     if kept.quorum == 1 and IS_2_6_0 then commit_own_queue() end
@@ -141,8 +148,8 @@ local function release_queue()
         kept.probe = fiber.channel(1)
         fiber.create(function() kept.probe:put((pass_barrier())) end)
     end
-    -- Without synchronous spaces, a late barrier means a slow disk rather than a blocked queue.
-    if kept.probe:get(has_sync_spaces() and QUEUE_S or SLOW_WAL_S) == nil then
+    -- With an empty queue, a late barrier only means a slow disk.
+    if kept.probe:get(may_have_queued_writes() and QUEUE_S or SLOW_WAL_S) == nil then
         kept.has_probed = true
         error('the replica stopped with unconfirmed writes, so another replica must become primary first', 0)
     end
