@@ -108,9 +108,8 @@ export class ClusterGuest {
   async beginMigration(to: AgentProcess, logText: string): Promise<number> {
     await this.runJob("modify", { hvparams: { migration_bandwidth: 2 } });
     const id = await this.submitJob("migrate", { target_node: to.name });
-    await this.asked.until(logText, async () =>
-      (await this.asked.get(`/2/jobs/${id}`)).text.includes(logText),
-    );
+    const job = async () => (await this.asked.get(`/2/jobs/${id}`)).text;
+    await expect.poll(job, { timeout: 60_000 }).toContain(logText);
     return id;
   }
 
