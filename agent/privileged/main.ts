@@ -61,6 +61,7 @@ import { requireAllowedGroup, volumeCommand } from "./lvm-volumes.ts";
 
 const SOCKET = "/run/muster-privileged.sock";
 const JOURNAL_LINES = { last: 30, following: 1000 };
+const JOURNAL_SYNC_MS_MAX = 1000;
 /** Tool output limit. Large: journal lines may be long (`LineMax=`) and a user may own millions of files. */
 const TOOL_OUTPUT_BYTES_MAX = 64 * 1024 * 1024;
 /** The unit of the block counts that find(1) prints. */
@@ -161,6 +162,9 @@ async function handleRequest(request: PrivilegedRequest): Promise<PrivilegedResp
       return { bytes: stdout.split("\n").reduce((sum, blocks) => sum + Number(blocks), 0) * BLOCK_BYTES };
     }
     case "tell": {
+      // journald may not have read the last lines of a unit that has just exited.
+      if (!isRunning && request.after === undefined)
+        await run("journalctl", ["--sync"], { timeout: JOURNAL_SYNC_MS_MAX }).catch(() => {});
       const rangeArgs = request.after
         ? [`--after-cursor=${request.after}`, `--lines=${JOURNAL_LINES.following}`]
         : [`--lines=${request.lines ?? JOURNAL_LINES.last}`];
