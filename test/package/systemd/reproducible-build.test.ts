@@ -35,7 +35,7 @@ test.skipIf(deb === "")(
     }
 
     // Run the table generator in the copied checkout, since it modifies the manual.
-    const page = "docs/guides/HOSTS.md";
+    const page = "docs/reference/LIMITS.md";
     shell(`cd ${dir.path}; sed -i '/^| Zones |/d' ${page}; ! cmp -s ${page} ${ROOT}/${page} || exit 1
     ${mentioned("node test/tidy/generate-doc-tables.ts")}; diff ${page} ${ROOT}/${page}`);
   },
