@@ -111,7 +111,7 @@ export class InstanceHealthMonitor implements LocalInstances, Disposable {
       failures = why === null ? 0 : failures + 1;
       hasPassed ||= why === null;
       const state = !hasPassed ? "starting" : failures < check.fall ? "passing" : "failing";
-      const health = { state, check: check.id, why: state === "passing" ? "" : (why ?? "") } as const;
+      const health = { state, check: check.id, why: why ?? "" } as const;
       if (health.state !== watch.health?.state || health.why !== watch.health.why) {
         watch.health = health;
         this.#notify();

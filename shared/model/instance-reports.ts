@@ -116,7 +116,7 @@ const InstanceHealth = Type.Object({
   state: Type.Enum(["starting", "passing", "failing"]),
   /** Identifies the check, so that the result of an earlier one is recognized. */
   check: Count,
-  /** Why the check failed. Empty if it passes. */
+  /** Why the latest check failed, even while the instance counts as `passing`. Empty if it passed. */
   why: Type.String({ maxLength: INSTANCE_WHY_CHARS_MAX }),
 });
 export type InstanceHealth = Readonly<Static<typeof InstanceHealth>>;

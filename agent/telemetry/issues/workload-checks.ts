@@ -63,7 +63,9 @@ export function otherChecks(deps: CheckDeps): WorkloadCheck[] {
 function unhealthyInstances({ registry: { state }, self, instances }: CheckDeps): IssueObservation[] {
   return instances.reports().instances.flatMap(({ uuid, health }) => {
     const instance = state.instances.get(uuid);
-    if (health === undefined || health.state === "passing" || instance?.host !== self) return [];
+    if (health === undefined || instance?.host !== self) return [];
+    // Status starts to confirm an issue at the first failed check. Three timeouts would exceed its 15 s.
+    if (health.state === "passing" && health.why === "") return [];
     if (elasticNodeOf(state, uuid)?.work !== null) return [];
     return [{ kind: "instance_unhealthy", of: instanceRunId(instance), why: health.why }];
   });

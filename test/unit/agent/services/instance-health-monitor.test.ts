@@ -15,9 +15,11 @@ const NO_CHANGES = { [Symbol.dispose]: () => undefined };
 test("an instance is starting until it passes, failing after three failures, and starting again after a crash", async () => {
   const statuses = [503, 200, 503, 503, 200, 503, 503, 503];
   const seen: (string | undefined)[] = [];
+  const hasReason: boolean[] = [];
   await using server = createServer((_request, response) => {
     // The monitor has recorded each result by the time that it sends the next request.
     seen.push(healthOf()?.state);
+    hasReason.push(Boolean(healthOf()?.why));
     response.writeHead(statuses.shift() ?? 500).end();
   }).listen(0, "127.0.0.1");
   await once(server, "listening");
@@ -50,6 +52,7 @@ test("an instance is starting until it passes, failing after three failures, and
 
   await vi.waitFor(() => expect(seen.length).toBeGreaterThan(8));
   expect(seen.slice(0, 9)).toEqual([undefined, "starting", ...Array<string>(6).fill("passing"), "failing"]);
+  expect(hasReason.slice(1, 7)).toEqual([true, false, true, true, false, true]);
   report = { ...report, end: { why: "killed", at: 1, said: "" } };
   expect(healthOf(), "the former process's result").toBeUndefined();
   onChange();
