@@ -1,5 +1,6 @@
 import type { BackupHealth, StoreBackupHealth } from "#agent/ports/registry-backup.ts";
 import type { IntervalTimer } from "#agent/ports/clock.ts";
+import type { LocalInstances } from "#agent/ports/instances.ts";
 import type { Inventory } from "#agent/ports/inventory.ts";
 import type { LocalHostIssues } from "#agent/ports/issues-and-diagnostics.ts";
 import type { Log } from "#agent/ports/log.ts";
@@ -15,7 +16,13 @@ import { ISSUES_PER_HOST_MAX } from "#shared/lib/limits.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
 
 import { shardingCheck } from "./sharding-check.ts";
-import { databaseCheck, otherChecks, type CheckDeps, type WorkloadCheck } from "./workload-checks.ts";
+import {
+  unhealthyInstances,
+  databaseCheck,
+  otherChecks,
+  type CheckDeps,
+  type WorkloadCheck,
+} from "./workload-checks.ts";
 
 const POLL_INTERVAL_MS = 5000;
 /** The poll interval after the agent's start, after a job, and while an issue may be about to start or end. */
@@ -23,6 +30,7 @@ const FAST_POLL_MS = 1000;
 
 interface Deps extends CheckDeps {
   readonly log: Log;
+  readonly instances: LocalInstances;
   readonly inventory: Pick<Inventory, "current">;
   readonly logins: Pick<Logins, "status">;
   readonly backups: Pick<BackupHealth, "failure">;
@@ -47,9 +55,12 @@ export class HostIssueMonitor implements LocalHostIssues, Disposable {
   readonly #deps: Deps;
   readonly #isTrial: boolean;
   readonly #databaseCheck: PolledCheck;
+  readonly #healthCheck: PolledCheck;
   readonly #checks: readonly PolledCheck[];
   readonly #listeners = new Set<() => void>();
   #timer: IntervalTimer | null = null;
+  #instanceChanges: Disposable | null = null;
+  #hasInstanceChanged = false;
   #lastPollMs = 0;
   #jobsVersion = 0;
   #agentIssues: readonly HostIssue[] = [];
@@ -65,13 +76,24 @@ export class HostIssueMonitor implements LocalHostIssues, Disposable {
       firstMs: null,
     });
     this.#databaseCheck = polled(databaseCheck(deps, options));
-    this.#checks = [this.#databaseCheck, ...otherChecks(deps).map(polled), polled(shardingCheck(deps))];
+    this.#healthCheck = polled(async () => unhealthyInstances(deps));
+    this.#checks = [
+      this.#databaseCheck,
+      this.#healthCheck,
+      ...otherChecks(deps).map(polled),
+      polled(shardingCheck(deps)),
+    ];
   }
 
   start(): void {
-    const { clock } = this.#deps;
+    const { clock, instances } = this.#deps;
     this.refresh();
     this.#timer = clock.every(FAST_POLL_MS, () => this.#tick());
+    // A health check that timed out has used half of status's 15 s, so it cannot wait for the next slow poll.
+    this.#instanceChanges = instances.onChange(() => {
+      this.#hasInstanceChanged = true;
+      this.#timer?.resume();
+    });
   }
 
   onChange(listener: () => void): Disposable {
@@ -111,6 +133,7 @@ export class HostIssueMonitor implements LocalHostIssues, Disposable {
 
   [Symbol.dispose](): void {
     this.#timer?.[Symbol.dispose]();
+    this.#instanceChanges?.[Symbol.dispose]();
     this.#listeners.clear();
   }
 
@@ -123,6 +146,8 @@ export class HostIssueMonitor implements LocalHostIssues, Disposable {
     const { jobs } = registry.state.topicVersions;
     const hasJobChanged = jobs !== this.#jobsVersion;
     this.#jobsVersion = jobs;
+    if (this.#hasInstanceChanged) void this.#poll(this.#healthCheck, isStarting);
+    this.#hasInstanceChanged = false;
     for (const check of this.#checks)
       if (isDue || check.tracked.some((one) => hasJobChanged || needsFastPolls(one)))
         void this.#poll(check, isStarting);

@@ -51,7 +51,6 @@ export function databaseCheck(deps: CheckDeps, options: { readonly backsUp: bool
 export function otherChecks(deps: CheckDeps): WorkloadCheck[] {
   return [
     async () => detectInstanceIssues(deps.registry.state, deps.instances.reports().instances),
-    async () => unhealthyInstances(deps),
     (reported) => replicasToResync(deps, reported),
     async () =>
       ((await deps.images?.lostFiles()) ?? [])
@@ -60,7 +59,7 @@ export function otherChecks(deps: CheckDeps): WorkloadCheck[] {
   ];
 }
 
-function unhealthyInstances({ registry: { state }, self, instances }: CheckDeps): IssueObservation[] {
+export function unhealthyInstances({ registry: { state }, self, instances }: CheckDeps): IssueObservation[] {
   return instances.reports().instances.flatMap(({ uuid, health }) => {
     const instance = state.instances.get(uuid);
     if (health === undefined || instance?.host !== self) return [];

@@ -3,6 +3,7 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 import { HostIssueMonitor } from "#agent/telemetry/issues/host-issue-monitor.ts";
 import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts";
 import type { HostInstances, InstanceReport } from "#shared/model/instance-reports.ts";
+import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { addDatabase, PEERS } from "#test/support/fakes/three-host-database.ts";
 import { PLAINTEXT_LOGINS } from "#test/support/fakes/plaintext-logins.ts";
@@ -13,6 +14,8 @@ const LINK = { uuid: "on-b", address: null, state: "up", lagS: 0, error: null };
 let api: FakeApi;
 let monitor: HostIssueMonitor;
 let instanceState: InstanceReport["state"];
+let health: InstanceReport["health"];
+let notifyOfInstances: () => void;
 /** What the local replica, and the primary on host b, report. */
 let own: Partial<EngineReport> | null;
 let primary: Partial<EngineReport> | null;
@@ -29,6 +32,7 @@ beforeEach(async () => {
     { takesWrites: true, position: "id:0" },
     [],
   ];
+  health = undefined;
   const statusOf = (uuid: string, report: typeof own) => ({ uuid, error: null, report }) as EngineStatus;
   const facts = api.inventory.current();
   monitor = new HostIssueMonitor(
@@ -42,8 +46,9 @@ beforeEach(async () => {
       engines: { of: async (peer) => [peer === PEERS.b ? statusOf("on-b", primary) : statusOf("on-a", own)] },
       databaseBackups: { of: async () => [] },
       instances: {
+        onChange: (listener) => ((notifyOfInstances = listener), new DisposableStack()),
         reports: () =>
-          ({ instances: [{ uuid: "web", state: instanceState, why: "", end: {} }] }) as HostInstances,
+          ({ instances: [{ uuid: "web", state: instanceState, why: "", end: {}, health }] }) as HostInstances,
       },
       logins: PLAINTEXT_LOGINS,
       backups: { failure: null },
@@ -90,6 +95,26 @@ test("ignores a fault as short as a failover, reports a longer one within 10 s, 
   await pass(1);
   expect(published).toEqual(["database_down", ""]);
 });
+
+test.each([0, 1, 2, 3, 4])(
+  "ignores one failed health check, and reports continued ones within 6 s (offset %i s)",
+  async (offset) => {
+    const { instances, elasticNodes } = api.registry.state;
+    Object.assign(instances.get("web") ?? {}, { host: SELF_PEER, metadata: { elastic_node: "node" } });
+    elasticNodes.set("node", { instance: "web", work: null } as ElasticNode);
+    const report = (why: string, seconds: number) => {
+      health = { state: "passing", check: 1, why };
+      notifyOfInstances();
+      return pass(seconds);
+    };
+    await passStart();
+    await report("timed out", 2);
+    await report("", 10 + offset);
+    expect(published).toEqual([]);
+    await report("timed out", 6);
+    expect(published).toEqual(["instance_unhealthy"]);
+  },
+);
 
 test("publishes a crash loop as one issue, which ends once the instance has run for 8 s", async () => {
   await passStart();

@@ -194,7 +194,10 @@ test.each<[string, number, Reports]>([
       log: api.log,
       inventory: api.inventory,
       databaseBackups: { of: async () => [] },
-      instances: { reports: () => ({ systems: [], shared: null, limits: "rlimit", used: 0, instances: [] }) },
+      instances: {
+        onChange: () => new DisposableStack(),
+        reports: () => ({ systems: [], shared: null, limits: "rlimit", used: 0, instances: [] }),
+      },
       logins: PLAINTEXT_LOGINS,
       backups: { failure: null },
       certificate: () => null,
