@@ -122,7 +122,7 @@ export async function migrateOut(
       await monitor.execute("block-job-set-speed", { device: mirrorOf(disk), speed: 0 });
     if (!options.isLive) await monitor.execute("stop");
     await monitor.execute("migrate", { uri: uriOf(channel.at) });
-    // QEMU answers no poll while it sends a paused guest's memory, which may be all of it.
+    // QEMU responds to no poll while it sends a paused guest's memory, which may be all of it.
     options.onProgress("memory", 0);
     await waitForMigrationStatus(monitor, "pre-switchover", options.onProgress);
     // Canceling a mirror job in the ready state leaves a complete copy.

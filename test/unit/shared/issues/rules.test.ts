@@ -54,7 +54,7 @@ describe("an instance", () => {
     ]);
   });
 
-  test("whose replica's host was replaced is told to build a new replica", () => {
+  test("whose replica's host was replaced needs a new replica", () => {
     addInstance("behind");
     api.registry.state.members.delete(B);
     expect(listed(/^instance/)).toMatchObject([
