@@ -14,7 +14,7 @@ Maintainer: ${MAINTAINER}
 Installed-Size: ${kib}
 Depends: libc6 (>= 2.28), libgcc-s1, libstdc++6 (>= 8), systemd
 Recommends: bash-completion, e2fsprogs
-Suggests: age, haproxy, qemu-system-x86, qemu-utils, lvm2, iproute2, runc | crun, catatonit, passt, e2fsprogs, skopeo, umoci, zstd, ovmf
+Suggests: age, haproxy, qemu-system-x86, qemu-utils, lvm2, iproute2, runc | crun, catatonit, passt, skopeo, umoci, zstd, ovmf
 Section: admin
 Priority: optional
 Description: cluster manager for replicated databases, containers and VMs
