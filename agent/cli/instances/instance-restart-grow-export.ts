@@ -21,7 +21,7 @@ export function instanceMaintenanceCommands(instances: Command): void {
     .action(async (instance: string, options: ConnectionOptions) => {
       const request = nativeRequest("POST /instances/:instance/restart", { instance, body: {} });
       const job = await runRiskyOperation(await targetOf(options), options, request);
-      const lines = [`restarted instance ${instance}`, ...job.log.map(({ text }) => text)];
+      const lines = [...job.log.map(({ text }) => text), `restarted instance ${instance}`];
       print(options, job, () => lines.map(escapeControls).join("\n"));
     });
 
