@@ -36,6 +36,7 @@ import {
   AWAITING_MIGRATION,
   GONE,
   IDLE_MS,
+  RETRY_MS,
   trimOutputTail,
   runningOutcome,
   SERVING_REPLICA,
@@ -116,6 +117,7 @@ export class ReconcileSteps {
   #installing: AbortController | null = null;
   /** Whether this agent may have recorded a one-off instance's start, and has not tried to start it yet. */
   #isClaiming = false;
+  #isAdopted = false;
 
   constructor(deps: StepDeps, uuid: string, owner: StepOwner) {
     this.#deps = deps;
@@ -132,7 +134,8 @@ export class ReconcileSteps {
   }
 
   async next(signal: AbortSignal): Promise<ReconcileOutcome> {
-    const early = (await this.#reconcileReplica()) ?? (await this.#reconcileMigration());
+    const early =
+      (await this.#adopt()) ?? (await this.#reconcileReplica()) ?? (await this.#reconcileMigration());
     if (early !== null) return early;
     const instance = this.#instance;
     if (instance === undefined) return this.#killOrphan();
@@ -195,6 +198,26 @@ export class ReconcileSteps {
       await (outcome === "runs" ? driver.finishMigration?.(this.#uuid) : driver.kill(this.#uuid));
     }
     return this.#instance?.migration?.to === self ? AWAITING_MIGRATION : null;
+  }
+
+  /**
+   * Catches up with the registry before the first decision about a process of an earlier agent run. A restarted agent
+   * replays old states, in which the instance may be stopped, smaller or on another host. Returns null once done.
+   */
+  async #adopt(): Promise<ReconcileOutcome | null> {
+    if (this.#isAdopted) return null;
+    const known = this.#instance;
+    if (known === undefined) return this.#killOrphan();
+    const status = await this.#driverOf(known).inspect(this.#uuid);
+    try {
+      if (status.state !== "absent") await this.#deps.registry.readBarrier({ timeoutMs: QUORUM_TIMEOUT_MS });
+    } catch {
+      // An exited instance may restart without a quorum. Disk replicas and migration targets check the registry's age.
+      if (status.state === "up" && status.replicaEpoch === undefined && status.migration === undefined)
+        return { ...runningOutcome(status), settled: false, waitMs: RETRY_MS };
+    }
+    this.#isAdopted = true;
+    return null;
   }
 
   async #fetchDisks(instance: Instance, signal: AbortSignal): Promise<ReconcileOutcome> {

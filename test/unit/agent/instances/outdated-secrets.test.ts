@@ -165,7 +165,7 @@ describe("an instance that 0.4.0 started", () => {
   });
 
   test("is never reported for a value that was replaced before, since it may have either", async () => {
-    readBarrier.mockImplementationOnce(async () => {
+    readBarrier.mockResolvedValueOnce(0).mockImplementationOnce(async () => {
       setSecret("key", "second");
       setPassword("second");
       return log.state.index;
@@ -177,8 +177,8 @@ describe("an instance that 0.4.0 started", () => {
     expect(await outdated()).toEqual({ secrets: ["other"], databases: [] });
   });
 
-  test("keeps running without a quorum, and gets its record later", async () => {
-    readBarrier.mockRejectedValue(new Error("no quorum"));
+  test("keeps running if the quorum is lost after its adoption, and gets its record later", async () => {
+    readBarrier.mockResolvedValueOnce(0).mockRejectedValue(new Error("no quorum"));
     const outdated = startAgent();
     await outdated();
     expect(runs.get(uuid)).not.toHaveProperty("delivery");

@@ -2,7 +2,7 @@ import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
-import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
+import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from "vitest";
 
 import { FakeDriver, type FakeRuns } from "#agent/instances/drivers/fake-driver.ts";
 import { InstanceReconciler } from "#agent/instances/instance-reconciler.ts";
@@ -92,6 +92,39 @@ test("keeps running an instance that was created while the agent was offline", a
   reconciler.start();
   await clock.until(() => onGone.mock.calls.length > 0 || reconciler.report !== null);
   expect(runs.get(UUID)).toEqual(up);
+});
+
+describe("an instance that outlived its agent", () => {
+  const UP = { state: "up", run: 99, memory: 128, vcpus: 1 } as const;
+  const stop = () => log.must({ type: "instance.stop", uuid: UUID, grace_s: 0 });
+  const start = () => log.must({ type: "instance.start", uuid: UUID });
+
+  test.each([UP, { state: "ended", run: 99, well: true, why: "it shut down" } as const])(
+    "stays $state although the stale registry shows an earlier stop",
+    async (run) => {
+      create();
+      stop();
+      runs.set(UUID, run);
+      applyMissedUpdates = start;
+      reconciler.start();
+      await clock.until(() => reconciler.report !== null);
+      expect([reconciler.report?.state, runs.get(UUID), starts]).toEqual([run.state, run, 0]);
+    },
+  );
+
+  test("runs until a quorum confirms its stop", async () => {
+    create();
+    stop();
+    runs.set(UUID, UP);
+    applyMissedUpdates = () => {
+      throw new Error("no quorum");
+    };
+    reconciler.start();
+    await clock.until(() => reconciler.report !== null);
+    expect([reconciler.report?.state, runs.get(UUID)]).toEqual(["up", UP]);
+    await clock.until(() => reconciler.report?.state === "down");
+    expect(runs.get(UUID)).toBeUndefined();
+  });
 });
 
 test("stops an instance that is not in the registry", async () => {
