@@ -201,8 +201,8 @@ export class ReconcileSteps {
   }
 
   /**
-   * Catches up with the registry before the first decision about a process of an earlier agent run. A restarted agent
-   * replays old states, in which the instance may be stopped, smaller or on another host. Returns null once done.
+   * Catches up with the registry before the first decision about a process of an earlier agent run. After a crash, the
+   * registry may be older than the process, and show it as stopped or on another host. Returns null once done.
    */
   async #adopt(): Promise<ReconcileOutcome | null> {
     if (this.#isAdopted) return null;

@@ -226,7 +226,7 @@ export class AccessControl {
         request,
         "your permissions cannot be verified without quorum; send the request through the agent's unix socket on the host",
       );
-    // A restarted agent has only its last snapshot until it reaches a leader, and would not find newer objects.
+    // A restarted agent has only its own log until it reaches a leader, and would not find newer objects.
     if (gate.needs === "quorum" && this.#queries.status().ageMs === null)
       return this.#catchUpWithQuorum(request);
   }

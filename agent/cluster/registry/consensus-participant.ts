@@ -75,6 +75,10 @@ export class Participant {
     loop.do(() => undefined);
   }
 
+  get replayed(): Promise<void> {
+    return this.#components.loop.replayed;
+  }
+
   /** For the only voter: campaigns at once, and resolves when the registry can be written. */
   async lead(timeoutMs: number): Promise<void> {
     const { loop } = this.#components;

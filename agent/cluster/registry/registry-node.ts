@@ -135,7 +135,9 @@ export class RegistryNode implements Registry, Voting {
   async resume(cluster: ClusterIdentity): Promise<void> {
     assert(this.#participant === null, "an agent is in one cluster at a time");
     this.#cluster = cluster;
-    await this.#startParticipant(null, { resumes: true });
+    const participant = await this.#startParticipant(null, { resumes: true });
+    // The snapshot may be days old. Whatever starts next must not act on it, or on the states that followed it.
+    await participant.replayed;
     const { clusterId, incarnation } = cluster;
     this.#deps.log.info({ clusterId, incarnation, applied: this.state.index }, "resumed cluster membership");
   }

@@ -58,6 +58,8 @@ export class ConsensusLoop {
   readonly #writer: LogWriter;
   readonly #notices: CommitNotices;
   readonly #ticker: RaftTicker;
+  readonly #savedCommit: number;
+  readonly #replay = Promise.withResolvers<void>();
   #inbox: Message[] = [];
   #tasks: ((core: Consensus) => void)[] = [];
   /** Whether the last consensus loop iteration had no input other than ticks. */
@@ -80,6 +82,7 @@ export class ConsensusLoop {
       wake: () => this.#wake(),
     });
     this.#status = deps.core.status();
+    this.#savedCommit = this.#status.commit;
   }
 
   start(tickMs: number): void {
@@ -89,6 +92,11 @@ export class ConsensusLoop {
   /** The Raft core's status as of the last iteration. */
   get status(): CoreStatus {
     return this.#status;
+  }
+
+  /** Resolves once the entries that the disk records as committed are applied, or consensus has stopped. */
+  get replayed(): Promise<void> {
+    return this.#replay.promise;
   }
 
   /** True once consensus has stopped here, on request or because a write failed. */
@@ -180,6 +188,7 @@ export class ConsensusLoop {
 
   #end(): void {
     this.#ended = true;
+    this.#replay.resolve();
     this.#ticker[Symbol.dispose]();
     this.#inbox = [];
     this.#tasks = [];
@@ -220,6 +229,7 @@ export class ConsensusLoop {
       if (core.hasReady()) await this.#process(core.ready());
       else if (this.#quiet) await this.#writer.saveCommit();
       this.#status = core.status();
+      if (this.#status.applied >= this.#savedCommit) this.#replay.resolve();
       this.#deps.onTurn();
     } while (!this.#ended && (this.#hasInput || core.hasReady()));
   }
