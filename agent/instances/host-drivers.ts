@@ -64,7 +64,7 @@ interface Options {
   readonly trialAddress?: string | undefined;
 }
 
-export interface HostDrivers extends Pick<HostInstances, "systems" | "limits">, Disposable {
+export interface HostDrivers extends Pick<HostInstances, "systems" | "limits">, AsyncDisposable {
   readonly drivers: Drivers & { readonly vm: QemuDriver; readonly process: Runner };
   /** Options for installing from Ganeti OS definitions; see `OsInstaller`. */
   readonly definitions: { readonly variants: ReadonlyMap<string, OsVariant>; readonly isService: boolean };
@@ -224,10 +224,10 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
       const reason = `its host runs only the commands in its settings; as root, create ${IMAGES_OPT_IN_FILE}`;
       throw new AppError("change_refused", { what: "run a command in the container", reason });
     },
-    [Symbol.dispose]() {
+    async [Symbol.asyncDispose]() {
       clearInterval(pruning);
-      unpacked[Symbol.dispose]();
       cache[Symbol.dispose]();
+      await unpacked[Symbol.asyncDispose]();
     },
   };
 }

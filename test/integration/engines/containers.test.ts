@@ -1,5 +1,5 @@
 import { execFileSync } from "node:child_process";
-import { mkdir, mkdtemp, readFile, rm, truncate, writeFile } from "node:fs/promises";
+import { mkdir, mkdtemp, readdir, readFile, rm, truncate, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
@@ -7,6 +7,8 @@ import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test, vi 
 
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { parseSystem } from "#agent/config/guest-os-settings.ts";
+import { UnpackedImages } from "#agent/instances/drivers/container/unpacked-images.ts";
+import type { Runner } from "#agent/instances/drivers/driver-interface.ts";
 import { openDrivers } from "#agent/instances/host-drivers.ts";
 import type { SystemSetting } from "#agent/ports/instances.ts";
 import { instanceView } from "#shared/instances/status-views.ts";
@@ -82,6 +84,29 @@ describe.skipIf(CONTAINER_SKIP_REASON !== null)(CONTAINER_SKIP_REASON ?? "contai
         },
       };
     });
+  });
+
+  test("a shutdown ends the unpacking of an image, and removes its files", async () => {
+    const parent = await mkdtemp(join(directory, "unpacked-"));
+    const started = Promise.withResolvers<void>();
+    const kill = vi.fn<Runner["kill"]>();
+    const endless = {
+      start: started.resolve,
+      inspect: () => ({ state: "up" }),
+      kill,
+      remove: () => undefined,
+    };
+    const unpacked = new UnpackedImages(
+      { runner: endless as unknown as Runner, images: { find: async () => image } },
+      { directory: parent, runtime: "runc" },
+    );
+    const failure = unpacked
+      .provide({ source: image, checksum: null }, new AbortController().signal)
+      .catch(String);
+    await started.promise;
+    await unpacked[Symbol.asyncDispose]();
+    expect([kill.mock.calls.length, await readdir(parent)]).toEqual([1, []]);
+    expect(await failure).toContain("shutting down");
   });
 
   describe("on a host", () => {

@@ -41,6 +41,7 @@ const BLOCK_BYTES = 512;
 /** The size of the sparse file system that an image is unpacked into. Without umoci, each layer takes a whole tree. */
 const unpackedBytesMax = (packedBytes: number): number => 8 * GIB + 64 * packedBytes;
 const TOOL_TIMEOUT_MS = 7_200_000;
+const SHUTDOWN_TIMEOUT_MS = 3000;
 const CONCURRENT_TOOLS = 2;
 /** An image that no container uses is kept this long, for a rollback or the next container. */
 const UNUSED_MS = 3_600_000;
@@ -70,7 +71,7 @@ interface Options {
 }
 
 /** Unpacks each container image once on this host, into an ext4 file that all its containers share. */
-export class UnpackedImages implements Disposable {
+export class UnpackedImages implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #options: Options;
   readonly #builds = new Map<string, Promise<void>>();
@@ -136,8 +137,10 @@ export class UnpackedImages implements Disposable {
     }
   }
 
-  [Symbol.dispose](): void {
+  /** Stops the tool containers and removes their files. What takes too long is left to the next agent run's `prune`. */
+  async [Symbol.asyncDispose](): Promise<void> {
     this.#shutdown.abort(new Error("the agent is shutting down"));
+    await raceAbort(this.#queue.onIdle(), AbortSignal.timeout(SHUTDOWN_TIMEOUT_MS)).catch(() => undefined);
   }
 
   /** A file without a checksum may be replaced, which gives new containers the new image. */
