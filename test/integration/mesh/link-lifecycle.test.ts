@@ -250,7 +250,8 @@ test("an agent waits seconds to redial a member that has not started, which then
   a.mesh.setCluster(CLUSTER);
   a.mesh.setMembers([{ peer: absent.peerId, meshAddrs: [`/ip4/127.0.0.1/tcp/${port}`] }]);
   await until(() => a.log.matching("dial failed").length > 0);
-  expect(sleeps.mock.lastCall?.[0]).toBeGreaterThan(3000);
+  // Peer discovery sleeps on the same clock, at first for less than this.
+  expect(Math.max(...sleeps.mock.calls.map(([ms]) => ms))).toBeGreaterThan(3000);
   sleeps.mockImplementation(() => new Promise(() => {}));
   const started = await harness.add({ identity: absent, listen: { address: "127.0.0.1", port } });
   started.mesh.setCluster(CLUSTER);
