@@ -243,9 +243,29 @@ function electFirstPrimary(
   });
   const first = firstPrimary(candidates, configuredPrimary);
   if (first.type === "rivals") return first;
-  const node = first.type === "chosen" ? first.node : failover ? candidates[0]?.node : undefined;
+  const node =
+    first.type === "chosen" ? first.node : failover ? substituteAmong(view, responsive) : undefined;
   if (node === undefined) return queryUnreported;
   return grant(view, node, master?.position ?? null, "the replica set is new");
+}
+
+/**
+ * Chooses a first primary in place of the configured one. A replica can never get its first sync from a newer engine,
+ * so an older one that is still starting is awaited.
+ */
+function substituteAmong(view: SetView, responsive: readonly SetMember[]): string | undefined {
+  const replicas = view.setMembers.flatMap(({ node, peer, engine }) =>
+    peer !== null && view.isUp(peer)
+      ? [{ report: view.reportOf(node) ?? view.installedOn(peer, engine) }]
+      : [],
+  );
+  const eligible = responsive.filter((member) => canBecomePrimary(view, member));
+  const readable = eligible.find(
+    (member) => olderThan({ ...member, report: view.reportOf(member.node) }, replicas) === undefined,
+  );
+  const isStarting = view.setMembers.some((member) => isUp(view, member) && !responsive.includes(member));
+  if (readable === undefined && isStarting && view.vacantMs < STABLE_MS) return undefined;
+  return (readable ?? eligible[0])?.node;
 }
 
 /** A node that is still loading its data counts as not having reported. */

@@ -59,7 +59,10 @@ export class Agent extends AgentProcess {
       readBarrier: ({ timeoutMs }) => cluster.readBarrier(this, timeoutMs),
     };
     this.#registry = registry as Registry;
-    const membership = { self: () => ({ score: 0, loopDelayMs: 0 }) };
+    const membership = {
+      self: () => ({ score: 0, loopDelayMs: 0 }),
+      view: () => ({ report: null }) as never,
+    };
     this.#controller = new PrimaryController({
       registry,
       membership,

@@ -1,4 +1,4 @@
-import { beforeEach, expect, test } from "vitest";
+import { beforeEach, describe, expect, test } from "vitest";
 
 import { PrimaryController } from "#agent/controllers/primary-election.ts";
 import type { Submitted, SubmitOptions } from "#agent/ports/registry.ts";
@@ -7,6 +7,7 @@ import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts"
 import type { Command } from "#shared/registry/command-catalog.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import { RELEASE_MS_MAX } from "#shared/databases/ha/primary-decisions.ts";
+import { REPORT_MS, STABLE_MS } from "#shared/databases/ha/timing.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import type { RegistryLog } from "#test/support/registry-log.ts";
 import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
@@ -21,6 +22,8 @@ let quorum: boolean;
 let queriedHosts: string[];
 /** Produces each node's report; set to null to make hosts time out. */
 let report: ((node: string) => Partial<EngineReport> | null) | null;
+/** The engine version on each host that reports one. */
+let installed: Record<string, string>;
 let controller: PrimaryController;
 /**
  * The leader's Raft term, and each host's last commit index request (lease renewal). Hosts without an entry renew
@@ -35,6 +38,7 @@ beforeEach(() => {
   alive = new Set(["peer-1", "peer-2", "peer-3"]);
   quorum = true;
   queriedHosts = [];
+  installed = {};
   term = 1;
   lastRenewalMs = new Map();
   report = () => ({ position: '{"1":9}', takesWrites: true });
@@ -51,7 +55,11 @@ function makeController(): PrimaryController {
       },
       status: () => ({ quorum: true }) as never,
     },
-    membership: { self: () => ({ score: 0, loopDelayMs: 0 }) },
+    membership: {
+      self: () => ({ score: 0, loopDelayMs: 0 }),
+      view: (peer) =>
+        ({ report: installed[peer] && { releases: { redis: { version: installed[peer] } } } }) as never,
+    },
     reports: {
       of: async (peer) => {
         queriedHosts.push(peer);
@@ -105,6 +113,36 @@ test("a new set gets a primary immediately; a recreated set waits out the old le
   expect(primary()).toBeUndefined();
   await run(1500);
   expect(primary()?.node).toBe("b");
+});
+
+describe("a new set whose only started replica has a newer Redis", () => {
+  let started: Record<string, string>;
+
+  beforeEach(async () => {
+    log = withReplicaSet(["a", "b", "c"], { engine: "redis" });
+    installed = { "peer-1": "6.2.6", "peer-2": "8.8.0", "peer-3": "6.2.6" };
+    started = { b: "8.8.0" };
+    report = (node) => (started[node] ? { position: `${node}:0`, version: started[node] } : null);
+    await run(5 * REPORT_MS);
+  });
+
+  test.each(["a", "c"])("waits for the older replica %s, and elects it", async (node) => {
+    expect(primary()).toBeUndefined();
+    started[node] = "6.2.6";
+    await run(REPORT_MS);
+    expect(primary()?.node).toBe(node);
+  });
+
+  test("does not wait for hosts that are down", async () => {
+    alive = new Set(["peer-2"]);
+    await run(REPORT_MS);
+    expect(primary()?.node).toBe("b");
+  });
+
+  test("stops waiting for replicas that never start", async () => {
+    await run(STABLE_MS);
+    expect(primary()?.node).toBe("b");
+  });
 });
 
 test("replaces a dead host's primary after its lease expires, using fresh replica positions", async () => {

@@ -77,6 +77,7 @@ function clusterWith({ report = {}, priority = 100, zone = 1, isDrained }: Repli
     isDown: () => false,
     isPending: () => false,
     predatesRestore: () => false,
+    installedOn: () => null,
     quorum: null,
     failover: true,
     reportOf,

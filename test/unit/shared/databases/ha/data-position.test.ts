@@ -59,6 +59,7 @@ function elected(
     isUp: () => true,
     isDown: () => false,
     isPending: () => false,
+    installedOn: () => null,
     predatesRestore: (node) => node === obsolete,
     quorum,
     failover: true,

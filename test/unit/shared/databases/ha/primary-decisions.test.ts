@@ -84,6 +84,7 @@ function decide({
     isDown: (peer) => !isUp(peer),
     isPending: () => false,
     predatesRestore: () => false,
+    installedOn: () => null,
     quorum: null,
     failover: true,
     reportOf: (node) => {
