@@ -71,10 +71,18 @@ describe.skipIf(deb === "")("the getting started guide", () => {
       `${printed("START", "curl", { "10.0.0.1:8080": address ?? "" })} -sS --retry 30 --retry-delay 1 --retry-all-errors`,
     );
 
-  async function webInstances(): Promise<ScalingGroupDetail["instances"]> {
-    const curl =
-      "curl -sf --unix-socket /run/muster/muster.sock http://localhost/muster/v1/elastic-clusters/web";
+  async function instancesOf(group: string): Promise<ScalingGroupDetail["instances"]> {
+    const curl = `curl -sf --unix-socket /run/muster/muster.sock http://localhost/muster/v1/elastic-clusters/${group}`;
     return (JSON.parse(await hosts.run("h2", curl)) as ScalingGroupDetail).instances;
+  }
+
+  /** Waits until a group has no surplus instance, and each on a host of its own. It then stops moving instances. */
+  async function untilSpread(group: string, size: number): Promise<void> {
+    const counts = async () => {
+      const instances = await instancesOf(group);
+      return [instances.length, new Set(instances.map(({ host }) => host)).size];
+    };
+    await expect.poll(counts, { timeout: 180_000, interval: 500 }).toEqual([size, size]);
   }
 
   /** Applies a change under load, and waits until each load balancer has a new worker. No request may fail. */
@@ -145,6 +153,9 @@ describe.skipIf(deb === "")("the getting started guide", () => {
     const workers = "pgrep --full --exact /usr/bin/python3./run/image/app.work";
     const onEach = (script: string) => Promise.all(all.map((name) => hosts.run(name, script)));
     const pids = () => onEach(`${servers} || true`);
+    const requestsTo = (name: string) => `curl -sSf --fail-early -m 20 http://${name}:8080/{1,2,3,4,5,6}`;
+    await untilSpread("web", 3);
+    await untilSpread("worker", 2);
     // The workers have run without a lease so far, and their hosts have no fence unit.
     await onEach("systemctl stop 'muster-fence-*'");
     await hosts.run("h2", "muster scaling-groups update worker --exclusive");
@@ -155,12 +166,11 @@ describe.skipIf(deb === "")("the getting started guide", () => {
     const before = await pids();
     await onEach(until(`! ${workers}`));
     expect(await pids()).toEqual(before);
-    for (const name of all) await hosts.run(name, `curl -sf -m 20 http://${name}:8080/{1,2,3,4,5,6}`);
+    for (const name of all) await hosts.run(name, requestsTo(name));
 
     const [alone = "", ...others] = all.filter((_, index) => before[index] !== "");
     for (const name of others) await hosts.run(name, "systemctl stop 'muster-instance-*'");
-    const serves = `curl -sf -m 20 http://${alone}:8080/{1,2,3,4,5,6}`;
-    await hosts.run(alone, `${serves}; systemctl start muster; ${serves}`);
+    await hosts.run(alone, `${requestsTo(alone)}; systemctl start muster; ${requestsTo(alone)}`);
     await hosts.run(
       alone,
       `kill -9 $(${servers}); ${until(`${servers} | grep -vxF "$0"`)} "${before[all.indexOf(alone)]?.trim()}"`,
@@ -182,7 +192,7 @@ describe.skipIf(deb === "")("the getting started guide", () => {
       await hosts.run("h2", `cat >/srv/${file} <<'END'\n${blocksIn(readPage("START"), language)[0]}\nEND`);
 
     expect(await apply()).toContain("applied 3 changes");
-    const instances = await webInstances();
+    const instances = await instancesOf("web");
     expect(new Set(instances.map(({ host }) => host))).toEqual(new Set(NAMES));
     for (const [index, name] of NAMES.entries())
       expect(await visit(`${name}:8080`)).toBe(`visit ${index + 1}\n`);
@@ -211,13 +221,13 @@ describe.skipIf(deb === "")("the getting started guide", () => {
     expect(await hosts.run("h4", "muster config get database.backup_keep_days")).toMatch(/ 30 +cluster/);
     await hosts.run("h2", "sed -i 's/size: 3/size: 4/' /srv/cluster.yaml");
     await apply();
-    const added = (await webInstances()).at(-1);
+    const added = (await instancesOf("web")).at(-1);
     expect(added?.host).toBe("h4");
     expect(await visit("h4:8080")).toBe("visit 4\n");
 
     await hosts.run("h2", "sed -i 's/visit %d/visitor %d/' /srv/app.py");
     expect(await apply()).toContain("image: web+1 -> web+2");
-    const updated = await webInstances();
+    const updated = await instancesOf("web");
     expect(new Set(updated.map(({ host }) => host)).size, "each host keeps its share").toBe(4);
     for (const { address } of updated) expect(await visit(address)).toMatch(/^visitor \d\n$/);
   }
@@ -238,7 +248,7 @@ describe.skipIf(deb === "")("the getting started guide", () => {
     const [, now = ""] =
       /^primary +(h\d)$/m.exec(await hosts.run(client, "muster databases show shop")) ?? [];
     expect(now, "another host took the writes").not.toBe(primary);
-    const survivor = (await webInstances()).find(({ host }) => host === client);
+    const survivor = (await instancesOf("web")).find(({ host }) => host === client);
     expect(await visit(survivor?.address ?? null)).toBe("visitor 9\n");
   }
 
