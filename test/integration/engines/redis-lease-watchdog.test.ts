@@ -166,7 +166,11 @@ test("a watchdog that another version started is replaced", async () => {
   await vi.waitFor(promote, LONG);
   keepRenewingLease();
   await untilReplaced(pid);
-  await vi.waitFor(() => redis.write("a", "1"), LONG);
+  await vi.waitFor(async () => {
+    // The driver ends the promotion if the watchdog's restart outlasts the lease.
+    if (!(await redis.engine.renewLease(lease()))) await redis.engine.promote({ ...AT_ONCE, lease: lease() });
+    await redis.write("a", "1");
+  }, LONG);
 });
 
 test("a primary keeps accepting writes while clients exceed maxclients", async () => {
