@@ -65,9 +65,10 @@ describe("Redis-specific behaviour", () => {
     await one.engine.configure({ ...DESIRED, replicaSet });
     await one.startWatchdog();
     expect(await one.read("a")).toBeNull();
-    const endsMs = uptimeMs() + 4000;
-    await one.engine.promote({ ...AT_ONCE, lease: { term: 1, untilMs: endsMs } });
+    await one.engine.promote({ ...AT_ONCE, lease: { term: 1, untilMs: uptimeMs() + LONG.timeout } });
     await using other = await one.connect(APPLICATION);
+    const endsMs = uptimeMs() + 4000;
+    await one.engine.renewLease({ term: 1, untilMs: endsMs });
     await one.freezeIdle();
     const queued = expect(one.sendAsApplication(["SET", "b", "1"])).rejects.toThrow(CLOSED);
     await vi.waitFor(() => expect(uptimeMs()).toBeGreaterThan(endsMs + ENGINE_FENCE_MS), LONG);

@@ -46,7 +46,7 @@ async function promote(): Promise<void> {
   const replicaSet: DesiredEngineState["replicaSet"] = { uuid: "s", master: redis.self, peers: [] };
   await redis.engine.configure({ user: APPLICATION, replUser: null, cfg: {}, replicaSet });
   await redis.startWatchdog();
-  // Retry as an agent does: until the promotion, the watchdog closes the driver's connections from time to time.
+  // Retry as an agent does: the lease may expire during a slow promotion.
   await vi.waitFor(async () => {
     await redis.engine.promote({ ...AT_ONCE, lease: lease() });
     // Reopen the connection for renewals before a test adds its load.

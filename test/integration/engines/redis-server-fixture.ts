@@ -232,7 +232,9 @@ export class RedisServer implements TestInstance, AsyncDisposable {
     this.#isWatched = true;
     this.watchdog.start();
     const isSettled = async () => this.watchdog.isReady && (await this.isFenced());
-    await vi.waitUntil(isSettled, { timeout: 30_000 });
+    await vi.waitFor(async () => expect(await isSettled()).toBe(true), { timeout: 30_000 });
+    // Until the first lease, the watchdog would close all connections every second. An agent retries; tests do not.
+    await this.watchdog.release();
   }
 
   /** Kills the lease watchdog, as the OOM killer might. The supervisor restarts it. */

@@ -356,10 +356,10 @@ export function engineSuite(name: string, make: () => Promise<EngineHarness>): v
         await formReplicaSet([a, b]);
         await a.startWatchdog?.();
         await a.engine.fenceWrites();
-        await a.engine.promote({ after: null, timeoutMs: LONG_MS, lease: leaseOf(7, 1000) });
+        await a.engine.promote({ after: null, timeoutMs: LONG_MS, lease: leaseOf(7, 4000) });
         await a.write("a", "1");
-        expect(await a.engine.renewLease(leaseOf(7, 1500))).toBe(true);
-        const endsMs = timeAt(a).uptimeMs() + 1500;
+        const endsMs = timeAt(a).uptimeMs() + 4500;
+        expect(await a.engine.renewLease({ term: 7, untilMs: endsMs })).toBe(true);
         let lastAcceptedMs = 0;
         await timeAt(a).waitFor(() => {
           const sentMs = timeAt(a).uptimeMs();
@@ -367,7 +367,7 @@ export function engineSuite(name: string, make: () => Promise<EngineHarness>): v
         });
         expect(timeAt(a).uptimeMs()).toBeGreaterThan(endsMs - 100);
         expect(lastAcceptedMs).toBeLessThan(endsMs + 400);
-        expect(await a.engine.renewLease(leaseOf(6, LONG_MS))).toBe(false);
+        expect(await timeAt(a).waitFor(() => a.engine.renewLease(leaseOf(6, LONG_MS)))).toBe(false);
         await expect(a.write("a", "2")).rejects.toThrow();
         await a.reopen();
         const prolong = () => a.engine.renewLease(leaseOf(7, LONG_MS));
