@@ -237,6 +237,8 @@ test("upgrading agents during a switchover loses no writes", async () => {
     const next = agents[(at + 1) % agents.length] as AgentProcess;
     await cluster.switchTo(next);
     await replace(agent, MAIN, cluster);
+    // An agent that stops before it reports its primary's final position turns the switchover into an election.
+    if (sets.some((set) => primaryOf(set).host !== next)) await cluster.switchTo(next);
     for (const set of sets) await vi.waitFor(() => expect(primaryOf(set).host).toBe(next), LONG);
   }
   await untilNewestRules(cluster);
