@@ -231,6 +231,29 @@ test("ignores reports from before a switchover whose target dies without ever ha
   expect(primary()).toMatchObject({ node: "a", position: '{"1":10}' });
 });
 
+test.each([
+  { target: "as much data as", position: '{"1":9}', elected: "c" },
+  { target: "less data than", position: '{"1":8}', elected: "b" },
+])("an interrupted switchover to c, which has $target b, elects $elected", async ({ position, elected }) => {
+  const requestSwitchover = (): void => {
+    log.must({ type: "replicaset.set_master", uuid: SET, node: "c" });
+    log.must({ type: "config.apply" });
+  };
+  await electFirstPrimary();
+  requestSwitchover();
+  await run(1000);
+  expect(primary()).toMatchObject({ node: null, next: "c" });
+  const caughtUp = report;
+  report = (node) => (node === "a" ? null : { position: node === "c" ? position : '{"1":9}' });
+  await run(RELEASE_MS_MAX + REPORT_MS);
+  report = caughtUp;
+  await run(STABLE_MS);
+  expect(primary()?.node).toBe(elected);
+  requestSwitchover();
+  await run(1000);
+  expect(primary()?.next ?? primary()?.node).toBe("c");
+});
+
 test("waits for the reports of live hosts even if the lease ended long before the release", async () => {
   await electFirstPrimary();
   lastRenewalMs.set("peer-1", nowMs);
