@@ -155,19 +155,20 @@ const reportCrashes: Plugin = {
   },
 };
 
-/** Builds the bundle and returns the npm packages that it includes. */
+/** Builds the bundle and returns the npm packages that it includes. `main` is the agent's entry point. */
 export async function bundle(
   out: string,
   {
     arch = process.arch,
     libc = isGlibc() ? "glibc" : "musl",
-  }: { arch?: string; libc?: "glibc" | "musl" } = {},
+    main = ENTRIES.main,
+  }: { arch?: string; libc?: "glibc" | "musl"; main?: string } = {},
 ): Promise<readonly BundledPackage[]> {
   await rm(out, { recursive: true, force: true });
   await mkdir(out, { recursive: true });
   const build = await rolldown({
     cwd: ROOT,
-    input: ENTRIES,
+    input: { ...ENTRIES, main },
     platform: "node",
     // The default UMD build hides its imports from the bundler.
     resolve: { alias: { "jsonc-parser": "jsonc-parser/lib/esm/main.js" } },
@@ -242,7 +243,12 @@ export async function bundle(
 }
 
 if (import.meta.main) {
-  const { values } = parseArgs({ options: { out: { type: "string", default: join(ROOT, "build") } } });
-  await bundle(values.out);
+  const { values } = parseArgs({
+    options: {
+      out: { type: "string", default: join(ROOT, "build") },
+      main: { type: "string", default: ENTRIES.main },
+    },
+  });
+  await bundle(values.out, { main: values.main });
   process.stdout.write(`bundled into ${values.out}\n`);
 }

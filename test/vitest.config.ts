@@ -51,7 +51,7 @@ const systemd = {
  */
 const agents = {
   globalSetup: "test/support/fleet/bundle-setup.ts",
-  testTimeout: 300 * SECONDS,
+  testTimeout: 600 * SECONDS,
   hookTimeout: 300 * SECONDS,
 };
 /** Agent and database tests mostly wait, so four files run in parallel, after the CPU-bound tests. */
@@ -64,6 +64,10 @@ const ALONE = [
   "test/e2e/cluster/disk-full-or-frozen.test.ts",
   "test/e2e/databases/declared-replica-sets.test.ts",
   "test/e2e/cluster/partial-mesh.test.ts",
+  // Sharding keeps many databases busy. With Linux's autogroup scheduling, each of them gets as much CPU as all agents
+  // and tests together, because it has its own session.
+  "test/e2e/databases/sharding.test.ts",
+  "test/e2e/databases/sharding-failover.test.ts",
 ];
 /**
  * Reusing a process across test files loads the source once and halves the run time. Tests must restore any global

@@ -5,7 +5,8 @@ import { expect, test } from "vitest";
 
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import type { Job } from "#shared/contract/jobs.ts";
-import { formCluster, leaderOf, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
+import { Bundle } from "#test/support/fleet/agent-bundle.ts";
+import { leaderOf, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 
 // Runs jobs with every step type on real agents (see job-test-agent.ts). Unit tests cover a leader failure after each
 // individual job transition, in virtual time.
@@ -17,16 +18,10 @@ const KILL_POINTS = ["waits for go", "goes", "waits for end", "ends"];
 const taskOutputOn = async ({ dir }: AgentProcess): Promise<string[]> =>
   (await readFile(join(dir, "made"), "utf8").catch(() => "")).split("\n");
 
-test("a job completes exactly once although the leader is killed", { timeout: 600_000 }, async () => {
-  await using fleet = await TestFleet.create({ main: MAIN });
-  const agents: AgentProcess[] = [];
-  for (let n = 1; n <= 3; n += 1) {
-    // Agents start slowly from source, so they share a compile cache that the first one fills.
-    const agent = await fleet.add({ NODE_COMPILE_CACHE: join(fleet.root, "compiled") });
-    await agent.start();
-    agents.push(agent);
-  }
-  await formCluster(agents);
+test("a job completes exactly once although the leader is killed", async () => {
+  await using bundle = await Bundle.withMain(MAIN);
+  await using fleet = await TestFleet.create({ main: bundle.main });
+  const agents = await fleet.startCluster(3);
   const [first] = agents as [AgentProcess];
   await first.until("there can be jobs", async () => {
     return (await first.get("/muster/v1/status")).json?.cluster?.level === SUPPORTED_LEVEL;

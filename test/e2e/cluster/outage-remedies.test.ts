@@ -391,30 +391,26 @@ async function loseAndRestoreQuorum(): Promise<void> {
   );
 }
 
-test(
-  "the suggested remedies resolve concurrent issues, then host outages",
-  { timeout: 600_000 },
-  async () => {
-    const broken = await injectFaults();
-    await expectIssuesCounted();
-    await checkDebugBundle();
-    await repairCorruptReplica(broken);
-    await restoreWritesToFullDatabase();
-    await takeMissingBackup();
-    await freeFillingDisk();
-    await repairCrashLoopingInstance();
-    await replaceExpiredCertificate();
-    await enableDisabledServices();
-    await correctClockSkew();
-    await expectIssuesCleared();
-    await drainAndRestoreHost();
-    await loseAndReplacePrimary();
-    await loseAndRestoreQuorum();
+test("the suggested remedies resolve concurrent issues, then host outages", async () => {
+  const broken = await injectFaults();
+  await expectIssuesCounted();
+  await checkDebugBundle();
+  await repairCorruptReplica(broken);
+  await restoreWritesToFullDatabase();
+  await takeMissingBackup();
+  await freeFillingDisk();
+  await repairCrashLoopingInstance();
+  await replaceExpiredCertificate();
+  await enableDisabledServices();
+  await correctClockSkew();
+  await expectIssuesCleared();
+  await drainAndRestoreHost();
+  await loseAndReplacePrimary();
+  await loseAndRestoreQuorum();
 
-    await Promise.all(fleet.agents.filter(({ running }) => !running).map((agent) => agent.start()));
-    await untilSettled(fleet.agents);
-  },
-);
+  await Promise.all(fleet.agents.filter(({ running }) => !running).map((agent) => agent.start()));
+  await untilSettled(fleet.agents);
+});
 
 test("the CLI prompts for the password without echo, and --ca sets the trusted certificate", async () => {
   await putCertificate(two, { from: -1, to: 90 });

@@ -143,5 +143,5 @@ describe.each(KINDS.filter((kind) => IS_EXTENDED || kind === "redis"))("a set wi
   test("restores a backup on all hosts, and keeps it when the new primary's host fails", async () => {
     await restoreOnSecondNode();
     await crashAndRestartPrimaryHost();
-  }, 600_000);
+  });
 });

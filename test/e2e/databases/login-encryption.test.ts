@@ -57,7 +57,7 @@ test("logins stay secret and readable through a join, a restart, a key rotation 
   await leaveAndExpectKeyRotation();
   await recoverOnSurvivor();
   await recoverOnEmptyHostAndRestoreKey();
-}, 600_000);
+});
 
 async function storeLoginsAndReadByRole(): Promise<void> {
   const [first, second, third] = agents;

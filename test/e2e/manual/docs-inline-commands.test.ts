@@ -130,7 +130,7 @@ async function removeHost(): Promise<void> {
   await three.untilState("idle");
 }
 
-test("the documented commands inspect, change and shrink a cluster", { timeout: 600_000 }, async () => {
+test("the documented commands inspect, change and shrink a cluster", async () => {
   await inspectCluster();
   await changeWorkloads();
   await removeHost();

@@ -102,7 +102,7 @@ describe.runIf(IS_EXTENDED).each(OLDEST_AND_NEWEST)("upgrading from %s, the lead
     await upgradeAllAgents();
     await expectOldAgentRefusesNewData();
     await expectOldAgentCannotJoin();
-  }, 600_000);
+  });
 
   async function upgradeAllAgents(): Promise<void> {
     const leader = await leaderOf(agents);
@@ -171,7 +171,7 @@ describe.each(VERSIONS)("upgrading from %s, the leader first, with a long mixed-
     await joinThroughSponsorsOfOtherVersion();
     await downgradeOneAgent();
     await finishUpgrade();
-  }, 600_000);
+  });
 
   async function installOldSnapshotOnNewAgent(): Promise<void> {
     expect(await first.stop()).toBe(0);

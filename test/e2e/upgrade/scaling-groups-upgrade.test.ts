@@ -299,4 +299,4 @@ test("groups of 0.4.0 pass to the reconciler without a restart or a failed reque
   await expectAgreement(agents);
   expectNoDivergence(agents);
   await expectServiceWithoutAgents();
-}, 600_000);
+});

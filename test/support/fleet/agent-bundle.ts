@@ -17,10 +17,15 @@ export class Bundle implements AsyncDisposable {
   }
 
   /** Bundles the source tree in `root`, by default this one. */
-  static async make(root = ROOT): Promise<Bundle> {
+  static async make(root = ROOT, ...flags: readonly string[]): Promise<Bundle> {
     const dir = await mkdtemp(join(tmpdir(), "muster-bundle-"));
-    await run(process.execPath, [BUNDLER, "--out", dir], { cwd: root });
+    await run(process.execPath, [BUNDLER, "--out", dir, ...flags], { cwd: root });
     return new Bundle(dir);
+  }
+
+  /** Bundles this checkout with another entry point for the agent. */
+  static withMain(main: string): Promise<Bundle> {
+    return Bundle.make(ROOT, "--main", main);
   }
 
   /** Copies this checkout's bundle, which is rebuilt only if the sources have changed. */
