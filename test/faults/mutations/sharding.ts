@@ -69,6 +69,16 @@ export const SHARDING: MutationGroup = {
       ],
     },
     {
+      name: "a source asks its replicas about a bucket before they have it",
+      edits: [
+        {
+          file: "agent/databases/engines/tarantool/bucket-moves.lua",
+          find: "bucket[2] == 'readonly'",
+          put: "false",
+        },
+      ],
+    },
+    {
       name: "a destination does not wait for its replicas",
       edits: [
         {

@@ -134,6 +134,7 @@ describe.each([
     await lua(`
       ended = setmetatable({}, {__serialize = 'map'})
       for step, run in pairs({
+        prepare = function() return box.space._bucket:update(12, {{'=', 2, 'readonly'}}) end,
         send = function() return box.space._bucket:replace({11, 'sending', 'other', {generation = 1}}) end,
         receive = function() return vshard.storage.bucket_recv(1, '${SET}', {}) end,
         recover = function() box.space.kept:replace({'x'}) return vshard.storage._call('recovery_bucket_stat', 2) end,
@@ -143,7 +144,7 @@ describe.each([
     await a.write("later", "in the WAL");
     expect(await lua("return ended")).toEqual({});
     await shard({ lagging: [b.self.uuid] });
-    await expect.poll(() => lua("return ended")).toEqual({ send: 1, receive: 1, recover: 0 });
+    await expect.poll(() => lua("return ended")).toEqual({ prepare: 1, send: 1, receive: 1, recover: 0 });
     const replicas = await lua(`return vshard.storage.internal.current_cfg.sharding['${SET}'].replicas`);
     expect(Object.keys(replicas as object)).toEqual([a.self.uuid]);
   });

@@ -20,11 +20,9 @@ local function is_replicated(lsn)
     return not kept.is_safe or count >= write_quorum()
 end
 
--- Waits until all writes so far would survive a failover and a power loss, or raises an error.
-local function await_durable()
-    local lsn, ends = box.info.lsn, fiber.clock() + REPLICATION_WAIT_S
-    local err = not writes_through() and sync_journal({})
-    if err then error(err) end
+-- Waits until the writes up to `lsn` would survive a failover, or raises an error.
+local function await_replicated(lsn)
+    local ends = fiber.clock() + REPLICATION_WAIT_S
     while not is_replicated(lsn) do
         if box.info.ro or fiber.clock() >= ends then error('the replicas have not confirmed the buckets', 0) end
         fiber.sleep(QUEUE_CHECK_S)
@@ -32,13 +30,25 @@ local function await_durable()
     if box.info.ro then error('the replica is no longer the primary', 0) end
 end
 
+-- Waits until all writes so far would survive a failover and a power loss, or raises an error.
+local function await_durable()
+    local lsn = box.info.lsn
+    local err = not writes_through() and sync_journal({})
+    if err then error(err) end
+    await_replicated(lsn)
+end
+
+-- Before it sends a bucket, vshard checks that the replicas have it as `readonly`, or else pauses for 10 s. Its own wait
+-- for them ends at once if the vector clock has a gap, as it has when a member with a lower id has never been primary.
 local function guard_sending(buckets)
     for _, name in ipairs({'replace', 'update'}) do
         buckets[name] = nil
         local write = buckets[name]
         buckets[name] = function(...)
             local bucket = write(...)
-            if bucket ~= nil and bucket[2] == 'sending' and not box.is_in_txn() then await_durable() end
+            if bucket == nil or box.is_in_txn() then return bucket end
+            if bucket[2] == 'readonly' then await_replicated(box.info.lsn) end
+            if bucket[2] == 'sending' then await_durable() end
             return bucket
         end
     end
