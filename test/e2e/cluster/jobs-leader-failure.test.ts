@@ -3,10 +3,14 @@ import { join } from "node:path";
 
 import { expect, test } from "vitest";
 
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import type { Job } from "#shared/contract/jobs.ts";
 import { Bundle } from "#test/support/fleet/agent-bundle.ts";
-import { leaderOf, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
+import {
+  leaderOf,
+  TestFleet,
+  untilSupportedLevel,
+  type AgentProcess,
+} from "#test/support/fleet/agent-processes.ts";
 
 // Runs jobs with every step type on real agents (see job-test-agent.ts). Unit tests cover a leader failure after each
 // individual job transition, in virtual time.
@@ -23,9 +27,7 @@ test("a job completes exactly once although the leader is killed", async () => {
   await using fleet = await TestFleet.create({ main: bundle.main });
   const agents = await fleet.startCluster(3);
   const [first] = agents as [AgentProcess];
-  await first.until("there can be jobs", async () => {
-    return (await first.get("/muster/v1/status")).json?.cluster?.level === SUPPORTED_LEVEL;
-  });
+  await untilSupportedLevel(first);
 
   for (const [i, moment] of KILL_POINTS.entries()) {
     const id = i + 1;
