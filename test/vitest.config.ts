@@ -51,6 +51,7 @@ const systemd = {
  */
 const agents = {
   globalSetup: "test/support/fleet/bundle-setup.ts",
+  setupFiles: "test/support/fleet/save-logs-on-failure.ts",
   testTimeout: 600 * SECONDS,
   hookTimeout: 300 * SECONDS,
 };
@@ -91,7 +92,7 @@ function selected({ test }: TestProjectInlineConfiguration): TestProjectInlineCo
     test: {
       ...test,
       include: SELECTED.filter((file) => test?.include?.some((pattern) => matchesGlob(file, pattern))),
-      setupFiles: "test/support/wait-defaults.ts",
+      setupFiles: ["test/support/wait-defaults.ts", test?.setupFiles ?? []].flat(),
       expect: { poll: { timeout: 30 * SECONDS } },
       // Node loads the source itself, as in production. Vite's module wrappers make simulations a third slower.
       experimental: { viteModuleRunner: false, nodeLoader: false },

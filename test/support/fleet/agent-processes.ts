@@ -296,6 +296,8 @@ export async function untilJobSucceeds(
 
 /** A group of agents with their own directory and addresses. Disposal kills them and deletes their data. */
 export class TestFleet implements AsyncDisposable {
+  /** All fleets of this process, including disposed ones. */
+  static readonly created: TestFleet[] = [];
   readonly agents: AgentProcess[] = [];
   readonly root: string;
   /** The fleet's address range. The nth agent gets the nth address. */
@@ -307,6 +309,7 @@ export class TestFleet implements AsyncDisposable {
     this.root = root;
     this.net = net;
     this.#options = options;
+    TestFleet.created.push(this);
   }
 
   static async create(options: FleetOptions = {}): Promise<TestFleet> {
