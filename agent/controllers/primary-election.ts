@@ -33,7 +33,7 @@ const URGENT_POLL_MS = 10;
 
 interface Deps {
   readonly registry: Pick<Registry, "submit" | "status">;
-  readonly membership: Pick<Membership, "self" | "view">;
+  readonly membership: Pick<Membership, "self">;
   readonly reports: EngineReports;
   readonly log: Log;
 }
@@ -149,7 +149,6 @@ export class PrimaryController implements Controller {
       quorum: supportsWriteQuorum(own[0]?.engine, set) ? quorumOf(applied, set, master) : null,
       failover: state.cluster?.settings.automaticFailover ?? true,
       reportOf,
-      installedOn: (peer, engine) => this.#deps.membership.view(peer).report?.releases?.[engine] ?? null,
       predatesRestore: (node) => polled(node) !== reportOf(node),
       isPending: (node) => this.#poller.isPending(peers.get(node) ?? "", reportsValidFromMs),
     });

@@ -250,22 +250,15 @@ function electFirstPrimary(
 }
 
 /**
- * Chooses a first primary in place of the configured one. A replica can never get its first sync from a newer engine,
- * so an older one that is still starting is awaited.
+ * Chooses a first primary in place of the configured one, once the replicas on live hosts have started. The configured
+ * one would take over as soon as it starts, and an older one can never get its first sync from a newer engine.
  */
 function substituteAmong(view: SetView, responsive: readonly SetMember[]): string | undefined {
-  const replicas = view.setMembers.flatMap(({ node, peer, engine }) =>
-    peer !== null && view.isUp(peer)
-      ? [{ report: view.reportOf(node) ?? view.installedOn(peer, engine) }]
-      : [],
-  );
-  const eligible = responsive.filter((member) => canBecomePrimary(view, member));
-  const readable = eligible.find(
-    (member) => olderThan({ ...member, report: view.reportOf(member.node) }, replicas) === undefined,
-  );
   const isStarting = view.setMembers.some((member) => isUp(view, member) && !responsive.includes(member));
-  if (readable === undefined && isStarting && view.vacantMs < STABLE_MS) return undefined;
-  return (readable ?? eligible[0])?.node;
+  if (isStarting && view.vacantMs < STABLE_MS) return undefined;
+  const replicas = responsive.map((member) => ({ ...member, report: view.reportOf(member.node) }));
+  const eligible = replicas.filter((one) => canBecomePrimary(view, one));
+  return (eligible.find((one) => olderThan(one, replicas) === undefined) ?? eligible[0])?.node;
 }
 
 /** A node that is still loading its data counts as not having reported. */

@@ -1,5 +1,5 @@
 import type { MemberId } from "#shared/lib/ids.ts";
-import type { EngineRelease, EngineReport } from "#shared/model/engine-status.ts";
+import type { EngineReport } from "#shared/model/engine-status.ts";
 import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
@@ -45,8 +45,6 @@ export interface SetView {
    * after the last one stopped count.
    */
   readonly reportOf: (node: string) => EngineReport | null;
-  /** Returns the engine that a host has installed, which is known before its replica has started. */
-  readonly installedOn: (peer: MemberId, engine: EngineKind) => EngineRelease | null;
   /** Whether a node has reported data from before the last restore, which `reportOf` ignores. */
   readonly predatesRestore: (node: string) => boolean;
   /** Whether a node's status report is missing only because no recent query to its host has ended yet. */

@@ -59,10 +59,7 @@ export class Agent extends AgentProcess {
       readBarrier: ({ timeoutMs }) => cluster.readBarrier(this, timeoutMs),
     };
     this.#registry = registry as Registry;
-    const membership = {
-      self: () => ({ score: 0, loopDelayMs: 0 }),
-      view: () => ({ report: null }) as never,
-    };
+    const membership = { self: () => ({ score: 0, loopDelayMs: 0 }) };
     this.#controller = new PrimaryController({
       registry,
       membership,

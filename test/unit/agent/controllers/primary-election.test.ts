@@ -22,8 +22,6 @@ let quorum: boolean;
 let queriedHosts: string[];
 /** Produces each node's report; set to null to make hosts time out. */
 let report: ((node: string) => Partial<EngineReport> | null) | null;
-/** The engine version on each host that reports one. */
-let installed: Record<string, string>;
 let controller: PrimaryController;
 /**
  * The leader's Raft term, and each host's last commit index request (lease renewal). Hosts without an entry renew
@@ -38,7 +36,6 @@ beforeEach(() => {
   alive = new Set(["peer-1", "peer-2", "peer-3"]);
   quorum = true;
   queriedHosts = [];
-  installed = {};
   term = 1;
   lastRenewalMs = new Map();
   report = () => ({ position: '{"1":9}', takesWrites: true });
@@ -55,11 +52,7 @@ function makeController(): PrimaryController {
       },
       status: () => ({ quorum: true }) as never,
     },
-    membership: {
-      self: () => ({ score: 0, loopDelayMs: 0 }),
-      view: (peer) =>
-        ({ report: installed[peer] && { releases: { redis: { version: installed[peer] } } } }) as never,
-    },
+    membership: { self: () => ({ score: 0, loopDelayMs: 0 }) },
     reports: {
       of: async (peer) => {
         queriedHosts.push(peer);
@@ -115,22 +108,32 @@ test("a new set gets a primary immediately; a recreated set waits out the old le
   expect(primary()?.node).toBe("b");
 });
 
-describe("a new set whose only started replica has a newer Redis", () => {
+describe("a new set whose configured primary has not started", () => {
   let started: Record<string, string>;
 
   beforeEach(async () => {
     log = withReplicaSet(["a", "b", "c"], { engine: "redis" });
-    installed = { "peer-1": "6.2.6", "peer-2": "8.8.0", "peer-3": "6.2.6" };
     started = { b: "8.8.0" };
     report = (node) => (started[node] ? { position: `${node}:0`, version: started[node] } : null);
     await run(5 * REPORT_MS);
   });
 
-  test.each(["a", "c"])("waits for the older replica %s, and elects it", async (node) => {
+  test("waits for it, so that no switchover interrupts the first clients", async () => {
+    started["c"] = "8.8.0";
+    await run(5 * REPORT_MS);
     expect(primary()).toBeUndefined();
-    started[node] = "6.2.6";
+    started["a"] = "8.8.0";
     await run(REPORT_MS);
-    expect(primary()?.node).toBe(node);
+    expect(primary()?.node).toBe("a");
+  });
+
+  test("if its host is down, waits for the other replicas, and elects the oldest version", async () => {
+    alive.delete("peer-1");
+    await run(5 * REPORT_MS);
+    expect(primary()).toBeUndefined();
+    started["c"] = "6.2.6";
+    await run(REPORT_MS);
+    expect(primary()?.node).toBe("c");
   });
 
   test("does not wait for hosts that are down", async () => {

@@ -77,7 +77,6 @@ function clusterWith({ report = {}, priority = 100, zone = 1, isDrained }: Repli
     isDown: () => false,
     isPending: () => false,
     predatesRestore: () => false,
-    installedOn: () => null,
     quorum: null,
     failover: true,
     reportOf,

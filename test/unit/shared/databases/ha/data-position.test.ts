@@ -59,7 +59,6 @@ function elected(
     isUp: () => true,
     isDown: () => false,
     isPending: () => false,
-    installedOn: () => null,
     predatesRestore: (node) => node === obsolete,
     quorum,
     failover: true,

@@ -84,7 +84,6 @@ function decide({
     isDown: (peer) => !isUp(peer),
     isPending: () => false,
     predatesRestore: () => false,
-    installedOn: () => null,
     quorum: null,
     failover: true,
     reportOf: (node) => {
