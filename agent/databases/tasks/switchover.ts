@@ -69,17 +69,31 @@ export async function switchOver(
   return { host: nameOf(writer) };
 }
 
+/** Returns the local database's report, or null if it stays unresponsive. A busy host can miss a few reports. */
+export async function awaitReport(
+  { clock, report }: Pick<Parts, "clock" | "report">,
+  signal: AbortSignal,
+): Promise<EngineReport | null> {
+  const deadlineMs = clock.monotonicMs() + PROMOTION_MS;
+  for (;;) {
+    const own = await report();
+    if (own !== null || clock.monotonicMs() >= deadlineMs) return own;
+    await clock.sleep(RETRY_MS, signal);
+  }
+}
+
 /** Returns the best eligible replica among a switchover's targets. If none, rejects with the reason for each. */
 async function findCandidate(
   { replicaset, node, to }: SwitchoverParams,
   signal: AbortSignal,
-  { registry, clock, report, neighbours, installed }: Parts,
+  parts: Parts,
 ): Promise<string> {
+  const { registry, clock, neighbours, installed } = parts;
   const deadlineMs = clock.monotonicMs() + PROMOTION_MS;
   // A host that is out of service may be about to get a newer engine.
   const version = nodeLocationsOf(registry.state).get(node)?.inService === true ? await installed() : null;
   for (;;) {
-    const own = await report();
+    const own = await awaitReport(parts, signal);
     if (own === null) throw new Error("the primary is not responding");
     const returnsAs = version === null ? undefined : version === own.version ? own : { version };
     const choices = await awaitSuccessor(

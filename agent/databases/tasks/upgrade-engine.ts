@@ -12,7 +12,7 @@ import type { EngineReport } from "#shared/model/engine-status.ts";
 import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import { awaitOthers, readinessCheck, requireReady, type ReadinessParts } from "./await-ready.ts";
 import type { Reinitializer } from "#agent/databases/data/replica-reinitializer.ts";
-import { switchOver } from "./switchover.ts";
+import { awaitReport, switchOver } from "./switchover.ts";
 
 interface Parts extends ReadinessParts {
   readonly registry: Pick<Registry, "state" | "submit" | "watch">;
@@ -68,7 +68,7 @@ async function upgradeReplica(
   const obstacle = await awaitRedundancy(node, task, parts);
   if (warning !== undefined) appendLog(warning);
   else if (obstacle !== null) throw refused(obstacle);
-  if ((await report())?.takesWrites === true && to.length > 0) {
+  if (to.length > 0 && (await awaitReport(parts, signal))?.takesWrites === true) {
     const next = await switchOver({ replicaset, node, to: [...to] }, signal, parts);
     appendLog(`The primary is now on ${next.host}.`);
   }

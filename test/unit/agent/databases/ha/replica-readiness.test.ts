@@ -147,6 +147,22 @@ test("a rolling restart waits while another replica syncs", async () => {
   expect([job.outcome, parts.reinitializer.restart.mock.calls.length]).toEqual(["done", 1]);
 });
 
+test.each([
+  ["hands over the role of a primary that missed status reports", 3000, "b", 0],
+  ["restarts a primary that stays unresponsive", 30_000, "a", 1],
+])("a rolling restart %s", async (_, silentMs, primary, restarts) => {
+  await start();
+  const endsMs = clock.monotonicMs() + silentMs;
+  const parts = {
+    ...partsOf("a"),
+    report: async () => (clock.monotonicMs() < endsMs ? null : reportOf("a")),
+  };
+  track(runUpgradeTask({ ...TASK, params: { ...TASK.params, node: "a", to: ["b"] } }, parts));
+  await clock.advance(15_000);
+  expect(registry.state.masters.get(SET)?.node).toBe(primary);
+  expect(parts.reinitializer.restart).toHaveBeenCalledTimes(restarts);
+});
+
 test("a rolling restart refuses to stop writes unannounced", async () => {
   await start();
   await observe({ c: null });

@@ -1,7 +1,7 @@
 import { beforeEach, expect, test } from "vitest";
 
 import { switchOver } from "#agent/databases/tasks/switchover.ts";
-import { RETRY_MS } from "#shared/databases/ha/timing.ts";
+import { PROMOTION_MS, RETRY_MS } from "#shared/databases/ha/timing.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
@@ -65,6 +65,24 @@ test("fails with each replica's reason if all are lagging or unresponsive", asyn
   for (let n = 0; n < 150; n += 1) await clock.advance(100);
   await response;
   expect(registry.state.masters.get(SET)).toMatchObject({ node: "a", next: null });
+});
+
+test("asks a primary again that missed a status report", async () => {
+  changeCounts = { b: 5 };
+  const response = requestSwitchover(["b"]);
+  await clock.advance(RETRY_MS);
+  changeCounts = { a: 5, b: 5 };
+  await clock.advance(RETRY_MS);
+  await completeSwitchover("b");
+  expect(await response).toEqual({ host: "tnt2.public.i" });
+});
+
+test("fails if the primary stays unresponsive", async () => {
+  changeCounts = { b: 5 };
+  const response = expect(requestSwitchover(["b"])).rejects.toThrow("the primary is not responding");
+  await clock.advance(0);
+  await clock.advance(PROMOTION_MS + RETRY_MS);
+  await response;
 });
 
 test("names the actual primary if the target fails during promotion", async () => {
