@@ -66,7 +66,8 @@ describe.skipIf(deb === "" || !existsSync("/dev/loop-control"))(
       expect(await groups()).toEqual([[["guests", 120]]]);
       await runStorageJob(`/modify?storage_type=lvm-pv\\&name=${devices[0]}\\&allocatable=0`, "PUT");
       const volumes = await runStorageJob("?storage_type=lvm-pv\\&output_fields=name,allocatable");
-      expect(volumes).toEqual([devices.map((name, i) => [name, i === 1])]);
+      // LVM sorts by name, so loop14 comes before loop4.
+      expect(volumes).toEqual([devices.toSorted().map((name) => [name, name !== devices[0]])]);
     });
 
     test("can be enabled for instances as described in the manual", async () => {
