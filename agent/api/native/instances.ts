@@ -23,7 +23,7 @@ import { beforeReleaseSteps } from "#shared/manifest/before-release.ts";
 import { creationOrder, defineInstance, describeInstance } from "#shared/manifest/instance-spec.ts";
 import { requireReferences } from "#shared/manifest/workload-references.ts";
 import { maskedEnvironment } from "#shared/model/instance-environment.ts";
-import { resolveInstance } from "#shared/registry/queries/instances.ts";
+import { instanceNamed, resolveInstance } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { SECRETS_SINCE } from "#shared/registry/records/secret.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
@@ -127,7 +127,10 @@ export function requireInstanceName(name: string): string {
   throw new AppError("bad_request", { field: "name", rule: `must be ${INSTANCE_NAME_RULE}` });
 }
 
-/** Finds a backup by id, or this cluster's newest one of a named, possibly deleted, VM. Rejects with `not_found`. */
+/**
+ * Finds a backup by id, or this cluster's newest one of a named, possibly deleted, VM. A deleted VM's whole name takes
+ * precedence over another VM's short name. Rejects with `not_found`.
+ */
 export function requireInstanceBackup(
   {
     queries,
@@ -137,13 +140,14 @@ export function requireInstanceBackup(
 ): Promise<Found<InstanceBackup>> {
   const { registry } = queries;
   requireRulesLevel(registry, INSTANCE_BACKUPS_SINCE, "backups of VMs");
-  const uuid = resolveInstance(registry, text)?.uuid;
+  const [named, resolved] = [instanceNamed(registry, text), resolveInstance(registry, text)];
   return pickBackup(queries, instanceBackups, text, (newestFirst) => {
     const own = newestFirst.filter(({ id }) => hasClusterTag(registry, id));
     return (
       newestFirst.find(({ id }) => id === text) ??
-      own.find(({ instance }) => instance === uuid) ??
-      own.find(({ name }) => name.toLowerCase() === text.toLowerCase())
+      own.find(({ instance }) => instance === named?.uuid) ??
+      own.find(({ name }) => name.toLowerCase() === text.toLowerCase()) ??
+      own.find(({ instance }) => instance === resolved?.uuid)
     );
   });
 }

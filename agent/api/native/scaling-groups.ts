@@ -47,7 +47,13 @@ const READ_GROUPS: FastifyContextConfig = {
   ...READ_CLUSTER,
   shows: { topics: ["elasticClusters", "elasticNodes", "instances", "policies", "members"] },
 };
-const GROUP_PATH = { pathParams: { id: "Name, ID or start of the ID of a scaling group." } };
+/** A shorter start of an ID can be a name, such as `db`, and would select another group once that one is deleted. */
+const ID_PREFIX_CHARS_MIN = 8;
+const GROUP_PATH = {
+  pathParams: {
+    id: `Name or ID of a scaling group, or at least ${ID_PREFIX_CHARS_MIN} leading characters of the ID.`,
+  },
+};
 
 /** Routes for scaling groups. Each change is a job that the Senlin API shows as an action. */
 export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) => {
@@ -177,7 +183,8 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
 function requireGroup({ registry: { elasticClusters } }: Queries, text: string): ElasticCluster {
   const all = [...elasticClusters.values()];
   const named = all.filter(({ id, name }) => id === text || name === text);
-  const [found, other] = named.length > 0 ? named : all.filter(({ id }) => id.startsWith(text.toLowerCase()));
+  const isPrefix = named.length === 0 && text.length >= ID_PREFIX_CHARS_MIN;
+  const [found, other] = isPrefix ? all.filter(({ id }) => id.startsWith(text.toLowerCase())) : named;
   if (found === undefined) throw new AppError("not_found", { what: `the scaling group ${text}` });
   if (other === undefined) return found;
   throw new AppError("bad_request", {

@@ -152,14 +152,14 @@ export function instanceCommands(program: Command): void {
     .action(async (instance: string, options: ForceOptions) => {
       const { force } = options;
       const target = await targetOf(options);
-      const { host, status } = await fetchInstance(target, instance);
+      const { name, uuid, host, status } = await fetchInstance(target, instance);
       if (isHostDown(status) && !force)
         throw new CliError(
           `the instance's host ${escapeControls(host ?? "")} is unreachable; use --force to delete the instance anyway`,
         );
-      const request = nativeRequest("DELETE /instances/:instance", { instance, query: { force } });
+      const request = nativeRequest("DELETE /instances/:instance", { instance: uuid, query: { force } });
       const job = await runRiskyOperation(target, options, request);
-      print(options, job, () => `deleted instance ${escapeControls(instance)}`);
+      print(options, job, () => `deleted instance ${escapeControls(name)}`);
     });
 
   clientCommand(
