@@ -15,7 +15,7 @@ import { isOlder } from "#shared/lib/compare-versions.ts";
 // native scaling groups as a desired state.
 
 /** The muster version that introduced each rules level from 2 on. 0.1.0 supports only level 1. */
-const INTRODUCED_IN = ["0.2.0", "0.3.0", "0.4.0", "0.5.0"] as const;
+const INTRODUCED_IN = ["0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"] as const;
 
 /** The highest rules level that this build supports. */
 export const SUPPORTED_LEVEL = 1 + INTRODUCED_IN.length;

@@ -1820,7 +1820,7 @@ function tracesBackTo(trail: GrantChain, name: string, since: number): boolean {
 
 /** Returns the rules level supported by one of the software versions that the simulation generates. */
 const levelIn = (version: string): number =>
-  ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"].indexOf(version) + 1 || 1;
+  ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"].indexOf(version) + 1 || 1;
 
 const isSet = (peer: string | null): boolean => peer !== null;
 

@@ -89,9 +89,16 @@ describe("the rules level", () => {
   test("maps to and from software versions", () => {
     expect(levelOfVersion(SOFTWARE_VERSION)).toBe(SUPPORTED_LEVEL);
     expect(
-      ["0.1.0", "0.1.9", "0.2.0", "0.2.9", "0.3.0", "0.4.0", "1.0.0", "", "x"].map(levelOfVersion),
-    ).toEqual([1, 1, 2, 2, 3, 4, 5, 1, 1]);
-    expect([1, 2, 3, 4, 5].map(versionOfLevel)).toEqual(["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"]);
+      ["0.1.0", "0.1.9", "0.2.0", "0.2.9", "0.3.0", "0.4.0", "0.5.0", "1.0.0", "", "x"].map(levelOfVersion),
+    ).toEqual([1, 1, 2, 2, 3, 4, 5, 6, 1, 1]);
+    expect([1, 2, 3, 4, 5, 6].map(versionOfLevel)).toEqual([
+      "0.1.0",
+      "0.2.0",
+      "0.3.0",
+      "0.4.0",
+      "0.5.0",
+      "0.6.0",
+    ]);
   });
 
   test("rises once every member supports the next level, and never falls", () => {
