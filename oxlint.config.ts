@@ -13,7 +13,7 @@ const ADMISSION = "#agent/lib/fair-scheduling/**";
 const OUTBOUND = "#agent/lib/outbound/**";
 const BACKUP_STORE = "#agent/lib/backup-store/**";
 const AUDIT = "#agent/telemetry/audit/**";
-const LIB = ["#agent/lib/*.ts", "#agent/lib/clock/debounce.ts"];
+const LIB = ["#agent/lib/*.ts", "#agent/lib/clock/debounce.ts", "#agent/lib/clock/loop.ts"];
 /** Imports allowed to a directory of agent/lib, which lies below all components. */
 const LIBRARY = [OWN, ...PORTS, FILES, ...LIB, ...NODE];
 /** Imports allowed to an agent component in addition to its libraries. Only agent/wiring imports other components. */
