@@ -2,6 +2,7 @@ import { createHash } from "node:crypto";
 import { join } from "node:path";
 import type { Duplex } from "node:stream";
 
+import { Loop } from "#agent/lib/clock/loop.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Image, SystemSetting } from "#agent/ports/instances.ts";
 import type { Log } from "#agent/ports/log.ts";
@@ -121,7 +122,7 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
         throw new Error("the instance's processes could not be killed");
       });
     };
-    const unisolated = new ProcessDriver({ log, uptimeMs, end, onEnd: notify }, own);
+    const unisolated = new ProcessDriver({ clock, log, uptimeMs, end, onEnd: notify }, own);
     if (privileged === null) return unisolated;
     return new IsolatedDriver({ privileged, unisolated, ports, onEnd: notify }, own);
   };
@@ -150,11 +151,10 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
     },
   );
   const containers = new ContainerDriver({ runner, images: unpacked, taps }, driverOptions);
-  const pruning = setInterval(() => {
-    containers
-      .pruneImages(Date.now())
-      .catch((err: unknown) => log.warn({ err }, "unused images were not removed"));
-  }, PRUNE_EVERY_MS).unref();
+  const pruning = new Loop(deps, () => containers.pruneImages(clock.now()), {
+    everyMs: PRUNE_EVERY_MS,
+    onError: (err) => log.warn({ err }, "unused images were not removed"),
+  }).start();
 
   const probe = {
     directory: join(unpackedDirectory, `probe-${tag}`),
@@ -225,9 +225,10 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
       throw new AppError("change_refused", { what: "run a command in the container", reason });
     },
     async [Symbol.asyncDispose]() {
-      clearInterval(pruning);
+      pruning[Symbol.dispose]();
       cache[Symbol.dispose]();
       await unpacked[Symbol.asyncDispose]();
+      for (const one of [tools, runner]) await one[Symbol.asyncDispose]();
     },
   };
 }

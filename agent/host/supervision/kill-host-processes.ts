@@ -4,6 +4,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import { readOwnPidFile } from "./pid-file.ts";
 import { identify, isAlive, type ProcessIdentity } from "./process-identity.ts";
+import { listPids } from "./process-watch.ts";
 
 const ROUNDS_MAX = 50;
 const ROUND_MS = 20;
@@ -38,7 +39,7 @@ async function readPidFiles(directory: string): Promise<ProcessIdentity[]> {
 
 async function findInstanceProcesses(dataDir: string): Promise<ProcessIdentity[]> {
   const found: ProcessIdentity[] = [];
-  for (const pid of (await readdir("/proc")).map(Number).filter(Number.isInteger)) {
+  for (const pid of await listPids()) {
     const variables = await readFile(`/proc/${pid}/environ`, "utf8").catch(() => "");
     const identity = `\0${variables}`.includes(`\0MUSTER_INSTANCE=${dataDir}/`) ? identify(pid) : null;
     if (identity !== null) found.push(identity);

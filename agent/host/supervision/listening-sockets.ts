@@ -3,7 +3,7 @@ import { endianness } from "node:os";
 import { basename } from "node:path";
 
 import { errorCode } from "#shared/lib/system-error-code.ts";
-import { listPids } from "./process-tree.ts";
+import { listPids } from "./process-watch.ts";
 
 /** A socket, identified by its inode as in `/proc/PID/fd`. */
 export interface Socket {

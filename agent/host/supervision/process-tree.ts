@@ -1,32 +1,35 @@
-import { readdir, readFile } from "node:fs/promises";
+import { ProcessWatch, type ProcessSource, type ProcessStats } from "./process-watch.ts";
 
-interface Relation {
-  readonly pid: number;
-  readonly parent: number;
-  readonly session: number;
-}
+/** Follows process trees. A tree is the processes in a leader's session, and their descendants in other sessions. */
+export class ProcessTrees {
+  readonly #source: ProcessSource | undefined;
+  #followed: { readonly leaders: ReadonlySet<number>; readonly watch: ProcessWatch } | null = null;
 
-/** Returns the pids of a session leader, the other processes in its session, and all their descendants. */
-export async function processTreeOf(pid: number): Promise<ReadonlySet<number>> {
-  const relations = await Promise.all((await listPids()).map(relationOf));
-  const tree = new Set([pid]);
-  let before = 0;
-  while (tree.size > before) {
-    before = tree.size;
-    for (const one of relations)
-      if (one !== null && (one.session === pid || tree.has(one.parent))) tree.add(one.pid);
+  constructor(source?: ProcessSource) {
+    this.#source = source;
   }
-  return tree;
+
+  /** Returns the processes of these leaders' trees, each with its tree's leader as `session`. */
+  async of(leaders: ReadonlySet<number>): Promise<readonly ProcessStats[]> {
+    const known = this.#followed;
+    // A new tree may have processes of any age, so a new watch looks at all of them.
+    const watch =
+      known?.leaders.isSupersetOf(leaders) === true ? known.watch : new ProcessWatch(this.#source);
+    this.#followed = { leaders, watch };
+    return leaders.size === 0 ? [] : watch.update((candidates) => membersOf(leaders, candidates));
+  }
 }
 
-export async function listPids(): Promise<readonly number[]> {
-  return (await readdir("/proc")).map(Number).filter(Number.isInteger);
-}
-
-/** Reads the parent and session from `/proc/PID/stat`. See proc(5). */
-async function relationOf(pid: number): Promise<Relation | null> {
-  const stat = await readFile(`/proc/${pid}/stat`, "utf8").catch(() => null);
-  if (stat === null) return null;
-  const [, parent, , session] = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
-  return { pid, parent: Number(parent), session: Number(session) };
+function membersOf(leaders: ReadonlySet<number>, processes: readonly ProcessStats[]): ProcessStats[] {
+  const all = new Map(processes.map((one) => [one.pid, one]));
+  return processes.flatMap((one) => {
+    let ancestor = all.get(one.pid);
+    // Parent PIDs were read at different times and may form a cycle, so the walk up the process tree is bounded.
+    for (let left = all.size; ancestor !== undefined && left > 0; left -= 1) {
+      const leader = [ancestor.session, ancestor.pid].find((pid) => leaders.has(pid));
+      if (leader !== undefined) return { ...one, session: leader };
+      ancestor = all.get(ancestor.parent);
+    }
+    return [];
+  });
 }

@@ -11,7 +11,9 @@ import { fileURLToPath } from "node:url";
 import { Type, type Static } from "typebox";
 import { Value } from "typebox/value";
 
+import { Loop } from "#agent/lib/clock/loop.ts";
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
+import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import { HOST_RESTARTED } from "#shared/model/instance-reports.ts";
 import type { InstanceUsage, SystemSetting } from "#agent/ports/instances.ts";
@@ -25,6 +27,7 @@ import {
   isThisBoot,
   type ProcessIdentity,
 } from "#agent/host/supervision/process-identity.ts";
+import { ProcessTrees } from "#agent/host/supervision/process-tree.ts";
 import { rotateOutput, readOutputTail, openOutput } from "#agent/host/supervision/output-log.ts";
 import { readPidFile, writePidFile } from "#agent/host/supervision/pid-file.ts";
 import { asUser, userOf, type SystemUser } from "#agent/host/supervision/run-as-user.ts";
@@ -87,6 +90,7 @@ interface TrackedProcess {
 }
 
 interface Deps {
+  readonly clock: Clock;
   readonly log: Log;
   readonly uptimeMs: () => number;
   /** Kills all processes of an instance; see fence.sh. */
@@ -113,12 +117,18 @@ export class ProcessDriver implements Runner {
   readonly #options: Options;
   readonly #tracked = new Map<string, TrackedProcess>();
   readonly #ports: InstancePortAllocator;
-  #memoryTimer: NodeJS.Timeout | null = null;
+  /** The processes of the instances whose memory the agent limits, and of those whose usage no cgroup counts. */
+  readonly #trees = { limited: new ProcessTrees(), measured: new ProcessTrees() };
+  readonly #memoryChecks: Loop;
 
   constructor(deps: Deps, options: Options) {
     this.#deps = deps;
     this.#options = options;
     this.#ports = options.ports ?? new InstancePortAllocator();
+    this.#memoryChecks = new Loop(deps, () => this.#enforceMemoryLimits(), {
+      everyMs: MEMORY_POLL_MS,
+      onError: (err) => deps.log.debug({ err }, "failed to enforce the memory limits of instances"),
+    });
   }
 
   async list(): Promise<readonly string[]> {
@@ -284,6 +294,7 @@ export class ProcessDriver implements Runner {
         this.#deps.log.warn({ err, instance: uuid }, "failed to cap the output log of an instance"),
       );
     return usageOf(
+      this.#trees.measured,
       running.map(([uuid, { identity, started }]) => ({ uuid, pid: identity.pid, groups: started.groups })),
     );
   }
@@ -305,7 +316,7 @@ export class ProcessDriver implements Runner {
 
   async [Symbol.asyncDispose](): Promise<void> {
     // Instances keep running when the agent stops.
-    if (this.#memoryTimer !== null) clearInterval(this.#memoryTimer);
+    this.#memoryChecks[Symbol.dispose]();
   }
 
   async #amendRecord(uuid: string, changes: Partial<StartRecord>): Promise<void> {
@@ -317,11 +328,7 @@ export class ProcessDriver implements Runner {
   }
 
   #monitorMemory({ groups }: StartRecord): void {
-    if (groups.length === 0)
-      this.#memoryTimer ??= setInterval(
-        () => void this.#enforceMemoryLimits().catch(() => undefined),
-        MEMORY_POLL_MS,
-      ).unref();
+    if (groups.length === 0) this.#memoryChecks.start();
   }
 
   async #enforceMemoryLimits(): Promise<void> {
@@ -332,7 +339,7 @@ export class ProcessDriver implements Runner {
     const bytesMax = new Map(
       withoutCgroup.map(([, { identity, started }]) => [identity.pid, started.memory * MIB]),
     );
-    for (const { pid, session } of await findOverMemoryLimit(bytesMax)) {
+    for (const { pid, session } of await findOverMemoryLimit(this.#trees.limited, bytesMax)) {
       writeStopMarker(this.#path(uuids.get(session) ?? "", "greedy"));
       process.kill(pid, "SIGKILL");
     }

@@ -1,6 +1,7 @@
+import type { ProcessTrees } from "#agent/host/supervision/process-tree.ts";
 import type { InstanceUsage } from "#agent/ports/instances.ts";
 import { cgroupDiskIo, cgroupMemoryBytes, cgroupPids, cgroupCpuSeconds } from "./control-groups.ts";
-import { processDiskIo, sessionProcesses } from "./process-stats.ts";
+import { processDiskIo } from "./process-stats.ts";
 
 export interface UsageTarget {
   readonly uuid: string;
@@ -9,7 +10,10 @@ export interface UsageTarget {
 }
 
 /** Measures resource usage from cgroups, falling back to per-process statistics. */
-export async function usageOf(programs: readonly UsageTarget[]): Promise<readonly InstanceUsage[]> {
+export async function usageOf(
+  trees: ProcessTrees,
+  programs: readonly UsageTarget[],
+): Promise<readonly InstanceUsage[]> {
   const cgroupStats = [];
   for (const one of programs)
     cgroupStats.push({
@@ -19,7 +23,7 @@ export async function usageOf(programs: readonly UsageTarget[]): Promise<readonl
     });
   const sessions = cgroupStats.filter(({ memory, seconds }) => memory === null || seconds === null);
   const found = Map.groupBy(
-    await sessionProcesses(new Set(sessions.map(({ pid }) => pid))),
+    await trees.of(new Set(sessions.map(({ pid }) => pid))),
     ({ session }) => session,
   );
   const all = [];

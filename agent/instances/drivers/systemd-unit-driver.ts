@@ -6,6 +6,7 @@ import { fileURLToPath } from "node:url";
 import { Type, type Static } from "typebox";
 import { Value } from "typebox/value";
 
+import { ProcessTrees } from "#agent/host/supervision/process-tree.ts";
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
 import { HOST_RESTARTED } from "#shared/model/instance-reports.ts";
 import type { InstanceUsage, SystemSetting } from "#agent/ports/instances.ts";
@@ -85,6 +86,7 @@ export class IsolatedDriver implements Runner {
   readonly #ended = new Map<string, Promise<ExitedStatus>>();
   /** Instances whose directories the agent has reclaimed from the unit's user. */
   readonly #reclaimed = new Set<string>();
+  readonly #trees = new ProcessTrees();
   readonly #traffic = new UnitTraffic();
   readonly #shutdown = new AbortController();
 
@@ -261,7 +263,10 @@ export class IsolatedDriver implements Runner {
       running.push({ uuid, pid: record.pid, groups: group === "" ? [] : [join(CGROUP_ROOT, group)] });
     }
     const traffic = await this.#traffic.of(running.map(({ uuid }) => serviceOf(uuid)));
-    const own = (await usageOf(running)).map((one) => ({ ...one, ...traffic.get(serviceOf(one.uuid)) }));
+    const own = (await usageOf(this.#trees, running)).map((one) => ({
+      ...one,
+      ...traffic.get(serviceOf(one.uuid)),
+    }));
     return [...own, ...(await this.#deps.unisolated.usage())];
   }
 

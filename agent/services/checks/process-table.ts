@@ -1,5 +1,6 @@
-import { access, readdir, readFile } from "node:fs/promises";
+import { access, readFile } from "node:fs/promises";
 
+import { listPids } from "#agent/host/supervision/process-watch.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import { sharedQuery } from "./check-interface.ts";
 
@@ -34,8 +35,8 @@ export async function argumentsOf(pid: number): Promise<readonly string[]> {
 
 async function readAll(): Promise<readonly ProcessState[]> {
   const found: ProcessState[] = [];
-  for (const entry of await readdir("/proc")) {
-    const process = /^\d+$/.test(entry) ? await readProcess(Number(entry)) : null;
+  for (const pid of await listPids()) {
+    const process = await readProcess(pid);
     if (process !== null) found.push(process);
   }
   return found;

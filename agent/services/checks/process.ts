@@ -10,14 +10,20 @@ const NAME_BYTES_MAX = 15;
 const NOT_RUNNING_STATES = new Set(["T", "t", "Z", "X"]);
 
 /** Passes if a matching process is running. `name` is a program name or the absolute path of a pid file. */
-export function processCheck(table: ProcessTable, name: string): Check {
+export function processCheck(table: Pick<ProcessTable, "all" | "seesOtherUsers">, name: string): Check {
+  /** The process that passed last. While it still does, no other process is read. */
+  let lastPid: number | null = null;
+  const find = async (): Promise<ProcessState[]> => {
+    if (name.startsWith("/")) return findByPidFile(name);
+    const last = lastPid === null ? null : await readProcess(lastPid);
+    const same = last !== null && isRunning(last) ? await findByName([last], name) : [];
+    return same.length > 0 ? same : findByName(await table.all(), name);
+  };
   return async ({ begin }) => {
     begin();
-    const found = name.startsWith("/")
-      ? await findByPidFile(name)
-      : await findByName(await table.all(), name);
-    const running = found.filter(({ state }) => !NOT_RUNNING_STATES.has(state));
-    if (running[0] !== undefined) return pass(`runs as process ${running[0].pid}`);
+    const found = await find();
+    lastPid = found.find(isRunning)?.pid ?? null;
+    if (lastPid !== null) return pass(`runs as process ${lastPid}`);
     if (found[0] !== undefined)
       return fail(`process ${found[0].pid} ${/t/i.test(found[0].state) ? "is stopped" : "has exited"}`);
     const hidden = (await table.seesOtherUsers())
@@ -25,6 +31,10 @@ export function processCheck(table: ProcessTable, name: string): Check {
       : ", or it belongs to another user, whose processes the agent cannot see";
     return fail(`the process is not running${hidden}`);
   };
+}
+
+function isRunning({ state }: ProcessState): boolean {
+  return !NOT_RUNNING_STATES.has(state);
 }
 
 async function findByName(processes: readonly ProcessState[], name: string): Promise<ProcessState[]> {

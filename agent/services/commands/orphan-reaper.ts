@@ -1,5 +1,7 @@
-import { readdir, readFile } from "node:fs/promises";
+import { readFile } from "node:fs/promises";
 
+import { ProcessWatch } from "#agent/host/supervision/process-watch.ts";
+import { Loop } from "#agent/lib/clock/loop.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 
@@ -14,17 +16,20 @@ export class OrphanReaper implements Disposable {
   readonly #deps: { readonly clock: Clock; readonly log: Log };
   readonly #owner: string;
   readonly #running = new Set<string>();
-  readonly #timer: Disposable;
+  readonly #processes = new ProcessWatch();
+  readonly #sweeps: Loop;
   #count = 0;
   /** Whether orphaned health check processes may exist. Initially true: the last agent run may have left some. */
   #isDue = true;
-  #sweeping = false;
 
   /** @param owner Distinguishes this agent's checks from those of other agents on the host. */
   constructor(deps: { readonly clock: Clock; readonly log: Log }, owner: string) {
     this.#deps = deps;
     this.#owner = owner;
-    this.#timer = deps.clock.every(SWEEP_EVERY_MS, () => void this.#sweep());
+    this.#sweeps = new Loop(deps, () => this.#sweep(), {
+      everyMs: SWEEP_EVERY_MS,
+      onError: (err) => deps.log.warn({ err }, "failed to scan for orphaned check processes"),
+    }).start();
   }
 
   /** Returns a marker for one health check run. Processes that carry it count as orphans once it is disposed. */
@@ -42,22 +47,21 @@ export class OrphanReaper implements Disposable {
   }
 
   async #sweep(): Promise<void> {
-    if (!this.#isDue || this.#sweeping) return;
+    if (!this.#isDue) return;
     this.#isDue = false;
-    this.#sweeping = true;
-    try {
-      for (const entry of await readdir("/proc"))
-        if (/^\d+$/.test(entry)) await this.#killIfOrphaned(Number(entry));
-    } catch (error) {
-      this.#deps.log.warn({ err: error }, "failed to scan for orphaned check processes");
-    } finally {
-      this.#sweeping = false;
-    }
+    const marked = await this.#processes.update(async (candidates) => {
+      const own = [];
+      for (const { pid } of candidates) {
+        const mark = await markOf(pid);
+        if (mark?.startsWith(`${this.#owner}/`) === true) own.push({ pid, mark });
+      }
+      return own;
+    });
+    for (const { pid, mark } of marked) if (!this.#running.has(mark)) await this.#killOrphan(pid, mark);
   }
 
-  async #killIfOrphaned(pid: number): Promise<void> {
-    const mark = await markOf(pid);
-    if (mark === null || !mark.startsWith(`${this.#owner}/`) || this.#running.has(mark)) return;
+  async #killOrphan(pid: number, mark: string): Promise<void> {
+    if ((await markOf(pid)) !== mark) return; // The process has exited during the sweep, and its pid may be reused.
     try {
       process.kill(pid, "SIGKILL");
       this.#deps.log.warn({ pid }, "killed an orphaned check process");
@@ -67,7 +71,7 @@ export class OrphanReaper implements Disposable {
   }
 
   [Symbol.dispose](): void {
-    this.#timer[Symbol.dispose]();
+    this.#sweeps[Symbol.dispose]();
   }
 }
 

@@ -8,6 +8,8 @@ import { promisify } from "node:util";
 
 import { describe, expect, test, vi } from "vitest";
 
+import { SystemClock } from "#agent/lib/clock/system-clock.ts";
+import { ProcessTrees } from "#agent/host/supervision/process-tree.ts";
 import { IsolatedDriver } from "#agent/instances/drivers/systemd-unit-driver.ts";
 import { ControlGroups } from "#agent/instances/drivers/control-groups.ts";
 import { delegateControllers } from "#agent/instances/drivers/cgroup-delegation.ts";
@@ -38,6 +40,12 @@ const PROGRAMS: Readonly<Record<string, readonly [string, ...string[]]>> = {
   teller: ["sh", "-c", 'env | sort; id -un; exit "$OSP_CODE"'],
   missing: ["/no/such/program"],
   noisy: ["sh", "-c", "head -c 50m /dev/zero | tr '\\0' x; echo; echo the end; exit 1"],
+  // After the first memory check, this program leaves an orphan in its session, which takes the memory.
+  daemonizer: [
+    "bash",
+    "-c",
+    "sleep 3; (bash -c 'x=$(head -c 100m /dev/zero | tr \"\\0\" x); sleep 1000; true' &) | cat; echo orphan ended",
+  ],
   hoarder: ["bash", "-c", "x=$(head -c 100m /dev/zero | tr '\\0' x); sleep 1000; true"],
   pool: [
     "python3",
@@ -77,7 +85,7 @@ async function createProcessHarness(
       await run("bash", [FENCE_FILE, directory, uuid]);
     };
     const unisolated = new ProcessDriver(
-      { log: new RecordingLog(), uptimeMs, end, onEnd },
+      { clock: new SystemClock(), log: new RecordingLog(), uptimeMs, end, onEnd },
       { directory, groups, systems, ports },
     );
     if (units === undefined) return unisolated;
@@ -270,6 +278,18 @@ test("without cgroups, a process that exceeds its memory limit is killed and the
   }, LONG);
 });
 
+test("without cgroups, an adopted instance's later orphan is killed for exceeding the memory limit", async () => {
+  await using harness = await createProcessHarness(null);
+  await harness.driver.start({ ...(await harness.launch(1)), system: "daemonizer", memory: 64 });
+  await harness.driver[Symbol.asyncDispose]();
+  await using next = harness.reopen();
+  await vi.waitFor(async () => {
+    expect(await next.inspect("drv-1")).toMatchObject({
+      outputTail: expect.stringContaining("orphan ended"),
+    });
+  }, LONG);
+});
+
 test("idle thread stacks do not count toward the memory limit (needs python3)", async ({ skip }) => {
   skip(!(await hasProgram("python3")), "there is no python3");
   await using harness = await createProcessHarness(null);
@@ -437,7 +457,7 @@ describe("cgroups v2", () => {
         "253:0 rbytes=70 wbytes=800 rios=1 wios=2 dbytes=999\n8:0 rbytes=70 wbytes=800 rios=1 wios=2\n",
     };
     for (const [name, text] of Object.entries(files)) await writeFile(join(group.path, name), text);
-    expect(await usageOf([{ uuid: "drv-1", pid: 0, groups: [group.path] }])).toEqual([
+    expect(await usageOf(new ProcessTrees(), [{ uuid: "drv-1", pid: 0, groups: [group.path] }])).toEqual([
       { uuid: "drv-1", memory: 6000, processor: 1.5, read: 70, written: 800 },
     ]);
   });

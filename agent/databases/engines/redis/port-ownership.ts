@@ -2,7 +2,7 @@ import { connect } from "node:net";
 import { basename } from "node:path";
 
 import { nameOfUser } from "#agent/lib/files/ownership-check.ts";
-import { processTreeOf } from "#agent/host/supervision/process-tree.ts";
+import { ProcessTrees } from "#agent/host/supervision/process-tree.ts";
 import { isAlive, ownUserOf, type ProcessIdentity } from "#agent/host/supervision/process-identity.ts";
 import {
   listenerFor,
@@ -57,6 +57,7 @@ interface OwnershipOptions {
  */
 export class ManagedOwnership implements Ownership {
   readonly #options: OwnershipOptions;
+  readonly #trees = new ProcessTrees();
   /** The last foreign listener found on Redis's port, cached to avoid probing it again. */
   #lastConflict: { readonly inode: string; readonly error: EngineUnreachable } | null = null;
 
@@ -70,7 +71,7 @@ export class ManagedOwnership implements Ownership {
     const responder = listenerFor(listeners, host);
     const occupant = responder ?? conflictingListener(listeners, address);
     const started = await startedIn(workDir);
-    const isOurs = occupant !== null && started !== null && (await processTreeOwns(started, occupant));
+    const isOurs = occupant !== null && started !== null && (await this.#treeOwns(started, occupant));
     if (isDirect && isOurs === false && occupant !== null) throw await this.#portConflictError(occupant);
     return isOurs === true && responder !== null;
   }
@@ -78,7 +79,7 @@ export class ManagedOwnership implements Ownership {
   async checkInfo(info: Info, knownRunId: string | null): Promise<void> {
     const { workDir, host, port, isDirect } = this.#options;
     const started = await startedIn(workDir);
-    if (started !== null && (await processTreeOf(started.pid)).has(Number(info.get("process_id")))) return;
+    if (started !== null && (await this.#treeOf(started)).includes(Number(info.get("process_id")))) return;
     if (!isDirect) {
       if (info.get("run_id") === knownRunId) return;
       const runsForS =
@@ -93,6 +94,22 @@ export class ManagedOwnership implements Ownership {
     throw foreignRedisError(
       `${joinAddress(host, String(port))} is in use by a Redis that this database's command did not start`,
     );
+  }
+
+  async #treeOf({ pid: leader }: ProcessIdentity): Promise<readonly number[]> {
+    return (await this.#trees.of(new Set([leader]))).map(({ pid }) => pid);
+  }
+
+  /** Whether the process tree that the agent started owns the socket; null if that cannot be determined. */
+  async #treeOwns(started: ProcessIdentity, listener: Listener): Promise<boolean | null> {
+    const user = ownUserOf(started);
+    if (user !== null) return user === listener.uid;
+    if (await hasSocket(started.pid, listener)) return true;
+    const others = await this.#treeOf(started);
+    const results = await Promise.all(others.map((one) => hasSocket(one, listener)));
+    if (results.includes(true)) return true;
+    // An exiting process cannot be inspected.
+    return results.includes(null) && isAlive(started) ? null : false;
   }
 
   async #portConflictError(listener: Listener): Promise<EngineUnreachable> {
@@ -125,18 +142,6 @@ function foreignRedisError(what: string): EngineUnreachable {
 async function startedIn(workDir: string): Promise<ProcessIdentity | null> {
   const identity = await readOwnPidFile(workDir);
   return identity !== null && isAlive(identity) ? identity : null;
-}
-
-/** Whether the process tree that the agent started owns the socket; null if that cannot be determined. */
-async function processTreeOwns(started: ProcessIdentity, listener: Listener): Promise<boolean | null> {
-  const user = ownUserOf(started);
-  if (user !== null) return user === listener.uid;
-  if (await hasSocket(started.pid, listener)) return true;
-  const others = [...(await processTreeOf(started.pid))];
-  const results = await Promise.all(others.map((one) => hasSocket(one, listener)));
-  if (results.includes(true)) return true;
-  // An exiting process cannot be inspected.
-  return results.includes(null) && isAlive(started) ? null : false;
 }
 
 interface ServerIdentity {

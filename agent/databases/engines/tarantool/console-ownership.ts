@@ -3,7 +3,7 @@ import { lstat, readlink, realpath } from "node:fs/promises";
 import { join } from "node:path";
 
 import { isAlive, ownUserOf, type ProcessIdentity } from "#agent/host/supervision/process-identity.ts";
-import { listPids } from "#agent/host/supervision/process-tree.ts";
+import { listPids } from "#agent/host/supervision/process-watch.ts";
 import { hasSocket, unixListeners, type Socket } from "#agent/host/supervision/listening-sockets.ts";
 import { readOwnPidFile } from "#agent/host/supervision/pid-file.ts";
 import { EngineUnreachable } from "#agent/databases/engines/engine-interface.ts";
@@ -12,6 +12,8 @@ import { EngineUnreachable } from "#agent/databases/engines/engine-interface.ts"
 export class ConsoleOwnership {
   readonly #workDir: string;
   #verified: ProcessIdentity | null = null;
+  /** The last search of all processes for a foreign Tarantool. Its result holds while the same consoles are open. */
+  #search: { readonly inodes: string; readonly pid: number | null } = { inodes: "", pid: null };
 
   constructor(workDir: string) {
     this.#workDir = workDir;
@@ -34,16 +36,26 @@ export class ConsoleOwnership {
       return;
     }
     const directory = await realpath(this.#workDir).catch(() => null);
-    for (const pid of await listPids()) {
-      const cwd = await readlink(`/proc/${pid}/cwd`).catch(() => "");
-      if (cwd !== directory || !(await ownsAnySocket(pid, consoles))) continue;
-      throw new EngineUnreachable(
-        `${directory} is in use by a Tarantool (process ${pid}) that the agent did not start; stop that process`,
-        { needsOperator: true },
-      );
-    }
-    throw new EngineUnreachable("Tarantool has not opened its admin console");
+    const inodes = consoles.map(({ inode }) => inode).join();
+    if (inodes !== this.#search.inodes) this.#search = { inodes, pid: await holderIn(directory, consoles) };
+    const { pid } = this.#search;
+    // The agent's own Tarantool may have been started, and have opened its console, during the search.
+    if (pid === null || pid === (await readOwnPidFile(this.#workDir))?.pid)
+      throw new EngineUnreachable("Tarantool has not opened its admin console");
+    throw new EngineUnreachable(
+      `${directory} is in use by a Tarantool (process ${pid}) that the agent did not start; stop that process`,
+      { needsOperator: true },
+    );
   }
+}
+
+/** Returns the process that runs in `directory` and holds one of the sockets. */
+async function holderIn(directory: string | null, sockets: readonly Socket[]): Promise<number | null> {
+  for (const pid of await listPids()) {
+    const cwd = await readlink(`/proc/${pid}/cwd`).catch(() => "");
+    if (cwd === directory && (await ownsAnySocket(pid, sockets))) return pid;
+  }
+  return null;
 }
 
 async function ownsAnySocket(pid: number, sockets: readonly Socket[]): Promise<boolean> {

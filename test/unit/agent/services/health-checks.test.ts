@@ -7,7 +7,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { text } from "node:stream/consumers";
 
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { httpCheck } from "#agent/services/checks/http.ts";
@@ -91,6 +91,17 @@ test("the process check matches the program or script name, regardless of thread
     for (const name of [program, script])
       expect(await checkProcess(name)).toEqual({ state: "pass", output: `runs as process ${child.pid}` });
     expect(await checkProcess("none-such")).toMatchObject({ state: "fail" });
+
+    // All processes are read only to find the program, and again once it has exited.
+    const table = new ProcessTable(new SystemClock());
+    const all = vi.fn(() => new ProcessTable(new SystemClock()).all());
+    const check = processCheck({ all, seesOtherUsers: () => table.seesOtherUsers() }, program);
+    for (let i = 0; i < 3; i += 1) expect(await check(turn())).toMatchObject({ state: "pass" });
+    expect(all).toHaveBeenCalledTimes(1);
+    child.kill("SIGKILL");
+    await once(child, "exit");
+    expect(await check(turn())).toMatchObject({ state: "fail" });
+    expect(all).toHaveBeenCalledTimes(2);
   } finally {
     child.kill("SIGKILL");
     rmSync(directory, { recursive: true });
