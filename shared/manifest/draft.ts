@@ -119,7 +119,8 @@ export class Draft {
   *#try(path: DocumentPath, steps: readonly StepSpec[], needsForce: boolean): Steps<void> {
     for (const step of steps) {
       const job = { ops: [{ name: "APPLY", params: { id: this.action }, steps: [step] }] };
-      const { losses, planned } = yield* forecastJob(this.#planning, job, this.options.reports);
+      const { losses, planned, warnings } = yield* forecastJob(this.#planning, job, this.options.reports);
+      this.notes.push(...warnings);
       for (const loss of losses)
         this.losses.set(loss.text, needsForce && loss.of === "data" ? { ...loss, needs_force: true } : loss);
       const refusal = yield* this.#run(planned);

@@ -15,6 +15,7 @@ import {
 } from "#shared/instances/data-loss-warnings.ts";
 import { commands } from "#shared/instances/job-steps.ts";
 import type { JobSpec, StepSpec } from "#shared/jobs/job-spec.ts";
+import { isWarningLine } from "#shared/lib/log-warnings.ts";
 import { distinctLosses, requestedLoss, type Loss } from "#shared/model/data-loss-warning.ts";
 import { tryCommand, type Command } from "#shared/registry/command-catalog.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
@@ -66,20 +67,21 @@ export function* forecast(given: PlanningContext, intent: Intent, reports: HostR
 }
 
 /**
- * Forecasts a job's losses of databases and instances on a copy of the registry, and also returns its expanded steps.
- * `compare` finds further losses in the resulting state.
+ * Forecasts a job's losses of databases and instances on a copy of the registry, and also returns its expanded steps
+ * and their warnings. `compare` finds further losses in the resulting state.
  */
 export function* forecastJob(
   planning: PlanningContext,
   job: JobSpec,
   reports: DatabaseReports,
   compare: Compare = () => [],
-): Steps<Forecast & { readonly planned: readonly StepSpec[] }> {
+): Steps<Forecast & { readonly planned: readonly StepSpec[]; readonly warnings: readonly string[] }> {
   const { clusterView } = planning;
   const facts = factsOf(clusterView.registry, reports);
   const ops = job.ops.map((op) => ({ ...op, steps: op.steps.flatMap(withPrecondition) }));
   const expanded = yield* expandJob(planning, { ops });
   const planned = expanded.ops.flatMap((op) => op.steps).filter((step) => !("only" in step));
+  const warnings = expanded.ops.flatMap(({ log = [] }) => log.filter(isWarningLine));
   const failure = planned.find((step) => step.do === "fail");
   // A job is not a transaction: the steps before a failure take effect.
   const steps = failure === undefined ? planned : planned.slice(0, planned.indexOf(failure));
@@ -95,9 +97,10 @@ export function* forecastJob(
     ...taskLosses(facts, onHosts),
     ...onHosts.flatMap((step) => instanceTaskLosses(clusterView, step)),
   ];
-  if (all.length === 0) return { losses: [], refusal: failure?.error ?? simulated.refusal, planned };
+  if (all.length === 0)
+    return { losses: [], refusal: failure?.error ?? simulated.refusal, planned, warnings };
   if (ops.some((op) => op.steps.some(choosesVictims))) all.push(OTHER_VICTIMS);
-  return { losses: distinctLosses(all), refusal: null, planned };
+  return { losses: distinctLosses(all), refusal: null, planned, warnings };
 }
 
 function factsOf(registry: Readonly<RegistryState>, reports: DatabaseReports): DatabaseFacts {

@@ -18,6 +18,7 @@ import { withNewPasswordOption, type NewPassword } from "#agent/cli/command/read
 import { lastValues } from "#agent/cli/command/repeated-values.ts";
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import { forcedIf, nativeRequest } from "#shared/contract/native-request.ts";
+import { isWarningLine } from "#shared/lib/log-warnings.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { parseSizeMib } from "#shared/lib/parse-size.ts";
 
@@ -118,7 +119,8 @@ export function databaseLifecycleCommands(databases: Command): void {
       });
       const { log } = await runJob(target, creation);
       const generated = password === undefined ? ["The database has a new password."] : [];
-      const notes = from === "" ? [] : [...log.map(({ text }) => text), ...generated];
+      const lines = log.map(({ text }) => text);
+      const notes = from === "" ? lines.filter(isWarningLine) : [...lines, ...generated];
       const access = await waitUntilSettled(target, name);
       print(options, { ...access, ...(notes.length > 0 && { notes }) }, () => withNotes(notes, access));
     });
@@ -159,9 +161,9 @@ export function databaseLifecycleCommands(databases: Command): void {
           body: { copies: Number(replicas) },
         });
         const isAccepted = await reviewLosses(target, options, { ...request, force: options.force });
-        await runJob(target, forcedIf(isAccepted, request));
+        const { log } = await runJob(target, forcedIf(isAccepted, request));
         const access = await waitUntilSettled(target, name);
-        print(options, access, () => formatDatabase(access, Date.now()));
+        print(options, access, () => withNotes(log.map(({ text }) => text).filter(isWarningLine), access));
       },
     );
 

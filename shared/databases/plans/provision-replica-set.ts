@@ -78,7 +78,7 @@ export function createDatabaseSteps(
   const port = spec.port ?? portFor(view, SET_PORTS);
   const own = portFor(view, NODE_PORTS);
   if (port === null || own === null || own === port) return refused(what, "no port is free");
-  const found = hostsFor(view, { ...spec, count: copies.length, countsBuffers: restore === undefined });
+  const found = hostsFor(view, { ...spec, count: copies.length });
   if ("reasons" in found) return refused(what, found.reasons.join("; "));
   const racks = new Set(found.hosts.map((host) => host.rack_id)).size;
   if (distinctRacks && racks < copies.length)
@@ -109,7 +109,10 @@ export function createDatabaseSteps(
   }
   return {
     steps,
-    log: [`placing replicas of ${name} on ${found.hosts.map((host) => host.name).join(", ")}`],
+    log: [
+      `placing replicas of ${name} on ${found.hosts.map((host) => host.name).join(", ")}`,
+      ...found.warnings,
+    ],
   };
 }
 
@@ -181,6 +184,7 @@ export function scaleSteps(
     ],
     log: [
       ...found.hosts.map((host) => `adding a replica of ${name} on ${host.name}`),
+      ...found.warnings,
       ...gone.map(({ node }) => `removing the replica of ${name} from ${node.hostname}`),
     ],
   };

@@ -1,7 +1,8 @@
 import { liveReportOf, whyUnschedulable, type ClusterView } from "#shared/instances/cluster-view.ts";
+import { warningLine } from "#shared/lib/log-warnings.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
-import { membersByUid } from "#shared/registry/queries/members.ts";
+import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -14,21 +15,33 @@ import { versionCheck } from "./engine-versions.ts";
 import { HOST_TASK, JOIN_TASK, unfinishedTasks, type JoinTaskParams } from "./provisioning-tasks.ts";
 
 /** Memory needed relative to data size, allowing for copies made while the engine forks or writes. */
-export const MEMORY_FACTOR = 1.5;
+const MEMORY_FACTOR = 1.5;
 const MIB = 2 ** 20;
 
 interface PlacementRequest extends Omit<JoinTaskParams, "nodes"> {
-  /** Set for a new database. One that exists must keep fitting the hosts that it was sized for. */
-  readonly countsBuffers?: boolean;
   readonly count: number;
   readonly without?: ReadonlySet<MemberId>;
+}
+
+/** A database's memory limit on one host, in bytes. `from` is 0 for a new replica. */
+interface Growth {
+  readonly name: string;
+  readonly engine: EngineKind;
+  readonly from: number;
+  readonly to: number;
+}
+
+interface Placement {
+  readonly hosts: readonly Member[];
+  /** Lines for the job's log. */
+  readonly warnings: readonly string[];
 }
 
 /** Chooses hosts for `count` replicas or, if too few qualify, returns each host's reason. */
 export function hostsFor(
   view: ClusterView,
   { count, without = new Set(), ...set }: PlacementRequest,
-): { readonly hosts: readonly Member[] } | { readonly reasons: readonly string[] } {
+): Placement | { readonly reasons: readonly string[] } {
   const others = membersByUid(view.registry).filter(({ peer }) => !without.has(peer));
   const reasons = new Map(others.map((host) => [host, whyHostIneligible(view, host, set)]));
   const eligible = others.filter((host) => reasons.get(host) === null).map(({ peer }) => peer);
@@ -38,7 +51,12 @@ export function hostsFor(
     reason: reasons.get(host) ?? whyWrongVersion(host.peer),
   }));
   const fit = checkedHosts.flatMap(({ host, reason }) => (reason === null ? [host] : []));
-  if (fit.length >= count) return { hosts: spread(view, fit, count, [...without]) };
+  if (fit.length >= count) {
+    const growth = { ...set, from: 0, to: set.memory ?? 0 };
+    const warnings = new Map(fit.map((host) => [host, bufferWarning(view, host.peer, growth)]));
+    const hosts = spread(view, fit, count, [...without], (host) => warnings.get(host) !== null);
+    return { hosts, warnings: hosts.flatMap((host) => warnings.get(host) ?? []) };
+  }
   const why = checkedHosts.flatMap(({ host, reason }) => (reason === null ? [] : [`${host.name} ${reason}`]));
   const more = without.size === 0 ? "" : " more";
   return {
@@ -50,7 +68,7 @@ export function hostsFor(
 function whyHostIneligible(
   view: ClusterView,
   host: Member,
-  { engine, name, memory, countsBuffers = false }: Omit<PlacementRequest, "count">,
+  { engine, name, memory }: Omit<PlacementRequest, "count">,
 ): string | null {
   const unfit = whyUnschedulable(view, host);
   if (unfit !== null) return unfit;
@@ -61,25 +79,38 @@ function whyHostIneligible(
   // The replica of a renamed database keeps its former name on its host, which must not block that name.
   if (namesake !== undefined && (setOfNode(view.registry, namesake.uuid)?.name ?? name) === name)
     return `already has a database named ${name}`;
-  const free = report.facts.live.memory_free;
-  if (memory === null) return null;
-  const buffers = countsBuffers ? bufferGrowth(engine, 0, memory) : 0;
-  const needed = memory * MEMORY_FACTOR + buffers;
-  if (free < needed)
-    return `has too little memory: ${Math.floor(free / MIB)} MiB free, ${Math.ceil(needed / MIB)} MiB needed`;
-  return whyOverbooked(view, host.peer, memory + buffers);
+  const shortage = memory === null ? null : memoryShortage(view, host.peer, memory);
+  return shortage === null ? null : `has too little memory: ${shortage}`;
 }
 
-/** Returns how many more bytes the replica buffer may take when the memory limit rises. The backlog is within the limit. */
-export function bufferGrowth(engine: EngineKind, fromBytes: number, toBytes: number): number {
-  return engine === "redis" ? replicaBufferBytesFor(toBytes) - replicaBufferBytesFor(fromBytes) : 0;
+/** Describes what a host lacks for `more` bytes of memory limit and for `buffers` outside it, or returns null. */
+export function memoryShortage(view: ClusterView, peer: MemberId, more: number, buffers = 0): string | null {
+  const free = liveReportOf(view, peer)?.facts.live.memory_free ?? 0;
+  const needed = more * MEMORY_FACTOR + buffers;
+  return free < needed
+    ? `${Math.floor(free / MIB)} MiB free, ${Math.ceil(needed / MIB)} MiB needed`
+    : whyOverbooked(view, peer, more + buffers);
 }
 
 /**
- * Returns why a host cannot reserve `more` bytes, phrased to follow its name, or null. Compares memory limits, since
- * databases grow into them only later.
+ * Warns if a host has no memory left for Redis's replica buffer, which is outside the limit. That refuses no host,
+ * because the buffer fills only while a replica syncs or lags.
  */
-export function whyOverbooked(view: ClusterView, peer: MemberId, more: number): string | null {
+export function bufferWarning(
+  view: ClusterView,
+  peer: MemberId,
+  { name, engine, from, to }: Growth,
+): string | null {
+  const buffers = engine === "redis" ? replicaBufferBytesFor(to) - replicaBufferBytesFor(from) : 0;
+  const shortage = buffers > 0 ? memoryShortage(view, peer, to - from, buffers) : null;
+  if (shortage === null) return null;
+  return warningLine(
+    `${nameOf(view.registry, peer)} has memory for ${name}, but not for its replica buffer (${shortage}), so it can run out while a replica syncs under heavy writes; add memory, or lower the database's limit`,
+  );
+}
+
+/** Returns why a host cannot reserve `more` bytes, or null. Compares memory limits, since databases grow into them only later. */
+function whyOverbooked(view: ClusterView, peer: MemberId, more: number): string | null {
   const { registry } = view;
   const limits = (registry.members.get(peer)?.engines ?? []).map(({ uuid, engine }) => {
     const node = registry.nodes.get(uuid);
@@ -92,7 +123,7 @@ export function whyOverbooked(view: ClusterView, peer: MemberId, more: number): 
   const reserved = [...limits, ...pending].reduce((sum, bytes) => sum + bytes, 0);
   const total = liveReportOf(view, peer)?.facts.static.memory_total ?? Infinity;
   return reserved > 0 && reserved + more > total
-    ? `has too little memory: its databases already reserve ${Math.ceil(reserved / MIB)} of ${Math.floor(total / MIB)} MiB`
+    ? `its databases already reserve ${Math.ceil(reserved / MIB)} of ${Math.floor(total / MIB)} MiB`
     : null;
 }
 
@@ -127,12 +158,13 @@ export function byFewestPrimaries(
   return hosts.toSorted((a, b) => countOf(a) - countOf(b));
 }
 
-/** Picks hosts, preferring unused racks, then the fewest databases, then the most free memory. */
+/** Picks hosts, preferring unused racks, then memory for the replica buffer, then the fewest databases, then the most free memory. */
 function spread(
   view: ClusterView,
   hosts: readonly Member[],
   count: number,
   taken: readonly MemberId[],
+  isTight: (host: Member) => boolean,
 ): readonly Member[] {
   const chosen: Member[] = [];
   const before = taken.flatMap((peer) => view.registry.members.get(peer) ?? []);
@@ -140,6 +172,7 @@ function spread(
   const pending = unfinishedTasks(view.registry, [HOST_TASK]).map(({ peer }) => peer);
   const scoreOf = (host: Member): readonly number[] => [
     [...before, ...chosen].filter((one) => (one.rack_id ?? one.peer) === (host.rack_id ?? host.peer)).length,
+    Number(isTight(host)),
     (host.engines?.length ?? 0) + pending.filter((peer) => peer === host.peer).length,
     -(liveReportOf(view, host.peer)?.facts.live.memory_free ?? 0),
     host.uid,

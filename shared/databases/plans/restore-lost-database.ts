@@ -59,6 +59,7 @@ export function restoreLostSteps(
     ],
     log: [
       `placing replicas of ${name} on ${hosts.map((host) => host.name).join(", ")}`,
+      ...found.warnings,
       ...(hosts.length < uuids.length ? [shortage] : []),
     ],
   };

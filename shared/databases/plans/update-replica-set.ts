@@ -13,7 +13,7 @@ import {
   type DecryptedNode,
   type RegisteredNode,
 } from "#shared/registry/records/database-node.ts";
-import { bufferGrowth, MEMORY_FACTOR, memoryOf, whyOverbooked } from "./replica-placement.ts";
+import { bufferWarning, memoryOf, memoryShortage } from "./replica-placement.ts";
 import { portFor, SET_PORTS, usedPorts } from "./port-allocation.ts";
 import {
   readySteps,
@@ -157,18 +157,14 @@ export function changeSteps(view: ClusterView, { set, places }: PlacedSet, reque
     whyNoSharding(registry, engine, requested) ??
     whyAllMustRespond(requested, away);
   if (obstacle !== null) return refused(what, obstacle);
+  const warnings: string[] = [];
   for (const { node, place } of reachable) {
-    const before = memoryOf(node.cfg, engine);
-    const more = typeof requested.memory === "number" && before !== null ? requested.memory - before : 0;
-    if (before === null || more <= 0) continue;
-    const buffers = bufferGrowth(engine, before, before + more);
-    const needed = more * MEMORY_FACTOR + buffers;
-    const free = liveReportOf(view, place.peer)?.facts.live.memory_free ?? 0;
-    const why =
-      free < needed
-        ? `has too little free memory: ${Math.floor(free / 2 ** 20)} MiB free, ${Math.ceil(needed / 2 ** 20)} MiB needed`
-        : whyOverbooked(view, place.peer, more + buffers);
-    if (why !== null) return refused(what, `${node.hostname} ${why}`);
+    const [from, to] = [memoryOf(node.cfg, engine), requested.memory];
+    if (from === null || typeof to !== "number" || to <= from) continue;
+    const shortage = memoryShortage(view, place.peer, to - from);
+    if (shortage !== null) return refused(what, `${node.hostname} has too little free memory: ${shortage}`);
+    const warning = bufferWarning(view, place.peer, { name, engine, from, to });
+    if (warning !== null) warnings.push(warning);
   }
   const change: SetChange = { ...requested, ...(port === null ? {} : { port }) };
   const { replicaset, memory, options, cutover } = change;
@@ -200,10 +196,12 @@ export function changeSteps(view: ClusterView, { set, places }: PlacedSet, reque
       ...(needsRestart ? [{ do: "plan", order: restart, timeout_ms: PLAN_MS_MAX } as const] : []),
       { do: "answer", result: { replicaset, name: requested.name ?? name } },
     ],
-    log: unreachable.map(
-      ({ node }) =>
-        `${node.hostname} is not responding; its replica will apply the change when the host is back`,
-    ),
+    log: [
+      ...warnings,
+      ...away.map(
+        (host) => `${host} is not responding; its replica will apply the change when the host is back`,
+      ),
+    ],
   };
 }
 

@@ -4,6 +4,7 @@ import { createDatabaseSteps, type SetSpec } from "#shared/databases/plans/provi
 import { HOST_TASK } from "#shared/databases/plans/provisioning-tasks.ts";
 import { hostsFor, memoryOf } from "#shared/databases/plans/replica-placement.ts";
 import { jobCommand } from "#shared/jobs/job-spec.ts";
+import { isWarningLine } from "#shared/lib/log-warnings.ts";
 import { databaseJobSpec } from "#shared/databases/plans/plan-dispatch.ts";
 import { makeHostView, clusterViewOf, withHosts } from "#test/support/instances/instance-builders.ts";
 
@@ -53,18 +54,46 @@ test("places replicas on hosts with the engine and enough memory, preferring dif
     facts: {
       what: "create the database shop",
       reason:
-        "too few hosts can run a replica (4 needed, 3 eligible); tnt4.public.i does not have redis (install redis-server); tnt5.public.i has too little memory: 1000 MiB free, 1792 MiB needed",
+        "too few hosts can run a replica (4 needed, 3 eligible); tnt4.public.i does not have redis (install redis-server); tnt5.public.i has too little memory: 1000 MiB free, 1536 MiB needed",
     },
   });
 });
 
-test("only a new Redis database needs memory for its replica buffer", () => {
-  const small = host(["redis", "tarantool"], 1600);
-  const view = clusterViewOf(withHosts(2, { level: 3 }), [small, small]);
-  expect(plannedHosts(createDatabaseSteps(view, SPEC))).toMatchObject({ kind: "change_refused" });
-  expect(plannedHosts(createDatabaseSteps(view, { ...SPEC, engine: "tarantool" }))).toHaveLength(2);
-  expect(plannedHosts(createDatabaseSteps(view, SPEC, { do: "answer", result: {} }))).toHaveLength(2);
-  expect(hostsFor(view, { ...SPEC, count: 1 })).toHaveProperty("hosts");
+test("a host without memory for Redis's replica buffer is the last choice, and gets a warning", () => {
+  const [tight, roomy] = [host(["redis", "tarantool"], 1600), host(["redis", "tarantool"], 1800)];
+  const log = withHosts(3, { level: 3 });
+  // A host with fewer databases would otherwise be preferred.
+  for (const peer of ["peer-2", "peer-3"])
+    log.must({ type: "member.update", peer, engines: [{ uuid: peer, name: "other", engine: "redis" }] });
+  const view = clusterViewOf(log, [tight, roomy, roomy]);
+  const warningsOf = (spec: SetSpec) => createDatabaseSteps(view, spec).log.filter(isWarningLine);
+  expect(plannedHosts(createDatabaseSteps(view, SPEC))).toEqual(["peer-2", "peer-3"]);
+  expect(warningsOf(SPEC)).toEqual([]);
+  const all = { ...SPEC, copies: ["a", "b", "c"] };
+  expect(plannedHosts(createDatabaseSteps(view, all))).toHaveLength(3);
+  const warning = expect.stringMatching(/^warning: tnt1.* shop.* buffer \(1600 MiB free, 1792 MiB needed\)/);
+  expect(warningsOf(all)).toEqual([warning]);
+  expect(warningsOf({ ...all, engine: "tarantool" })).toEqual([]);
+  const without = new Set(["peer-2", "peer-3"]);
+  expect(hostsFor(view, { ...SPEC, count: 1, without })).toHaveProperty("warnings", [warning]);
+});
+
+test("another rack outweighs memory for the replica buffer", () => {
+  const log = withHosts(3, { level: 3 });
+  for (const [i, rack_id] of ["a", "a", "b"].entries())
+    log.must({ type: "member.configure", peer: `peer-${i + 1}`, rack_id });
+  const view = clusterViewOf(log, [host(["redis"]), host(["redis"]), host(["redis"], 1600)]);
+  expect(plannedHosts(createDatabaseSteps(view, { ...SPEC, apart: true }))).toEqual(["peer-1", "peer-3"]);
+});
+
+test("a replica buffer that does not fit beside other databases' limits refuses no host", () => {
+  const log = withHosts(1, { level: 3 });
+  log.must({ type: "zone.create", name: "zone" });
+  log.must({ type: "member.update", peer: "peer-1", engines: [{ uuid: "x", name: "x", engine: "redis" }] });
+  log.must({ type: "node.register", uuid: "x", zone_id: 1, uri: "x:1", cfg: { maxmemory: 3 * 2 ** 30 } });
+  const plan = createDatabaseSteps(clusterViewOf(log, [host(["redis"], 4096)]), { ...SPEC, copies: ["a"] });
+  expect(plannedHosts(plan)).toEqual(["peer-1"]);
+  expect(plan.log.at(-1)).toContain("buffer (its databases already reserve 3072 of 4096 MiB)");
 });
 
 test("skips ports in use on any host", () => {

@@ -7,6 +7,7 @@ import {
   type SetChange,
 } from "#shared/databases/plans/update-replica-set.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { makeFacts } from "#test/support/host-facts-builder.ts";
 import type { RegistryLog } from "#test/support/registry-log.ts";
 import { makeHostView, clusterViewOf } from "#test/support/instances/instance-builders.ts";
 import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
@@ -91,11 +92,16 @@ test("rejects an invalid change with a reason before modifying anything", () => 
   expect(planned(tarantool, { memory: 128 * MIB }, [full, full, full])).toMatchObject({ lines: [] });
 });
 
-test("a higher memory limit for Redis also needs memory for the larger replica buffer", () => {
+test("a higher memory limit for Redis warns if the larger replica buffer does not fit", () => {
   const log = makeReplicaSet();
   log.must({ type: "node.update", uuid: "a", cfg: { maxmemory: 1024 * MIB } });
-  const hosts = [makeHostView({}, { memory: 2000 })];
-  expect(planned(log, { memory: 2048 * MIB }, hosts)).toContain("2000 MiB free, 2048 MiB needed");
+  const facts = makeFacts({ static: { memory_total: 4096 * MIB }, live: { memory_free: 2000 * MIB } });
+  const hosts = [{ liveness: "alive", report: { facts } } as const];
+  expect(planned(log, { memory: 2048 * MIB }, hosts)).toHaveProperty(
+    "lines.0",
+    expect.stringMatching(/^warning: .*2000 MiB free, 2048 MiB needed/),
+  );
+  expect(planned(log, { memory: 2560 * MIB }, hosts)).toContain("2000 MiB free, 2304 MiB needed");
 });
 
 test("a null option restores the engine's default", () => {

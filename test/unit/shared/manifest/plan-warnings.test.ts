@@ -1,0 +1,28 @@
+import { expect, test } from "vitest";
+
+import { Prng } from "#shared/lib/prng.ts";
+import { runToCompletion } from "#shared/lib/time-slicing.ts";
+import type { EpochMs } from "#shared/lib/time.ts";
+import { planManifest } from "#shared/manifest/manifest.ts";
+import { clusterViewOf, makeHostView, withHosts } from "#test/support/instances/instance-builders.ts";
+
+test("a manifest's plan repeats the warnings of its job, and no other line of the log", () => {
+  const { liveness, report } = makeHostView({}, { memory: 1600 });
+  const host = { liveness, report: report && { ...report, engines: ["redis"] } };
+  const clusterView = clusterViewOf(withHosts(1, { level: 5 }), [host]);
+  const { notes } = runToCompletion(
+    planManifest(
+      { clusterView, at: 0 as EpochMs, random: new Prng(0) },
+      { databases: { shop: { memory: "1G" } } },
+      {
+        by: "admin",
+        prunes: false,
+        newUuid: () => crypto.randomUUID(),
+        openLogins: () => expect.unreachable(),
+        parseSetting: () => expect.unreachable(),
+        reports: { statusOf: () => undefined, isInGrace: () => false },
+      },
+    ),
+  );
+  expect(notes).toEqual([expect.stringMatching(/^warning: .* for shop, but not for its replica buffer/)]);
+});
