@@ -7,13 +7,16 @@ import { brotliCompressSync, constants } from "node:zlib";
 import { Bundle } from "#test/support/fleet/agent-bundle.ts";
 
 // `npm run released -- COMMIT`: builds the agent of a commit with that commit's bundler and saves it as one compressed
-// file in this directory, for upgrade tests (test/support/fleet/released-agent.ts). The platform-specific LevelDB addon is omitted.
+// file in this directory, for upgrade tests (test/support/fleet/released-agent.ts). The platform-specific LevelDB addon
+// and the trial cluster's example are omitted.
 
 async function pack(commit: string): Promise<string> {
   await using bundle = await Bundle.ofCommit(commit);
   const manifest = execFileSync("git", ["show", `${commit}:package.json`], { encoding: "utf8" });
   const { version } = JSON.parse(manifest) as { version: string };
-  const names = (await readdir(bundle.dir)).filter((name) => !/\.(map|node)$/.test(name));
+  const names = (await readdir(bundle.dir, { withFileTypes: true }))
+    .filter((entry) => entry.isFile() && !/\.(map|node)$/.test(entry.name))
+    .map(({ name }) => name);
   const files = await Promise.all(
     names.toSorted().map(async (name) => [name, await readFile(join(bundle.dir, name), "utf8")]),
   );
