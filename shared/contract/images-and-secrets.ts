@@ -2,6 +2,7 @@ import { Type, type Static } from "typebox";
 
 import { ImageDefinition, ImageName } from "#shared/model/images.ts";
 import { SECRET_BYTES_MAX } from "#shared/model/instance-environment.ts";
+import { describeReference, Reference } from "#shared/model/references.ts";
 import { ImageSpec } from "./manifest-fields.ts";
 
 export {
@@ -16,6 +17,27 @@ export { SECRET_BYTES_MAX };
 
 const Names = Type.Array(Type.String());
 
+const Usage = Type.Object({
+  /** The instances and scaling groups that run the image version, or get the secret at their next start. */
+  used_by: Names,
+  needed_by: Type.Optional(
+    Type.Array(Reference, { description: "What needs it besides those in `used_by`. Since 0.6.0." }),
+  ),
+});
+type Usage = Static<typeof Usage>;
+
+export function toUsage(references: readonly Reference[] = []): Required<Usage> {
+  return {
+    used_by: references.flatMap(({ kind, name }) => (kind === "workload" ? name : [])),
+    needed_by: references.filter(({ kind }) => kind !== "workload"),
+  };
+}
+
+/** Names everything that needs an image version or a secret. */
+export function usersOf({ used_by, needed_by = [] }: Usage): string[] {
+  return [...used_by, ...needed_by.map(describeReference)];
+}
+
 export const Image = Type.Object({
   /** `NAME+VERSION`. */
   id: Type.String(),
@@ -24,8 +46,7 @@ export const Image = Type.Object({
   ...ImageDefinition.properties,
   by: Type.String(),
   created_at_ms: Type.Integer(),
-  /** The instances and scaling groups that run this version. */
-  used_by: Names,
+  ...Usage.properties,
 });
 export type Image = Static<typeof Image>;
 
@@ -53,8 +74,7 @@ export const Secret = Type.Object({
   name: Type.String(),
   by: Type.String(),
   changed_at_ms: Type.Integer(),
-  /** The instances and scaling groups that get the secret at their next start. */
-  used_by: Names,
+  ...Usage.properties,
 });
 export type Secret = Static<typeof Secret>;
 export const SecretList = Type.Object({ secrets: Type.Array(Secret) });

@@ -10,6 +10,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import type { JobSpec } from "#shared/jobs/job-spec.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
+import { neededBy } from "#shared/instances/image-and-secret-references.ts";
 import { isReconcilable, isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import { RECONCILED_SINCE } from "#shared/registry/records/desired-state.ts";
 import { ROLLOUTS_SINCE, type ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
@@ -95,6 +96,7 @@ export function rollbackJob(
   const isMixed = nodesOfCluster(registry, group.id).some(({ profile }) => profile !== group.profile);
   if (previous === undefined && !isMixed && !(desiredState?.rollout && desiredState.stable))
     throw refused(`scaling group ${group.name} has no earlier version`);
+  if (!isMixed && !desiredState?.rollout) requireRestorable(registry, group);
   if (desiredState !== undefined)
     return changeJob(action, "CLUSTER_UPDATE", group, { type: "scalinggroup.roll_back", by });
   const creation =
@@ -107,6 +109,18 @@ export function rollbackJob(
     { what: "update", changes, profileOnly: false, rolling: true },
     before,
   );
+}
+
+/** Throws if an image version or a secret of the group's previous release has been removed. */
+function requireRestorable(registry: ClusterView["registry"], { name, previous }: ElasticCluster): void {
+  for (const [table, id] of neededBy(previous?.spec)) {
+    const isRemoved = table === "images" ? registry.removedImages.has(id) : !registry.secrets.has(id);
+    const [what, remedy] = table === "images" ? ["image", "add"] : ["secret", "set"];
+    if (isRemoved)
+      throw refused(
+        `the earlier version of scaling group ${name} needs the ${what} ${id}, which was removed; ${remedy} it again first`,
+      );
+  }
 }
 
 type Request<C> = C extends unknown ? Omit<C, "id" | "action"> : never;

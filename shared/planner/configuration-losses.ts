@@ -1,3 +1,4 @@
+import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import {
   distinctLosses,
@@ -6,26 +7,50 @@ import {
   sideEffectLoss,
   type Loss,
 } from "#shared/model/data-loss-warning.ts";
+import { describeReference, type Reference } from "#shared/model/references.ts";
+import { findReferences } from "#shared/instances/image-and-secret-references.ts";
 import { hasPassword, usersByUid } from "#shared/registry/queries/users.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { settingLosses, type IsOverridden } from "./setting-losses.ts";
 
 type State = Readonly<RegistryState>;
 
-/** Returns what is lost through the settings, users, images and secrets in which two states differ. */
-export function configurationLosses(before: State, after: State, isOverridden: IsOverridden): Loss[] {
-  const images = before.images.keys().filter((id) => !after.images.has(id));
-  const secrets = before.secrets.values().filter(({ name }) => !after.secrets.has(name));
+/** Returns what is lost through the settings, users, images and secrets in which `after` differs from the cluster. */
+export function configurationLosses(view: ClusterView, after: State, isOverridden: IsOverridden): Loss[] {
+  const before = view.registry;
   return [
     ...distinctLosses(settingLosses(before, after, isOverridden)),
     ...lockoutLosses(before, after),
-    ...images.map((id) =>
-      requestedLoss("data", `Image ${id} is deleted, with the files that no other image has.`),
-    ),
-    ...secrets.map(({ name, changedAt }) =>
-      identifiedBy(requestedLoss("data", `Secret ${name} is deleted with its value.`), name, changedAt),
-    ),
+    ...removalLosses(view, after),
   ];
+}
+
+function removalLosses({ registry: before, membership }: ClusterView, after: State): Loss[] {
+  const images = [...before.images.keys()].filter((id) => !after.images.has(id));
+  const secrets = [...before.secrets.values()].filter(({ name }) => !after.secrets.has(name));
+  if (images.length + secrets.length === 0) return [];
+  const references = findReferences({ registry: { ...after, images: before.images }, membership });
+  return [
+    ...images.map((id) =>
+      removalLoss(
+        `Image ${id} is deleted, with the files that no other image has.`,
+        references.images.get(id),
+      ),
+    ),
+    ...secrets.map(({ name, changedAt }) => {
+      const loss = removalLoss(`Secret ${name} is deleted with its value.`, references.secrets.get(name));
+      return identifiedBy(loss, name, changedAt, ...(references.secrets.get(name) ?? []));
+    }),
+  ];
+}
+
+function removalLoss(text: string, references: readonly Reference[] = []): Loss {
+  if (references.length === 0) return requestedLoss("data", text);
+  return identifiedBy(
+    requestedLoss("data", `${text} That breaks ${formatNameList(references.map(describeReference))}.`),
+    text,
+    ...references,
+  );
 }
 
 function lockoutLosses(before: State, after: State): Loss[] {

@@ -55,7 +55,8 @@ export function* forecast(given: PlanningContext, intent: Intent, reports: HostR
   yield;
   const registry = cloneState(before);
   const planning = { ...given, clusterView: { ...given.clusterView, registry } };
-  const compare: Compare = (after) => configurationLosses(before, after, reports.isOverridden);
+  const compare: Compare = (after) =>
+    configurationLosses({ ...given.clusterView, registry: before }, after, reports.isOverridden);
   if ("job" in intent) return yield* forecastJob(planning, intent.job, reports, compare);
   const facts = factsOf(registry, reports);
   if ("command" in intent) return yield* simulateCommands(planning, facts, [intent.command], compare);

@@ -1,4 +1,4 @@
-import type { ImageList } from "#shared/contract/images-and-secrets.ts";
+import { usersOf, type ImageList } from "#shared/contract/images-and-secrets.ts";
 import type { BodyOf } from "#shared/contract/native-request.ts";
 import { callApi } from "#web/data/api-client.ts";
 import { capitalize, formatList } from "#web/data/formatting.ts";
@@ -9,12 +9,14 @@ import { Card, Item } from "./page-layout.tsx";
 import { Badge, RelativeTime } from "./small-display-components.tsx";
 import { imageLabel, KIND_NAMES } from "./workload-fields.tsx";
 
-/** Lists the newest version of each image, and older ones while something runs them. */
+/** Lists the newest version of each image, and older ones while something needs them. */
 export function Images({ images, host_images: ofHosts, refusing_hosts: refusing }: ImageList) {
-  const shown = images.filter(
-    ({ name, version, used_by }) =>
-      used_by.length > 0 || !images.some((other) => other.name === name && other.version > version),
-  );
+  const shown = images
+    .map((image) => ({ ...image, users: usersOf(image) }))
+    .filter(
+      ({ name, version, users }) =>
+        users.length > 0 || !images.some((other) => other.name === name && other.version > version),
+    );
   return (
     <Card title="Images" aside={<AddImageButton />}>
       {images.length + ofHosts.length === 0 && (
@@ -29,14 +31,14 @@ export function Images({ images, host_images: ofHosts, refusing_hosts: refusing 
         </p>
       )}
       <ul class="list">
-        {shown.map(({ id, kind, by, created_at_ms, used_by }) => (
+        {shown.map(({ id, kind, by, created_at_ms, users }) => (
           <Item
             key={id}
             title={imageLabel(id)}
             about={
               <>
                 Added by {by}, <RelativeTime ms={created_at_ms} />
-                {used_by.length > 0 && ` · used by ${formatList(used_by)}`}
+                {users.length > 0 && ` · used by ${formatList(users)}`}
               </>
             }
           >

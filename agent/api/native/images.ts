@@ -3,15 +3,15 @@ import type { FastifyContextConfig } from "fastify";
 import { canSeeSecrets, writeContext } from "#agent/api/http/caller-context.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import type { ImageFiles } from "#agent/ports/images.ts";
-import type { Image, ImageList } from "#shared/contract/images-and-secrets.ts";
+import { toUsage, usersOf, type Image, type ImageList } from "#shared/contract/images-and-secrets.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { liveReportOf } from "#shared/instances/cluster-view.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import { imageAddition, maskedDefinition } from "#shared/manifest/sections/images.ts";
 import { filesOf, imageId, type ImageDefinition } from "#shared/model/images.ts";
+import { findReferences } from "#shared/instances/image-and-secret-references.ts";
 import { allImageVersions } from "#shared/registry/queries/images.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
-import { usersOfImages } from "#shared/registry/queries/workload-references.ts";
 import { IMAGES_SINCE } from "#shared/registry/records/image.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
@@ -20,7 +20,7 @@ import { architectureOf } from "#shared/instances/image-offers.ts";
 
 const READ_IMAGES: FastifyContextConfig = {
   ...READ_CLUSTER,
-  shows: { topics: ["images", "instances", "elasticClusters"], hasLiveData: true },
+  shows: { topics: ["images", "instances", "elasticClusters", "profiles", "jobs"], hasLiveData: true },
 };
 const FILE_PATH = { pathParams: { checksum: "The file's SHA-256, in hex." } };
 
@@ -60,7 +60,7 @@ export const imageRoutes = defineRoutes("Images and secrets", (route, { commands
       const versions = listImages(queries, false).filter(({ id, name }) => [id, name].includes(image));
       if (versions.length === 0) throw new AppError("not_found", { what: `the image ${image}` });
       const chosen = request.query.unused
-        ? versions.slice(0, -1).filter(({ used_by }) => used_by.length === 0)
+        ? versions.slice(0, -1).filter((one) => usersOf(one).length === 0)
         : versions;
       const ids = chosen.map(({ id }) => id);
       await commands.submit(
@@ -109,13 +109,13 @@ export async function requireFiles(
   throw new AppError("change_refused", { what: "add the image", reason });
 }
 
-function listImages({ registry }: Queries, showsSecrets: boolean): Image[] {
-  const users = usersOfImages(registry);
-  return allImageVersions(registry).map(({ definition, createdAt, ...image }) => ({
+function listImages(queries: Queries, showsSecrets: boolean): Image[] {
+  const references = findReferences(queries).images;
+  return allImageVersions(queries.registry).map(({ definition, createdAt, ...image }) => ({
     ...image,
     ...(showsSecrets ? definition : maskedDefinition(definition)),
     created_at_ms: createdAt,
-    used_by: [...(users.get(image.id) ?? [])],
+    ...toUsage(references.get(image.id)),
   }));
 }
 

@@ -129,7 +129,7 @@ function newImagesOf({ before, state }: Draft) {
 
 async function outcomeOf(deps: Deps, { before, state, losses, changes }: Draft): Promise<Outcome> {
   const more = await withHostReports(deps, ({ isOverridden }) =>
-    configurationLosses(before.registry, state, isOverridden),
+    configurationLosses(before, state, isOverridden),
   );
   return {
     cluster: state.cluster,

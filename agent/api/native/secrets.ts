@@ -1,11 +1,11 @@
 import type { FastifyContextConfig } from "fastify";
 
 import { writeContext } from "#agent/api/http/caller-context.ts";
-import type { Secret } from "#shared/contract/images-and-secrets.ts";
+import { toUsage, type Secret } from "#shared/contract/images-and-secrets.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import { SECRET_BYTES_MAX } from "#shared/model/instance-environment.ts";
-import { usersOfSecrets } from "#shared/registry/queries/workload-references.ts";
+import { findReferences } from "#shared/instances/image-and-secret-references.ts";
 import { secretContext, SECRETS_SINCE } from "#shared/registry/records/secret.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
@@ -15,7 +15,7 @@ import { defineRoutes, READ_CLUSTER, WRITE } from "./route-access.ts";
 const SECRETS = { topic: "secrets", id: "" } as const;
 const READ_SECRETS: FastifyContextConfig = {
   ...READ_CLUSTER,
-  shows: { topics: ["secrets", "instances", "elasticClusters"], target: () => SECRETS },
+  shows: { topics: ["secrets", "instances", "elasticClusters", "profiles", "jobs"], target: () => SECRETS },
 };
 const SECRET_PATH = { pathParams: { name: "Name of a secret." } };
 
@@ -24,14 +24,14 @@ export const secretRoutes = defineRoutes("Images and secrets", (route, deps) => 
   const { commands, queries, secrets } = deps;
   const requireSupport = (): void => requireRulesLevel(queries.registry, SECRETS_SINCE, "secrets");
   const list = (): Secret[] => {
-    const users = usersOfSecrets(queries.registry);
+    const references = findReferences(queries).secrets;
     return [...queries.registry.secrets.values()]
       .toSorted((a, b) => byText(a.name, b.name))
       .map(({ name, by, changedAt }) => ({
         name,
         by,
         changed_at_ms: changedAt,
-        used_by: [...(users.get(name) ?? [])],
+        ...toUsage(references.get(name)),
       }));
   };
 

@@ -13,7 +13,7 @@ import { promptHidden } from "#agent/cli/command/prompt.ts";
 import { readBytes, readText } from "#agent/cli/command/read-text-file.ts";
 import { formatTime, table } from "#agent/cli/output/format-table.ts";
 import { printError } from "#agent/cli/output/terminal-output.ts";
-import { SECRET_BYTES_MAX } from "#shared/contract/images-and-secrets.ts";
+import { SECRET_BYTES_MAX, usersOf } from "#shared/contract/images-and-secrets.ts";
 import { nativeRequest } from "#shared/contract/native-request.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
@@ -33,7 +33,7 @@ export function secretCommands(program: Command): void {
         one.name,
         formatTime(one.changed_at_ms),
         one.by,
-        formatNameList(one.used_by) || "-",
+        formatNameList(usersOf(one)) || "-",
       ]);
       print(options, found, () =>
         rows.length === 0
@@ -64,7 +64,9 @@ export function secretCommands(program: Command): void {
     .argument("<name>")
     .action(async (name: string, options: ConnectionOptions) => {
       const [target, request] = [await targetOf(options), nativeRequest("DELETE /secrets/:name", { name })];
-      await reviewLosses(target, options, request);
+      const { secrets: all } = await callApi(target, "GET /secrets");
+      const isNeeded = all.some((one) => one.name === name && one.needed_by?.length);
+      await reviewLosses(target, options, { ...request, ...(isNeeded && { warns: true }) });
       await sendRequest(target, request);
       print(options, { removed: name }, () => `removed secret ${escapeControls(name)}`);
     });

@@ -10,7 +10,12 @@ import {
   type ConnectionOptions,
 } from "#agent/cli/command/connection-options.ts";
 import { formatTime, table } from "#agent/cli/output/format-table.ts";
-import { IMAGE_FILE_FIELDS, IMAGE_REFERENCE, type ImageList } from "#shared/contract/images-and-secrets.ts";
+import {
+  IMAGE_FILE_FIELDS,
+  IMAGE_REFERENCE,
+  usersOf,
+  type ImageList,
+} from "#shared/contract/images-and-secrets.ts";
 import { ImageSpec, type FileSource } from "#shared/contract/manifest-fields.ts";
 import { nativeRequest } from "#shared/contract/native-request.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
@@ -84,11 +89,16 @@ export function imageCommands(program: Command): void {
 
   clientCommand(images, "remove", "remove an image that nothing runs")
     .argument("<image>", "NAME for all versions, or NAME+VERSION")
-    .option("--unused", "remove only the older versions that nothing runs")
+    .option("--unused", "remove only the older versions that nothing needs, not even a rollback")
     .action(async (image: string, options: ConnectionOptions & { readonly unused?: true }) => {
       const request = nativeRequest("DELETE /images/:image", { image, query: { unused: options.unused } });
       const target = await targetOf(options);
-      await reviewLosses(target, options, request);
+      const { images: all } = await callApi(target, "GET /images");
+      const isNeeded = all.some(({ id, name, needed_by }) => [id, name].includes(image) && needed_by?.length);
+      await reviewLosses(target, options, {
+        ...request,
+        ...(isNeeded && !options.unused && { warns: true }),
+      });
       const result = await sendRequest(target, request);
       print(options, result, () => `removed ${escapeControls(result.removed.join(", ")) || "nothing"}`);
     });
@@ -115,7 +125,7 @@ function imagesTable({ images, host_images: own, refusing_hosts: refusing }: Ima
       one.kind,
       one.file?.name ?? "-",
       formatTime(one.created_at_ms),
-      formatNameList(one.used_by) || "-",
+      formatNameList(usersOf(one)) || "-",
     ]),
     ...own.map(({ name, kind, hosts }) => [name, kind, `settings of ${formatNameList(hosts)}`, "-", ""]),
   ];

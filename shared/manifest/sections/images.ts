@@ -15,13 +15,17 @@ import {
   type ImageDefinition,
   type ImageFile,
 } from "#shared/model/images.ts";
+import { describeReference } from "#shared/model/references.ts";
 import type { CommandOf } from "#shared/registry/command-catalog.ts";
+import { findReferences } from "#shared/instances/image-and-secret-references.ts";
 import {
   allImageVersions,
   findImageVersion,
   nextImageVersion,
   versionsOfImage,
 } from "#shared/registry/queries/images.ts";
+import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
+import { withStableRelease } from "#shared/registry/reducers/desired-state-updates.ts";
 import { requireRulesLevelFor } from "#shared/registry/rules-level-requirements.ts";
 
 /** Hides the query of a URL, which may be a signature, and passwords in the command. */
@@ -114,6 +118,15 @@ export function planImage(draft: Draft, path: DocumentPath, command: CommandOf<"
   draft.add({ action: "create", kind: "image", name, fields, path, steps: stepsOf([command]) });
 }
 
+/** Returns the cluster as the job's deletions find it. They follow the rollouts, which a draft leaves unsettled. */
+function afterRollouts({ view, state, awaitedGroups }: Draft): ClusterView {
+  const groups = state.elasticClusters.values().map((group) => {
+    const settles = isReconciled(group) && awaitedGroups.has(group.id);
+    return [group.id, settles ? withStableRelease(state, group) : group] as const;
+  });
+  return { ...view, registry: { ...state, elasticClusters: new Map(groups) } };
+}
+
 /** `NAME` stands for an image's newest version, and `NAME+N` for one that never changes. */
 export const imagesSection: Section = {
   key: "images",
@@ -137,8 +150,16 @@ export const imagesSection: Section = {
   },
   *prune(draft, { images = {} }) {
     const pulled = new Set(Object.keys(draft.options.pulled ?? {}).map(pulledImageName));
+    const references = findReferences(afterRollouts(draft)).images;
     for (const { id, name } of allImageVersions(draft.state)) {
       if (Object.hasOwn(images, id) || Object.hasOwn(images, name) || pulled.has(name)) continue;
+      const holders = references.get(id) ?? [];
+      // The removal of a version that a workload runs is refused instead, since the manifest is incomplete.
+      if (holders.length > 0 && holders.every(({ kind }) => kind !== "workload")) {
+        const names = formatNameList(holders.map(describeReference));
+        draft.notes.push(`Image ${id} is kept for ${names}; \`muster images remove ${id}\` deletes it.`);
+        continue;
+      }
       const steps = stepsOf([{ type: "image.remove", ids: [id] }]);
       yield draft.add({
         action: "delete",

@@ -1,0 +1,22 @@
+import { Type, type Static } from "typebox";
+
+/** Something that needs an image version or a secret. */
+export const Reference = Type.Object({
+  kind: Type.Enum(["workload", "rollback", "profile", "job", "export"], {
+    description:
+      "An instance or scaling group, a group's earlier release, a profile of the Senlin API, an unfinished job, or an instance's export.",
+  }),
+  name: Type.String({ description: "The name of the instance, scaling group or profile, or the job's ID." }),
+});
+export type Reference = Readonly<Static<typeof Reference>>;
+
+/** Names a reference in a list or a sentence. */
+export function describeReference({ kind, name }: Reference): string {
+  return {
+    workload: name,
+    rollback: `the rollback of ${name}`,
+    profile: `profile ${name}`,
+    job: `job ${name}`,
+    export: `the export of ${name}`,
+  }[kind];
+}
