@@ -41,7 +41,9 @@ import {
   type InstanceKind,
   type InstanceReport,
 } from "#shared/model/instance-reports.ts";
+import { hasFinished } from "#shared/elastic/node-observations.ts";
 import { needsFence } from "#shared/registry/queries/fencing.ts";
+import { restartsAlways } from "#shared/registry/queries/group-behavior.ts";
 import { GatedInstanceKind } from "#shared/registry/records/instance.ts";
 import { levelGatedValues } from "#shared/registry/reducers/level-gated-values.ts";
 import { MeshConsoles } from "./console-relay.ts";
@@ -312,7 +314,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       }),
     );
     const followGroups = (): void => {
-      this.#wakeMisfenced();
+      this.#wakeForGroups();
       this.#nextImages.update(this.#reconcilers.keys());
     };
     const groupChanges = this.#stack.use(
@@ -541,13 +543,14 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     this.#nextImages.update(this.#reconcilers.keys());
   }
 
-  /** Wakes the running instances whose fence no longer matches their group, such as after a resize. */
-  #wakeMisfenced(): void {
+  /** Wakes the instances whose group has changed their fence, as by a resize, or wants them to run again. */
+  #wakeForGroups(): void {
     const { state } = this.#deps.registry;
     for (const [uuid, reconciler] of this.#reconcilers) {
       const instance = state.instances.get(uuid);
-      if (instance?.wanted === "up" && needsFence(state, instance) === this.#leases.isExempt(uuid))
-        reconciler.wake();
+      if (instance?.wanted !== "up") continue;
+      const isMisfenced = needsFence(state, instance) === this.#leases.isExempt(uuid);
+      if (isMisfenced || (hasFinished(reconciler.report) && restartsAlways(state, uuid))) reconciler.wake();
     }
   }
 

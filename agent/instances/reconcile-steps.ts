@@ -53,7 +53,7 @@ import type { DiskTransfers } from "#agent/instances/transfer/disk-transfers.ts"
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { desiredInstanceOf } from "./desired-instance.ts";
 import type { Provisioning } from "./provisioning.ts";
-import { isInReconciledGroup } from "#shared/registry/queries/reconciled-groups.ts";
+import { restartsAlways } from "#shared/registry/queries/group-behavior.ts";
 import { withSecretFiles } from "#shared/model/container-mounts.ts";
 import { cpuLimitOf } from "#shared/model/vcpus.ts";
 
@@ -240,8 +240,8 @@ export class ReconcileSteps {
       await driver.kill(this.#uuid); // Kill any leftover processes of the instance.
       const nowMs = this.#deps.clock.monotonicMs();
       if (this.#retryMs === null) this.lastExit = this.#toExitReport(status);
-      // A native scaling group keeps its size. Without an exit code, muster has stopped the instance on purpose.
-      const isRestarted = status.code === 0 && isInReconciledGroup(this.#deps.registry.state, this.#uuid);
+      // Without an exit code, muster has stopped the instance on purpose.
+      const isRestarted = status.code === 0 && restartsAlways(this.#deps.registry.state, this.#uuid);
       if (status.well && !isRestarted) {
         this.#retryMs ??= nowMs;
         await this.#tryProtectReplica(instance);

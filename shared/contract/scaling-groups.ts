@@ -5,7 +5,7 @@ import { Nullable } from "#shared/model/nullable.ts";
 import * as limits from "#shared/registry/limits.ts";
 import { about, byName, fields, Name, TEMPLATE_SPEC } from "./manifest-fields.ts";
 import { InstanceDetail } from "./workloads.ts";
-import { HealthPath, UpdateSettings } from "#shared/registry/records/desired-state.ts";
+import { HealthPath, RestartPolicy, UpdateSettings } from "#shared/registry/records/desired-state.ts";
 
 // Scaling groups in a manifest and in the native API (docs/reference/api/native.md).
 
@@ -33,6 +33,11 @@ const SCALING_GROUP_SPEC = {
   update: UpdateSettings,
   exclusive: Type.Boolean({
     description: "Whether a host without quorum stops the instances, so that none runs beside its successor.",
+  }),
+  restart: RestartPolicy,
+  auto_replace: Type.Boolean({
+    description:
+      "Whether instances that keep crashing, fail their health check or crowd a host are replaced. Default: true.",
   }),
   size: about(GroupSize, "The number of instances. Default: 1 for a new group, else unchanged."),
   min: GroupSize,
@@ -76,6 +81,9 @@ export const ScalingGroupDetail = Type.Object({
   health: Type.Optional(Nullable(Text)),
   /** Whether the group asks for its instances to be fenced. */
   exclusive: Type.Optional(Type.Boolean()),
+  /** These two are absent for a group that Senlin's actions manage, and before 0.6.0. */
+  restart: Type.Optional(RestartPolicy),
+  auto_replace: Type.Optional(Type.Boolean()),
   /** The host name under which the load balancers serve the group on port 443. */
   https_host: Type.Optional(Nullable(Text)),
   /** `HOST:PORT` of the group's load balancers. */

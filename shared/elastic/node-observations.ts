@@ -1,5 +1,5 @@
 import { isRunning, type InstanceView } from "#shared/instances/status-views.ts";
-import { exitReasonOf, HOST_RESTARTED } from "#shared/model/instance-reports.ts";
+import { exitReasonOf, HOST_RESTARTED, type InstanceReport } from "#shared/model/instance-reports.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { HealthCheck } from "./health-check.ts";
 
@@ -82,6 +82,11 @@ function observedStateOf(
 export function healthOf(view: InstanceView | undefined, check: HealthCheck | null) {
   const health = view?.report?.health;
   return health?.check === check?.id ? health : undefined;
+}
+
+/** Whether an instance has exited with code 0, and its host does not restart it. */
+export function hasFinished(report: InstanceReport | null | undefined): boolean {
+  return report?.state === "ended" && report.end?.code === 0;
 }
 
 /** Describes an instance's last unrequested exit, with its last line of output. */

@@ -10,6 +10,7 @@ import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import { balancingOf } from "./effective-policies.ts";
 import { healthCheckOf, type HealthCheck } from "./health-check.ts";
 import {
+  hasFinished,
   healthOf,
   lastExitOf,
   observeNode,
@@ -178,9 +179,12 @@ function workFailureOf(
   const healthyMs = nowMs - (seen.healthySinceMs ?? nowMs);
   if (state === "runs" && healthyMs >= probationMs && (!keepsInstance || forMs >= STEADY_MS))
     return probedFailureOf(registry, condition, { ...options, forMs });
-  if (state === "broken" && forMs >= FAILED_MS)
-    return view?.report?.why || "The instance exited unexpectedly.";
   const cluster = registry.elasticClusters.get(node.cluster ?? "");
+  if (state === "broken" && forMs >= FAILED_MS) {
+    // A worker may finish before its probation ends. An instance with a health check must serve instead.
+    const isDone = isReconciled(cluster) && condition.check === null && hasFinished(view?.report);
+    return isDone ? null : view?.report?.why || "The instance exited unexpectedly.";
+  }
   const overdue = cluster === undefined ? undefined : overdueReason(registry, cluster, condition, options);
   if (overdue !== undefined || isReconciled(cluster)) return overdue;
   const isAbandoned = !live.has(node.action) && forMs >= ABANDONED_MS;

@@ -24,6 +24,7 @@ import {
   type DetectedIssue,
   type IssueContext,
 } from "./rule-types.ts";
+import { hasFinished } from "#shared/elastic/node-observations.ts";
 import { groupReasonOf } from "#shared/elastic/plain-reasons.ts";
 
 type Fault = "removed" | "silent" | "starting" | "failing";
@@ -31,6 +32,7 @@ type Fault = "removed" | "silent" | "starting" | "failing";
 /** What an instance's host says about it. A fault means that it should serve, and is known or feared not to. */
 interface Availability {
   readonly isServing: boolean;
+  readonly hasFinished?: boolean;
   readonly fault: Fault | null;
   readonly why: string | null;
   readonly since: number | null;
@@ -120,7 +122,11 @@ function observerOf(context: IssueContext): (instance: Instance) => Availability
       return faulty("failing", `the instance on ${name} fails its health check (${issue.why})`, issue.since);
     if (issue !== undefined)
       return faulty("failing", `the instance on ${name} does not stay up`, issue.since);
-    if (state === "ended") return faulty("failing", `the instance on ${name} has exited`);
+    if (state === "ended")
+      return {
+        ...faulty("failing", `the instance on ${name} has exited`),
+        hasFinished: hasFinished(reports.get(instance.uuid)),
+      };
     if (state === "up" || state === "stopping") return { ...idle, isServing: true };
     // A requested start is no outage, nor is one quick restart after an exit. The host reports if either keeps failing.
     const isNew = instance.former === null && now - instance.changedAt < PAUSE_MS_MAX;
@@ -179,10 +185,13 @@ function groupIssues(
 ): DetectedIssue[] {
   const { registry } = context;
   const { id, name, status, desired } = group;
+  // A group that only inherits `on-failure` may be a service, for which any exit is an outage.
+  const mayFinish = group.desiredState?.restart === "on-failure";
   const observed = nodes.flatMap((node) => {
     const instance = registry.instances.get(node.instance);
     if (instance === undefined) return [];
     const seen = observe(instance);
+    if (seen.hasFinished === true && mayFinish) return [{ node, ...seen, fault: null, why: null }];
     // The group's own action is starting this instance.
     return [
       { node, ...seen, ...(seen.fault === "starting" && node.work !== null && { fault: null, why: null }) },
@@ -190,7 +199,9 @@ function groupIssues(
   });
   const serving = observed.filter(({ isServing }) => isServing).length;
   const { why: cause = null, since = null } = observed.find(({ why }) => why !== null) ?? {};
-  const hasFailed = status === "error" || status === "warning";
+  const finished = mayFinish ? observed.filter((one) => one.hasFinished === true).length : 0;
+  const isComplete = finished > 0 && serving + finished >= desired;
+  const hasFailed = (status === "error" || status === "warning") && !isComplete;
   if (cause === null && !hasFailed) return [];
   const hosts = [
     ...new Set(

@@ -68,6 +68,7 @@ export const ISSUE_KINDS = {
   service_disabled: "warning",
   backups_stay_on_hosts: "warning",
   backups_lack_login_keys: "warning",
+  elastic_inherited_behavior: "warning",
 } as const;
 type IssueKind = keyof typeof ISSUE_KINDS;
 
@@ -75,6 +76,7 @@ type IssueKind = keyof typeof ISSUE_KINDS;
 export const ADVISORY_KINDS: ReadonlySet<string> = new Set<IssueKind>([
   "backups_stay_on_hosts",
   "backups_lack_login_keys",
+  "elastic_inherited_behavior",
 ]);
 
 /** The output of an issue rule. See `Issue` in the model. */

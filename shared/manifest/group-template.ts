@@ -23,7 +23,7 @@ import { compact, formatSize, mibOf, type Values } from "./section.ts";
 import { findGroup } from "./sections/cluster-and-hosts.ts";
 import { whyInvalidFiles } from "#shared/model/container-mounts.ts";
 import type { Https } from "#shared/model/https.ts";
-import type { UpdateSettings } from "#shared/registry/records/desired-state.ts";
+import type { BehaviorField, UpdateSettings } from "#shared/registry/records/desired-state.ts";
 
 // Converts between a profile, and the fields of a scaling group that describe its instances.
 
@@ -44,6 +44,10 @@ export type ScalingGroup = GroupTemplate & {
   readonly health?: string;
   readonly update?: UpdateSettings;
   readonly exclusive?: true;
+  readonly restart?: "on-failure";
+  readonly auto_replace?: false;
+  /** No field of a spec: those of the three above that the group inherits. See ./inherited-behavior.ts. */
+  readonly inherited?: readonly BehaviorField[];
   readonly https?: Https;
   readonly size: number;
   readonly min: number;

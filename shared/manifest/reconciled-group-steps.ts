@@ -47,6 +47,8 @@ export function definitionSteps(
   const formerHealth = existing && shortened(describeScalingGroup(view, existing)).health;
   const movesHealth =
     health !== null && formerHealth !== undefined && existing?.desiredState?.health === null;
+  const named =
+    existing?.desiredState?.inherited?.filter((field) => !desired.inherited?.includes(field)) ?? [];
   const definition = changeStep(
     {
       type: "scalinggroup.define",
@@ -63,6 +65,9 @@ export function definitionSteps(
       ...(movesHealth && { former_health: formerHealth }),
       update,
       ...(desired.exclusive && { exclusive: true }),
+      ...(desired.restart && { restart: desired.restart }),
+      ...(desired.auto_replace === false && { auto_replace: false }),
+      ...(named.length > 0 && { named }),
       ...(desired.https && { https: desired.https }),
       policies: bindings.map(({ binding }) => binding),
       specs: {

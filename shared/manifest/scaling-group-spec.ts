@@ -35,6 +35,7 @@ import { ownedId } from "#shared/registry/queries/reconciled-groups.ts";
 import { RECONCILED_SINCE } from "#shared/registry/records/desired-state.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import { asPolicies, shortened, withPortPolicy } from "./group-shorthand.ts";
+import { defineBehavior, describeBehavior, requireScriptedBehavior } from "./inherited-behavior.ts";
 import { isSet } from "#shared/model/instance-fields.ts";
 import { defaultVcpus } from "#shared/model/vcpus.ts";
 
@@ -76,7 +77,7 @@ export function describeScalingGroup(view: ClusterView, cluster: ElasticCluster)
   return {
     ...(profile && describeProfile(view, typedSpecOf(profile))),
     ...compact({ health: cluster.desiredState?.health, update: cluster.desiredState?.update }),
-    ...(cluster.desiredState?.isExclusive && { exclusive: true }),
+    ...describeBehavior(cluster),
     ...compact({ https: cluster.desiredState?.https }),
     size: cluster.desired,
     min: cluster.minSize,
@@ -158,8 +159,7 @@ export function defineScalingGroup(
     ...describeProfile(view, typed),
     ...compact({ port: spec.port, health: spec.health, update: spec.update }),
     ...(spec.https && { https: { ...spec.https, host: spec.https.host.toLowerCase() } }),
-    // The instances of any other group are always fenced.
-    ...(reconciles && spec.exclusive === true && { exclusive: spec.exclusive }),
+    ...(reconciles && defineBehavior(view.registry, spec, before)),
     size,
     min,
     max,
@@ -177,8 +177,7 @@ export function defineScalingGroup(
     if (spec.port === HTTPS_PORT)
       throw invalid([...path, "port"], `must not be ${HTTPS_PORT}, which https uses`);
   }
-  // Ignoring the field would leave the group unfenced once the reconciler adopts it.
-  if (spec.exclusive === true) requireRulesLevel(view.registry, RECONCILED_SINCE, "exclusive scaling groups");
+  if (!reconciles) requireScriptedBehavior(view.registry, path, spec);
   const group = reconciles ? withPortPolicy(short) : asPolicies(short);
   if (typeof group !== "string") return withStoredForm(group, before);
   requireRulesLevel(
@@ -188,7 +187,7 @@ export function defineScalingGroup(
   );
   throw invalid(
     [...path, group],
-    "needs a policy instead, because the scaling group was created through the Senlin API",
+    "needs a policy instead, because Senlin's actions manage the scaling group",
   );
 }
 
@@ -206,7 +205,12 @@ function withStoredForm(group: ScalingGroup, before: ScalingGroup | null): Scali
 /** Returns the spec of a group in which the given fields are replaced. `update` is merged. */
 export function patchedScalingGroup(current: ScalingGroup, patch: ScalingGroupSpec): object {
   // Given policies include the load balancer, and with it the health path if they name one.
-  const { size: _size, health, ...base } = patch.policies === undefined ? shortened(current) : current;
+  const {
+    size: _size,
+    inherited: _inherited,
+    health,
+    ...base
+  } = patch.policies === undefined ? shortened(current) : current;
   const hasPath = Object.values(patch.policies ?? {}).some(
     ({ properties: { health_monitor: monitor } }) => isRecord(monitor) && "url_path" in monitor,
   );

@@ -30,7 +30,7 @@ interface Workload {
 
 export function* applyWorkloads(
   draft: Draft,
-  { instances = {}, scaling_groups: groups = {} }: Manifest,
+  { instances = {}, scaling_groups: groups = {}, exported_from: origin }: Manifest,
 ): Steps<void> {
   const all: readonly Workload[] = [
     ...Object.entries(instances).map(([name, spec]) => ({
@@ -45,7 +45,7 @@ export function* applyWorkloads(
       name,
       spec,
       isGroup: true,
-      plan: () => planGroup(draft, name, spec),
+      plan: () => planGroup(draft, name, spec, { isExport: origin !== undefined }),
     })),
   ];
   for (const { name, isGroup, spec } of all)

@@ -28,6 +28,7 @@ import { requireAddressTargets } from "#shared/manifest/address-targets.ts";
 import { requireReferences } from "#shared/manifest/workload-references.ts";
 import { whyAddressIsNeeded } from "#shared/registry/queries/addresses.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
+import { behaviorOf } from "#shared/registry/queries/group-behavior.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import { type ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
@@ -265,7 +266,7 @@ function toDetail(queries: Queries, group: ElasticCluster): ScalingGroupDetail {
     image: imageOf(queries, registry.profiles.get(group.profile)),
     previous_image: imageOf(queries, group.previous),
     health: healthCheckOf(registry, { cluster: group.id, profile: group.profile })?.http?.path ?? null,
-    exclusive: group.desiredState?.isExclusive === true,
+    ...(isReconciled(group) ? behaviorOf(group) : { exclusive: false }),
     https_host: group.desiredState?.https?.host ?? null,
     addresses: balancerAddressesOf(queries, group).map(
       ({ address, port }) => `${hostInUrl(address)}:${port}`,

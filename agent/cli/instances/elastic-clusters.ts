@@ -1,4 +1,4 @@
-import type { Command } from "commander";
+import { Option, type Command } from "commander";
 
 import {
   call,
@@ -58,6 +58,8 @@ interface GroupOptions {
   readonly drainTimeout?: number;
   readonly heal?: true;
   readonly exclusive?: boolean;
+  readonly restart?: "always" | "on-failure";
+  readonly autoReplace?: boolean;
   readonly image?: string;
   readonly memory?: string;
   readonly vcpus?: number;
@@ -92,6 +94,14 @@ function withGroupOptions(command: Command): Command {
     )
     .option("--heal", "also replace crashed instances that have disks, with empty ones")
     .option("--exclusive", "stop instances on a host without quorum, so that none runs beside its successor")
+    .addOption(
+      new Option("--restart <policy>", "with on-failure, an instance that exits with 0 stays down").choices([
+        "always",
+        "on-failure",
+      ]),
+    )
+    .option("--auto-replace", "replace instances that keep failing or crowd a host (default)")
+    .option("--no-auto-replace", "leave such instances alone")
     .option("--memory <size>", "memory per instance, such as 512M")
     .option("--vcpus <n>", "CPUs to reserve per instance, and the limit, such as 2 or 0.25", parseVcpus)
     .option("--env <name=value>", "environment variable; repeatable", readAssignment);
@@ -108,6 +118,8 @@ function fieldsOf(options: GroupOptions, policies: Policies) {
     port,
     health,
     exclusive: options.exclusive,
+    restart: options.restart,
+    auto_replace: options.autoReplace,
     update: hasTimeouts ? { start_timeout_s: startTimeout, drain_timeout_s: drainTimeout } : undefined,
     policies: heal && policiesWith(policies, { heal }),
   };
@@ -269,6 +281,8 @@ async function show(target: Target, text: string, options: ConnectionOptions): P
     ...(group.health ? [["health check", group.health]] : []),
     ...(group.https_host ? [["https", group.https_host]] : []),
     ...(group.exclusive ? [["exclusive", "yes"]] : []),
+    ...(group.restart === "on-failure" ? [["restart", group.restart]] : []),
+    ...(group.auto_replace === false ? [["auto-replace", "no"]] : []),
     ...(addresses.length === 0 ? [] : [["load balancers", formatNameList(addresses)]]),
   ]);
   const rows = instances.map((one) => {

@@ -1,6 +1,6 @@
 import { whyNoFailover } from "#shared/instances/failover.ts";
 import { isRunning, type InstanceView } from "#shared/instances/status-views.ts";
-import { healthOf, lastExitOf, type NodeCondition } from "#shared/elastic/node-observations.ts";
+import { hasFinished, healthOf, lastExitOf, type NodeCondition } from "#shared/elastic/node-observations.ts";
 import { nodeReasonOf } from "#shared/elastic/plain-reasons.ts";
 import { updateTimingOf } from "#shared/elastic/update-timing.ts";
 import {
@@ -83,7 +83,10 @@ export function observedMember(
   // An instance of a release on trial has failed with its first crash after it was ready.
   const hasCrashed = isOnTrial && recorded.isAwaited && node.work === null && seen.hasCrashed;
   const detail = view?.report?.why || (hasCrashed && lastExitOf(view));
-  const health = hasCrashed ? "failed" : healthFrom(registry, group, condition, nowMs);
+  // A health policy also recovers an instance that has finished.
+  const isRecovered =
+    spec.recovery !== null && node.status === "error" && !recorded.isAwaited && hasFinished(view?.report);
+  const health = hasCrashed || isRecovered ? "failed" : healthFrom(registry, group, condition, nowMs);
   const isInGracePeriod = group.action === null && at - (node.updatedAt ?? node.initAt) < spec.gracePeriodMs;
   return {
     ...recorded,
@@ -124,7 +127,7 @@ function healthFrom(
   }
   if (work !== null) return "starting";
   if (view === undefined || view.instance.deleting || node.hasFailedWork) return "failed";
-  // A host keeps an instance `ended` only if it has stopped it on purpose, such as for filling the disk.
+  // A host keeps an instance `ended` if it has finished, or was stopped on purpose, such as for filling the disk.
   if (view.instance.wanted !== "up" || view.report?.state === "ended") return "stopped";
   if (awaitsAgent || seen.state === "runs") return "unknown";
   // After a failover, a reboot or a change of its check, an instance has as long as a new one.

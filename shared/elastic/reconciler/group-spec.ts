@@ -4,11 +4,13 @@ import { allocationRequestOf } from "#shared/elastic/template-allocation-request
 import { batchSizeOf } from "#shared/elastic/update-batches.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
 import { addressOfGroup } from "#shared/registry/queries/addresses.ts";
+import { behaviorOf } from "#shared/registry/queries/group-behavior.ts";
 import {
   isSameRelease,
   releaseOf,
   type ReconciledGroup,
 } from "#shared/registry/queries/reconciled-groups.ts";
+import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { NodeTemplate } from "#shared/registry/records/instance-template.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -27,16 +29,15 @@ export function groupSpecOf(
   { template, nodes }: { readonly template: NodeTemplate | null; readonly nodes: readonly ElasticNode[] },
 ): GroupSpec {
   const { desired: size, desiredState } = group;
-  const { update, rollout, stable, retries, waiting } = desiredState;
-  const { balancing, health } = effectivePolicies(registry, group);
+  const { update, rollout, stable, retries, waiting, inherited } = desiredState;
+  const { health } = effectivePolicies(registry, group);
   const request = template && allocationRequestOf(template, 0);
   const hasDisks =
     (request?.disks.length ?? 0) > 0 ||
     nodes.some(({ instance }) => registry.instances.get(instance)?.disks.length);
   // Without a load balancer, a single instance may rely on being the only one, and clients rely on a fixed port's host.
   const hasFixedPort = request !== null && fixedPortOf(request) !== null;
-  const isBalanced = balancing !== null || addressOfGroup(registry, group) !== undefined;
-  const mayOverlap = isBalanced || (size > 1 && !hasFixedPort);
+  const mayOverlap = isBalanced(registry, group) || (size > 1 && !hasFixedPort && inherited === undefined);
   const isReturning = isSameRelease(releaseOf(group), stable);
   const backoff = backoffMs(retries, HEAL_AFTER_MS.first, HEAL_AFTER_MS.max);
   return {
@@ -45,11 +46,18 @@ export function groupSpecOf(
     stepSize: STEP_SIZE,
     // A second instance would serve from empty disks, and what clients wrote to the first would be deleted with it.
     surges: !hasDisks && (update.surge ?? mayOverlap),
+    autoReplaces: behaviorOf(group).auto_replace,
     recovery: health && RECOVERIES[health.recovery],
     healAfterMs: waiting.length > 0 ? HEAL_AFTER_MS.first : backoff,
     gracePeriodMs: (health?.gracePeriodS ?? 0) * 1000,
     rollout: rollout && (isReturning ? "rolling_back" : "rolling_out"),
   };
+}
+
+export function isBalanced(registry: Readonly<RegistryState>, group: ElasticCluster): boolean {
+  return (
+    effectivePolicies(registry, group).balancing !== null || addressOfGroup(registry, group) !== undefined
+  );
 }
 
 /** How many of a group's instances are replaced or moved at a time. */

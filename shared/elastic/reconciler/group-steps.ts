@@ -9,6 +9,7 @@ import {
   ownsProfile,
   type ReconciledGroup,
 } from "#shared/registry/queries/reconciled-groups.ts";
+import { BEHAVIOR_SINCE } from "#shared/registry/records/desired-state.ts";
 import { beginTransaction } from "#shared/registry/state-transaction.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import { observedMember } from "./group-members.ts";
@@ -62,6 +63,8 @@ export function groupSteps(view: ClusterView, memory: ReconcilerMemory, round: R
       if (commands.length === STEPS_MAX || changes >= CHANGES_MAX) break;
       if (skipped.has(group.id) || postponed.has(group) || isRunningScript(group)) continue;
       if (!isReconciled(group)) {
+        // Adopting a group any earlier would change its behavior.
+        if (registry.level < BEHAVIOR_SINCE) continue;
         if (!memory.foreign.has(group) && !ownsProfile(registry, group)) memory.foreign.add(group);
         if (!memory.foreign.has(group) && isAdoptable(registry, group))
           commands.push({ type: "scalinggroup.adopt", id: group.id });

@@ -24,6 +24,8 @@ export interface GroupSpec {
   readonly stepSize: number;
   /** Whether a new instance starts before the one that it replaces stops. Never true with disks. */
   readonly surges: boolean;
+  /** Whether instances are healed and spread unasked. Otherwise a health policy heals only those that do not run. */
+  readonly autoReplaces: boolean;
   /** What is done about a failed instance, if a health policy says so. */
   readonly recovery: Exclude<NodeDue, "spread"> | null;
   /** How long an instance stays failed before it is healed. */
@@ -40,7 +42,7 @@ export interface Member {
   readonly name: string;
   /**
    * `unknown`: it was ready and may still be, such as while its agent restarts. `lost`: its host is down, and it is about
-   * to fail over. `stranded`: its host is down, and it stays there. `stopped`: on purpose.
+   * to fail over. `stranded`: its host is down, and it stays there. `stopped`: on purpose, or because it has finished.
    */
   readonly health: "starting" | "ready" | "unknown" | "failed" | "lost" | "stranded" | "stopped";
   readonly failedForMs: number;
@@ -132,7 +134,7 @@ export function reconcileGroup(spec: GroupSpec, members: readonly Member[], plac
   if (commands.length > 0 || isBusy || live.some((one) => isPending(spec, one)))
     return { commands, reason: reasonOf(spec, live) };
 
-  const maySpread = spec.surges && spec.rollout === null && live.every(isServing);
+  const maySpread = spec.autoReplaces && spec.surges && spec.rollout === null && live.every(isServing);
   const marks = (maySpread ? placement.crowded(live, Math.min(spec.batch, spec.stepSize)) : []).map(
     ({ id }) => on("mark", id, "spread"),
   );
@@ -151,9 +153,10 @@ const failsChange = ({ isAwaited, health, phase, due }: Member): boolean =>
 const isReplaced = ({ due }: Member): boolean => due === "update" || due === "replace" || due === "spread";
 
 /** Returns how a failed member is healed, or null if it is not. Its host already restarts one that has crashed. */
-function remedyFor({ recovery }: GroupSpec, member: Member): GroupSpec["recovery"] {
+function remedyFor({ recovery, autoReplaces }: GroupSpec, member: Member): GroupSpec["recovery"] {
   if (member.health !== "failed" && !isHostDown(member)) return null;
   if (isHostDown(member)) return recovery === "replace" ? recovery : null;
+  if (!autoReplaces) return member.isRunning ? null : recovery;
   // A health check can fail for a reason outside the instance, which must not cost it its disks.
   if (member.hasDisks && member.isRunning) return "restart";
   return recovery ?? (member.hasDisks ? null : "replace");

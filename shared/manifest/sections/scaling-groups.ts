@@ -1,3 +1,4 @@
+import type { ManifestChange } from "#shared/contract/manifest.ts";
 import type { ScalingGroupSpec } from "#shared/contract/scaling-groups.ts";
 import { clusterOrderStep } from "#shared/elastic/action-job-specs.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
@@ -16,7 +17,8 @@ import { requireReferences, shortImageName } from "#shared/manifest/workload-ref
 import { clustersNamed, nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { asPolicies, shortened } from "#shared/manifest/group-shorthand.ts";
+import { asPolicies, shortened, type ShortGroup } from "#shared/manifest/group-shorthand.ts";
+import { namedInheritedFields, withInheritedValues } from "#shared/manifest/inherited-behavior.ts";
 import { definitionSteps } from "#shared/manifest/reconciled-group-steps.ts";
 import { ScriptedGroupPlan } from "#shared/manifest/scripted-group-steps.ts";
 import { isReconcilable, ownedId, unusedSpecsOf } from "#shared/registry/queries/reconciled-groups.ts";
@@ -33,7 +35,12 @@ const KIND = "scaling group";
 const clustersByName = ({ elasticClusters }: Readonly<RegistryState>) =>
   Map.groupBy(elasticClusters.values(), ({ name }) => name);
 
-export function* planGroup(draft: Draft, name: string, spec: ScalingGroupSpec): Steps<void> {
+export function* planGroup(
+  draft: Draft,
+  name: string,
+  spec: ScalingGroupSpec,
+  { isExport }: { readonly isExport: boolean },
+): Steps<void> {
   const { view, state, options } = draft;
   const path = ["scaling_groups", name];
   const [existing, ...others] = clustersNamed(state, name);
@@ -56,9 +63,13 @@ export function* planGroup(draft: Draft, name: string, spec: ScalingGroupSpec): 
   const outdated = existing === undefined ? 0 : countOutdated(state, existing);
   const shown = shortened(desired);
   const fields = [
-    ...(before === null
+    ...(existing === undefined || before === null
       ? diff(null, compact(shown, scalingGroupDefaults(view)), () => maskedScalingGroup(shown))
-      : diff(shortened(before), shown, maskedScalingGroup)),
+      : changedFields(draft.before.registry, existing, {
+          before: shortened(before),
+          desired: shown,
+          isExport,
+        })),
     ...(outdated === 0 ? [] : [{ field: "instances of an unfinished update", from: outdated, to: 0 }]),
   ];
   if (fields.length === 0) return;
@@ -105,6 +116,26 @@ export function* planGroup(draft: Draft, name: string, spec: ScalingGroupSpec): 
   else removeUnusedSpecs(draft, id);
 }
 
+/** Naming an inherited value is a change, except in an export, which only repeats it. */
+function changedFields(
+  registry: Readonly<RegistryState>,
+  cluster: ElasticCluster,
+  {
+    before,
+    desired,
+    isExport,
+  }: { readonly before: ShortGroup; readonly desired: ShortGroup; readonly isExport: boolean },
+): ManifestChange["fields"] {
+  const changed = diff(
+    withInheritedValues(registry, cluster, before),
+    withInheritedValues(registry, cluster, desired),
+    maskedScalingGroup,
+  );
+  if (isExport && changed.length === 0) return [];
+  const named = namedInheritedFields(before, desired);
+  return [...changed.filter(({ field }) => !named.some((one) => one.field === field)), ...named];
+}
+
 /** Counts the instances that an unfinished update has left on another of the cluster's own profiles, or not ready. */
 function countOutdated(
   state: Readonly<RegistryState>,
@@ -141,7 +172,9 @@ export const scalingGroupsSection: Section = {
       notes.push("Senlin receivers, and Senlin nodes outside a scaling group, are omitted.");
     const entries = all.flatMap(([name, [cluster, other]]) => {
       if (cluster === undefined || other !== undefined) return [];
-      const short = shortened(describeScalingGroup(view, cluster));
+      const described = shortened(describeScalingGroup(view, cluster));
+      const { inherited: _inherited, ...own } = described;
+      const short = hasNewFields ? withInheritedValues(registry, cluster, described) : own;
       const older = hasNewFields || short.port === undefined ? null : asPolicies(short);
       const group = older === null || typeof older === "string" ? short : older;
       const image = group.image && shortImageName(view, group.image);

@@ -2,7 +2,7 @@ import { DISK_TEMPLATES } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { elasticNodeOf } from "./elastic-clusters.ts";
-import { isReconciled } from "./reconciled-groups.ts";
+import { behaviorOf } from "./group-behavior.ts";
 
 type State = Pick<RegistryState, "instances" | "elasticNodes" | "elasticClusters">;
 
@@ -14,7 +14,7 @@ type State = Pick<RegistryState, "instances" | "elasticNodes" | "elasticClusters
  */
 export function needsFence(state: State, { uuid, diskTemplate, nics, migration }: Instance): boolean {
   const group = state.elasticClusters.get(elasticNodeOf(state, uuid)?.cluster ?? "");
-  if (!isReconciled(group) || group.desired <= 1 || group.desiredState.isExclusive) return true;
+  if (group === undefined || group.desired <= 1 || behaviorOf(group).exclusive) return true;
   const { isShared, isMirrored } = DISK_TEMPLATES[diskTemplate];
   return isShared || isMirrored || nics.some(({ ip }) => ip !== null) || migration !== undefined;
 }

@@ -2,7 +2,12 @@ import { Type, type Static } from "typebox";
 import { Value } from "typebox/value";
 
 import { canonicalJson } from "#shared/lib/canonical-json.ts";
-import { RECONCILED_SINCE, type DesiredState, type Release } from "#shared/registry/records/desired-state.ts";
+import {
+  BEHAVIOR_SINCE,
+  RECONCILED_SINCE,
+  type DesiredState,
+  type Release,
+} from "#shared/registry/records/desired-state.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { Profile } from "#shared/registry/records/elastic-profile-and-policy.ts";
@@ -91,12 +96,14 @@ export function ownsProfile({ profiles }: Pick<RegistryState, "profiles">, clust
   return profile !== undefined && profile.id === ownedId(cluster.id, profile);
 }
 
-/** Whether the native API made this group before `RECONCILED_SINCE`, and the reconciler would delete none of its nodes. */
+/** Whether the native API made this group before `RECONCILED_SINCE`, and the reconciler would leave its size alone. */
 export function isAdoptable(state: Readonly<RegistryState>, cluster: ElasticCluster): boolean {
   if (state.level < RECONCILED_SINCE || isReconciled(cluster) || cluster.isScripted) return false;
   if (cluster.action !== null || !ownsProfile(state, cluster)) return false;
   const nodes = nodesOfCluster(state, cluster.id);
-  return nodes.length <= cluster.desired && nodes.every(({ work }) => work === null);
+  const hasItsSize =
+    state.level < BEHAVIOR_SINCE ? nodes.length <= cluster.desired : nodes.length === cluster.desired;
+  return hasItsSize && nodes.every(({ work }) => work === null);
 }
 
 /** The order with which a job waits until scaling groups have carried out, or given up, what its action asked for. */

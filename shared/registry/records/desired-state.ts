@@ -7,6 +7,19 @@ import { Count, Id } from "./shared-field-schemas.ts";
 
 /** The first rules level at which hosts report health checks, and native scaling groups are reconciled. */
 export const RECONCILED_SINCE = 5;
+/** The first rules level with `restart` and `auto_replace`, at which older groups keep their behavior when adopted. */
+export const BEHAVIOR_SINCE = 6;
+
+export const RestartPolicy = Type.Enum(["always", "on-failure"], {
+  description:
+    "With `on-failure`, an instance that exits with code 0 has finished, and stays down. Default: always.",
+});
+export type RestartPolicy = Static<typeof RestartPolicy>;
+
+/** The fields of a scaling group that say what it does without being asked. */
+export const BEHAVIOR_FIELDS = ["exclusive", "restart", "auto_replace"] as const;
+export const BehaviorField = Type.Enum(BEHAVIOR_FIELDS);
+export type BehaviorField = Static<typeof BehaviorField>;
 
 /** Excludes characters that would end a token in HAProxy's configuration. */
 export const HealthPath = Type.String({ pattern: "^/[!-&(-~]{0,1023}$" });
@@ -70,8 +83,15 @@ export const DesiredState = Type.Object({
   health: Release.properties.health,
   since: Release.properties.since,
   update: UpdateSettings,
-  /** Set if the group asks for its instances to be fenced; see `needsFence`. */
+  /** These three are set if the group asks for other behavior than the default. Read them with `behaviorOf`. */
   isExclusive: Type.Optional(Type.Literal(true)),
+  restart: Type.Optional(Type.Literal("on-failure")),
+  autoReplace: Type.Optional(Type.Literal(false)),
+  /**
+   * Set for a group that was adopted at `BEHAVIOR_SINCE` or later: the fields that no spec has named since, and that
+   * keep their values of 0.4.0. Even if none is left, such a group surges by default only behind a load balancer.
+   */
+  inherited: Type.Optional(Type.Array(BehaviorField)),
   https: Type.Optional(Https),
   /** The last release that all instances ran while healthy; null if there has been none. */
   stable: Nullable(Release),

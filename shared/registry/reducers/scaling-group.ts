@@ -13,6 +13,9 @@ import {
   type ReconciledGroup,
 } from "#shared/registry/queries/reconciled-groups.ts";
 import {
+  BEHAVIOR_FIELDS,
+  BEHAVIOR_SINCE,
+  BehaviorField,
   HealthPath,
   RECONCILED_SINCE,
   UpdateSettings,
@@ -36,6 +39,7 @@ import {
 import { clusterNotFound, elasticClusterRules, validateSizes } from "./elastic-cluster.ts";
 import { checkFreeFormSize, profileRules } from "./elastic-profile-and-policy.ts";
 import { putNode, runInstanceCommand } from "./elastic-state-updates.ts";
+import { newSince } from "./level-gated-fields.ts";
 import { done, refuse, type Done, type Refused, type Touched } from "./result-types.ts";
 
 // Users' changes of a native scaling group. Each only records the desired state, and that a job waits for it.
@@ -64,6 +68,13 @@ const define = ruleSince(
     former_health: Type.Optional(HealthPath),
     update: UpdateSettings,
     exclusive: Type.Optional(Type.Literal(true)),
+    restart: newSince(BEHAVIOR_SINCE, Type.Optional(Type.Literal("on-failure"))),
+    auto_replace: newSince(BEHAVIOR_SINCE, Type.Optional(Type.Literal(false))),
+    /** The fields that the group stops inheriting, because the spec names them. */
+    named: newSince(
+      BEHAVIOR_SINCE,
+      Type.Optional(Type.Array(BehaviorField, { maxItems: BEHAVIOR_FIELDS.length })),
+    ),
     https: Type.Optional(Https),
     policies: Type.Array(
       Type.Object({
@@ -106,9 +117,15 @@ const define = ruleSince(
       if (!state.profiles.has(profile)) return refuse("not_found", { what: `the profile ${profile}` });
       const missing = command.policies.find(({ policy }) => !state.policies.has(policy));
       if (missing !== undefined) return refuse("not_found", { what: `the policy ${missing.policy}` });
-      const { isExclusive: _former, https: _formerHttps, ...desiredState } = before.desiredState;
-      const { stable } = desiredState;
-      const { former_health: formerHealth } = command;
+      const {
+        isExclusive: _exclusive,
+        restart: _restart,
+        autoReplace: _autoReplace,
+        https: _https,
+        ...desiredState
+      } = before.desiredState;
+      const { stable, inherited } = desiredState;
+      const { former_health: formerHealth, named = [] } = command;
       const group = withState(
         {
           ...before,
@@ -127,6 +144,9 @@ const define = ruleSince(
         {
           update,
           ...(command.exclusive && { isExclusive: true }),
+          ...(command.restart && { restart: command.restart }),
+          ...(command.auto_replace === false && { autoReplace: false }),
+          ...(inherited && { inherited: inherited.filter((field) => !named.includes(field)) }),
           ...(command.https && { https: command.https }),
           ...(formerHealth && {
             health: formerHealth,
@@ -210,10 +230,16 @@ const recover = ruleSince(RECONCILED_SINCE, Change, (state, { id, action }, entr
   return done([...marked, ...request(state, group, { action, kind: "recover" }, entry)]);
 });
 
-/** Submitted by the leader for a group from before `RECONCILED_SINCE`. Its running instances stay as and where they are. */
+/**
+ * Submitted by the leader for a group from before `RECONCILED_SINCE`. The group inherits its behavior, so its instances
+ * stay as they are. Below `BEHAVIOR_SINCE`, where only a leader with 0.5.0 submits this, it gets the defaults instead.
+ */
 const adopt = ruleSince(RECONCILED_SINCE, { id: Uuid }, (state, { id }, entry) => {
   const cluster = state.elasticClusters.get(id);
   if (cluster === undefined || !isAdoptable(state, cluster)) return done([]);
+  const group = withDesiredState(cluster, { isStable: true });
+  if (state.level >= BEHAVIOR_SINCE)
+    return done(putGroup(state, withState(group, { inherited: [...BEHAVIOR_FIELDS] }), entry));
   const nodes = nodesOfCluster(state, id).flatMap((node) => {
     const instance = state.instances.get(node.instance);
     const pinnedTo = instance && assignedHostOf(instance);
@@ -225,7 +251,7 @@ const adopt = ruleSince(RECONCILED_SINCE, { id: Uuid }, (state, { id }, entry) =
       : [];
     return [...started, putNode(state, { ...node, pinnedTo })];
   });
-  return done([...nodes, ...putGroup(state, withDesiredState(cluster, { isStable: true }), entry)]);
+  return done([...nodes, ...putGroup(state, group, entry)]);
 });
 
 export const scalingGroupRules = {

@@ -247,17 +247,38 @@ async function expectOldCommandsWork(): Promise<void> {
   expect(await processesOf("web")).toHaveLength(3);
 }
 
-/** Kills all agents until the Senlin cluster's instance has been fenced. Processes from 0.4.0 in native groups go on. */
+/** Runs the advisory's command for two groups, and waits until their hosts have dropped the leases. */
+async function chooseDefaults(): Promise<void> {
+  const advice = async () =>
+    ((await second.get("/muster/v1/issues")).json.issues as Issue[]).filter(
+      ({ kind }) => kind === "elastic_inherited_behavior",
+    );
+  for (const { subject, command } of await advice())
+    if (subject === "idle" || subject === "web")
+      await muster(command.replace(/^muster /, ""), new MusterCommand(second));
+  await vi.waitFor(async () => {
+    expect((await advice()).map(({ subject }) => subject)).toEqual(["api", "store"]);
+    const leases = agents.map(({ dir }) => readFile(join(dir, "instances", "leases"), "utf8"));
+    // Those of `api` and of the Senlin cluster remain. Instances with local disks have none.
+    expect((await Promise.all(leases)).join("").trim().split("\n")).toHaveLength(4);
+  }, LONG);
+}
+
+/** Kills all agents until the fenced instances have stopped. Processes from 0.4.0 in the other groups go on. */
 async function expectServiceWithoutAgents(): Promise<void> {
   const addressesOf = async (name: string) => (await groupOf(name)).instances.map(({ address }) => address);
   const pidsAt = (addresses: readonly (string | null)[]) =>
     Promise.all(addresses.map((address) => request(`http://${address}/pid`)));
-  const [native, scripted] = [await addressesOf("idle"), await addressesOf("heat")];
+  const [native, fenced] = [
+    await addressesOf("idle"),
+    [...(await addressesOf("heat")), ...(await addressesOf("api"))],
+  ];
   const before = await pidsAt(native);
   await Promise.all(agents.map((agent) => agent.stop("SIGKILL")));
-  await vi.waitFor(async () => expect((await pidsAt(scripted)).join()).not.toMatch(/^\d+$/), LONG);
-  const leases = agents.map(({ dir }) => readFile(join(dir, "instances", "leases"), "utf8"));
-  expect((await Promise.all(leases)).join("").trim().split("\n")).toHaveLength(1);
+  await vi.waitFor(
+    async () => expect((await pidsAt(fenced)).filter((pid) => /^\d+$/.test(pid))).toEqual([]),
+    LONG,
+  );
   expect(await pidsAt(native)).toEqual(before);
   expect(await request(`http://${second.address}:${PORTS[0]}`)).toBe("second");
 }
@@ -298,5 +319,6 @@ test("groups of 0.4.0 pass to the reconciler without a restart or a failed reque
   expect(await reconciledGroups()).not.toContain("heat");
   await expectAgreement(agents);
   expectNoDivergence(agents);
+  await chooseDefaults();
   await expectServiceWithoutAgents();
 });

@@ -6,6 +6,7 @@ import { PlacementLock } from "#agent/controllers/placement-lock.ts";
 import type { Controller } from "#agent/ports/controllers.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
+import type { Manifest } from "#shared/contract/manifest.ts";
 import { healthCheckOf } from "#shared/elastic/health-check.ts";
 import { jobCommand, type JobSpec } from "#shared/jobs/job-spec.ts";
 import { SETTLE_TASK } from "#shared/instances/job-steps.ts";
@@ -16,6 +17,7 @@ import type { InstanceExit, InstanceReport } from "#shared/model/instance-report
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { elasticNodeOf, nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 import { needsFence } from "#shared/registry/queries/fencing.ts";
+import { restartsAlways } from "#shared/registry/queries/group-behavior.ts";
 import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -44,6 +46,7 @@ interface Process {
   exits: number;
   end?: InstanceExit;
   isHung?: true;
+  hasFinished?: true;
   /** Whether it runs without a lease. */
   isExempt?: boolean;
   stopMs?: number;
@@ -51,7 +54,7 @@ interface Process {
 
 interface Options {
   readonly hosts?: number;
-  readonly level?: 4 | 5;
+  readonly level?: 4 | 5 | 6;
   /** Each host's memory for instances, in MiB. */
   readonly memory?: number;
   /** The longest request. */
@@ -80,9 +83,9 @@ export class GroupWorld {
   #ids = 0;
 
   constructor(seed: number, options: Options = {}) {
-    this.#options = { hosts: 4, level: 5, memory: 8192, requestMs: 8000, ...options };
+    this.#options = { hosts: 4, level: 6, memory: 8192, requestMs: 8000, ...options };
     this.prng = new Prng(seed);
-    this.log = withHosts(this.#options.hosts, { level: this.#options.level, software: 5 });
+    this.log = withHosts(this.#options.hosts, { level: this.#options.level, software: 6 });
     for (const peer of this.peers) this.#report(peer);
     this.#elect();
   }
@@ -121,10 +124,17 @@ export class GroupWorld {
     return draft.changes.length === 0 ? null : this.submit(applyJobSpec(draft));
   }
 
-  plan(groups: Record<string, object>, { prunes = false } = {}): Draft {
+  plan(
+    groups: Record<string, object>,
+    { prunes = false, origin }: { prunes?: boolean; origin?: Manifest["exported_from"] } = {},
+  ): Draft {
     const planning = { clusterView: this.view, at: epochMs(this.nowMs), random: new Prng(0) };
     const options = { by: "a", prunes, newUuid: this.newId } as Parameters<typeof planManifest>[2];
-    const steps = planManifest(planning, { scaling_groups: groups }, options);
+    const steps = planManifest(
+      planning,
+      { scaling_groups: groups, ...(origin && { exported_from: origin }) },
+      options,
+    );
     let next = steps.next();
     while (next.done !== true) next = steps.next();
     return next.value;
@@ -325,6 +335,11 @@ export class GroupWorld {
     const lifeMs = release.startsWith("crash") ? 4000 : release.startsWith("brief") ? 3000 : Infinity;
     if (known !== undefined && this.nowMs < known.upMs + lifeMs) return;
     const isCrash = known !== undefined && release.startsWith("crash");
+    if (known !== undefined && !isCrash && !restartsAlways(this.state, uuid)) {
+      known.hasFinished = true;
+      known.end ??= { why: "exited with code 0", code: 0, at: this.nowMs, said: "" };
+      return;
+    }
     const exits = isCrash ? known.exits + 1 : 0;
     const upMs =
       this.nowMs +
@@ -354,6 +369,7 @@ export class GroupWorld {
         const common = { uuid, memory: 0, vcpus: 1, why: "", ...(process?.end && { end: process.end }) };
         if (process === undefined) return [{ ...common, state: desired === "up" ? "starting" : "down" }];
         if (process.stopMs !== undefined) return [{ ...common, state: "stopping" }];
+        if (process.hasFinished) return [{ ...common, state: "ended" }];
         if (this.nowMs < process.upMs)
           return [
             process.exits > 0

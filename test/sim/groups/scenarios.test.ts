@@ -281,7 +281,7 @@ test("a group from rules level 4 is taken over without a restart, even if it is 
   expect(await world.outcomeOf(world.apply({ web: spec("one", WEB) }))).toBe("success");
   const [before, processes] = [uuidsOf(world), [...world.processes.values()]];
   world.down.clear();
-  world.log.must({ type: "level.raise", to: 5 });
+  for (const to of [5, 6]) world.log.must({ type: "level.raise", to });
   await world.run(120_000);
   expect([world.group().desiredState?.reason, uuidsOf(world)]).toEqual(["settled", before]);
   expect([[...world.processes.values()], world.apply({ web: spec("one", WEB) })]).toEqual([processes, null]);

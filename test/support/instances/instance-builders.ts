@@ -42,7 +42,7 @@ export function withHosts(
   {
     level = 2,
     software: supported = level,
-  }: { readonly level?: 2 | 3 | 4 | 5; readonly software?: number } = {},
+  }: { readonly level?: 2 | 3 | 4 | 5 | 6; readonly software?: number } = {},
 ): RegistryLog {
   const log = new RegistryLog();
   const software = { software_version: versionOfLevel(supported) };

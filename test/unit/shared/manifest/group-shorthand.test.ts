@@ -4,6 +4,7 @@ import { policiesWith } from "#shared/contract/scaling-group-policies.ts";
 import type { ScalingGroupSpec } from "#shared/contract/scaling-groups.ts";
 import { asPolicies, shortened } from "#shared/manifest/group-shorthand.ts";
 import { defineScalingGroup, patchedScalingGroup } from "#shared/manifest/scaling-group-spec.ts";
+import { DEFAULT_BEHAVIOR, SCRIPTED_BEHAVIOR } from "#shared/registry/queries/group-behavior.ts";
 import { clusterViewOf, makeHostView, withHosts } from "#test/support/instances/instance-builders.ts";
 
 const SHORT = { port: 8080, health: "/health", update: { start_timeout_s: 8 } };
@@ -12,14 +13,15 @@ const LONG = { policies: policiesWith({}, { port: 8080, healthPath: "/health", s
 
 function defined(
   spec: ScalingGroupSpec,
-  { level = 5, before = null, reconciles = level === 5 }: Options = {},
+  { level = 5, software = 6, before = null, reconciles = level >= 5 }: Options = {},
 ) {
-  const view = clusterViewOf(withHosts(1, { level }), [makeHostView()]);
+  const view = clusterViewOf(withHosts(1, { level, software }), [makeHostView()]);
   return defineScalingGroup(view, ["web"], { image: "web", ...spec }, { before, reconciles });
 }
 
 interface Options {
-  readonly level?: 4 | 5;
+  readonly level?: 4 | 5 | 6;
+  readonly software?: number;
   readonly before?: Parameters<typeof shortened>[0] | null;
   readonly reconciles?: boolean;
 }
@@ -41,11 +43,27 @@ test("a policy that says more than the short form stays a policy, and `port` cha
 test("a group that is not reconciled takes what a policy can express, and names the rest", () => {
   expect(defined(SHORT, { level: 4 })).toEqual(defined({ ...LONG, vcpus: 1 }));
   expect(() => defined({ health: "/up" }, { level: 4 })).toThrow(/health checks without a port/);
-  expect(() => defined({ update: { batch: 2 } }, { reconciles: false })).toThrow(/web\/update.*Senlin API/);
+  expect(() => defined({ update: { batch: 2 } }, { reconciles: false })).toThrow(
+    /web\/update.*Senlin's actions/,
+  );
 });
 
-test("`exclusive` needs rules level 5, stays through a partial change, and is the default for Senlin's clusters", () => {
-  expect(() => defined({ exclusive: true }, { level: 4 })).toThrow(/exclusive scaling groups/);
+test("a group's present behavior can be written down before the upgrade, unless 0.5.0 could adopt the group", () => {
+  const early = { level: 4, software: 6 } as const;
+  expect(defined(SCRIPTED_BEHAVIOR, early)).toEqual(defined({}, early));
+  expect(() => defined({ exclusive: true }, { level: 4, software: 5 })).toThrow(/exclusive scaling groups/);
+});
+
+test("other behavior than a group has needs rules level 6, and a reconciled group", () => {
+  expect(defined(DEFAULT_BEHAVIOR)).toEqual(defined({}));
+  expect(() => defined({ restart: "on-failure" })).toThrow(/restart: on-failure/);
+  expect(() => defined({ auto_replace: false })).toThrow(/auto_replace: false/);
+  expect(() => defined({ restart: "always" }, { level: 6, reconciles: false })).toThrow(
+    /web\/restart.*must be on-failure/,
+  );
+});
+
+test("`exclusive` stays through a partial change, and is the default for Senlin's clusters", () => {
   expect(patchedScalingGroup(defined({ exclusive: true }), { vcpus: 2 })).toMatchObject({ exclusive: true });
   expect([defined({ exclusive: false }), defined({ exclusive: true }, { reconciles: false })]).toEqual([
     defined({}),

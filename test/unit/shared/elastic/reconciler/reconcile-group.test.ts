@@ -12,6 +12,7 @@ const SPEC: GroupSpec = {
   batch: 1,
   stepSize: 100,
   surges: true,
+  autoReplaces: true,
   recovery: null,
   healAfterMs: 5000,
   gracePeriodMs: 0,
