@@ -52,6 +52,11 @@ export function visibleParamsOf({ kind, params }: Instance, showsSecrets: boolea
   return showsSecrets ? visible : (withoutSecrets(visible) as Instance["params"]);
 }
 
+/** A VM's hypervisor parameters. Only administrators see passwords among its kernel's arguments. */
+export function visibleHvparamsOf({ hvparams = {} }: Instance, showsSecrets: boolean) {
+  return showsSecrets ? hvparams : (withoutSecrets(hvparams) as typeof hvparams);
+}
+
 class ReportIndex {
   readonly responsive = new Set<MemberId>();
   readonly #byInstance = new Map<string, { readonly peer: MemberId; readonly report: InstanceReport }[]>();

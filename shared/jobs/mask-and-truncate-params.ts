@@ -1,6 +1,14 @@
 import { byText } from "#shared/lib/canonical-json.ts";
-import { isSecret, maskedText } from "#shared/lib/mask-secrets.ts";
+import {
+  isSecret,
+  isTextList,
+  maskedArguments,
+  maskedText,
+  withoutSecrets,
+} from "#shared/lib/mask-secrets.ts";
+import { pickFields } from "#shared/lib/pick-fields.ts";
 import { JOB_PARAMS_CHARS_MAX } from "#shared/registry/limits.ts";
+import type { JobOp } from "#shared/registry/records/job.ts";
 
 const MASK = "[secret]";
 /** Truncation limits for job parameters. The tight limits apply to operations with very many values. */
@@ -16,6 +24,14 @@ export function sanitizeParams(params: Readonly<Record<string, unknown>>): Recor
   return {};
 }
 
+/** Masks an instance's parameters in a stored operation again, since an earlier version recognized fewer secrets. */
+export function maskedOperation(op: JobOp): JobOp {
+  const masked = (values: JobOp["params"]) => withoutSecrets(values, () => false);
+  const params = { ...op.params, ...masked(pickFields(op.params, ["osparams", "hvparams"])) };
+  const showsParams = ["OP_INSTANCE_SET_PARAMS", "OP_INSTANCE_QUERY_DATA"].includes(op.name);
+  return { ...op, params, ...(showsParams && masked({ result: op.result })) };
+}
+
 function sanitizeValue(value: unknown, limits: typeof DEFAULT_LIMITS, depth: number): unknown {
   if (typeof value === "string") {
     const text = maskedText(value);
@@ -24,7 +40,10 @@ function sanitizeValue(value: unknown, limits: typeof DEFAULT_LIMITS, depth: num
   if (typeof value !== "object" || value === null) return value;
   if (depth >= limits.depth) return "…";
   if (Array.isArray(value)) {
-    const items = value.slice(0, limits.items).map((item) => sanitizeValue(item, limits, depth + 1));
+    const kept: readonly unknown[] = value.slice(0, limits.items);
+    const items = (isTextList(kept) ? maskedArguments(kept) : kept).map((item) =>
+      sanitizeValue(item, limits, depth + 1),
+    );
     return value.length > limits.items ? [...items, "…"] : items;
   }
   const fields = Object.entries(value)

@@ -1,4 +1,4 @@
-import { MASK } from "./mask-secrets.ts";
+import { maskSpans } from "./mask-secrets.ts";
 
 /** Shorter texts are too common in output to be masked. */
 const MASKED_CHARS_MIN = 4;
@@ -15,14 +15,8 @@ export function maskedOutput(excerpt: string, secrets: readonly string[]): strin
   const ranges = secrets
     .flatMap((secret) => secret.split("\n").map((line) => line.trim()))
     .filter((line) => line.length >= MASKED_CHARS_MIN)
-    .flatMap((line) => [...rangesOf(line, text)])
-    .toSorted(([a], [b]) => a - b);
-  let [masked, end] = ["", 0];
-  for (const [from, to] of ranges) {
-    if (from >= end) masked += `${text.slice(end, from)}${MASK}`;
-    end = Math.max(end, to);
-  }
-  return masked + text.slice(end);
+    .flatMap((line) => [...rangesOf(line, text)]);
+  return maskSpans(text, ranges);
 }
 
 /** Yields where a secret occurs in a text, including where it extends beyond the text's start or end. */

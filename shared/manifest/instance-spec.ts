@@ -11,7 +11,7 @@ import {
   invalidFields,
   isSet,
   maskedSpec,
-  SECRET_FIELDS,
+  MASKED_FIELDS,
   type FieldWith,
   type InstanceField,
 } from "#shared/model/instance-fields.ts";
@@ -179,15 +179,15 @@ export function defineInstance(
       ? `${diskTemplate} is supported only for virtual machines`
       : validateDiskOptions({ kind, diskTemplate, ...format });
   if (diskRule !== null) throw invalid([...path, "disk_template"], diskRule);
-  const hvparams = parseHvparams(kind, spec.hvparams ?? {});
-  if (typeof hvparams === "string") throw invalid([...path, "hvparams"], hvparams);
-  const stored = existing === undefined ? {} : pickFields(describeInstance(view, existing), SECRET_FIELDS);
+  const stored = existing === undefined ? {} : pickFields(describeInstance(view, existing), MASKED_FIELDS);
   const { params = {}, ...secrets } = unmask(
     path,
-    pickFields(spec, SECRET_FIELDS),
+    pickFields(spec, MASKED_FIELDS),
     stored,
     maskedSpec(stored),
   );
+  const hvparams = parseHvparams(kind, secrets.hvparams ?? {});
+  if (typeof hvparams === "string") throw invalid([...path, "hvparams"], hvparams);
   const [problem] = invalidFields(view.registry, { kind, system, disks }, { ...spec, ...secrets, volumes });
   if (problem !== undefined) throw invalid([...path, problem.field], problem.rule);
   const uuid = existing?.uuid ?? newUuid();

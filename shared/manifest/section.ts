@@ -5,7 +5,7 @@ import { commands } from "#shared/instances/job-steps.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import { byText, canonicalJson } from "#shared/lib/canonical-json.ts";
 import { isRecord } from "#shared/lib/json.ts";
-import { MASK } from "#shared/lib/mask-secrets.ts";
+import { isWrittenBack, MASK } from "#shared/lib/mask-secrets.ts";
 import { parseSizeMib } from "#shared/lib/parse-size.ts";
 import type { Steps } from "#shared/lib/time-slicing.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
@@ -84,7 +84,7 @@ function flatten(values: Values): ReadonlyMap<string, unknown> {
 /** Replaces the values that an export has masked with the stored ones. Throws if there is none. */
 export function unmask<T>(path: DocumentPath, given: T, stored: unknown, masked: unknown): T {
   if (!JSON.stringify(given ?? null).includes(MASK)) return given;
-  if (isSame(given, masked)) return stored as T;
+  if (isSame(given, masked) || isWrittenBack(given, stored, masked)) return stored as T;
   if (!isRecord(given))
     throw invalid(path, "is masked; write the value, or use `muster export --with-secrets`");
   const partOf = (map: unknown, key: string): unknown => (isRecord(map) ? map[key] : undefined);

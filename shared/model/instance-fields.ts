@@ -1,4 +1,4 @@
-import { maskedText, withoutSecrets } from "#shared/lib/mask-secrets.ts";
+import { maskedArguments, withoutSecrets } from "#shared/lib/mask-secrets.ts";
 import { isRecord } from "#shared/lib/json.ts";
 import { maskedFiles, whyInvalidFiles } from "./container-mounts.ts";
 import { whyNoBackups } from "./instance-backups.ts";
@@ -72,7 +72,7 @@ function whyNoContainerPort({ kind }: Subject, _port: number, { nics }: Related)
 }
 
 const COMMAND = {
-  secret: (command: readonly string[]) => command.map(maskedText),
+  secret: maskedArguments,
   exported: "files",
   inGroup: true,
   rule: whyNoCommand,
@@ -156,6 +156,9 @@ export function fieldsWith<T extends keyof FieldTraits, const V extends FieldTra
 
 export const SECRET_FIELDS = ROWS.flatMap(([field, { secret }]) => (secret ? [field as SecretField] : []));
 
+/** The kernel's arguments among `hvparams` may hold a password too, but a backup's manifest needs that field. */
+export const MASKED_FIELDS = [...SECRET_FIELDS, "hvparams"] as const;
+
 /** Whether a value is other than absent, empty, zero or false. */
 export function isSet(value: unknown): boolean {
   return typeof value === "object" && value !== null ? Object.keys(value).length > 0 : Boolean(value);
@@ -165,7 +168,8 @@ export function maskedSpec<T extends Fields>(spec: T): T {
   const masked = ROWS.flatMap(([field, { secret }]) =>
     secret && isSet(spec[field]) ? [[field, secret(spec[field] as never)] as const] : [],
   );
-  return { ...spec, ...Object.fromEntries(masked) };
+  const hvparams = isRecord(spec.hvparams) && { hvparams: withoutSecrets(spec.hvparams) };
+  return { ...spec, ...Object.fromEntries(masked), ...hvparams };
 }
 
 /** Returns the fields of a spec that an instance cannot have, each with the reason. */

@@ -14,6 +14,7 @@ import { planOnLeader } from "#shared/instances/leader-placement-steps.ts";
 import {
   instanceView,
   instanceViews,
+  visibleHvparamsOf,
   visibleParamsOf,
   type InstanceView,
 } from "#shared/instances/status-views.ts";
@@ -196,7 +197,7 @@ function toSummary(
 
 function toDetail(queries: Queries, instance: Instance, showsSecrets: boolean): InstanceDetail {
   const view = instanceView(queries, instance);
-  const { disks, nics, replica, env = {}, hvparams = {}, tags } = instance;
+  const { disks, nics, replica, env = {}, tags } = instance;
   const { end } = view.report ?? {};
   return {
     ...toSummary(queries, view, scalingGroupNames(queries)),
@@ -212,7 +213,7 @@ function toDetail(queries: Queries, instance: Instance, showsSecrets: boolean): 
     nics: nics.map(({ mac, ip }) => ({ mac, ip })),
     env: showsSecrets ? env : maskedEnvironment(env),
     params: visibleParamsOf(instance, showsSecrets),
-    hvparams,
+    hvparams: visibleHvparamsOf(instance, showsSecrets),
     cpu_model: INSTANCE_KINDS[instance.kind].isVm ? parametersOf(hvparamsInEffect(instance)).cpu_type : null,
     backup_interval_h: instance.backupIntervalH ?? null,
     tags,

@@ -8,6 +8,7 @@ import { classOf } from "#shared/errors/error-categories.ts";
 import type { Refusal } from "#shared/errors/kinds.ts";
 import { jobOf, listedJobs } from "#shared/jobs/job-list.ts";
 import { jobTitle, operationTitle } from "#shared/jobs/job-titles.ts";
+import { maskedOperation } from "#shared/jobs/mask-and-truncate-params.ts";
 import { timelineOf, type TimelineEntry } from "#shared/jobs/timeline.ts";
 import type { Job as JobRecord, JobOp } from "#shared/registry/records/job.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
@@ -79,7 +80,10 @@ function toJob(queries: Queries, job: JobRecord): Job {
     depends: job.depends.map(({ job: id, statuses }) => ({ job: id, statuses: [...statuses] })),
     locks: job.locks.map(({ object, shared = false }) => ({ object, shared })),
     reason: job.reason.map(({ source, text, at }) => ({ source, text, at_ms: at })),
-    operations: job.ops.map((op) => ({ ...toOperation(op), title: operationTitle(registry, op) })),
+    operations: job.ops.map((op) => ({
+      ...toOperation(maskedOperation(op)),
+      title: operationTitle(registry, op),
+    })),
     ...(job.times === undefined ? {} : { times: timelineOf(registry, job).map(toTime) }),
     log: job.log.map(({ serial, op, at, text }) => ({ serial, operation: op, at_ms: at, text })),
   };

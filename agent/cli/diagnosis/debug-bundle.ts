@@ -21,6 +21,7 @@ import { formatTime } from "#agent/cli/output/format-table.ts";
 import { nativeRequest } from "#shared/contract/native-request.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { tryParseJson } from "#shared/lib/json.ts";
+import { maskedText } from "#shared/lib/mask-secrets.ts";
 import { HTTP_RESPONSE_BYTES_MAX } from "#shared/lib/limits.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
@@ -124,5 +125,5 @@ function withoutSecrets(this: Readonly<Record<string, unknown>>, key: string, va
   if (FREE_FORM_SETTINGS.has(key) && Array.isArray(value) && "data_dir" in this)
     return (value as readonly Record<string, unknown>[]).map(({ name, binary }) => name ?? binary);
   if (key === "summary" && /^(?:instance|service|elastic)_/.test(String(this["kind"]))) return undefined;
-  return typeof value === "string" ? value.replaceAll(/(?<=:\/\/)[^/\s@]+@/g, "") : value;
+  return typeof value === "string" ? maskedText(value).replaceAll(/(?<=:\/\/)[^/\s@]+@/g, "") : value;
 }

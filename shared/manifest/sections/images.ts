@@ -3,7 +3,7 @@ import type { FileSource, ImageSpec } from "#shared/contract/manifest-fields.ts"
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { hostsDefining } from "#shared/instances/image-offers.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
-import { MASK, maskedText } from "#shared/lib/mask-secrets.ts";
+import { MASK, maskedArguments, maskedText } from "#shared/lib/mask-secrets.ts";
 import { invalid, type Draft } from "#shared/manifest/draft.ts";
 import { compact, diff, isSame, stepsOf, unmask, type Section } from "#shared/manifest/section.ts";
 import {
@@ -28,7 +28,7 @@ import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import { withStableRelease } from "#shared/registry/reducers/desired-state-updates.ts";
 import { requireRulesLevelFor } from "#shared/registry/rules-level-requirements.ts";
 
-/** Hides the query of a URL, which may be a signature, and passwords in the command. */
+/** Hides the query of a URL, which may be a signature, and passwords in the arguments. */
 export function maskedDefinition(definition: ImageDefinition): ImageDefinition {
   const files = IMAGE_FILE_FIELDS.flatMap((field) => {
     const file = definition[field];
@@ -36,11 +36,12 @@ export function maskedDefinition(definition: ImageDefinition): ImageDefinition {
       ? []
       : [[field, { ...file, url: file.url.replace(/\?.*/s, `?${MASK}`) }] as const];
   });
-  const { command } = definition;
+  const { command, kernel_args } = definition;
   return {
     ...definition,
     ...Object.fromEntries(files),
-    ...(command && { command: command.map(maskedText) }),
+    ...(command && { command: maskedArguments(command) }),
+    ...(kernel_args && { kernel_args: maskedText(kernel_args) }),
   };
 }
 

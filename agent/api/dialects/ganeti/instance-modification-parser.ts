@@ -62,7 +62,7 @@ export function parseInstanceChanges(
   const summary = [
     ...disks.summary,
     ...nics.summary,
-    ...summarize("hv", hasHvparams ? provided : {}),
+    ...summarize("hv", hasHvparams ? withoutSecrets(provided) : {}),
     ...backend.summary,
     ...summarize("os", withoutSecrets(own)),
   ];

@@ -18,6 +18,7 @@ import { problemOf } from "#shared/instances/failover.ts";
 import {
   instanceView,
   isRunning,
+  visibleHvparamsOf,
   visibleParamsOf,
   type InstanceView,
 } from "#shared/instances/status-views.ts";
@@ -94,6 +95,7 @@ export function toInstanceDetail(queries: ClusterQueries, instance: Instance, sh
 export function toInstance(queries: ClusterQueries, view: InstanceView, showsSecrets: boolean) {
   const { instance, host, status, report } = view;
   const { name, uuid, disks, nics, system, diskTemplate, tags } = instance;
+  const hvparams = visibleHvparamsOf(instance, showsSecrets);
   const isNodeUp = !status.startsWith("ERROR_node");
   const running = isNodeUp ? isRunning(view) === true : null;
   const resolvedNics = nics.map((nic) => resolveNic(queries.registry, host, nic));
@@ -120,12 +122,12 @@ export function toInstance(queries: ClusterQueries, view: InstanceView, showsSec
     "disk.uuids": disks.map((disk) => disk.uuid),
     "disk.names": disks.map((disk) => disk.name),
     beparams: toBeparams(instance),
-    hvparams: hvparamsOf(instance),
+    hvparams: hvparamsOf({ ...instance, hvparams }),
     oper_state: running,
     oper_ram: running === true ? (report?.memory ?? null) : null,
     oper_vcpus: running === true && report !== null ? wholeVcpusOf(report) : null,
     status,
-    custom_hvparams: typedParameters(instance.hvparams ?? {}),
+    custom_hvparams: typedParameters(hvparams),
     custom_beparams: {
       minmem: instance.memory.min,
       maxmem: instance.memory.max,

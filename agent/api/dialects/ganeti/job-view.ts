@@ -12,6 +12,7 @@ import {
   type Documented,
 } from "#agent/api/openapi/operation.ts";
 import { REMOTE_IMPORT_LOG_PREFIX } from "#shared/instances/cross-cluster-moves.ts";
+import { maskedOperation } from "#shared/jobs/mask-and-truncate-params.ts";
 import { timingLogLines } from "#shared/jobs/timeline.ts";
 import type { Job, JobOp } from "#shared/registry/records/job.ts";
 
@@ -109,7 +110,7 @@ export function toFullJob(state: Registry, job: Job) {
   return {
     ...toJob(job),
     oplog: job.ops.map((_op, index) => logOf(state, job, (line) => line.op === index)),
-    opresult: job.ops.map((op) => resultOf(job, op)),
+    opresult: job.ops.map((op) => resultOf(job, maskedOperation(op))),
   };
 }
 
@@ -130,7 +131,7 @@ function logPayloadOf(text: string): readonly ["message", string] | readonly ["r
 }
 
 function toOpcode({ id, dryRun, priority, depends, reason, receivedAt }: Job, op: JobOp, index: number) {
-  const { comment = null, ...params } = op.params;
+  const { comment = null, ...params } = maskedOperation(op).params;
   const own = { source: `gnt:opcode:${shortNameOf(op).toLowerCase()}`, text: `job=${id};index=${index}` };
   return {
     dry_run: dryRun,
