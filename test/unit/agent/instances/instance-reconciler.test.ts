@@ -175,6 +175,12 @@ test.each([
     "ended",
   ],
   ["a cluster from the Senlin API stays down after a clean exit", {}, { code: 0 }, "ended"],
+  [
+    "a group with `on-failure` stays down after a clean exit",
+    { desiredState: { restart: "on-failure" } },
+    { code: 0 },
+    "ended",
+  ],
 ])("an instance of %s", async (_name, cluster, exit, state) => {
   const runs: FakeRuns = new Map();
   const { registry, reconciler, settled, uuid } = await startReconciler({
