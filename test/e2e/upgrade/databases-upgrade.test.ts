@@ -246,7 +246,7 @@ test("upgrading agents during a switchover loses no writes", async () => {
   await expectAgreement(agents);
 });
 
-test.each(["0.3.0", "0.4.0"] as const)(
+test.each(["0.3.0", "0.4.0", "0.5.0"] as const)(
   "agents of 0.2.0, %s and this version switch over and fail over without losing writes",
   async (version) => {
     await using later = await ReleasedAgent.unpack(version);

@@ -54,7 +54,7 @@ async function expectOrders(agents: readonly AgentProcess[], round: string): Pro
 test("agents of each version execute orders submitted through any other version", async () => {
   await using oldest = await ReleasedAgent.unpack("0.1.0");
   await using older = await ReleasedAgent.unpack("0.2.0");
-  await using newest = await ReleasedAgent.unpack("0.4.0");
+  await using newest = await ReleasedAgent.unpack("0.5.0");
   await using fleet = await TestFleet.create({ main: oldest.main });
   const agents = await Promise.all([1, 2, 3].map(() => fleet.add()));
   const [first, second, third] = agents as [AgentProcess, AgentProcess, AgentProcess];

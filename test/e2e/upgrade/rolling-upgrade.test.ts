@@ -23,7 +23,7 @@ import {
 // Tests a rolling agent upgrade while clients write through every agent. No acknowledged write may be lost, and old and
 // new agents must hold the same state throughout.
 
-const OLDEST_AND_NEWEST = ["0.1.0", "0.4.0"] as const;
+const OLDEST_AND_NEWEST = ["0.1.0", "0.5.0"] as const;
 
 let released: ReleasedAgent;
 

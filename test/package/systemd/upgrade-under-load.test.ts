@@ -34,7 +34,7 @@ const UNTIL_SERVED = `for host in ${NAMES.join(" ")}; do curl -sf --retry 60 --r
 const UNTIL_MORE_REQUESTS =
   "n=$(wc -l </srv/statuses); while [ $(wc -l </srv/statuses) -lt $((n + 100)) ]; do sleep 0.1; done";
 
-const VERSIONS = ["0.4.0", "0.3.0"] as const;
+const VERSIONS = ["0.5.0", "0.4.0", "0.3.0"] as const;
 
 test.skipIf(deb === "").each(VERSIONS)(
   "an upgrade from %s, and then of the current package, drops no request, and its units survive a restart",
