@@ -10,7 +10,7 @@ import { maskedOutput } from "#shared/lib/mask-output.ts";
 import {
   addressesIn,
   databasesIn,
-  ENVIRONMENT_BYTES_MAX,
+  whyTooLarge,
   secretsIn,
   type Environment,
 } from "#shared/model/instance-environment.ts";
@@ -65,8 +65,8 @@ export class EnvironmentResolver {
       else if ("secret" in value) variables.push([name, this.#secretText(value.secret)]);
       else files.push([name, this.#secret(value.secret_file).toString("base64")]);
     }
-    if (Buffer.byteLength(JSON.stringify([variables, files])) > ENVIRONMENT_BYTES_MAX)
-      throw new Error(`the variables and secrets together exceed ${ENVIRONMENT_BYTES_MAX / 1024} KiB`);
+    const rule = whyTooLarge(variables, files);
+    if (rule !== null) throw new Error(rule);
     for (const value of this.#secretValuesIn(env)) {
       this.#delivered.delete(value);
       this.#delivered.add(value);

@@ -27,6 +27,8 @@ export interface Schema {
   readonly enum?: readonly unknown[];
   readonly anyOf?: readonly Schema[];
   readonly items?: Schema;
+  readonly maxItems?: number;
+  readonly maxProperties?: number;
   readonly not?: Schema;
   readonly required?: readonly string[];
   readonly properties?: Readonly<Record<string, Schema>>;
@@ -73,10 +75,36 @@ export const parsePath = (text: string): DocumentPath =>
 function check(context: Context, schema: Schema, given: unknown, path: DocumentPath): unknown {
   const before = context.problems.length;
   if (before >= PROBLEMS_MAX) return given;
+  const excess = whyTooMany(schema, given);
+  if (excess !== null) {
+    context.problems.push({ path, rule: excess });
+    return given;
+  }
+  if (typeof given !== "object" && Value.Check(schema, given)) return given;
   const value = normalize(context, schema, given, path);
-  if (context.problems.length === before && !Value.Check(schema, value))
+  if (context.problems.length === before && !Value.Check(withoutParts(schema), value))
     context.problems.push({ path, rule: `${ruleFor(schema, value)}${hintFor(value)}` });
   return value;
+}
+
+/** Counting comes first, because checking thousands of entries would block the agent. */
+function whyTooMany({ maxItems, maxProperties }: Schema, value: unknown): string | null {
+  const max = Array.isArray(value) ? maxItems : isRecord(value) ? maxProperties : undefined;
+  const count = max === undefined ? 0 : Object.keys(value as object).length;
+  return count > (max ?? 0) ? `must have at most ${max} entries; it has ${count}` : null;
+}
+
+/** The keywords that describe the entries of a map or a list, which `normalize` checks one by one. */
+const PART_KEYWORDS = new Set([
+  "items",
+  "properties",
+  "patternProperties",
+  "additionalProperties",
+  "propertyNames",
+]);
+
+function withoutParts(schema: Schema): Schema {
+  return Object.fromEntries(Object.entries(schema).filter(([keyword]) => !PART_KEYWORDS.has(keyword)));
 }
 
 function normalize(context: Context, schema: Schema, value: unknown, path: DocumentPath): unknown {
@@ -86,10 +114,11 @@ function normalize(context: Context, schema: Schema, value: unknown, path: Docum
   if (isRecord(value)) {
     const maps = [schema, ...anyOf].filter(({ type }) => type === "object");
     const [only, ...others] = maps;
+    if (only === undefined) return value;
     const map = maps.every(hasFixedFields) ? withoutExtensions(value) : value;
-    return only === undefined ? value : others.length > 0 ? map : checkEntries(context, only, map, path);
+    return others.length > 0 ? map : checkEntries(context, only, map, path);
   }
-  if (typeof value === "object" || Value.Check(schema, value)) return value;
+  if (typeof value === "object") return value;
   return readingsOf(context, schema, value, path).find((one) => Value.Check(schema, one)) ?? value;
 }
 

@@ -39,8 +39,15 @@ export const about = <T extends TSchema>(schema: T, description: string): T => (
 export const fields = <T extends TProperties>(properties: T) =>
   Type.Partial(Type.Object(properties), { additionalProperties: false });
 /** A map from names to objects. `names` completes "must be …" in the error for an invalid name. */
-export const byName = <T extends TSchema>(key: TString, value: T, names: string) =>
-  Type.Record(key, value, { additionalProperties: false, propertyNames: { description: names } });
+export const byName = <T extends TSchema>(key: TString, value: T, names: string, maxProperties: number) =>
+  Type.Record(key, value, {
+    additionalProperties: false,
+    maxProperties,
+    propertyNames: { description: names },
+  });
+
+/** Limit on the entries of a map with values of any form. More would exceed the limit on its size anyway. */
+export const FREE_FORM_ENTRIES = { maxProperties: 8192 };
 
 export const Size = Type.Union(
   [
@@ -189,7 +196,7 @@ export const TEMPLATE_SPEC = {
   disk_template: about(DiskTemplate, "Default: file, or diskless without disks. Not drbd."),
   disk_format: about(INSTANCE_SPEC.disk_format, "Default: raw."),
   nics: about(INSTANCE_SPEC.nics, "Default: none. Each instance gets its own MAC and IP addresses."),
-  params: Type.Record(Type.String(), Type.String()),
+  params: Type.Record(Type.String(), Type.String(), { maxProperties: limits.INSTANCE_PARAMS_MAX }),
   group: about(Name, "The host group in which the instances are placed."),
   ...NOT_IN_GROUPS,
 };

@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { LoginName, LoginRole } from "#shared/model/database-logins.ts";
+import { EXTRA_LOGINS_MAX, LoginName, LoginRole } from "#shared/model/database-logins.ts";
 import { IMAGE_NAME } from "#shared/model/images.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import * as limits from "#shared/registry/limits.ts";
@@ -11,7 +11,15 @@ import { Address, Tags } from "#shared/registry/records/shared-field-schemas.ts"
 import { UserRole } from "#shared/registry/records/user.ts";
 import { allowingExtensions } from "./check-document.ts";
 import { Losses } from "./dry-run.ts";
-import { about, byName, fields, ImageSpec, InstanceSpec, Size } from "./manifest-fields.ts";
+import {
+  about,
+  byName,
+  fields,
+  FREE_FORM_ENTRIES,
+  ImageSpec,
+  InstanceSpec,
+  Size,
+} from "./manifest-fields.ts";
 import { ElasticName, ScalingGroupSpec } from "./scaling-groups.ts";
 import { CLUSTER_SETTINGS } from "./native-api.ts";
 import { ShardingRole, ShardWeight } from "#shared/model/sharding.ts";
@@ -26,6 +34,7 @@ export const INSTANCE_NAME_RULE = `at most ${limits.INSTANCE_NAME_CHARS_MAX} ${W
 const Port = Type.Integer({ minimum: 1, maximum: 65_535 });
 
 const Settings = Type.Record(Type.String(), Type.Unknown(), {
+  ...FREE_FORM_ENTRIES,
   description: "Agent settings, by the names that `muster config set` takes, or nested as in muster.json.",
 });
 const Placement = {
@@ -66,6 +75,7 @@ const NetworkSpec = fields({
       { additionalProperties: false },
     ),
     "the name of a host group",
+    limits.GROUPS_MAX,
   ),
 });
 
@@ -94,10 +104,11 @@ const DatabaseSpec = fields({
     "A shard's share of the buckets. Default: 1 for a new database, else unchanged.",
   ),
   options: Type.Record(Type.String({ pattern: "^.{1,256}$" }), Type.Unknown(), {
+    ...FREE_FORM_ENTRIES,
     description: "Options of the engine.",
   }),
   logins: about(
-    byName(LoginName, LoginRole, `at most 32 ${WORD}`),
+    byName(LoginName, LoginRole, `at most 32 ${WORD}`, EXTRA_LOGINS_MAX),
     "Redis only: the roles of further logins. A new login gets a generated password. Default: unchanged.",
   ),
 });
@@ -117,18 +128,19 @@ export const Manifest = fields({
   ),
   cluster: ClusterSpec,
   settings: Settings,
-  groups: byName(PlainName, GroupSpec, WORD),
-  hosts: byName(named("^.{1,253}$"), HostSpec, "the name of a host"),
-  networks: byName(PlainName, NetworkSpec, WORD),
+  groups: byName(PlainName, GroupSpec, WORD, limits.GROUPS_MAX),
+  hosts: byName(named("^.{1,253}$"), HostSpec, "the name of a host", limits.MEMBERS_MAX),
+  networks: byName(PlainName, NetworkSpec, WORD, limits.NETWORKS_MAX),
   images: byName(
     named(`^${IMAGE_NAME}(?:\\+[1-9][0-9]{0,8})?$`),
     ImageSpec,
     `NAME or NAME+VERSION, of ${WORD}`,
+    limits.IMAGE_VERSIONS_MAX,
   ),
-  databases: byName(named(limits.SET_NAME), DatabaseSpec, `at most 63 ${WORD}`),
-  instances: byName(InstanceName, InstanceSpec, INSTANCE_NAME_RULE),
-  scaling_groups: byName(ElasticName, ScalingGroupSpec, "one line of text"),
-  users: byName(named(`^.{1,${limits.USER_NAME_CHARS_MAX}}$`), UserSpec, "a user name"),
+  databases: byName(named(limits.SET_NAME), DatabaseSpec, `at most 63 ${WORD}`, limits.NODES_MAX),
+  instances: byName(InstanceName, InstanceSpec, INSTANCE_NAME_RULE, limits.INSTANCES_MAX),
+  scaling_groups: byName(ElasticName, ScalingGroupSpec, "one line of text", limits.ELASTIC_CLUSTERS_MAX),
+  users: byName(named(`^.{1,${limits.USER_NAME_CHARS_MAX}}$`), UserSpec, "a user name", limits.USERS_MAX),
 });
 export type Manifest = Static<typeof Manifest>;
 

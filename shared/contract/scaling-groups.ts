@@ -3,14 +3,14 @@ import { Type, type Static } from "typebox";
 import { Https } from "#shared/model/https.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import * as limits from "#shared/registry/limits.ts";
-import { about, byName, fields, Name, TEMPLATE_SPEC } from "./manifest-fields.ts";
+import { about, byName, fields, FREE_FORM_ENTRIES, Name, TEMPLATE_SPEC } from "./manifest-fields.ts";
 import { InstanceDetail } from "./workloads.ts";
 import { HealthPath, RestartPolicy, UpdateSettings } from "#shared/registry/records/desired-state.ts";
 
 // Scaling groups in a manifest and in the native API (docs/reference/api/native.md).
 
 const Text = Type.String();
-const FreeForm = Type.Record(Type.String(), Type.Unknown());
+const FreeForm = Type.Record(Type.String(), Type.Unknown(), FREE_FORM_ENTRIES);
 const closed = { additionalProperties: false };
 
 const SenlinSpec = { type: Name, version: Name, properties: FreeForm };
@@ -49,6 +49,7 @@ const SCALING_GROUP_SPEC = {
     ElasticName,
     Type.Object({ ...SenlinSpec, enabled: Type.Optional(Type.Boolean()) }, { additionalProperties: false }),
     "the name of a Senlin policy",
+    limits.ELASTIC_BINDINGS_MAX,
   ),
 };
 export const ScalingGroupSpec = fields(SCALING_GROUP_SPEC);

@@ -1,14 +1,13 @@
 import { Type, type Static } from "typebox";
 
 import { AppError } from "#shared/errors/app-error.ts";
-import { LoginRole } from "#shared/model/database-logins.ts";
+import { EXTRA_LOGINS_MAX, LoginRole } from "#shared/model/database-logins.ts";
 import { isManaged } from "#shared/registry/queries/managed-replica-sets.ts";
 import { EncryptedLogin, type DecryptedNode } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { DesiredEngineState, Login, PreviousPassword, RoleLogin } from "./desired-state.ts";
 import { AGENT_USER, DEFAULT_USER, PORT_USERS_LEVEL } from "./proxy-user-variants.ts";
 
-export const EXTRA_LOGINS_MAX = 16;
 /** The user that the replicas of a database that muster created log in as. */
 export const REPLICATION_USER = "replicator";
 

@@ -2,7 +2,7 @@ import { Value } from "typebox/value";
 
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { resolveImage } from "#shared/instances/image-offers.ts";
-import { Environment } from "#shared/model/instance-environment.ts";
+import { Environment, ENVIRONMENT_VARIABLES_MAX } from "#shared/model/instance-environment.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import {
   INSTANCE_PARAM_CHARS_MAX,
@@ -122,6 +122,8 @@ export function validateProfile({ name }: Pick<ProfileType, "name">, properties:
   )
     return "Both template and template_url are not specified.";
   const { env = null } = properties;
+  if (Object.keys(env ?? {}).length > ENVIRONMENT_VARIABLES_MAX)
+    return `An instance can have at most ${ENVIRONMENT_VARIABLES_MAX} variables in 'env'.`;
   if (env !== null && !Value.Check(Environment, env))
     return "Each entry of 'env' must be a variable name with a string, a secret, a secret_file, a database or an address.";
   const settings = PROFILE_PARSERS.get(name)?.(properties);

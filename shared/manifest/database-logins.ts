@@ -1,5 +1,4 @@
 import {
-  EXTRA_LOGINS_MAX,
   extraLoginsOf,
   LOGIN_ROLES_SINCE,
   loginOf,
@@ -7,7 +6,7 @@ import {
   type LoginRoles,
 } from "#shared/databases/logins.ts";
 import { AGENT_USER, DEFAULT_USER } from "#shared/databases/proxy-user-variants.ts";
-import type { LoginRole } from "#shared/model/database-logins.ts";
+import { EXTRA_LOGINS_MAX, type LoginRole } from "#shared/model/database-logins.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import type { DecryptedNode, RegisteredNode } from "#shared/registry/records/database-node.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";

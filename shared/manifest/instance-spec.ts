@@ -31,6 +31,7 @@ import { matchDevices } from "./device-matching.ts";
 import { invalid } from "./draft.ts";
 import { compact, formatSize, mibOf, unmask } from "./section.ts";
 import { findGroup, findHost } from "./sections/cluster-and-hosts.ts";
+import { requireVariablesFit } from "./workload-sizes.ts";
 import { findNetwork } from "./sections/networks.ts";
 import { INSTANCE_DISKS_MAX } from "#shared/registry/limits.ts";
 import {
@@ -190,6 +191,7 @@ export function defineInstance(
   if (typeof hvparams === "string") throw invalid([...path, "hvparams"], hvparams);
   const [problem] = invalidFields(view.registry, { kind, system, disks }, { ...spec, ...secrets, volumes });
   if (problem !== undefined) throw invalid([...path, problem.field], problem.rule);
+  requireVariablesFit(view.registry, path, kind, secrets, existing ?? null);
   const uuid = existing?.uuid ?? newUuid();
   // `invalidFields` has refused the paths of local files.
   const options = optionsOf({ ...spec, ...secrets, hvparams } as InstanceOptions);

@@ -19,6 +19,7 @@ import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts
 import type { Profile } from "#shared/registry/records/elastic-profile-and-policy.ts";
 import { invalid } from "./draft.ts";
 import { compact, isSame, sortedMap, unmask, type Values } from "./section.ts";
+import { requireStorable, requireVariablesFit } from "./workload-sizes.ts";
 import {
   describeProfile,
   maskedTemplate,
@@ -144,12 +145,14 @@ export function defineScalingGroup(
   requireSharableFields(view, path, spec);
   if (!reconciles && isSet(spec.volumes))
     throw invalid([...path, "volumes"], "needs a native scaling group, because Senlin's actions erase disks");
+  const template = profileSpecOf({
+    ...spec,
+    vcpus: spec.vcpus ?? defaultVcpus(view.registry.level, { had: before?.vcpus }),
+  });
+  requireStorable(path, template, { metadata, config });
   const typed = validated(
     path,
-    profileSpecOf({
-      ...spec,
-      vcpus: spec.vcpus ?? defaultVcpus(view.registry.level, { had: before?.vcpus }),
-    }),
+    template,
     profileType,
     (known, values) => validateProfile(known, values) ?? validateFlavor(known, values),
   );
@@ -168,6 +171,7 @@ export function defineScalingGroup(
     config,
     policies: sortedMap(policies),
   };
+  requireVariablesFit(view.registry, path, pinImage(view, short.image ?? "").kind, short, before);
   for (const field of ["health", "https"] as const)
     if (spec[field] !== undefined && short.image !== undefined && pinImage(view, short.image).kind === "vm")
       throw invalid([...path, field], "is for programs and containers, since a VM has no port on its host");

@@ -1,5 +1,8 @@
 import { Type, type Static } from "typebox";
 
+/** Limit on a database's further logins. */
+export const EXTRA_LOGINS_MAX = 16;
+
 export const LoginName = Type.String({ pattern: "^[A-Za-z0-9][A-Za-z0-9._-]{0,31}$" });
 
 export const LoginRole = Type.Enum(["admin", "read-write", "read-only", "monitoring"]);

@@ -7,6 +7,10 @@ export const SECRET_BYTES_MAX = 32 * 1024;
 export const ENVIRONMENT_BYTES_MAX = 96 * 1024;
 export const ENVIRONMENT_VARIABLES_MAX = 64;
 
+/** QEMU's firmware configuration has 32 slots, most of them in use, for names of 55 characters with their prefix. */
+const VM_VARIABLES_MAX = 12;
+const VM_VARIABLE_NAME_CHARS_MAX = 28;
+
 export const SecretName = Type.String({ pattern: "^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$" });
 /** The variables that muster sets itself. */
 const RESERVED =
@@ -39,6 +43,24 @@ export const environmentWith = (address: typeof AddressReference) =>
 /** An instance's environment variables. Its host resolves the references at each start, so no record holds a secret. */
 export const Environment = environmentWith(AddressReference);
 export type Environment = Static<typeof Environment>;
+
+/** Resolved values by name. */
+export type Variables = readonly (readonly [string, string])[];
+
+/** Returns why an instance cannot start with these variables and secret files, or null if it can. */
+export function whyTooLarge(variables: Variables, files: Variables): string | null {
+  const bytes = new TextEncoder().encode(JSON.stringify([variables, files])).length;
+  return bytes > ENVIRONMENT_BYTES_MAX
+    ? `the variables and secrets together exceed ${ENVIRONMENT_BYTES_MAX / 1024} KiB`
+    : null;
+}
+
+/** Returns why a VM cannot have variables with these names, or null if it can. */
+export function whyUnfitForVm(names: readonly string[]): string | null {
+  return names.length > VM_VARIABLES_MAX || names.some(({ length }) => length > VM_VARIABLE_NAME_CHARS_MAX)
+    ? `a VM has at most ${VM_VARIABLES_MAX} variables, with names of at most ${VM_VARIABLE_NAME_CHARS_MAX} characters`
+    : null;
+}
 
 export function secretsIn(environment: Environment = {}): readonly string[] {
   return Object.values(environment).flatMap((value) => {

@@ -16,6 +16,13 @@ import type { Loss } from "#shared/model/data-loss-warning.ts";
 // A dry run is routed and authorized like the real request. Only the handlers of risky routes run, and agent/api/data-loss-review.ts
 // stops them at their first write. Recovery and yield write no command, so their handlers stop themselves.
 
+declare module "fastify" {
+  interface FastifyContextConfig {
+    /** Set for a harmless route whose handler validates a dry run too, and then calls `endIfDryRun`. */
+    readonly validatesDryRun?: true;
+  }
+}
+
 /** Matches the URL prefix of a dry run. Slashes may be doubled, as everywhere in a path. */
 const PREFIX = new RegExp(`^${DRY_RUN_PATH.replaceAll("/", "/+")}(?=/)`);
 
@@ -45,6 +52,11 @@ export function withoutDryRun(url: string): string {
 
 export function isDryRun({ originalUrl }: FastifyRequest): boolean {
   return PREFIX.test(originalUrl);
+}
+
+/** Ends the dry run of a request that loses nothing. */
+export function endIfDryRun(request: FastifyRequest): void {
+  if (isDryRun(request)) throw new DryRunEnded({ losses: [] });
 }
 
 export function reviewOf(request: FastifyRequest): Review {
@@ -93,6 +105,7 @@ export function enforceReview({ review, acceptedLosses }: Review, outcome: Outco
 export function registerDryRuns(app: FastifyInstance): void {
   app.addHook("preHandler", (request, reply, done) => {
     if (!isDryRun(request) || request.is404 || riskOf(request) !== undefined) return done();
+    if (request.routeOptions.config.validatesDryRun) return done();
     void sendLosses(reply, { losses: [] });
   });
 }

@@ -4,6 +4,7 @@ import type { FastifyContextConfig } from "fastify";
 import { Value } from "typebox/value";
 
 import { canSeeSecrets, writeContext } from "#agent/api/http/caller-context.ts";
+import { endIfDryRun } from "#agent/api/http/dry-run.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { INSTANCE_NAME_RULE, InstanceName } from "#shared/contract/manifest.ts";
 import { InstanceSpec } from "#shared/contract/manifest-fields.ts";
@@ -23,6 +24,7 @@ import { requireAddressTargets } from "#shared/manifest/address-targets.ts";
 import { beforeReleaseSteps } from "#shared/manifest/before-release.ts";
 import { creationOrder, defineInstance, describeInstance } from "#shared/manifest/instance-spec.ts";
 import { requireReferences } from "#shared/manifest/workload-references.ts";
+import { jobOfStages, requireJobFits } from "#shared/jobs/job-size.ts";
 import { maskedEnvironment } from "#shared/model/instance-environment.ts";
 import { instanceNamed, resolveInstance } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -65,7 +67,7 @@ export const instanceRoutes = defineRoutes("Instances", (route, deps) => {
       toDetail(queries, requireInstance(queries, request.params.instance), canSeeSecrets(request)),
     );
 
-  route("POST /instances", WRITE)
+  route("POST /instances", { ...WRITE, validatesDryRun: true })
     .describe("createInstance", "Create an instance, with the fields of a manifest")
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
@@ -95,12 +97,14 @@ export const instanceRoutes = defineRoutes("Instances", (route, deps) => {
               from: { peer: backup.peer, name: backup.id, isBackup: true },
             },
       );
-      const first = beforeReleaseSteps(context, name, spec);
       const params = { instance_name: name, os_type: spec.image };
-      const job = await jobs.submit(
-        { ops: [{ name: "OP_INSTANCE_CREATE", params, steps: [...first, ...steps] }], locks },
-        writeContext(request),
-      );
+      const creation = jobOfStages({ name: "OP_INSTANCE_CREATE", params }, [
+        { text: `run before_release of ${name}`, steps: beforeReleaseSteps(context, name, spec) },
+        { text: `create instance ${name}`, steps },
+      ]);
+      requireJobFits(creation);
+      endIfDryRun(request);
+      const job = await jobs.submit({ ...creation, locks }, writeContext(request));
       reply.code(202);
       return { job };
     });

@@ -10,6 +10,7 @@ import { validateSettingsIn } from "#agent/api/settings-changes.ts";
 import { checkDocument } from "#shared/contract/check-document.ts";
 import { Manifest, type AppliedManifest, type ManifestDiff } from "#shared/contract/manifest.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
+import { requireJobFits } from "#shared/jobs/job-size.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import { runTimeSliced } from "#shared/lib/time-slicing.ts";
 import { invalid, type Draft } from "#shared/manifest/draft.ts";
@@ -86,6 +87,7 @@ async function plan(deps: Deps, { by }: WriteContext, input: Input): Promise<Dra
     openLogins: queries.logins.open,
   });
   const draft = await runTimeSliced(steps, clock);
+  requireJobFits(applyJobSpec(draft));
   for (const { id, name, desiredState: { https } = {} } of draft.state.elasticClusters.values())
     if (https && !isSame(https, draft.before.registry.elasticClusters.get(id)?.desiredState?.https))
       requireCertificate(deps, ["scaling_groups", name], https);

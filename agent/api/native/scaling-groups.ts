@@ -3,6 +3,7 @@ import { randomUUID } from "node:crypto";
 import type { FastifyContextConfig, FastifyReply, FastifyRequest } from "fastify";
 
 import { writeContext } from "#agent/api/http/caller-context.ts";
+import { endIfDryRun } from "#agent/api/http/dry-run.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import type { ScalingGroupDetail, ScalingGroupSummary } from "#shared/contract/scaling-groups.ts";
 import { clusterSubject, orderJobSpec, type ActionRequest } from "#shared/elastic/action-job-specs.ts";
@@ -89,7 +90,7 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
     .describe("getScalingGroup", "Get a scaling group with its instances", GROUP_PATH)
     .handle(async ({ params }) => toDetail(queries, requireGroup(queries, params.id)));
 
-  route("POST /elastic-clusters", WRITE)
+  route("POST /elastic-clusters", { ...WRITE, validatesDryRun: true })
     .describe("createScalingGroup", "Create a scaling group, with the fields of a manifest")
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
@@ -104,9 +105,11 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
       requireAddressTargets(queries, [], group.env);
       if (group.https !== undefined) requireCertificate(deps, [], group.https);
       const owner = { id: randomUUID(), name, by: writeContext(request).by.name };
-      return submit(request, reply, owner, (action) =>
-        creationJob({ view: queries, owner, newUuid: randomUUID }, action, group),
-      );
+      return submit(request, reply, owner, (action) => {
+        const creation = creationJob({ view: queries, owner, newUuid: randomUUID }, action, group);
+        endIfDryRun(request);
+        return creation;
+      });
     });
 
   route("PATCH /elastic-clusters/:id", WRITE)

@@ -64,6 +64,18 @@ const inFullGroups = (count: number): GroupSpec[] =>
     size: Math.min(ELASTIC_CLUSTER_NODES_MAX, count - i * ELASTIC_CLUSTER_NODES_MAX),
   }));
 
+const variablesIn = ({ state }: LargeWorld) =>
+  [...state.instances.values()].flatMap(({ env = {} }) => Object.entries(env));
+
+/** Returns variables that take exactly so many bytes in a request to start an instance. */
+function variablesOfSize(bytes: number): Record<string, string> {
+  const empty = range(0, 32).map((n) => [`OSP_${n}`, ""] as const);
+  const free = bytes - JSON.stringify([empty, []]).length;
+  return Object.fromEntries(
+    empty.map(([name], at) => [name, "x".repeat(Math.floor((free + at) / empty.length))]),
+  );
+}
+
 export const WORKLOAD_LIMITS = {
   "Instances per scaling group": () => groups(30, (size) => [{ size, port: 8080 }]),
   "Instances per host": () => groups(1, (size) => [{ size }]),
@@ -73,6 +85,18 @@ export const WORKLOAD_LIMITS = {
       30,
       (count) => range(0, count).map((n) => ({ size: n <= 100 ? 1 : 0 })),
       ({ state }) => state.elasticClusters.size,
+    ),
+  "Variables per instance": () =>
+    groups(
+      1,
+      (count) => [{ size: 1, env: Object.fromEntries(range(0, count).map((n) => [`OSP_${n}`, ""])) }],
+      (world) => variablesIn(world).length,
+    ),
+  "Size of an instance's variables and secrets": () =>
+    groups(
+      1,
+      (kib) => [{ size: 1, env: variablesOfSize(kib * 1024) }],
+      (world) => Math.round(JSON.stringify(variablesIn(world)).length / 1024),
     ),
   Addresses: () =>
     groups(

@@ -21,6 +21,7 @@ import {
   USERS_MAX,
   ZONES_MAX,
 } from "#shared/registry/limits.ts";
+import { ENVIRONMENT_BYTES_MAX, ENVIRONMENT_VARIABLES_MAX } from "#shared/model/instance-environment.ts";
 import { INSTANCES_PER_HOST_MAX } from "#shared/model/instance-reports.ts";
 import { ADDRESS_PORTS } from "#shared/registry/records/address.ts";
 
@@ -38,6 +39,8 @@ export const DOCUMENTED_LIMITS = [
   ["Instances per scaling group", ELASTIC_CLUSTER_NODES_MAX],
   ["Instances per host", INSTANCES_PER_HOST_MAX],
   ["Instances", INSTANCES_MAX],
+  ["Variables per instance", ENVIRONMENT_VARIABLES_MAX],
+  ["Size of an instance's variables and secrets", ENVIRONMENT_BYTES_MAX / 1024, "KiB"],
   ["Addresses", ADDRESS_PORTS.count],
   ["Zones", ZONES_MAX],
   ["Host groups", GROUPS_MAX],

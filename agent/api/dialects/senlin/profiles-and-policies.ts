@@ -40,6 +40,8 @@ import { toPolicy, toProfile, PolicyView, ProfileView } from "./response-views.t
 import { exchanges, queryOf, returnsList, returnsOne } from "./operation-docs.ts";
 import { SECRETS_SINCE } from "#shared/registry/records/secret.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
+import { requireVariablesFit } from "#shared/manifest/workload-sizes.ts";
+import type { Environment } from "#shared/model/instance-environment.ts";
 import { maskedProfileSpec } from "#shared/elastic/instance-profile.ts";
 
 const SPEC_LISTING: Listing<Policy> = {
@@ -263,6 +265,14 @@ function parseProfile(
     if (error !== null) throw new SpecValidationError(error);
     const properties = spec["properties"] as Values;
     if ("env" in properties) requireRulesLevel(registry, SECRETS_SINCE, "the property env");
+    if (known.name === "muster.instance" && resolved["env"] !== null)
+      requireVariablesFit(
+        registry,
+        ["spec", "properties"],
+        "process",
+        { env: resolved["env"] as Environment },
+        null,
+      );
     // Instances have no password, so `admin_pass` is not stored.
     const safe =
       isMap(properties) && "admin_pass" in properties ? { ...properties, admin_pass: MASK } : properties;

@@ -28,6 +28,7 @@ import {
   type VmDisk,
 } from "#shared/instances/qemu-config.ts";
 import { parametersOf } from "#shared/model/hypervisor-parameters.ts";
+import { whyUnfitForVm } from "#shared/model/instance-environment.ts";
 import { QemuWorkDir } from "./working-directory.ts";
 import { diskPathOf } from "./hot-plug.ts";
 import { statusOf } from "./migration.ts";
@@ -37,9 +38,6 @@ import { runningStatusOf, type VmState, type VmStore } from "./vm-store.ts";
 const MACHINE_FILE = fileURLToPath(new URL("./machine.sh", import.meta.url));
 const START_TIMEOUT_MS = 30_000;
 const START_POLL_MS = 20;
-/** QEMU's firmware configuration has 32 slots, most of them in use, for names of 55 characters with their prefix. */
-const CREDENTIALS_MAX = 12;
-const CREDENTIAL_NAME_CHARS_MAX = 28;
 
 interface Deps {
   readonly runner: Runner;
@@ -186,12 +184,9 @@ function credentialsOf({ environment = {}, secretFiles }: LaunchSpec): Readonly<
     ([name, text]) => [name, Buffer.from(text).toString("base64")] as const,
   );
   const all = { ...Object.fromEntries(encoded), ...secretFiles };
-  const names = Object.keys(all);
-  if (names.length <= CREDENTIALS_MAX && names.every(({ length }) => length <= CREDENTIAL_NAME_CHARS_MAX))
-    return all;
-  throw new Error(
-    `a VM has at most ${CREDENTIALS_MAX} variables, with names of at most ${CREDENTIAL_NAME_CHARS_MAX} characters`,
-  );
+  const rule = whyUnfitForVm(Object.keys(all));
+  if (rule !== null) throw new Error(rule);
+  return all;
 }
 
 export function sizesOf(disks: Devices["disks"]): Devices["disks"] {
