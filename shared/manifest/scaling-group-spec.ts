@@ -142,14 +142,14 @@ export function defineScalingGroup(
     const typed = validated([...path, "policies", name], policy, policyType, validatePolicy);
     return [name, { ...typed, ...(!enabled && { enabled }) }] as const;
   });
-  requireSharableFields(view, path, spec);
-  if (!reconciles && isSet(spec.volumes))
-    throw invalid([...path, "volumes"], "needs a native scaling group, because Senlin's actions erase disks");
   const template = profileSpecOf({
     ...spec,
     vcpus: spec.vcpus ?? defaultVcpus(view.registry.level, { had: before?.vcpus }),
   });
   requireStorable(path, template, { metadata, config });
+  requireSharableFields(view, path, spec);
+  if (!reconciles && isSet(spec.volumes))
+    throw invalid([...path, "volumes"], "needs a native scaling group, because Senlin's actions erase disks");
   const typed = validated(
     path,
     template,
