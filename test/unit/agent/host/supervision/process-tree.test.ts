@@ -67,7 +67,7 @@ describe("in a directory that imitates /proc", () => {
       expect(await poll()).toEqual([100]);
       fork(500);
       fork(501, { exitSignal: -1 }); // A thread.
-      expect([await poll(), await poll(), await poll()]).toEqual([[100, 500], [100, 500], [100]]);
+      expect([await poll(), await poll()]).toEqual([[100, 500], [100]]);
     },
   );
 
