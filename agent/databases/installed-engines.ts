@@ -2,7 +2,9 @@
 import { stat } from "node:fs/promises";
 import { isDeepStrictEqual } from "node:util";
 
+import { Loop } from "#agent/lib/clock/loop.ts";
 import type { Clock } from "#agent/ports/clock.ts";
+import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { runTool } from "#agent/lib/run-tool.ts";
 import { firstProgram } from "#agent/host/programs/find-program.ts";
@@ -17,6 +19,7 @@ const VERSION_MS_MAX = 5000;
 
 interface Deps {
   readonly clock: Clock;
+  readonly log: Log;
   readonly registry: Pick<Registry, "state" | "watch">;
   readonly self: MemberId;
 }
@@ -38,11 +41,15 @@ export class InstalledEngines implements Disposable {
 
   constructor(deps: Deps) {
     this.#deps = deps;
-    this.#stack.use(deps.clock.every(REFRESH_INTERVAL_MS, () => void this.refresh()));
+    const loop = new Loop(deps, () => this.refresh(), {
+      everyMs: REFRESH_INTERVAL_MS,
+      onError: (err) => deps.log.warn({ err }, "failed to look for installed database engines"),
+    });
+    this.#stack.use(loop).start();
     // The check for occupied ports needs this host's address, which comes from its member record.
     this.#stack.use(
       deps.registry.watch(["members"], (changes) => {
-        if (changes?.some(({ id }) => id === deps.self) !== false) void this.refresh();
+        if (changes?.some(({ id }) => id === deps.self) !== false) loop.wake();
       }),
     );
   }

@@ -1,4 +1,4 @@
-import { Loop } from "#agent/lib/wakeable-loop.ts";
+import { Loop } from "#agent/lib/clock/loop.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { exitReasonOf, INSTANCE_WHY_CHARS_MAX, type InstanceReport } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -42,7 +42,9 @@ export class InstanceReconciler implements AsyncDisposable {
       reportedFailure: () => this.#report?.why ?? "",
       reportMaking: () => this.#updateReport({ state: "making", settled: false, waitMs: 0 }),
     });
-    this.#loop = new Loop(deps, (signal) => this.#enqueue(() => this.#reconcile(signal)));
+    this.#loop = new Loop(deps, (signal) => this.#enqueue(() => this.#reconcile(signal)), {
+      onError: (err) => deps.log.error({ err }, "failed to reconcile an instance"),
+    });
   }
 
   /** Timings of the instance's last start on this host. Each start creates a new object. */

@@ -10,7 +10,7 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { LeaseManager } from "#agent/host/supervision/lease-manager.ts";
-import { Loop } from "#agent/lib/wakeable-loop.ts";
+import { Loop } from "#agent/lib/clock/loop.ts";
 import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -74,7 +74,9 @@ export class InstanceLeases implements AsyncDisposable {
   constructor(deps: Deps, options: Options) {
     this.#deps = deps;
     this.#options = options;
-    this.#loop = new Loop(deps, () => this.#tick());
+    this.#loop = new Loop(deps, () => this.#tick(), {
+      onError: (err) => deps.log.error({ err }, "failed to maintain the leases of instances"),
+    });
   }
 
   /** Starts renewing instance leases. Those from the previous agent run stay valid until they expire. */

@@ -10,7 +10,10 @@ export interface Clock {
   cpuWaitMs?(): number;
   /** Resolves after `ms`, or rejects with the signal's reason. Does not keep the process alive. */
   sleep(ms: number, signal?: AbortSignal): Promise<void>;
-  /** Calls back every `ms` until disposed, passing how late the tick is. Does not keep the process alive. */
+  /**
+   * Calls back every `ms` until disposed, passing how late the tick is. Does not keep the process alive. For synchronous
+   * work only: `Loop` (agent/lib/clock/loop.ts) repeats asynchronous work.
+   */
   every(ms: number, callback: (lateMs: number) => void): IntervalTimer;
 }
 

@@ -1,5 +1,7 @@
+import { Loop } from "#agent/lib/clock/loop.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { LocalInstances } from "#agent/ports/instances.ts";
+import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { healthCheckOf, type HealthCheck } from "#shared/elastic/health-check.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -17,14 +19,15 @@ const STARTING_SLOWDOWN = 1.1;
 interface Deps {
   readonly registry: Pick<Registry, "state" | "watch">;
   readonly instances: LocalInstances;
-  readonly clock: Pick<Clock, "sleep" | "monotonicMs">;
+  readonly clock: Clock;
+  readonly log: Log;
   readonly self: MemberId;
 }
 
 interface Watch {
   /** The process, its port and its check. The watch starts over when one of them changes. */
   readonly subject: string;
-  readonly stop: AbortController;
+  readonly checks: Loop;
   health?: InstanceHealth;
 }
 
@@ -70,7 +73,7 @@ export class InstanceHealthMonitor implements LocalInstances, Disposable {
 
   [Symbol.dispose](): void {
     this.#stack.dispose();
-    for (const { stop } of this.#watches.values()) stop.abort();
+    for (const { checks } of this.#watches.values()) checks[Symbol.dispose]();
   }
 
   #updateWatches(): void {
@@ -89,23 +92,19 @@ export class InstanceHealthMonitor implements LocalInstances, Disposable {
       unneeded.delete(uuid);
       const subject = `${processOf(report)}${host} ${JSON.stringify(check)}`;
       if (this.#watches.get(uuid)?.subject === subject) continue;
-      this.#watches.get(uuid)?.stop.abort();
-      const watch = { subject, stop: new AbortController() };
-      this.#watches.set(uuid, watch);
+      this.#watches.get(uuid)?.checks[Symbol.dispose]();
       const isForwarded = Boolean(registry.state.instances.get(uuid)?.container_port);
-      // Checking ends only by an abort.
-      void this.#keepChecking(watch, check, { host, port, isForwarded }).catch(() => undefined);
+      this.#watches.set(uuid, this.#startWatch(subject, check, { host, port, isForwarded }));
     }
     for (const uuid of unneeded) {
-      this.#watches.get(uuid)?.stop.abort();
+      this.#watches.get(uuid)?.checks[Symbol.dispose]();
       this.#watches.delete(uuid);
     }
   }
 
-  async #keepChecking(watch: Watch, check: HealthCheck, at: TcpTarget): Promise<never> {
-    const { signal } = watch.stop;
+  #startWatch(subject: string, check: HealthCheck, at: TcpTarget): Watch {
     let [failures, hasPassed, startingMs] = [0, false, STARTING_EVERY_MS];
-    for (;;) {
+    const checkOnce = async (signal: AbortSignal): Promise<number> => {
       const why = await runHealthCheck(check, at, signal);
       signal.throwIfAborted();
       failures = why === null ? 0 : failures + 1;
@@ -117,8 +116,14 @@ export class InstanceHealthMonitor implements LocalInstances, Disposable {
         this.#notify();
       }
       startingMs *= STARTING_SLOWDOWN;
-      await this.#deps.clock.sleep(Math.min(hasPassed ? Infinity : startingMs, check.everyS * 1000), signal);
-    }
+      return Math.min(hasPassed ? Infinity : startingMs, check.everyS * 1000);
+    };
+    const checks = new Loop(this.#deps, checkOnce, {
+      onError: (err) => this.#deps.log.error({ err }, "failed to check an instance's health"),
+    });
+    const watch: Watch = { subject, checks };
+    checks.start();
+    return watch;
   }
 
   #notify(): void {

@@ -13,14 +13,14 @@ import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { SERVICES_PER_HOST_MAX, type ServiceReport } from "#shared/model/service-reports.ts";
 import type { DeclaredEngine } from "#shared/registry/records/member.ts";
-import { uncheckedHealth, type Verdict } from "#shared/services/health-state-machine.ts";
+import { uncheckedHealth, type Health, type Verdict } from "#shared/services/health-state-machine.ts";
 import { truncateOutputs } from "#shared/services/truncate-outputs.ts";
 import type { ServiceSetting } from "#shared/services/service-config.ts";
 import { ServiceHooks } from "./enable-disable-hooks.ts";
 import { ServiceLocalState } from "./local-state.ts";
 import { agentService, databaseServices, type BuiltInService } from "./built-in.ts";
 import { registrationOf } from "./parse-registration.ts";
-import { ServiceMonitor } from "./service-monitor.ts";
+import { type MonitorDeps, ServiceMonitor } from "./service-monitor.ts";
 
 const TICK_MS = 1000;
 /** Service status changes within this window are published together. */
@@ -110,9 +110,14 @@ export class Services implements LocalServices, AsyncDisposable {
     }
   }
 
+  get #monitorDeps(): MonitorDeps {
+    const { clock, log } = this.#deps;
+    return { clock, log, onChecked: (monitor, before) => this.#onChecked(monitor, before) };
+  }
+
   #builtInEntry({ subject, check }: BuiltInService): Entry {
     const health = this.#localState.healthOf(subject.name) ?? uncheckedHealth();
-    const monitor = new ServiceMonitor(this.#deps.clock, { subject, check, health });
+    const monitor = new ServiceMonitor(this.#monitorDeps, { subject, check, health });
     return { monitor, heartbeat: null, forgetAfterMs: null };
   }
 
@@ -135,7 +140,7 @@ export class Services implements LocalServices, AsyncDisposable {
     const subject = { ...setting, cluster: () => setting.cluster };
     if (setting.check.kind !== "heartbeat") {
       const check = checkOf(this.#checks, setting.check, setting);
-      const monitor = new ServiceMonitor(clock, { subject, check, health });
+      const monitor = new ServiceMonitor(this.#monitorDeps, { subject, check, health });
       return { monitor, heartbeat: null, forgetAfterMs };
     }
     const silentMs = setting.timeoutMs ?? this.#options.silentMs;
@@ -143,7 +148,11 @@ export class Services implements LocalServices, AsyncDisposable {
     const heartbeat = new Heartbeat(clock, { silentMs, before });
     // A self-reported status takes effect immediately. Polling only detects missed heartbeats.
     const own = { ...subject, fall: 1, rise: 1, timeoutMs: null, intervalMs: Math.ceil(silentMs / 4) };
-    const monitor = new ServiceMonitor(clock, { subject: own, check: () => heartbeat.check(), health });
+    const monitor = new ServiceMonitor(this.#monitorDeps, {
+      subject: own,
+      check: () => heartbeat.check(),
+      health,
+    });
     return { monitor, heartbeat, forgetAfterMs, ...(setting.timeoutMs === null && { setting }) };
   }
 
@@ -247,23 +256,20 @@ export class Services implements LocalServices, AsyncDisposable {
     this.#syncDatabases();
     // Run checks due within half a tick now, instead of delaying them to the next tick.
     const nowMs = this.#deps.clock.monotonicMs() + TICK_MS / 2;
-    for (const [name, entry] of this.#entries) {
-      if (entry.monitor.dueMs <= nowMs) void this.#runCheck(name, entry);
-    }
+    for (const { monitor } of this.#entries.values()) if (monitor.dueMs <= nowMs) monitor.poll();
     this.#pauseUntilDue();
   }
 
   #recheckFailingDatabases(): void {
-    for (const [name, entry] of this.#entries)
-      if (entry.database !== undefined && entry.monitor.health.state === "fail")
-        void this.#runCheck(name, entry);
+    for (const { database, monitor } of this.#entries.values())
+      if (database !== undefined && monitor.health.state === "fail") monitor.poll();
   }
 
-  async #runCheck(name: string, entry: Entry): Promise<void> {
-    const { monitor, forgetAfterMs } = entry;
-    const before = monitor.health;
-    await monitor.poll();
-    if (this.#stopped.signal.aborted || this.#entries.get(name) !== entry) return;
+  #onChecked(monitor: ServiceMonitor, before: Health): void {
+    const { name } = monitor.subject;
+    const entry = this.#entries.get(name);
+    if (this.#stopped.signal.aborted || entry?.monitor !== monitor) return;
+    const { forgetAfterMs } = entry;
     if (forgetAfterMs !== null && monitor.failedMs >= forgetAfterMs) {
       this.#deps.log.warn({ service: name }, "deregistering a service after a prolonged failure");
       this.#forget(name, entry);

@@ -1,5 +1,7 @@
+import { Loop } from "#agent/lib/clock/loop.ts";
 import { type Check, fail } from "#agent/services/checks/check-interface.ts";
 import type { Clock } from "#agent/ports/clock.ts";
+import type { Log } from "#agent/ports/log.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import type { ServiceReport } from "#shared/model/service-reports.ts";
 import { applyVerdict, type Health, type Verdict } from "#shared/services/health-state-machine.ts";
@@ -17,6 +19,13 @@ export interface MonitoredService extends Pick<
   readonly cluster: () => string | null;
 }
 
+export interface MonitorDeps {
+  readonly clock: Clock;
+  readonly log: Log;
+  /** Called after each health check, with the service's health before it. */
+  readonly onChecked: (monitor: ServiceMonitor, before: Health) => void;
+}
+
 /** Runs one service's health check and tracks its health. */
 export class ServiceMonitor {
   readonly subject: MonitoredService;
@@ -26,14 +35,13 @@ export class ServiceMonitor {
   /** When the next health check is due. Monotonic, like all timestamps in this class. */
   #dueMs = 0;
   #failedFromMs: number;
-  #isChecking = false;
   /** True while a timed-out health check is still running. */
   #hangs = false;
   #verdictCount = 0;
-  readonly #ended = new AbortController();
+  readonly #loop: Loop;
 
   constructor(
-    clock: Clock,
+    { clock, log, onChecked }: MonitorDeps,
     options: { readonly subject: MonitoredService; readonly check: Check; readonly health: Health },
   ) {
     this.#clock = clock;
@@ -41,6 +49,14 @@ export class ServiceMonitor {
     this.#check = options.check;
     this.#health = options.health;
     this.#failedFromMs = clock.monotonicMs();
+    const checkOnce = async (ended: AbortSignal): Promise<void> => {
+      const before = this.#health;
+      await this.#checkAndRecord(ended);
+      onChecked(this, before);
+    };
+    this.#loop = new Loop({ clock }, checkOnce, {
+      onError: (err) => log.error({ service: this.subject.name, err }, "failed to record a health check"),
+    });
   }
 
   get health(): Health {
@@ -49,7 +65,7 @@ export class ServiceMonitor {
 
   /** Monotonic time of the next health check, or Infinity while one is running. */
   get dueMs(): number {
-    return this.#isChecking ? Infinity : this.#dueMs;
+    return this.#dueMs;
   }
 
   /** How long the service has been failing since this agent started. */
@@ -57,15 +73,19 @@ export class ServiceMonitor {
     return this.#health.state === "fail" ? this.#clock.monotonicMs() - this.#failedFromMs : 0;
   }
 
-  /** Runs the service's health check once and records its result. Never rejects. */
-  async poll(): Promise<void> {
-    if (this.#isChecking) return;
-    this.#isChecking = true;
+  /** Starts the service's health check, unless it is running. */
+  poll(): void {
+    this.#loop.tick();
+  }
+
+  async #checkAndRecord(ended: AbortSignal): Promise<void> {
+    this.#dueMs = Infinity;
     const startMs = this.#clock.monotonicMs();
     const before = this.#verdictCount;
-    const verdict = this.#hangs ? fail("the previous health check is still running") : await this.#runCheck();
-    this.#isChecking = false;
-    if (this.#ended.signal.aborted) return;
+    const verdict = this.#hangs
+      ? fail("the previous health check is still running")
+      : await this.#runCheck(ended);
+    ended.throwIfAborted();
     // Discard the result if a newer heartbeat arrived during the check.
     if (this.#verdictCount === before) this.recordVerdict(verdict);
     const isSettled = this.#health.pendingChange === null;
@@ -80,12 +100,12 @@ export class ServiceMonitor {
     if (before !== "fail") this.#failedFromMs = this.#clock.monotonicMs();
   }
 
-  async #runCheck(): Promise<Verdict> {
+  async #runCheck(ended: AbortSignal): Promise<Verdict> {
     const timeoutMs = this.subject.timeoutMs ?? DEFAULT_TIMEOUT_MS;
     const timedOut = Promise.withResolvers<Verdict>();
     const done = new AbortController();
     const timeout = new AbortController();
-    const signal = AbortSignal.any([timeout.signal, this.#ended.signal]);
+    const signal = AbortSignal.any([timeout.signal, ended]);
     const giveUp = (): void => {
       this.#hangs = true;
       const verdict = fail(`no response within ${timeoutMs / 1000} s`);
@@ -114,7 +134,7 @@ export class ServiceMonitor {
   }
 
   end(): void {
-    this.#ended.abort(new Error("the service is no longer monitored"));
+    this.#loop[Symbol.dispose]();
   }
 }
 

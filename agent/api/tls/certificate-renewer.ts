@@ -10,6 +10,8 @@ import {
   type TlsIdentity,
 } from "./load-or-create-certificate.ts";
 import { CROSS_FILE, servedChain } from "./certificate-chain.ts";
+import { startTimer } from "#agent/lib/timeouts.ts";
+import { Loop } from "#agent/lib/clock/loop.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { ServedCertificate } from "#agent/ports/credentials.ts";
 import type { ApiListener } from "#agent/ports/listen-address.ts";
@@ -75,7 +77,10 @@ export class CertificateRenewer implements ServedCertificate, Disposable {
   /** Loads the certificate and schedules the daily reload. Rejects like `ensureCertificate`. */
   async start(): Promise<TlsIdentity> {
     const tls = await this.#read();
-    this.#daily = this.#deps.clock.every(DAY_MS, () => void this.reload());
+    this.#daily = new Loop(this.#deps, () => this.reload(), {
+      everyMs: DAY_MS,
+      onError: (err) => this.#deps.log.error({ err }, "failed to reload the api certificate"),
+    }).start();
     return tls;
   }
 
@@ -110,7 +115,7 @@ export class CertificateRenewer implements ServedCertificate, Disposable {
       log.error({ err }, "failed to reload the api certificate; keeping the previous one");
       // Bad operator-supplied TLS files are not retried: the operator reloads after fixing them.
       if (this.#daily !== null && !isKind(err, "path_error"))
-        this.#retry = clock.every(RETRY_MS, () => void this.reload());
+        this.#retry = startTimer(clock, RETRY_MS, () => void this.reload());
     }
   }
 

@@ -3,6 +3,7 @@ import { createSecureContext } from "node:tls";
 
 import type { CertificateRenewer } from "./certificate-renewer.ts";
 import { generateInChildProcess, type TlsIdentity } from "./load-or-create-certificate.ts";
+import { Loop } from "#agent/lib/clock/loop.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Authorities } from "#agent/ports/credentials.ts";
 import type { Log } from "#agent/ports/log.ts";
@@ -35,23 +36,26 @@ interface Deps {
 export class ClusterCa implements Authorities, AsyncDisposable {
   readonly #deps: Deps;
   readonly #stack = new DisposableStack();
-  #queue: Promise<void> = Promise.resolve();
+  readonly #loop: Loop;
   /** Identifies the CA last passed to the certificate renewer. */
   #appliedIssuer = "";
   #createAfterMs: number | null = null;
-  #isRetryPending = false;
   #isUnreadable = false;
 
   constructor(deps: Deps) {
     this.#deps = deps;
+    this.#loop = new Loop(deps, () => this.#reconcile(), {
+      retryMs: RETRY_MS,
+      onError: (err) => deps.log.warn({ err }, "failed to reconcile the cluster CA"),
+    });
   }
 
   /** Starts reconciling the CA. Call only if the API uses TLS. */
   start(): void {
     const { registry, secrets } = this.#deps;
-    this.#stack.use(registry.watch(["cluster", "loginKeys"], () => this.#wake()));
-    this.#stack.use(secrets.onKey(() => this.#wake()));
-    this.#wake();
+    this.#stack.use(registry.watch(["cluster", "loginKeys"], () => this.#loop.wake()));
+    this.#stack.use(secrets.onKey(() => this.#loop.wake()));
+    this.#loop.start();
   }
 
   async createEncrypted(given: TlsIdentity | null): Promise<Authority> {
@@ -72,33 +76,16 @@ export class ClusterCa implements Authorities, AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     this.#stack.dispose();
-    await this.#queue;
+    await this.#loop[Symbol.asyncDispose]();
   }
 
   get #authority(): Authority | undefined {
     return this.#deps.registry.state.cluster?.authority;
   }
 
-  #wake(): void {
-    this.#queue = this.#queue.then(() =>
-      this.#reconcile().catch((err: unknown) => {
-        if (!this.#stack.disposed) this.#deps.log.warn({ err }, "failed to reconcile the cluster CA");
-        void this.#retryAfter(RETRY_MS);
-      }),
-    );
-  }
-
-  async #retryAfter(ms: number): Promise<void> {
-    if (this.#isRetryPending) return;
-    this.#isRetryPending = true;
-    await this.#deps.clock.sleep(ms);
-    this.#isRetryPending = false;
-    this.#wake();
-  }
-
-  async #reconcile(): Promise<void> {
+  /** Resolves with a delay if it must run again although nothing changes. */
+  async #reconcile(): Promise<number | void> {
     const { registry, secrets, renewer } = this.#deps;
-    if (this.#stack.disposed) return;
     const authority = this.#authority;
     const issuer = issuerOf(authority, secrets);
     this.#isUnreadable = authority !== undefined && issuer === null;
@@ -108,7 +95,8 @@ export class ClusterCa implements Authorities, AsyncDisposable {
     if (registry.state.level < 3 || !secrets.canEncrypt()) return;
     const isDue = authority === undefined || (issuer !== null && !secrets.isCurrent(authority.key));
     if (!isDue) this.#createAfterMs = null;
-    if (!isDue || !this.#isOwnTurn()) return;
+    if (!isDue) return;
+    if (!this.#isOwnTurn()) return FOLLOWER_DELAY_MS;
     const identity = issuer ?? (await this.#generate());
     if (this.#stack.disposed) return;
     const encrypted = { ...identity, key: await secrets.encrypt(identity.key, ENCRYPTION_CONTEXT) };
@@ -123,9 +111,7 @@ export class ClusterCa implements Authorities, AsyncDisposable {
     const { registry, clock } = this.#deps;
     const { role, quorum } = registry.status();
     this.#createAfterMs ??= clock.monotonicMs() + FOLLOWER_DELAY_MS;
-    if (role === "leader" || (quorum && clock.monotonicMs() >= this.#createAfterMs)) return true;
-    void this.#retryAfter(FOLLOWER_DELAY_MS);
-    return false;
+    return role === "leader" || (quorum && clock.monotonicMs() >= this.#createAfterMs);
   }
 
   #generate(): Promise<TlsIdentity> {

@@ -6,6 +6,7 @@ import { StepRecorder } from "./attempt/step-recorder.ts";
 import { lookUp, type LookUp } from "./discovery/dns-lookup.ts";
 import { resolvePeer, type ResolvePeer } from "./discovery/resolve-peer.ts";
 import { checkRequest } from "./preflight/check-request.ts";
+import { Loop } from "#agent/lib/clock/loop.ts";
 import type { Bootstrap, Validation } from "#agent/ports/bootstrap.ts";
 import type { ClusterIdentity } from "#agent/ports/cluster-stores.ts";
 import { attemptMsMax } from "#shared/cluster/bootstrap/validate-request.ts";
@@ -220,10 +221,12 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
     const { clock, log } = this.#deps;
     const startedMs = clock.monotonicMs();
     const limitMs = attemptMsMax(request);
-    const ticking = clock.every(TICK_MS, () => {
-      const elapsedMs = clock.monotonicMs() - startedMs;
-      void this.#send({ type: "ticked", attempt, elapsedMs, limitMs }).catch(() => undefined);
-    });
+    const tick = (): Promise<void> =>
+      this.#send({ type: "ticked", attempt, elapsedMs: clock.monotonicMs() - startedMs, limitMs });
+    const ticking = new Loop({ clock }, tick, {
+      everyMs: TICK_MS,
+      onError: (err) => log.debug({ err }, "failed to check the deadline of a bootstrap attempt"),
+    }).start();
     log.info({ action, attempt }, "bootstrap started");
     let failure = null;
     try {

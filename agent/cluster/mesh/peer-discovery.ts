@@ -1,4 +1,5 @@
-import type { IntervalTimer, Clock } from "#agent/ports/clock.ts";
+import { Loop } from "#agent/lib/clock/loop.ts";
+import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
 import type { Prng } from "#shared/lib/prng.ts";
@@ -31,61 +32,52 @@ interface Deps {
 export class PeerDiscovery implements Disposable {
   readonly #deps: Deps;
   readonly #methods: readonly DiscoveryMethod[];
-  readonly #stop = new AbortController();
-  #timer: IntervalTimer | null = null;
-  #searching = false;
+  readonly #loop: Loop;
 
   constructor(deps: Deps, options: { readonly searches: readonly DiscoveryMethod[] }) {
     this.#deps = deps;
     this.#methods = options.searches;
+    this.#loop = new Loop(deps, (signal) => this.#search(signal), {
+      everyMs: POLL_INTERVAL_MS,
+      onError: (err) => deps.log.error({ err }, "failed to search for missing members"),
+    });
   }
 
   start(): void {
-    this.#timer = this.#deps.clock.every(POLL_INTERVAL_MS, () => {
-      if (this.#searching) return;
-      if (!this.#deps.hasMissingPeers()) {
-        this.#timer?.pause(IDLE_POLL_INTERVAL_MS, IDLE_POLL_INTERVAL_MS / 2);
-        return;
-      }
-      this.#searching = true;
-      void this.#search().finally(() => {
-        this.#searching = false;
-      });
-    });
+    this.#loop.start();
   }
 
   /** Resumes frequent checks for missing peers, because a member may have disconnected. */
   wake(): void {
-    this.#timer?.resume();
+    this.#loop.resume();
   }
 
   [Symbol.dispose](): void {
-    this.#timer?.[Symbol.dispose]();
-    this.#stop.abort();
+    this.#loop[Symbol.dispose]();
     for (const method of this.#methods) method.suspend();
   }
 
-  /** Repeats discovery until no member is missing. Never rejects. */
-  async #search(): Promise<void> {
+  /** Repeats discovery until no member is missing. */
+  async #search(signal: AbortSignal): Promise<void> {
     const { clock, prng, hasMissingPeers } = this.#deps;
-    const { signal } = this.#stop;
+    if (!hasMissingPeers()) return this.#loop.pause(IDLE_POLL_INTERVAL_MS, IDLE_POLL_INTERVAL_MS / 2);
     // Jitter prevents hosts that power on together from announcing at the same time.
     await clock.sleep(prng.next() * POLL_INTERVAL_MS, signal).catch(() => undefined);
     for (let round = 1; hasMissingPeers(); round += 1) {
       if (signal.aborted) return;
-      for (const method of this.#methods) await this.#runMethod(method);
+      for (const method of this.#methods) await this.#runMethod(method, signal);
       const waitMs = backoffMs(round, BACKOFF_MS_MIN, BACKOFF_MS_MAX);
       await clock.sleep(waitMs / 2 + (prng.next() * waitMs) / 2, signal).catch(() => undefined);
     }
     for (const method of this.#methods) method.suspend();
   }
 
-  async #runMethod(method: DiscoveryMethod): Promise<void> {
+  async #runMethod(method: DiscoveryMethod, signal: AbortSignal): Promise<void> {
     try {
       await method.discover();
     } catch (error) {
       this.#deps.log.debug({ err: error }, "discovery of missing members failed");
     }
-    if (this.#stop.signal.aborted) method.suspend();
+    if (signal.aborted) method.suspend();
   }
 }

@@ -1,7 +1,7 @@
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { Loop } from "#agent/lib/wakeable-loop.ts";
+import { Loop } from "#agent/lib/clock/loop.ts";
 import type { EngineStatus } from "#shared/model/engine-status.ts";
 import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import { nextToIsolate } from "#shared/databases/plans/legacy-process-isolation.ts";
@@ -41,7 +41,9 @@ export class LegacyIsolator implements AsyncDisposable {
   constructor(deps: Deps, { uuid }: { readonly uuid: string }) {
     this.#deps = deps;
     this.#uuid = uuid;
-    this.#loop = new Loop(deps, (signal) => this.#reconcile(signal));
+    this.#loop = new Loop(deps, (signal) => this.#reconcile(signal), {
+      onError: (err) => deps.log.error({ err }, "failed to isolate a running database"),
+    });
   }
 
   get needsIsolation(): boolean {

@@ -1,3 +1,4 @@
+import { Loop } from "#agent/lib/clock/loop.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
@@ -9,7 +10,7 @@ const BARRIER_TIMEOUT_MS = 5000;
 
 interface Deps {
   readonly registry: Pick<Registry, "state" | "watch" | "readBarrier">;
-  readonly clock: Pick<Clock, "sleep">;
+  readonly clock: Pick<Clock, "every" | "sleep">;
   readonly log: Log;
 }
 
@@ -23,11 +24,7 @@ interface Host {
 export class OrphanCleaner implements Disposable {
   readonly #deps: Deps;
   readonly #host: Host;
-  readonly #ended = new AbortController();
   readonly #stack = new DisposableStack();
-  #isRunning = false;
-  /** Whether the registry has changed since the current search for orphaned databases started. */
-  #isDue = false;
 
   constructor(deps: Deps, host: Host) {
     this.#deps = deps;
@@ -35,33 +32,17 @@ export class OrphanCleaner implements Disposable {
   }
 
   start(): void {
-    const reconcile = (): void => void this.#reconcile();
-    this.#stack.use(this.#deps.registry.watch(["jobs", "nodes", "configVersions", "masters"], reconcile));
+    const { registry, log } = this.#deps;
+    const loop = new Loop(this.#deps, (signal) => this.#dropOrphans(signal), {
+      retryMs: RETRY_MS,
+      onError: (err) => log.warn({ err }, "failed to remove an orphaned database"),
+    });
+    this.#stack.use(registry.watch(["jobs", "nodes", "configVersions", "masters"], () => loop.wake()));
     // Look for orphaned databases now, because changes made while this host was down trigger no event.
-    reconcile();
+    this.#stack.use(loop).start();
   }
 
-  /** Drops orphaned databases, retrying on failure. Never rejects. */
-  async #reconcile(): Promise<void> {
-    this.#isDue = true;
-    if (this.#isRunning) return;
-    this.#isRunning = true;
-    const { clock, log } = this.#deps;
-    const { signal } = this.#ended;
-    while (this.#isDue && !signal.aborted) {
-      this.#isDue = false;
-      try {
-        await this.#dropOrphans();
-      } catch (err) {
-        log.warn({ err }, "failed to remove an orphaned database");
-        this.#isDue = true;
-        await clock.sleep(RETRY_MS, signal).catch(() => undefined);
-      }
-    }
-    this.#isRunning = false;
-  }
-
-  async #dropOrphans(): Promise<void> {
+  async #dropOrphans(signal: AbortSignal): Promise<void> {
     const { registry, log } = this.#deps;
     const reasonOf = ({ current }: LocalStateStore) => whyObsolete(registry.state, current);
     const candidates = (await this.#host.listProvisioned()).filter(
@@ -69,7 +50,7 @@ export class OrphanCleaner implements Disposable {
     );
     if (candidates.length === 0) return;
     // A host that has just started may have a stale registry.
-    await registry.readBarrier({ timeoutMs: BARRIER_TIMEOUT_MS, signal: this.#ended.signal });
+    await registry.readBarrier({ timeoutMs: BARRIER_TIMEOUT_MS, signal });
     for (const { name, localState } of candidates) {
       const reason = reasonOf(localState);
       if (reason === null) continue;
@@ -83,6 +64,5 @@ export class OrphanCleaner implements Disposable {
 
   [Symbol.dispose](): void {
     this.#stack.dispose();
-    this.#ended.abort();
   }
 }

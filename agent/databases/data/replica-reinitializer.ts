@@ -2,7 +2,7 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { EngineSetting } from "#agent/ports/database-engines.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { Loop } from "#agent/lib/wakeable-loop.ts";
+import { Loop } from "#agent/lib/clock/loop.ts";
 import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import type { DataFiles } from "#agent/databases/engines/data-files.ts";
 import {
@@ -90,7 +90,9 @@ export class Reinitializer implements AsyncDisposable {
     this.#setting = setting;
     this.#copies = new RetainedCopies(deps);
     this.staged = new StagedBackup(deps);
-    this.#loop = new Loop(deps, () => this.#reconcile());
+    this.#loop = new Loop(deps, () => this.#reconcile(), {
+      onError: (err) => deps.log.error({ err }, "failed to reconcile a database's process"),
+    });
   }
 
   start(): void {

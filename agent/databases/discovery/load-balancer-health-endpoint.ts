@@ -1,7 +1,8 @@
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
 
+import { Loop } from "#agent/lib/clock/loop.ts";
 import { withFairScheduling } from "#agent/lib/fair-scheduling/fair-http-scheduling.ts";
-import type { IntervalTimer, Clock } from "#agent/ports/clock.ts";
+import type { Clock } from "#agent/ports/clock.ts";
 import type { EngineReports } from "#agent/ports/database-engines.ts";
 import type { SocketAddress } from "#agent/ports/listen-address.ts";
 import type { Log } from "#agent/ports/log.ts";
@@ -55,7 +56,7 @@ export class HealthChecks implements AsyncDisposable {
     connectionsCheckingInterval: REQUEST_MS_MAX,
   });
   readonly #stack = new DisposableStack();
-  #timer: IntervalTimer | null = null;
+  #polls: Loop | null = null;
   #lastRequestMs = -Infinity;
   #lastLagRequestMs = -Infinity;
   #cache: { readonly statuses: readonly EngineStatus[]; readonly atMs: number } = {
@@ -87,10 +88,15 @@ export class HealthChecks implements AsyncDisposable {
   }
 
   async start(): Promise<void> {
-    const { clock, registry } = this.#deps;
-    this.#timer = this.#stack.use(clock.every(POLL_INTERVAL_MS, () => this.#tick()));
-    this.#stack.use(clock.every(BIND_RETRY_MS, () => void this.#listener.open()));
-    this.#stack.use(registry.watch(["masters"], () => this.#tick()));
+    const { clock, registry, log } = this.#deps;
+    const onError = (err: unknown): void =>
+      log.error({ err }, "failed to update the database health endpoint");
+    const polls = new Loop({ clock }, () => this.#poll(), { everyMs: POLL_INTERVAL_MS, onError });
+    this.#polls = this.#stack.use(polls).start();
+    this.#stack
+      .use(new Loop({ clock }, () => this.#listener.open(), { everyMs: BIND_RETRY_MS, onError }))
+      .start();
+    this.#stack.use(registry.watch(["masters"], () => polls.tick()));
     this.#server.on(
       "request",
       withFairScheduling(clock, (request, response) => void this.#respond(request, response)),
@@ -108,10 +114,10 @@ export class HealthChecks implements AsyncDisposable {
     await this.#pendingRefresh;
   }
 
-  #tick(): void {
+  async #poll(): Promise<void> {
     if (this.#deps.clock.monotonicMs() - this.#lastRequestMs > POLL_IDLE_TIMEOUT_MS)
-      this.#timer?.pause(POLL_IDLE_TIMEOUT_MS);
-    else void this.#refresh();
+      this.#polls?.pause(POLL_IDLE_TIMEOUT_MS);
+    else await this.#refresh();
   }
 
   async #respond({ method = "", url = "" }: IncomingMessage, response: ServerResponse): Promise<void> {
@@ -143,7 +149,7 @@ export class HealthChecks implements AsyncDisposable {
     const now = this.#deps.clock.monotonicMs();
     this.#lastRequestMs = now;
     if (parsed.searchParams.has("lag")) this.#lastLagRequestMs = now;
-    this.#timer?.resume();
+    this.#polls?.resume();
     if (now - this.#cache.atMs > STATUS_TTL_MS) await this.#refresh();
     return checkHealth(path, parsed.searchParams, this.#databases());
   }

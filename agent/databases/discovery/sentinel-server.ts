@@ -2,9 +2,10 @@ import { hash, timingSafeEqual } from "node:crypto";
 import { readFile } from "node:fs/promises";
 import { isIP } from "node:net";
 
+import { Loop } from "#agent/lib/clock/loop.ts";
 import { WorkQueue } from "#agent/lib/fair-scheduling/work-queue.ts";
 import { RefusedLogins } from "#agent/telemetry/audit/refused-logins.ts";
-import type { IntervalTimer, Clock } from "#agent/ports/clock.ts";
+import type { Clock } from "#agent/ports/clock.ts";
 import type { EngineReports } from "#agent/ports/database-engines.ts";
 import type { SocketAddress } from "#agent/ports/listen-address.ts";
 import type { Log } from "#agent/ports/log.ts";
@@ -66,7 +67,7 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
   readonly #replicaStatuses: ReplicaStatusCache;
   readonly #throttle = new PasswordThrottle();
   readonly #refusedLogins: RefusedLogins;
-  #timer: IntervalTimer | null = null;
+  readonly #loop: Loop;
   /** Whether the registry or host liveness has changed since the advertised replica sets were computed. */
   #hasChanged = true;
   #passwordDigest: Buffer | null = null;
@@ -74,12 +75,14 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
   #published: PublishedSets = new Map();
   #nextId = 1;
   #address: string | null = null;
-  #isDue = false;
   #queue: Promise<unknown> = Promise.resolve();
-  #isStopped = false;
 
   constructor(deps: Deps, options: Options) {
     this.#deps = deps;
+    this.#loop = new Loop(deps, (signal) => this.#reconcileInTurn(signal), {
+      everyMs: QUORUM_CHECK_INTERVAL_MS,
+      onError: (err) => deps.log.error({ err }, "failed to update sentinel state"),
+    });
     this.#options = options;
     this.#replicaStatuses = new ReplicaStatusCache(deps);
     this.#refusedLogins = this.#stack.use(new RefusedLogins(deps, { api: "sentinel" }));
@@ -110,15 +113,15 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
   }
 
   async start(): Promise<void> {
-    const { registry, membership, clock } = this.#deps;
+    const { registry, membership } = this.#deps;
     await this.configure(this.#options);
     const invalidate = (): void => {
       this.#hasChanged = true;
-      this.#scheduleReconcile();
+      this.#loop.wake();
     };
     this.#stack.use(registry.watch(TOPICS, invalidate));
     this.#stack.use(membership.onChange(invalidate));
-    this.#timer = this.#stack.use(clock.every(QUORUM_CHECK_INTERVAL_MS, () => this.#scheduleReconcile()));
+    this.#stack.use(this.#loop).start();
     invalidate();
   }
 
@@ -135,7 +138,7 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
         await this.#listener.moveTo([]);
       }
       this.#setAddress(null);
-      this.#scheduleReconcile();
+      this.#loop.wake();
     };
     await (this.#queue = this.#queue.then(apply));
   }
@@ -150,23 +153,18 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    this.#isStopped = true;
     this.#stack.dispose();
     await this.#queue;
     this.#listener.close();
   }
 
   /** Coalesces consecutive cluster changes, so that the Sentinel does not publish superseded states. */
-  #scheduleReconcile(): void {
-    if (this.#isDue) return;
-    this.#isDue = true;
-    this.#queue = this.#queue
+  async #reconcileInTurn(stopped: AbortSignal): Promise<void> {
+    const turn = this.#queue
       .then(() => new Promise((resolve) => setImmediate(resolve)))
-      .then(() => {
-        this.#isDue = false;
-        return this.#isStopped ? undefined : this.#reconcile();
-      })
-      .catch((err: unknown) => this.#deps.log.error({ err }, "failed to update sentinel state"));
+      .then(() => (stopped.aborted ? undefined : this.#reconcile()));
+    this.#queue = turn.catch(() => undefined);
+    await turn;
   }
 
   async #reconcile(): Promise<void> {
@@ -176,8 +174,8 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
       this.#sets = withProxyPorts(sets, registry.state);
     }
     this.#hasChanged = false;
-    if (this.#sets.length === 0) this.#timer?.pause(IDLE_INTERVAL_MS);
-    else this.#timer?.resume();
+    if (this.#sets.length === 0) this.#loop.pause(IDLE_INTERVAL_MS);
+    else this.#loop.resume();
     const status = registry.status();
     if (this.#sets.length === 0 || !hasRecentQuorum(status)) {
       this.#listener.close();

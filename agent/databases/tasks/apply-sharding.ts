@@ -4,7 +4,7 @@ import type { ShardingDriver } from "#agent/databases/engines/sharding-interface
 import { EngineUnreachable, type Engine } from "#agent/databases/engines/engine-interface.ts";
 import type { LocalStateStore } from "#agent/databases/local-state.ts";
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
-import { Loop } from "#agent/lib/wakeable-loop.ts";
+import { Loop } from "#agent/lib/clock/loop.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
@@ -61,7 +61,9 @@ export class Sharder implements AsyncDisposable {
     this.#deps = deps;
     this.#uuid = uuid;
     this.#file = join(workDir, "sharding.json");
-    this.#loop = new Loop(deps, (signal) => this.#iterate(signal));
+    this.#loop = new Loop(deps, (signal) => this.#iterate(signal), {
+      onError: (err) => deps.log.error({ err }, "failed to reconcile a database's sharding"),
+    });
   }
 
   start(): void {

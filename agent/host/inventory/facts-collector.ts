@@ -1,5 +1,6 @@
 import os from "node:os";
 
+import { Loop } from "#agent/lib/clock/loop.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Inventory, StoragePaths } from "#agent/ports/inventory.ts";
 import type { Log } from "#agent/ports/log.ts";
@@ -49,6 +50,7 @@ interface Options {
 /** Collects this host's facts from /proc, /sys and the OS; the `systeminformation` package adds the rest. */
 export class HostInventory implements Inventory {
   readonly #clock: Clock;
+  readonly #log: Log;
   readonly #livePeriodMs: number;
   readonly #deadlineMs: number;
   readonly #cpu: Probe<StaticFacts["cpu"]>;
@@ -70,6 +72,7 @@ export class HostInventory implements Inventory {
   constructor(deps: Deps, options: Options) {
     const machine = deps.machine ?? new LinuxMachine();
     this.#clock = deps.clock;
+    this.#log = deps.log;
     this.#livePeriodMs = options.livePeriodMs ?? LIVE_PERIOD_MS;
     this.#deadlineMs = options.probeDeadlineMs ?? PROBE_DEADLINE_MS;
     const probe = <T>(name: string, fallback: T, read: () => Promise<T>): Probe<T> =>
@@ -98,24 +101,23 @@ export class HostInventory implements Inventory {
   async start(): Promise<void> {
     await this.#read([...this.#staticProbes, ...this.#liveProbes], FIRST_FACTS_MS);
     this.#assemble();
-    const readSlow = (): void => void this.#slow.run(SLOW_PROBE_TIMEOUT_MS).then(() => this.#assemble());
-    readSlow();
+    const readSlow = (): Promise<void> => this.#slow.run(SLOW_PROBE_TIMEOUT_MS).then(() => this.#assemble());
+    void readSlow();
     void this.#clock
       .sleep(SLOW_PROBE_DELAY_MS, this.#closed.signal)
       .then(this.#slowProbeAllowed.resolve, () => undefined);
     void this.#time.run(this.#deadlineMs).then(() => this.#assemble());
-    const schedule = (ms: number, probes: Probes): Disposable =>
-      this.#clock.every(ms, () => {
-        void this.#read(probes, this.#deadlineMs).then(() => this.#assemble());
-      });
-    this.#running.use(schedule(STATIC_PERIOD_MS, this.#staticProbes));
-    const retryTimer = this.#clock.every(STATIC_PERIOD_MS, () => {
-      if (this.#slow.stale) readSlow();
-      else retryTimer[Symbol.dispose]();
+    const onError = (err: unknown): void => this.#log.error({ err }, "failed to update the host facts");
+    const repeat = (everyMs: number, work: () => Promise<void>): Loop =>
+      this.#running.use(new Loop({ clock: this.#clock }, work, { everyMs, onError })).start();
+    const read = (probes: Probes) => () => this.#read(probes, this.#deadlineMs).then(() => this.#assemble());
+    repeat(STATIC_PERIOD_MS, read(this.#staticProbes));
+    const retries = repeat(STATIC_PERIOD_MS, async () => {
+      if (this.#slow.stale) await readSlow();
+      else retries[Symbol.dispose]();
     });
-    this.#running.use(retryTimer);
     // The time synchronization probe rate-limits its own expensive queries.
-    this.#running.use(schedule(this.#livePeriodMs, [...this.#liveProbes, this.#time]));
+    repeat(this.#livePeriodMs, read([...this.#liveProbes, this.#time]));
   }
 
   close(): void {

@@ -1,5 +1,6 @@
 import { once } from "node:events";
 
+import { Loop } from "#agent/lib/clock/loop.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
@@ -143,7 +144,6 @@ class SupervisedProcess implements AsyncDisposable {
   readonly #watcher: ProcessWatcher;
   readonly #detached = new AbortController();
   readonly #supervision: Promise<void>;
-  #isRotating = false;
 
   constructor({ clock, log, privileged = null }: SupervisorDeps, command: Command, watcher: ProcessWatcher) {
     this.#watcher = watcher;
@@ -159,7 +159,10 @@ class SupervisedProcess implements AsyncDisposable {
   }
 
   async #supervise(detached: AbortSignal): Promise<void> {
-    using _check = this.#deps.clock.every(OUTPUT_CHECK_MS, () => void this.#rotateOutput());
+    using _check = new Loop(this.#deps, () => this.#rotateOutput(), {
+      everyMs: OUTPUT_CHECK_MS,
+      onError: (err) => this.#log.warn({ err }, "failed to rotate a process's output log"),
+    }).start();
     let exits = 0;
     while (!detached.aborted) {
       const fromMs = this.#deps.clock.monotonicMs();
@@ -218,15 +221,7 @@ class SupervisedProcess implements AsyncDisposable {
   }
 
   async #rotateOutput(): Promise<void> {
-    if (this.pid === null || this.#isRotating) return;
-    this.#isRotating = true;
-    try {
-      await rotateOutput(this.command.workDir);
-    } catch (err) {
-      this.#log.warn({ err }, "failed to rotate a process's output log");
-    } finally {
-      this.#isRotating = false;
-    }
+    if (this.pid !== null) await rotateOutput(this.command.workDir);
   }
 }
 

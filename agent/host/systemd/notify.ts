@@ -1,3 +1,4 @@
+import { Loop } from "#agent/lib/clock/loop.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import { runTool } from "#agent/lib/run-tool.ts";
@@ -52,17 +53,18 @@ export class Notifier {
   ready(status: () => string, healthy: () => boolean): Promise<void> {
     const watchdogMs = this.#settings?.watchdogMs ?? null;
     let reported = status();
-    if (watchdogMs !== null) {
-      this.#watchdog = this.#deps.clock.every(watchdogMs / 2, () => {
-        if (!healthy()) {
-          this.#deps.log.error({}, "agent is unhealthy; skipping the systemd watchdog keep-alive");
-          return;
-        }
-        const now = status();
-        void this.#send(["WATCHDOG=1", ...(now === reported ? [] : [`STATUS=${now}`])]);
-        reported = now;
-      });
-    }
+    const { log } = this.#deps;
+    const keepAlive = async (): Promise<void> => {
+      if (!healthy()) return log.error({}, "agent is unhealthy; skipping the systemd watchdog keep-alive");
+      const [before, now] = [reported, status()];
+      reported = now;
+      await this.#send(["WATCHDOG=1", ...(now === before ? [] : [`STATUS=${now}`])]);
+    };
+    if (watchdogMs !== null)
+      this.#watchdog = new Loop(this.#deps, keepAlive, {
+        everyMs: watchdogMs / 2,
+        onError: (err) => log.error({ err }, "failed to send the systemd watchdog keep-alive"),
+      }).start();
     return this.#send(["READY=1", `STATUS=${reported}`]);
   }
 

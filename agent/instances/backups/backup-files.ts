@@ -2,6 +2,7 @@ import { randomUUID } from "node:crypto";
 import { readdir } from "node:fs/promises";
 import { join } from "node:path";
 
+import { abortOnFailure } from "#agent/lib/abort-on-failure.ts";
 import type { BackupKind } from "#agent/lib/backup-store/store-interface.ts";
 import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
@@ -45,21 +46,18 @@ export async function whileSpaceLasts<T>(
   signal: AbortSignal,
   work: (signal: AbortSignal) => Promise<T>,
 ): Promise<T> {
-  const low = new AbortController();
   const check = async (): Promise<void> => {
     const space = await readDiskSpace(directory).catch(() => null);
     if (space !== null && isLowOnSpace(space))
-      low.abort(new Error(`${directory} lacks the free space for temporary copies of the disks`));
+      throw new Error(`${directory} lacks the free space for temporary copies of the disks`);
   };
   await check();
+  using low = abortOnFailure(SPACE_CHECK_MS, check);
   const both = AbortSignal.any([signal, low.signal]);
-  const timer = setInterval(() => void check(), SPACE_CHECK_MS);
   try {
     both.throwIfAborted();
     return await work(both);
   } catch (error) {
     throw both.aborted ? both.reason : error;
-  } finally {
-    clearInterval(timer);
   }
 }

@@ -3,7 +3,7 @@ import { join } from "node:path";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { Loop } from "#agent/lib/wakeable-loop.ts";
+import { Loop } from "#agent/lib/clock/loop.ts";
 import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import { isKind } from "#shared/errors/app-error.ts";
 import type { Backend } from "#shared/elastic/balancer-backends.ts";
@@ -38,7 +38,9 @@ export class Balancer implements AsyncDisposable {
   constructor(deps: Deps, { directory }: BalancerOptions, key: string) {
     this.#deps = { ...deps, log: deps.log.child({ balancer: key }) };
     this.#key = key;
-    this.#loop = new Loop(deps, () => this.#reconcile());
+    this.#loop = new Loop(deps, () => this.#reconcile(), {
+      onError: (err) => deps.log.error({ err }, "failed to reconcile a load balancer"),
+    });
     this.#haproxy = new Haproxy({ ...deps, onStart: () => this.wake() }, { directory: join(directory, key) });
     this.#loop.start();
   }

@@ -1,7 +1,7 @@
 import { join } from "node:path";
 
 import { ImageCache } from "#agent/instances/drivers/guest/image-cache.ts";
-import { Loop } from "#agent/lib/wakeable-loop.ts";
+import { Loop } from "#agent/lib/clock/loop.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { ImageArchive, LostImageFile } from "#agent/ports/images.ts";
 import type { SystemSetting } from "#agent/ports/instances.ts";
@@ -55,7 +55,11 @@ export class RegistryImages implements AsyncDisposable {
   }
 
   start(): void {
-    const loop = this.#stack.use(new Loop(this.#deps, (signal) => this.#reconcile(signal)));
+    const loop = this.#stack.use(
+      new Loop(this.#deps, (signal) => this.#reconcile(signal), {
+        onError: (err) => this.#deps.log.error({ err }, "failed to reconcile this host's images"),
+      }),
+    );
     this.#stack.use(this.#deps.registry.watch(["images", "members"], () => loop.wake()));
     loop.start();
   }

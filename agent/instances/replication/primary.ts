@@ -1,5 +1,6 @@
 import { randomBytes } from "node:crypto";
 
+import { Loop } from "#agent/lib/clock/loop.ts";
 import type { QemuDriver } from "#agent/instances/drivers/qemu/driver.ts";
 import type { Attachment, DiskMirror } from "#agent/instances/drivers/qemu/disk-mirror.ts";
 import type { InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
@@ -43,6 +44,7 @@ export interface PrimaryDeps {
 /** Replication state of a guest running on this host. */
 interface Guest {
   readonly mirror: DiskMirror;
+  readonly probes: Loop;
   attached: (Attachment & { readonly disks: string }) | null;
   /** The guest was started paused and has not written anything yet. */
   isHeld: boolean;
@@ -146,6 +148,7 @@ export class ReplicationPrimary implements AsyncDisposable {
   async release(): Promise<void> {
     const guest = this.#guest;
     this.#guest = null;
+    guest?.probes[Symbol.dispose]();
     await this.#cancelResync();
     await guest?.mirror[Symbol.asyncDispose]();
   }
@@ -172,11 +175,15 @@ export class ReplicationPrimary implements AsyncDisposable {
   }
 
   async #connectToGuest(): Promise<Guest> {
-    const { registry, driver, clock } = this.#deps;
+    const { registry, driver, log } = this.#deps;
     // After an agent restart, the local registry may be older than the running guest's state.
     await registry.readBarrier({ timeoutMs: QUORUM_TIMEOUT_MS });
     const mirror = await driver.mirrorOf(this.#uuid);
-    const guest: Guest = { mirror, attached: null, isHeld: false, isBroken: false, isOff: false };
+    const probes = new Loop(this.#deps, () => this.#probeReplica(guest), {
+      everyMs: PROBE_INTERVAL_MS,
+      onError: (err) => log.error({ err }, "failed to probe a disk replica"),
+    });
+    const guest: Guest = { mirror, probes, attached: null, isHeld: false, isBroken: false, isOff: false };
     mirror.listen({
       failed: (epoch) => {
         guest.isBroken ||= epoch === guest.attached?.epoch;
@@ -195,11 +202,7 @@ export class ReplicationPrimary implements AsyncDisposable {
       await mirror[Symbol.asyncDispose]();
       throw error;
     }
-    const probeLoop = async (): Promise<void> => {
-      do await clock.sleep(PROBE_INTERVAL_MS).then(() => this.#probeReplica(guest));
-      while (this.#guest === guest);
-    };
-    void probeLoop();
+    probes.start();
     return guest;
   }
 

@@ -1,7 +1,8 @@
 import { stat } from "node:fs/promises";
 
+import { Loop } from "#agent/lib/clock/loop.ts";
 import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
-import type { IntervalTimer, Clock } from "#agent/ports/clock.ts";
+import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import {
@@ -50,38 +51,32 @@ export class DiskSpaceMonitor implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #path: string;
   #lastUsage: (DiskUsageSample & { readonly atMs: number }) | null = null;
-  #timer: IntervalTimer | null = null;
-  #pendingCheck: Promise<void> | null = null;
+  readonly #loop: Loop;
   #hasFailed = false;
 
   constructor(deps: Deps, path: string) {
     this.#deps = deps;
     this.#path = path;
+    this.#loop = new Loop(deps, () => this.#check(), {
+      everyMs: CHECK_INTERVAL_MS_MIN,
+      onError: (error) => {
+        this.#warnOnce(error);
+        this.#loop.pause(IDLE_MS);
+      },
+    });
   }
 
   start(): void {
-    this.#timer = this.#deps.clock.every(CHECK_INTERVAL_MS_MIN, () => {
-      this.#pendingCheck ??= this.#tick().finally(() => (this.#pendingCheck = null));
-    });
+    this.#loop.start();
   }
 
   /** Triggers a check of free disk space. Call when an instance has started. */
   wake(): void {
-    this.#timer?.resume();
+    this.#loop.resume();
   }
 
-  async [Symbol.asyncDispose](): Promise<void> {
-    this.#timer?.[Symbol.dispose]();
-    await this.#pendingCheck;
-  }
-
-  async #tick(): Promise<void> {
-    this.#timer?.pause(
-      await this.#check().catch((error: unknown) => {
-        this.#warnOnce(error);
-        return IDLE_MS;
-      }),
-    );
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#loop[Symbol.asyncDispose]();
   }
 
   #warnOnce(err: unknown): void {

@@ -1,5 +1,5 @@
 import { raceAbort, raceTimeout } from "#agent/lib/timeouts.ts";
-import { Loop } from "#agent/lib/wakeable-loop.ts";
+import { Loop } from "#agent/lib/clock/loop.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
@@ -63,7 +63,9 @@ export class BackupScheduler implements AsyncDisposable {
   constructor(deps: { readonly clock: Clock; readonly log: Log }, plan: BackupPlan) {
     this.#deps = deps;
     this.#plan = plan;
-    this.#loop = new Loop(deps, (signal) => this.#runDue(signal));
+    this.#loop = new Loop(deps, (signal) => this.#runDue(signal), {
+      onError: (err) => deps.log.error({ err }, "failed to schedule backups"),
+    });
   }
 
   start(): void {

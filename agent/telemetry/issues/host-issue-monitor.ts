@@ -1,3 +1,4 @@
+import { Loop } from "#agent/lib/clock/loop.ts";
 import type { BackupHealth, StoreBackupHealth } from "#agent/ports/registry-backup.ts";
 import type { IntervalTimer } from "#agent/ports/clock.ts";
 import type { LocalInstances } from "#agent/ports/instances.ts";
@@ -40,9 +41,8 @@ interface Deps extends CheckDeps {
 
 /** Checks are polled independently, so that a slow one delays no other. */
 interface PolledCheck {
-  readonly run: WorkloadCheck;
+  readonly loop: Loop;
   tracked: readonly TrackedIssue[];
-  isRunning: boolean;
   /** Monotonic time of the check's first result. */
   firstMs: number | null;
 }
@@ -69,12 +69,14 @@ export class HostIssueMonitor implements LocalHostIssues, Disposable {
   constructor(deps: Deps, options: { readonly backsUp: boolean; readonly isTrial?: boolean }) {
     this.#deps = deps;
     this.#isTrial = options.isTrial === true;
-    const polled = (run: WorkloadCheck): PolledCheck => ({
-      run,
-      tracked: [],
-      isRunning: false,
-      firstMs: null,
-    });
+    const polled = (run: WorkloadCheck): PolledCheck => {
+      const loop = new Loop(deps, () => this.#poll(check, run), {
+        retryMs: POLL_INTERVAL_MS,
+        onError: (err) => deps.log.warn({ err }, "failed to check this host's databases and instances"),
+      });
+      const check: PolledCheck = { loop, tracked: [], firstMs: null };
+      return check;
+    };
     this.#databaseCheck = polled(databaseCheck(deps, options));
     this.#healthCheck = polled(async () => unhealthyInstances(deps));
     this.#checks = [
@@ -133,48 +135,45 @@ export class HostIssueMonitor implements LocalHostIssues, Disposable {
 
   [Symbol.dispose](): void {
     this.#timer?.[Symbol.dispose]();
+    for (const { loop } of this.#checks) loop[Symbol.dispose]();
     this.#instanceChanges?.[Symbol.dispose]();
     this.#listeners.clear();
+  }
+
+  get #isStarting(): boolean {
+    const nowMs = this.#deps.clock.monotonicMs();
+    return nowMs - (this.#databaseCheck.firstMs ?? nowMs) < POLL_INTERVAL_MS;
   }
 
   #tick(): void {
     const { clock, registry } = this.#deps;
     const nowMs = clock.monotonicMs();
-    const isStarting = nowMs - (this.#databaseCheck.firstMs ?? nowMs) < POLL_INTERVAL_MS;
+    const isStarting = this.#isStarting;
     const isDue = isStarting || nowMs - this.#lastPollMs > POLL_INTERVAL_MS - FAST_POLL_MS / 2;
     if (isDue) this.#lastPollMs = nowMs;
     const { jobs } = registry.state.topicVersions;
     const hasJobChanged = jobs !== this.#jobsVersion;
     this.#jobsVersion = jobs;
-    if (this.#hasInstanceChanged) void this.#poll(this.#healthCheck, isStarting);
+    if (this.#hasInstanceChanged) this.#healthCheck.loop.tick();
     this.#hasInstanceChanged = false;
     for (const check of this.#checks)
-      if (isDue || check.tracked.some((one) => hasJobChanged || needsFastPolls(one)))
-        void this.#poll(check, isStarting);
+      if (isDue || check.tracked.some((one) => hasJobChanged || needsFastPolls(one))) check.loop.tick();
     this.refresh();
     const hasFullDisk = this.#agentIssues.some(({ kind, why }) => kind === "disk_full" || why === FULL);
     const isQuiet = !hasFullDisk && this.#checks.every(({ tracked }) => tracked.length === 0);
     if (isDue && isQuiet && !isStarting) this.#timer?.pause(POLL_INTERVAL_MS);
   }
 
-  async #poll(check: PolledCheck, isStarting: boolean): Promise<void> {
-    if (check.isRunning) return;
-    check.isRunning = true;
-    const { clock, log } = this.#deps;
-    const fromMs = clock.monotonicMs();
-    try {
-      const seen = await check.run(this.current);
-      if (seen === null) return;
-      check.firstMs ??= clock.monotonicMs();
-      if (seen.length === 0 && check.tracked.length === 0 && !isStarting) return;
-      const poll = { fromMs, toMs: clock.monotonicMs(), now: clock.now(), isStarting };
-      check.tracked = trackIssues(check.tracked, seen, poll);
-      this.#timer?.resume();
-      this.refresh();
-    } catch (err) {
-      log.warn({ err }, "failed to check this host's databases and instances");
-    } finally {
-      check.isRunning = false;
-    }
+  async #poll(check: PolledCheck, run: WorkloadCheck): Promise<void> {
+    const { clock } = this.#deps;
+    const [fromMs, isStarting] = [clock.monotonicMs(), this.#isStarting];
+    const seen = await run(this.current);
+    if (seen === null) return;
+    check.firstMs ??= clock.monotonicMs();
+    if (seen.length === 0 && check.tracked.length === 0 && !isStarting) return;
+    const poll = { fromMs, toMs: clock.monotonicMs(), now: clock.now(), isStarting };
+    check.tracked = trackIssues(check.tracked, seen, poll);
+    this.#timer?.resume();
+    this.refresh();
   }
 }

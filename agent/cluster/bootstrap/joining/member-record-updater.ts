@@ -1,3 +1,4 @@
+import { Loop } from "#agent/lib/clock/loop.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
@@ -29,15 +30,18 @@ export interface MemberRecordUpdaterDeps {
  */
 export class MemberRecordUpdater implements AsyncDisposable {
   readonly #deps: MemberRecordUpdaterDeps;
-  readonly #stop = new AbortController();
+  readonly #loop: Loop;
   readonly #watches: Disposable[] = [];
-  #work: Promise<void> | null = null;
-  #dirty = false;
+  /** Consecutive failures to update the member record. */
+  #failures = 0;
   /** The conflicting host name that was last logged, to avoid repeating the warning. */
   #loggedNameConflict: string | null = null;
 
   constructor(deps: MemberRecordUpdaterDeps) {
     this.#deps = deps;
+    this.#loop = new Loop(deps, (signal) => this.#attempt(signal), {
+      onError: (err) => deps.log.error({ err }, "failed to update this host's member record"),
+    });
   }
 
   /** Checks the member record now and on every change, as the registry may not contain it right after startup. */
@@ -51,41 +55,31 @@ export class MemberRecordUpdater implements AsyncDisposable {
         if (changes?.some(({ id }) => id === peer) === true) this.check();
       }),
     );
-    this.check();
+    this.#loop.start();
   }
 
   /** Updates the member record in the background if needed. Call whenever this host's details may have changed. */
   check(): void {
-    this.#dirty = true;
-    this.#work ??= this.#run().finally(() => {
-      this.#work = null;
-    });
+    if (this.#failures === 0) this.#loop.wake(); // After a failure, the backoff applies.
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
     for (const watch of this.#watches) watch[Symbol.dispose]();
-    this.#stop.abort();
-    await this.#work;
+    await this.#loop[Symbol.asyncDispose]();
   }
 
-  /** Updates the member record, retrying with backoff. Never rejects. */
-  async #run(): Promise<void> {
-    const { clock, log } = this.#deps;
-    const { signal } = this.#stop;
-    let failures = 0;
-    while (this.#dirty && !signal.aborted) {
-      this.#dirty = false;
-      try {
-        await this.#update(signal);
-        failures = 0;
-      } catch (error) {
-        if (signal.aborted) return;
-        this.#dirty = true;
-        const waitMs = backoffMs(failures, BACKOFF_MS_MIN, BACKOFF_MS_MAX);
-        log.warn({ err: error, waitMs }, "failed to update this host's member record; retrying");
-        await clock.sleep(waitMs, signal).catch(() => undefined);
-        failures += 1;
-      }
+  /** Updates the member record. After a failure, resolves with the backoff. */
+  async #attempt(signal: AbortSignal): Promise<number | void> {
+    const failures = this.#failures;
+    this.#failures = 0;
+    try {
+      await this.#update(signal);
+    } catch (error) {
+      signal.throwIfAborted();
+      const waitMs = backoffMs(failures, BACKOFF_MS_MIN, BACKOFF_MS_MAX);
+      this.#deps.log.warn({ err: error, waitMs }, "failed to update this host's member record; retrying");
+      this.#failures = failures + 1;
+      return waitMs;
     }
   }
 

@@ -1,4 +1,5 @@
 import { membershipQuery, queryMembership } from "./membership-query-client.ts";
+import { Loop } from "#agent/lib/clock/loop.ts";
 import type { MembershipQuery } from "#agent/cluster/bootstrap/protocol/membership-query-messages.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
@@ -52,9 +53,8 @@ interface Deps {
  */
 export class RemovalDetector implements AsyncDisposable {
   readonly #deps: Deps;
-  readonly #stop = new AbortController();
+  readonly #queries: Loop;
   #ticking: Disposable | null = null;
-  #round: Promise<void> | null = null;
   #rotation = 0;
   /** When contact with the cluster was lost. Monotonic. */
   #lostSinceMs: number | null = null;
@@ -64,37 +64,35 @@ export class RemovalDetector implements AsyncDisposable {
 
   constructor(deps: Deps) {
     this.#deps = deps;
+    this.#queries = new Loop(deps, (signal) => this.#queryIfDue(signal), {
+      everyMs: POLL_INTERVAL_MS,
+      onError: (err) => deps.log.warn({ err }, "failed to query this host's membership"),
+    });
   }
 
   start(): void {
-    const { clock } = this.#deps;
-    this.#ticking = clock.every(POLL_INTERVAL_MS, () => {
-      const nowMs = clock.monotonicMs();
-      if (!this.#isLost()) {
-        this.#lostSinceMs = null;
-        this.#rounds = 0;
-        this.#nextMs = nowMs;
-        return;
-      }
-      this.#lostSinceMs ??= nowMs;
-      if (this.#round !== null || nowMs < this.#nextMs) return;
-      this.#nextMs = nowMs + backoffMs(this.#rounds, POLL_INTERVAL_MS, PAUSE_MS_MAX);
-      this.#rounds += 1;
-      this.#round = this.#queryMembers()
-        .catch((error: unknown) => {
-          if (!this.#stop.signal.aborted)
-            this.#deps.log.warn({ err: error }, "failed to query this host's membership");
-        })
-        .finally(() => {
-          this.#round = null;
-        });
-    });
+    // Contact is tracked during queries too, because regaining it invalidates their evidence.
+    this.#ticking = this.#deps.clock.every(POLL_INTERVAL_MS, () => this.#trackContact());
+    this.#queries.start();
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
     this.#ticking?.[Symbol.dispose]();
-    this.#stop.abort();
-    await this.#round;
+    await this.#queries[Symbol.asyncDispose]();
+  }
+
+  #trackContact(): void {
+    const nowMs = this.#deps.clock.monotonicMs();
+    if (this.#isLost()) this.#lostSinceMs ??= nowMs;
+    else [this.#lostSinceMs, this.#rounds, this.#nextMs] = [null, 0, nowMs];
+  }
+
+  async #queryIfDue(signal: AbortSignal): Promise<void> {
+    const nowMs = this.#deps.clock.monotonicMs();
+    if (this.#lostSinceMs === null || nowMs < this.#nextMs) return;
+    this.#nextMs = nowMs + backoffMs(this.#rounds, POLL_INTERVAL_MS, PAUSE_MS_MAX);
+    this.#rounds += 1;
+    await this.#queryMembers(signal);
   }
 
   #isLost(): boolean {
@@ -104,7 +102,7 @@ export class RemovalDetector implements AsyncDisposable {
     return leader === null && halted === null && (ageMs === null || ageMs > STALE_MS);
   }
 
-  async #queryMembers(): Promise<void> {
+  async #queryMembers(signal: AbortSignal): Promise<void> {
     const { registry, identity, self, clock, log, onRemoved, onSuperseded } = this.#deps;
     const cluster = await identity.cluster();
     if (cluster === null) return;
@@ -113,7 +111,9 @@ export class RemovalDetector implements AsyncDisposable {
     const { clusterId, incarnation } = cluster;
     const request = membershipQuery(cluster);
     const query = async (members: readonly Member[]): Promise<MembershipResponse[]> => {
-      const responses = await Promise.all(members.map((member) => this.#queryMember(member, request)));
+      const responses = await Promise.all(
+        members.map((member) => this.#queryMember(member, request, signal)),
+      );
       return responses.filter((response) => response !== null);
     };
     const probed = this.#pickProbeTargets(rotated);
@@ -129,7 +129,7 @@ export class RemovalDetector implements AsyncDisposable {
       others: new Set(others.map(({ peer }) => peer)),
       lostForMs: clock.monotonicMs() - (this.#lostSinceMs ?? clock.monotonicMs()),
     };
-    if (this.#stop.signal.aborted) return;
+    if (signal.aborted) return;
     const newer = findNewerIncarnation(own, replies);
     if (newer !== null) {
       onSuperseded(newer.peer, newer.incarnation);
@@ -157,8 +157,9 @@ export class RemovalDetector implements AsyncDisposable {
   async #queryMember(
     { peer, mesh_addrs: meshAddrs }: Member,
     request: MembershipQuery,
+    signal: AbortSignal,
   ): Promise<MembershipResponse | null> {
-    const reply = await queryMembership(this.#deps, { peer, meshAddrs }, request, this.#stop.signal);
+    const reply = await queryMembership(this.#deps, { peer, meshAddrs }, request, signal);
     if (reply === null) return null;
     const { cluster_id: clusterId, incarnation, removed_at: removedAt } = reply;
     return { peer, clusterId, incarnation, removedAt };

@@ -1,4 +1,5 @@
 import type { DiskSpace, Leader } from "./disk-space-reserve.ts";
+import { Loop } from "#agent/lib/clock/loop.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { RegistryStatus } from "#agent/ports/registry.ts";
@@ -53,20 +54,35 @@ interface Deps {
 export class DiskMonitor implements AsyncDisposable {
   readonly #deps: Deps;
   #timer: Disposable | null = null;
+  /** The work that each poll starts. None of it waits for the rest, because any of it may hang with the disk. */
+  readonly #loops: Readonly<Record<"measure" | "moveLeader" | "scrub" | "resume", Loop>>;
   #probe: { readonly sinceMs: number; readonly ended: Promise<void> } | null = null;
   #probedAtMs = -Infinity;
   #scrubAtMs: number;
   #scrubRoundAtMs = -Infinity;
   #nextMeasureMs = 0;
-  #scrubbing: Promise<void> | null = null;
   #damaged = false;
-  #resuming: Promise<void> | null = null;
   /** The applied index while it is behind the commit index, and since when it has not moved. */
   #behind: { readonly applied: number; readonly sinceMs: number } | null = null;
 
   constructor(deps: Deps) {
     this.#deps = deps;
     this.#scrubAtMs = deps.clock.monotonicMs() + SCRUB_MS;
+    const { log } = deps;
+    this.#loops = {
+      measure: new Loop(deps, () => this.#measure(), {
+        onError: (err) => log.error({ err }, "failed to check free disk space"),
+      }),
+      moveLeader: new Loop(deps, () => this.#moveLeader(), {
+        onError: (err) => log.warn({ err }, "failed to move leadership off a full disk"),
+      }),
+      scrub: new Loop(deps, (signal) => this.#scrub(signal), {
+        onError: (err) => log.warn({ err }, "the stored data could not be scrubbed"),
+      }),
+      resume: new Loop(deps, () => this.#resume(), {
+        onError: (err) => log.debug({ err }, "disk is still not writable"),
+      }),
+    };
   }
 
   start(): void {
@@ -84,8 +100,10 @@ export class DiskMonitor implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     this.#timer?.[Symbol.dispose]();
-    this.#timer = null;
-    await Promise.all([this.#scrubbing, this.#resuming]);
+    const { measure, moveLeader, scrub, resume } = this.#loops;
+    for (const loop of [measure, moveLeader]) loop[Symbol.dispose]();
+    // The stores are closed next, so what uses them must have ended.
+    await Promise.all([scrub, resume].map((loop) => loop[Symbol.asyncDispose]()));
   }
 
   get #failure(): WriteFailed | null {
@@ -93,19 +111,26 @@ export class DiskMonitor implements AsyncDisposable {
   }
 
   #poll(): void {
-    const { space, clock } = this.#deps;
-    const now = clock.monotonicMs();
+    const now = this.#deps.clock.monotonicMs();
     const consensus = this.#deps.consensus();
-    const isUrgent = consensus?.leads === true || !space.enough || this.#failure !== null;
-    if (isUrgent || now >= this.#nextMeasureMs) {
-      this.#nextMeasureMs = now + SLOW_POLL_INTERVAL_MS;
-      void space.measure();
-    }
-    if (consensus?.leads === true && !space.enough) void space.moveLeader(consensus);
     this.#probeLeader(consensus, now);
     this.#trackApplied(consensus, now);
-    this.#scrub(now);
-    this.#resume();
+    for (const loop of Object.values(this.#loops)) loop.tick();
+  }
+
+  async #measure(): Promise<void> {
+    const { space, clock, consensus } = this.#deps;
+    const now = clock.monotonicMs();
+    const isUrgent = consensus()?.leads === true || !space.enough || this.#failure !== null;
+    if (!isUrgent && now < this.#nextMeasureMs) return;
+    this.#nextMeasureMs = now + SLOW_POLL_INTERVAL_MS;
+    await space.measure();
+  }
+
+  async #moveLeader(): Promise<void> {
+    const { space } = this.#deps;
+    const consensus = this.#deps.consensus();
+    if (consensus?.leads === true && !space.enough) await space.moveLeader(consensus);
   }
 
   /** Probes an idle leader's disk, so that a hang causes a step-down even without client writes. */
@@ -138,38 +163,26 @@ export class DiskMonitor implements AsyncDisposable {
     else if (this.#behind?.applied !== applied) this.#behind = { applied, sinceMs: now };
   }
 
-  #scrub(now: number): void {
-    const { disk } = this.#deps;
-    if (now < this.#scrubAtMs || this.#scrubbing !== null || this.#damaged || disk.failure !== null) return;
+  async #scrub(stopped: AbortSignal): Promise<void> {
+    const { disk, clock, onDamage } = this.#deps;
+    const now = clock.monotonicMs();
+    if (now < this.#scrubAtMs || this.#damaged || disk.failure !== null) return;
     if (disk.scrubbedAll) this.#scrubRoundAtMs = now;
     this.#scrubAtMs = now + SCRUB_MS;
-    this.#scrubbing = this.#scrubChunk().finally(() => {
-      this.#scrubbing = null;
-      if (!disk.scrubbedAll) return;
-      this.#scrubAtMs = Math.max(this.#scrubAtMs, this.#scrubRoundAtMs + SCRUB_ROUND_MS);
-    });
-  }
-
-  async #scrubChunk(): Promise<void> {
-    const { disk, onDamage, log } = this.#deps;
     try {
       const damage = await disk.scrub();
-      if (damage === null || this.#timer === null) return;
+      if (damage === null || stopped.aborted) return;
       this.#damaged = true;
       onDamage(damage);
-    } catch (error) {
-      log.warn({ err: error }, "the stored data could not be scrubbed");
+    } finally {
+      if (disk.scrubbedAll)
+        this.#scrubAtMs = Math.max(this.#scrubAtMs, this.#scrubRoundAtMs + SCRUB_ROUND_MS);
     }
   }
 
-  #resume(): void {
-    const { space, log, resume } = this.#deps;
+  async #resume(): Promise<void> {
+    const { space, resume } = this.#deps;
     const failure = this.#failure;
-    if (failure === null || this.#resuming !== null || (failure.full && !space.enough)) return;
-    this.#resuming = resume()
-      .catch((error: unknown) => log.debug({ err: error }, "disk is still not writable"))
-      .finally(() => {
-        this.#resuming = null;
-      });
+    if (failure !== null && (!failure.full || space.enough)) await resume();
   }
 }

@@ -33,7 +33,6 @@ export class DiskSpace {
   #needed = 0;
   /** Whether no other voter has enough disk space to take over leadership. */
   #noTransferTarget = false;
-  #transferring = false;
   #measuring = false;
 
   constructor(deps: Deps, options: { readonly reserveBytes: number }) {
@@ -78,19 +77,13 @@ export class DiskSpace {
     else log.error(facts, "the disk is almost full; free up space before writes fail");
   }
 
-  /** Transfers leadership to a voter with disk space. Does nothing while the last attempt is under way. */
+  /** Transfers leadership to a voter with disk space. */
   async moveLeader(leader: Leader): Promise<void> {
-    if (this.#transferring) return;
-    this.#transferring = true;
-    try {
-      const voters = leader.otherVoters();
-      const responses = await Promise.all(voters.map((peer) => this.#hasSpace(peer)));
-      const eligible = new Set(voters.filter((_, i) => responses[i] === true));
-      if (eligible.size > 0) await leader.transfer(TRANSFER_TIMEOUT_MS, eligible);
-      this.#noTransferTarget = leader.leads;
-    } finally {
-      this.#transferring = false;
-    }
+    const voters = leader.otherVoters();
+    const responses = await Promise.all(voters.map((peer) => this.#hasSpace(peer)));
+    const eligible = new Set(voters.filter((_, i) => responses[i] === true));
+    if (eligible.size > 0) await leader.transfer(TRANSFER_TIMEOUT_MS, eligible);
+    this.#noTransferTarget = leader.leads;
   }
 
   /** Returns whether the voter has disk space. One that lacks the method or does not respond counts as full. */

@@ -1,5 +1,6 @@
 import { statfs } from "node:fs/promises";
 
+import { abortOnFailure } from "#agent/lib/abort-on-failure.ts";
 import { runInSandbox, type SandboxOptions } from "#agent/host/supervision/sandbox.ts";
 import { spaceOf } from "#agent/lib/files/disk-space.ts";
 import { IMPORT_RESERVE_RATIO } from "#shared/lib/limits.ts";
@@ -31,12 +32,11 @@ export async function withinDiskReserve<T>(
   const space = spaceOf(before);
   const bytesMin = Math.min(space.freeBytes - usableBytes(space), space.freeBytes / 2);
   const filesMin = Math.min(before.files * IMPORT_RESERVE_RATIO, before.ffree / 2);
-  const full = new AbortController();
   const check = async (): Promise<void> => {
     const now = await statfs(cwd).catch(() => before);
     if (spaceOf(now).freeBytes < bytesMin || now.ffree < filesMin)
-      full.abort(new Error("the unpacked image would fill this host's disk; free up space there"));
+      throw new Error("the unpacked image would fill this host's disk; free up space there");
   };
-  using _checking = setInterval(() => void check(), CHECK_MS);
+  using full = abortOnFailure(CHECK_MS, check);
   return await unpack(AbortSignal.any([signal, full.signal])).finally(() => full.signal.throwIfAborted());
 }

@@ -5,6 +5,8 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import { expect, test, vi } from "vitest";
 
+import { RecordingLog } from "#test/support/fakes/recording-log.ts";
+import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { InstanceHealthMonitor } from "#agent/services/instance-health-monitor.ts";
 import type { HostInstances, InstanceReport } from "#shared/model/instance-reports.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
@@ -38,12 +40,15 @@ test("an instance is starting until it passes, failing after three failures, and
   };
   let onChange = (): void => undefined;
   using monitor = new InstanceHealthMonitor({
+    log: new RecordingLog(),
     registry: { state, watch: () => NO_CHANGES },
     instances: {
       reports: () => ({ instances: [report] }) as HostInstances,
       onChange: (listener) => ((onChange = listener), NO_CHANGES),
     },
-    clock: { monotonicMs: () => performance.now(), sleep: (_ms, signal) => sleep(0, undefined, { signal }) },
+    clock: Object.assign(new SystemClock(), {
+      sleep: (_ms: number, signal?: AbortSignal) => sleep(0, undefined, { signal }),
+    }),
     self: "peer-2",
   });
   const healthOf = () => monitor.reports().instances[0]?.health;

@@ -1,7 +1,7 @@
 import { beforeEach, expect, test } from "vitest";
 
 import { LEASE_TICK_MS, LeaseManager } from "#agent/host/supervision/lease-manager.ts";
-import { Loop } from "#agent/lib/wakeable-loop.ts";
+import { Loop } from "#agent/lib/clock/loop.ts";
 import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
@@ -100,7 +100,9 @@ test("all lease holders share one read barrier per interval, whenever they start
       await clock.sleep(i); // Each lease holder takes a different time to do its work.
       return manager.nextRenewalInMs(fromMs, everyMs);
     };
-    stack.use(new Loop({ clock }, iteration)).start();
+    stack
+      .use(new Loop({ clock }, iteration, { onError: (error) => expect.unreachable(String(error)) }))
+      .start();
     await clock.advance(70);
   }
   await clock.advance(LEASE_TICK_MS);
