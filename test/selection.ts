@@ -2,10 +2,13 @@ import { globSync } from "node:fs";
 
 // Which test files run when. Patterns are relative to test/, without `.test.ts`. docs/internals/DEVELOPING.md has the time limits.
 
-/** Tests that need only Node. */
+/** Tests that need only Node, except for `SDK_CONTRACTS`. */
 const NODE_ONLY = ["{unit,tidy,contract,sim}/**/*", "e2e/cluster/cluster"];
 
-/** Those of them that take too long for `npm test`: sweeps, simulations, large data, and many child processes. */
+/** Contract tests whose client `.ci/setup` installs. */
+const SDK_CONTRACTS = ["contract/senlin/openstacksdk"];
+
+/** Tests that need only Node, but take too long for `npm test`: sweeps, simulations, large data, and many child processes. */
 const SLOW = [
   "contract/cluster/*",
   "contract/native/{dashboard-live-stream,events,ganeti-parity,issue-remedies,manifest}",
@@ -63,9 +66,9 @@ function files(patterns: readonly string[], except: readonly string[] = []): str
 
 /** The steps of `.ci/run`. `quick` is `npm test`. */
 export const LANDING_SETS = {
-  quick: () => files(NODE_ONLY, SLOW),
+  quick: () => files(NODE_ONLY, [...SLOW, ...SDK_CONTRACTS]),
   slow: () => files(SLOW),
-  journeys: () => files([...DRIVERS, ...JOURNEYS]),
+  journeys: () => files([...DRIVERS, ...JOURNEYS, ...SDK_CONTRACTS]),
   hosts: () => files(["package/systemd/getting-started", "faults/netns/partition"]),
 };
 
@@ -99,7 +102,7 @@ export const AREAS = {
       VM_JOURNEYS,
     ),
   guests: () => files([...VM_AND_CONTAINERS, ...VM_JOURNEYS]),
-  apis: () => files(["e2e/clients/*", "integration/programs/*"]),
+  apis: () => files(["e2e/clients/*", "integration/programs/*", ...SDK_CONTRACTS]),
   dashboard: () => files(["e2e/dashboard/*"]),
   manual: () => files(["e2e/manual/*", "package/systemd/getting-started"]),
   upgrades: () => files(["e2e/upgrade/*", "{integration/engines,package/systemd}/*upgrade*"]),

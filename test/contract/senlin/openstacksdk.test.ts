@@ -1,5 +1,6 @@
 import { spawn, type ChildProcessByStdio } from "node:child_process";
 import { once } from "node:events";
+import { existsSync } from "node:fs";
 import { createInterface } from "node:readline";
 import type { Readable, Writable } from "node:stream";
 
@@ -11,6 +12,8 @@ import { SenlinFixture } from "./senlin-fixture.ts";
 // response. Uses Debian's python3-openstacksdk over HTTP with Basic auth.
 
 const SCRIPT = new URL("../../support/clients/clustering-sdk.py", import.meta.url).pathname;
+/** Installed by .ci/setup. */
+const HAS_SDK = existsSync("/usr/lib/python3/dist-packages/openstack");
 
 let api: SenlinFixture;
 let child: ChildProcessByStdio<Writable, Readable, null>;
@@ -46,7 +49,7 @@ interface Resource {
   readonly status: string;
 }
 
-test("the SDK creates, scales, inspects and deletes a cluster", async () => {
+test.runIf(HAS_SDK)("the SDK creates, scales, inspects and deletes a cluster", async () => {
   const spec = { type: "muster.instance", version: "1.0", properties: { system: "i", memory: 16 } };
   expect(await sdk("create_profile", [], { name: "web", spec })).toMatchObject({
     type: "muster.instance-1.0",
@@ -89,7 +92,7 @@ test("the SDK creates, scales, inspects and deletes a cluster", async () => {
   expect(await sdk("clusters", [], { limit: 1 })).toEqual([]);
 });
 
-test("the SDK follows pagination to the end", async () => {
+test.runIf(HAS_SDK)("the SDK follows pagination to the end", async () => {
   const spec = { type: "muster.instance", version: "1.0", properties: { system: "i", memory: 16 } };
   for (const name of ["a", "b", "c", "d"]) await sdk("create_profile", [], { name: `page-${name}`, spec });
   const profiles = await sdk<Resource[]>("profiles", [], { limit: 2, sort: "name:desc" });

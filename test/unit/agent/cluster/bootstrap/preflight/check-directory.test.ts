@@ -91,7 +91,8 @@ describe.each(CHECKS)("%s", (_name, check) => {
   test("rejects a path in /proc", async () => {
     const { path, errno, cause } = await pathErrorOf(check, "/proc/muster");
     expect(path).toBe("/proc/muster");
-    expect(errno).toBe("ENOENT");
+    // Inspecting checks the permissions of /proc first, which only root passes.
+    expect(errno).toBe(check === inspectDirectory && !root ? "EACCES" : "ENOENT");
     expect(cause).not.toContain("mkdir");
   });
 
