@@ -5,6 +5,9 @@ export const UNTESTED_COMMANDS: readonly { readonly why: string; readonly comman
     commands: [
       ".ci/run",
       ".ci/setup",
+      ".ci/fresh-machine",
+      ".ci/lint-scripts",
+      ".ci/unlinted-scripts",
       "npm ci",
       "npm start",
       "npm run -s muster --",
