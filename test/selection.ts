@@ -14,6 +14,7 @@ const SLOW = [
   "contract/native/{dashboard-live-stream,events,ganeti-parity,issue-remedies,manifest}",
   "contract/orchestrator/{cli-staged-changes,command-line,random-sequences,sharding}",
   "contract/server/{blocking-reads,certificate,certificate-chain,data-loss-checks,listeners,openapi}",
+  "contract/server/planted-passwords",
   "{sim,tidy}/**/*",
   "unit/agent/api/tls/cluster-ca",
   "unit/agent/cli/{commands,help/help}",

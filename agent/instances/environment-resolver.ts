@@ -10,6 +10,7 @@ import { maskedOutput } from "#shared/lib/mask-output.ts";
 import {
   addressesIn,
   databasesIn,
+  literalSecretsIn,
   whyTooLarge,
   secretsIn,
   type Environment,
@@ -128,7 +129,11 @@ export class EnvironmentResolver {
   redact(env: Environment | undefined, output: string): string {
     if (env === undefined) return output;
     try {
-      return maskedOutput(output, [...this.#delivered, ...this.#secretValuesIn(env)]);
+      return maskedOutput(output, [
+        ...this.#delivered,
+        ...this.#secretValuesIn(env),
+        ...literalSecretsIn(env),
+      ]);
     } catch {
       return ""; // The output may hold a secret that this host cannot read now.
     }

@@ -1,5 +1,6 @@
 import { Type, type Static } from "typebox";
 
+import { findCredentials } from "#shared/lib/find-credentials.ts";
 import { MASK, isSecret, maskedText } from "#shared/lib/mask-secrets.ts";
 
 export const SECRET_BYTES_MAX = 32 * 1024;
@@ -87,6 +88,14 @@ export function addressesIn(environment: Environment = {}): readonly string[] {
  */
 export function hasUnprefixedVariables(environment: Environment = {}): boolean {
   return Object.keys(environment).some((name) => !name.startsWith("OSP_"));
+}
+
+/** Returns the passwords within literal values. A flag or a small number is none, whatever its name. */
+export function literalSecretsIn(environment: Environment): readonly string[] {
+  return Object.entries(environment).flatMap(([name, value]) => {
+    if (typeof value !== "string" || /^(?:true|false|\d{1,5})$/i.test(value)) return [];
+    return isSecret(name) ? value : findCredentials(value).map(([from, to]) => value.slice(from, to));
+  });
 }
 
 /** Masks the literal values that look like secrets. References reveal nothing. */

@@ -71,6 +71,13 @@ test("each line of a secret is masked in output, and output is withheld if a sec
   expect(environment.redact({ A: { secret: "gone" } }, "anything")).toBe("");
 });
 
+test("the passwords in an instance's own variables are masked in its output", () => {
+  const env = { URL: "postgres://shop:ab/cd@db/shop", API_TOKEN: "hunter2", COOKIE_SECURE: "true" };
+  expect(environment.redact(env, `${env.URL} refused hunter2: true.`)).toBe(
+    `postgres://shop:${MASK}@db/shop refused ${MASK}: true.`,
+  );
+});
+
 test("a value that an instance was started with stays masked after the secret is replaced", () => {
   const env = { A: { secret: "rotated" } };
   secrets.set("rotated", { ciphertext: btoa("former") });
