@@ -61,6 +61,8 @@ import { Migrations } from "./live-migration.ts";
 import { parseOrBadRequest, isPlainUuid, PlainUuid, requireInstance } from "./path-component-validation.ts";
 import { outputConsole } from "./output-console.ts";
 import { RemoteReceiver } from "./transfer/cross-cluster-receiver.ts";
+import { MeshRetainedFiles } from "./transfer/retained-files.ts";
+import { entriesBeingRestored } from "#shared/instances/retained-file-plans.ts";
 import { RemoteSender } from "./transfer/cross-cluster-sender.ts";
 import { ReplicationPrimary } from "./replication/primary.ts";
 import { ReplicationSecondary } from "./replication/secondary.ts";
@@ -144,6 +146,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
   readonly consoles: Consoles;
   readonly usages: Usages;
   readonly backups: InstanceBackups;
+  readonly retainedFiles: MeshRetainedFiles;
   readonly #deps: Deps;
   readonly #migrations: Migrations;
   readonly #hostDrivers: HostDrivers;
@@ -199,7 +202,8 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     this.#balancers = options.balancers ?? { setting: BALANCERS_OFF, apiAddresses: [] };
     const { signal: stopped } = this.#stopped;
     this.#volumes = openVolumes({ ...deps, stopped }, options.volumeGroup ?? null);
-    this.#storage = new InstanceStorage({ local, shared, volumes: this.#volumes, stopped });
+    const entriesInUse = () => entriesBeingRestored(registry.state);
+    this.#storage = new InstanceStorage({ local, shared, volumes: this.#volumes, stopped, entriesInUse });
     const stored = (uuid: string) =>
       registry.state.instances.get(uuid) ?? ({ uuid, diskTemplate: "file" } as const);
     this.#outputDirectory = directory;
@@ -211,6 +215,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
         await this.backups.schedule.interrupt(uuid, signal);
         return this.#storage.pack(stored(uuid), signal);
       },
+      packRetained: (id: string, signal: AbortSignal) => this.#storage.packRetained(id, signal),
       hold: (uuid: string, signal: AbortSignal) => this.#ensureReconciler(uuid).hold(signal),
       ownerOf: (system: string) => {
         const user = systems.find(({ name }) => name === system)?.user ?? null;
@@ -225,6 +230,16 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       { registry, transfers: this.#transfers, ...disks, ...replacing },
       { directory: options.exports, dataDir, refusal: () => options.exportRefusal ?? null },
     );
+    this.retainedFiles = new MeshRetainedFiles({
+      ...deps,
+      ...disks,
+      storage: this.#storage,
+      transfers: this.#transfers,
+      hold: async (uuid, signal) => {
+        await this.backups.schedule.interrupt(uuid, signal);
+        return this.#holdToReplace(uuid, signal);
+      },
+    });
     const { self } = deps.transport;
     const receiverDeps = { registry, clock, self, storage: this.#storage, ...disks, ...replacing };
     this.#sender = new RemoteSender({ ...deps, ...disks }, options);
@@ -443,6 +458,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
         },
       },
       ...this.backups.taskHandlers,
+      this.retainedFiles.taskHandler,
       { name: VERIFY_OS_TASK, execute: (task) => this.#osInstaller.verify(task) },
       {
         name: PREPARE_IMAGE_TASK,

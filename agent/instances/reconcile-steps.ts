@@ -16,7 +16,7 @@ import {
 } from "#shared/model/instance-reports.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { migrationOutcomeOf, isMigrationRequested } from "#shared/instances/migration-outcome.ts";
-import { isReplaced } from "#shared/registry/queries/elastic-clusters.ts";
+import { retainsFiles } from "#shared/registry/queries/retained-files.ts";
 import { needsFence } from "#shared/registry/queries/fencing.ts";
 import { hasLocalDisks, hasUnrecordedDisks, isPinned } from "#shared/registry/queries/instances.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
@@ -524,7 +524,7 @@ export class ReconcileSteps {
     await this.#deps.primary.release();
     await driver.remove(this.#uuid);
     await this.#deps.leases.release(this.#uuid);
-    if (isReplaced(this.#deps.registry.state, instance)) await this.#deps.storage.retire(instance);
+    if (retainsFiles(this.#deps.registry.state, instance)) await this.#deps.storage.retire(instance);
     else await this.#deps.storage.removeRetired(instance);
     await this.#deps.storage.remove(this.#uuid, instance.diskTemplate);
     await this.#submit({ type: "instance.deleted", uuid: this.#uuid, term: instance.term });

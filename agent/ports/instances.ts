@@ -1,4 +1,5 @@
 import type { Usage } from "#shared/contract/instances.ts";
+import type { RetainedFiles } from "#shared/model/retained-files.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { HostInstances, InstanceKind } from "#shared/model/instance-reports.ts";
 import type { ImageFile } from "#shared/model/images.ts";
@@ -81,6 +82,12 @@ export type HostUsage = ReadonlyMap<string, Usage> | "older" | "silent";
 export interface Usages {
   /** Fetches an instance's usage within seconds; a null `uuid` selects all running on the host. Never rejects. */
   on(host: MemberId, uuid: string | null): Promise<HostUsage>;
+}
+
+/** Queries the files that any host has retained of its instances. */
+export interface RetainedFileListing {
+  /** Lists a host's files within seconds: all, or those with this ID or instance name. Null if it does not respond. */
+  on(host: MemberId, match: string | null): Promise<readonly RetainedFiles[] | null>;
 }
 
 export interface LocalInstances {

@@ -213,7 +213,7 @@ interface ServerDeps extends BootstrapComponents {
   readonly diagnostics: Diagnostics;
   readonly agentLogs: AgentLogs;
   readonly metricHistory: RecentHistory;
-  readonly instances: Pick<InstanceManager, "consoles" | "usages" | "backups">;
+  readonly instances: Pick<InstanceManager, "consoles" | "usages" | "backups" | "retainedFiles">;
   readonly imageFiles: ImageFiles;
   readonly inventory: Host["inventory"];
   readonly certificate: CertificateRenewer;
@@ -254,6 +254,7 @@ function buildServer(
       consoles: instances.consoles,
       usages: instances.usages,
       instanceBackups: instances.backups.mesh,
+      retainedFiles: instances.retainedFiles,
       imageFiles: served.imageFiles,
       secrets: logins.secrets,
       authorities: served.authority,

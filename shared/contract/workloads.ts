@@ -90,6 +90,39 @@ export const InstanceBackupList = Type.Object({
 });
 export type InstanceBackupList = Static<typeof InstanceBackupList>;
 
+export const RetainedFileQuery = Type.Object({
+  instance: Type.Optional(Type.String({ maxLength: 253, description: "The name that the instance had." })),
+});
+export const RetainedFileList = Type.Object({
+  files: Type.Array(
+    Type.Object({
+      id: Text,
+      instance: Text,
+      at_ms: Type.Number(),
+      disks_mib: Type.Array(Type.Number()),
+      has_directory: Type.Boolean(),
+      host: Text,
+    }),
+  ),
+  /** Hosts that did not list their files. */
+  not_reached: Type.Array(Text),
+});
+export type RetainedFileList = Static<typeof RetainedFileList>;
+
+export const RetainedRestoreRequest = Type.Object(
+  {
+    id: Type.String({ minLength: 1, maxLength: 253, description: "The ID of the retained files." }),
+    disk: Type.Optional(
+      Type.String({
+        minLength: 1,
+        maxLength: 1024,
+        description: "The mount path, name or index of the only disk to replace.",
+      }),
+    ),
+  },
+  closed,
+);
+
 const optionalBody = <T extends Parameters<typeof fields>[0]>(properties: T) =>
   Type.Union([fields(properties), Type.Null()]);
 const To = Type.String({ ...Name, description: "A host. Default: the one with the most free capacity." });

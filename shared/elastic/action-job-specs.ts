@@ -92,7 +92,12 @@ const KINDS = {
   }),
   delete: clusterKind({
     /** With `evenIfUsed`, the job also deletes the workloads that use the group's address. */
-    body: Type.Object({ isForced: Type.Boolean(), evenIfUsed: Type.Optional(Type.Literal(true)) }),
+    body: Type.Object({
+      isForced: Type.Boolean(),
+      evenIfUsed: Type.Optional(Type.Literal(true)),
+      /** Has the hosts retain the instances' files. */
+      retains: Type.Optional(Type.Literal(true)),
+    }),
     name: () => "CLUSTER_DELETE",
     isConcurrent: true,
     planForCluster: deletePlan,

@@ -1,5 +1,5 @@
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
-import { formatBytes } from "#shared/lib/human-readable-format.ts";
+import { formatBytes, formatNameList } from "#shared/lib/human-readable-format.ts";
 import { DISK_TEMPLATES } from "#shared/model/instance-reports.ts";
 import { identifiedBy, requestedLoss, sideEffectLoss, type Loss } from "#shared/model/data-loss-warning.ts";
 import { levelOfVersion } from "#shared/registry/rules-level.ts";
@@ -13,12 +13,17 @@ import type { ClusterView } from "./cluster-view.ts";
 import { EXPORT_TASK, RECREATE_DISKS_TASK } from "./operation-plans.ts";
 import { DELETE_BACKUP_TASK, RESTORE_TASK } from "./backup-plans.ts";
 import { hasOnlyVolumes } from "#shared/registry/queries/instance-volumes.ts";
+import { RETAINED_FILES_SINCE, retainedEntryOf } from "#shared/model/retained-files.ts";
+import { retainsFiles } from "#shared/registry/queries/retained-files.ts";
+import { diskLabelOf, RESTORE_RETAINED_TASK, type RestoreRetainedParams } from "./retained-file-plans.ts";
 import { unbackedVolumesOf } from "./unbacked-volumes.ts";
 
 const MIB = 2 ** 20;
 /** The rules levels of the first agents that retain superseded files, and removed disks. */
 const FILES_KEPT_SINCE = 4;
 const REMOVED_DISKS_KEPT_SINCE = 5;
+/** Begins the last sentence of a loss, which says how to undo it. */
+const WAY_BACK = " To get them back,";
 
 const DISK_ADDRESSES: Readonly<Record<Instance["kind"], string>> = {
   container: "mount point",
@@ -42,23 +47,33 @@ export function instanceLosses(before: Instance, state: State): Loss[] {
   return changeLosses(before, state).map((loss) =>
     metadata["elastic_node"] === undefined
       ? identifiedBy(loss, loss.text, uuid)
-      : identifiedBy(loss, loss.text.replace(` ${name}`, "")),
+      : identifiedBy(loss, loss.text.split(WAY_BACK, 1).join("").replace(` ${name}`, "")),
   );
 }
 
 function changeLosses(before: Instance, state: State): Loss[] {
-  const { uuid, name, disks } = before;
-  const after = state.instances.get(uuid);
+  const after = state.instances.get(before.uuid);
   if (after === before || before.deleting) return [];
-  if (after === undefined || after.deleting) {
-    const text = isReplaced(state, before)
-      ? `Instance ${name} is replaced by a new instance and loses ${contentOf(disks)}. ${retention(state, before)}`
-      : `Instance ${name} is deleted with ${contentOf(disks)}.`;
-    return [dataLoss(text)];
-  }
+  if (after === undefined || after.deleting) return [deletionLoss(state, after ?? before)];
   const ofDisks = [...diskLosses(state, before, after), ...unbackedVolumeLosses(state, before, after)];
   if (after.installed > before.installed) return [reinstallLoss(state, before, after), ...ofDisks];
   return [...ofDisks, ...replicaLosses(state, before, after), ...downtime(before, after)];
+}
+
+function deletionLoss(state: State, instance: Instance): Loss {
+  const { name, disks, metadata } = instance;
+  const text = isReplaced(state, instance)
+    ? `Instance ${name} is replaced by a new instance and loses ${contentOf(disks)}.`
+    : `Instance ${name} is deleted with ${contentOf(disks)}.`;
+  if (!retainsFiles(state, instance)) return dataLoss(text);
+  const restore = (target: string): string => restoreCommand(target, retainedEntryOf(instance));
+  const wayBack =
+    metadata["elastic_node"] === undefined
+      ? `create ${name} again and run ${restore(name)}, or name another such instance there`
+      : `run ${restore("NAME")} with the name of another such instance`;
+  // A group without disks replaces its instances with each release.
+  const isRoutine = metadata["elastic_node"] !== undefined && disks.length === 0;
+  return dataLoss(`${text} ${retention(state, instance, isRoutine ? {} : { wayBack })}`);
 }
 
 /** A container's files outside its disks last only while it stays on its host, with its image. */
@@ -73,14 +88,17 @@ function unbackedVolumeLosses(state: State, before: Instance, after: Instance): 
 
 /** An instance finds its disks by position, so one that moves is no longer where the application writes. */
 function diskLosses(state: State, before: Instance, after: Instance): Loss[] {
-  return before.disks.flatMap(({ uuid, name, size, mount }, from) => {
+  return before.disks.flatMap((one, from) => {
+    const { uuid, name, size, mount } = one;
     const disk = `${mount === undefined ? `Disk ${name ?? from}` : `Volume ${mount}`} of instance ${before.name}`;
-    const to = after.disks.findIndex((one) => one.uuid === uuid);
+    const to = after.disks.findIndex((other) => other.uuid === uuid);
     if (to === from || (to !== -1 && mount !== undefined)) return [];
-    if (to === -1)
-      return dataLoss(
-        `${disk} (${formatBytes(size * MIB)}) is deleted. ${retention(state, before, REMOVED_DISKS_KEPT_SINCE)}`,
-      );
+    if (to === -1) {
+      const restore = restoreCommand(before.name, uuid, diskLabelOf(one, from));
+      const wayBack = `add the disk again and run ${restore}`;
+      const kept = retention(state, before, { since: REMOVED_DISKS_KEPT_SINCE, wayBack });
+      return dataLoss(`${disk} (${formatBytes(size * MIB)}) is deleted. ${kept}`);
+    }
     return requestedLoss(
       "writes",
       `${disk} keeps its data, but moves from position ${from} to ${to}, which changes its ${DISK_ADDRESSES[before.kind]}.`,
@@ -100,11 +118,13 @@ export function instanceTaskLosses(
     const { name, wanted: desired } = instance;
     if (work === RECREATE_DISKS_TASK)
       return dataLoss(`Missing disks of instance ${name} are replaced by empty ones.`);
-    if (work === RESTORE_TASK)
+    const replacement =
+      work === RESTORE_TASK
+        ? `Backup ${String(params["backup"])} replaces the disks`
+        : work === RESTORE_RETAINED_TASK && retainedReplacement(instance, params as RestoreRetainedParams);
+    if (replacement !== false)
       return [
-        dataLoss(
-          `Backup ${String(params["backup"])} replaces the disks of instance ${name}. ${retention(view.registry, instance)}`,
-        ),
+        dataLoss(`${replacement} of instance ${name}. ${retention(view.registry, instance)}`),
         ...(desired === "up" ? [uptimeLoss(`Instance ${name} restarts.`)] : []),
       ];
     if (work !== EXPORT_TASK) return [];
@@ -114,6 +134,16 @@ export function instanceTaskLosses(
       ...(desired === "up" ? [uptimeLoss(`Instance ${name} is stopped during the export.`)] : []),
     ];
   });
+}
+
+function retainedReplacement(
+  instance: Instance,
+  { retained, disks, replacesHome }: RestoreRetainedParams,
+): string {
+  const replaced = instance.disks.flatMap((disk, position) =>
+    disks.some(({ to }) => to === disk.uuid) ? `disk ${diskLabelOf(disk, position)}` : [],
+  );
+  return `The retained copy ${retained} replaces ${formatNameList([...replaced, ...(replacesHome ? ["the directory"] : [])])}`;
 }
 
 /** Returns the data and uptime that a host's instances lose if it leaves the cluster. */
@@ -142,8 +172,9 @@ function reinstallLoss(state: State, before: Instance, after: Instance): Loss {
     );
   const erased = disks.length === 0 ? "directory" : "first disk and the directory";
   const others = disks.length > 1 ? " Its other disks are kept." : "";
+  const wayBack = `run ${restoreCommand(name, retainedEntryOf(before))}`;
   return dataLoss(
-    `The reinstall erases the ${erased} of instance ${name}.${others} ${retention(state, before)}`,
+    `The reinstall erases the ${erased} of instance ${name}.${others} ${retention(state, before, { wayBack })}`,
   );
 }
 
@@ -169,10 +200,21 @@ function contentOf(disks: Instance["disks"]): string {
   return disks.length === 1 ? `its disk (${size})` : `its ${disks.length} disks (${size})`;
 }
 
-function retention(state: State, instance: Instance, since?: number): string {
-  return keepsFiles(state, instance, since) && !DISK_TEMPLATES[instance.diskTemplate].inVolumes
-    ? "The previous files stay on the host for a day, if there is free space."
-    : "The previous data is not kept.";
+function retention(
+  state: State,
+  instance: Instance,
+  { since, wayBack }: { readonly since?: number; readonly wayBack?: string } = {},
+): string {
+  if (!keepsFiles(state, instance, since) || DISK_TEMPLATES[instance.diskTemplate].inVolumes)
+    return "The previous data is not kept.";
+  const isRestorable = wayBack !== undefined && state.level >= RETAINED_FILES_SINCE;
+  return `The previous files stay on the host for a day, if there is free space.${isRestorable ? `${WAY_BACK} ${wayBack}.` : ""}`;
+}
+
+function restoreCommand(instance: string, id: string, disk?: string): string {
+  const word =
+    disk === undefined || /^[\w./-]+$/.test(disk) ? disk : `'${disk.replaceAll("'", String.raw`'\''`)}'`;
+  return `\`muster instances restore ${instance} --retained ${id}${word === undefined ? "" : ` --disk ${word}`}\``;
 }
 
 function keepsFiles({ members }: State, instance: Instance, since = FILES_KEPT_SINCE): boolean {

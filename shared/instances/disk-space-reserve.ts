@@ -48,7 +48,7 @@ export function instanceFillingDisk(before: DiskUsageSample, now: DiskUsageSampl
   return largest !== undefined && largest.bytes >= consumed * CULPRIT_SHARE_MIN ? largest.uuid : null;
 }
 
-/** How long the files of a reinstalled or replaced instance are kept. */
+/** How long the files of a reinstalled, replaced or pruned instance are kept. */
 const RETIRED_MS_MAX = 24 * 3_600_000;
 
 /** Whether an instance's old files may stay. They must not use instances' space or the 10% backups leave free. */

@@ -38,6 +38,7 @@ import {
   instancePlan,
   type InstancePlan,
 } from "./job-steps.ts";
+import { RETAINED_FILES_SINCE } from "#shared/model/retained-files.ts";
 import { RESTORE_TASK } from "./backup-plans.ts";
 import { findExport } from "./export-lookup.ts";
 import { sharedCpuModel } from "./cpu-selection.ts";
@@ -373,13 +374,15 @@ interface Deletion {
   readonly force?: boolean;
   /** Set if the job also deletes the workloads that use the instance's address. */
   readonly evenIfUsed?: boolean;
+  /** Has the host retain the instance's files, if the rules level allows that. */
+  readonly retains?: boolean;
 }
 
 /** Plans stopping an instance and deleting its disks. */
 export function deleteInstance(
   view: ClusterView,
   instance: Instance,
-  { graceS = DEFAULT_GRACE_S, force = false, evenIfUsed = false }: Deletion = {},
+  { graceS = DEFAULT_GRACE_S, force = false, evenIfUsed = false, retains = false }: Deletion = {},
 ): InstancePlan {
   const { uuid } = instance;
   const host = hostOf(view, instance);
@@ -400,7 +403,9 @@ export function deleteInstance(
     timeout_ms: START_MS_MAX + graceS * 1000,
   };
   const stop: Command = { type: "instance.stop", uuid, grace_s: graceS };
-  return instancePlan(uuid, host, [...unmirrored, commands(stop, { type: "instance.delete", uuid }), gone]);
+  const retain = retains && view.registry.level >= RETAINED_FILES_SINCE;
+  const deletion: Command = { type: "instance.delete", uuid, ...(retain && { retain }) };
+  return instancePlan(uuid, host, [...unmirrored, commands(stop, deletion), gone]);
 }
 
 function commandAndSettle(

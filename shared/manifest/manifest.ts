@@ -11,6 +11,7 @@ import { sideEffectLoss } from "#shared/model/data-loss-warning.ts";
 import type { PlanningContext } from "#shared/planner/job-planner.ts";
 import { Draft, type ApplyOptions } from "./draft.ts";
 import { outdatedSecretNotes } from "./outdated-secret-notes.ts";
+import { retentionNotes } from "./retention-notes.ts";
 import { compact, type ExportContext, type Section, type Values } from "./section.ts";
 import {
   clusterSection,
@@ -73,7 +74,7 @@ export function* planManifest(
     if (options.prunes && manifest[section.key] !== undefined) yield* section.prune?.(draft, manifest) ?? [];
   if (options.prunes) requireTargetsStay(draft);
   guardOtherCluster(draft, manifest);
-  draft.notes.push(...outdatedSecretNotes(draft));
+  draft.notes.push(...retentionNotes(draft), ...outdatedSecretNotes(draft));
   if (draft.locks.size <= LOCKS_MAX) return draft;
   const reason = `it changes more than ${LOCKS_MAX} existing objects; apply it in parts`;
   throw new AppError("change_refused", { what: "apply the manifest", reason });

@@ -50,6 +50,7 @@ import { instanceOperationRoutes } from "./instance-operations.ts";
 import { instanceImportRoutes } from "./instance-imports.ts";
 import { scalingGroupRoutes } from "./scaling-groups.ts";
 import { instanceBackupRoutes } from "./instance-backups.ts";
+import { retainedFileRoutes } from "./retained-files.ts";
 import type { NativeDeps } from "./native-deps.ts";
 
 /** muster's own API, for the CLI, probes and other agents: docs/reference/api/native.md. */
@@ -95,6 +96,7 @@ export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }>
   await app.register(instanceOperationRoutes, options);
   await app.register(instanceImportRoutes, options);
   await app.register(instanceBackupRoutes, options);
+  await app.register(retainedFileRoutes, options);
   await app.register(scalingGroupRoutes, options);
   await app.register(consoleRoutes, options);
   await app.register(usageRoutes, options);

@@ -3,7 +3,7 @@ import type { BackupListing } from "#agent/ports/backup-store.ts";
 import type { Authorities } from "#agent/ports/credentials.ts";
 import type { Secrets } from "#agent/ports/database-logins.ts";
 import type { ImageFiles } from "#agent/ports/images.ts";
-import type { Consoles, Usages } from "#agent/ports/instances.ts";
+import type { Consoles, RetainedFileListing, Usages } from "#agent/ports/instances.ts";
 import type { AgentLogs, Diagnostics, Issues, RecentHistory } from "#agent/ports/issues-and-diagnostics.ts";
 import type { Metrics } from "#agent/ports/metrics.ts";
 import type { LocalServices } from "#agent/ports/services.ts";
@@ -29,6 +29,8 @@ export interface NativeDeps extends ApiDeps {
   readonly usages?: Usages;
   /** Lists the hosts' backups of VMs. If absent, none are listed. */
   readonly instanceBackups?: BackupListing<InstanceBackup>;
+  /** Lists the hosts' retained files. If absent, none are listed. */
+  readonly retainedFiles?: RetainedFileListing;
   /** Source of recent metrics. If absent, the metric history routes are disabled. */
   readonly metricHistory?: RecentHistory;
   /** Reads the agents' logs. If absent, the API returns them empty. */

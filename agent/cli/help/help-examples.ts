@@ -46,6 +46,7 @@ muster instances modify web1 --memory 2G --env MODE=live
 muster instances reinstall web1 --dry-run
 muster instances snapshot vm1
 muster instances backups vm1
+muster instances retained web1
 muster instances restore vm1 --dry-run
 muster instances delete-backup 2026-03-01T120000Z-host1-vm1.0a1b2c3d4e
 muster instances rename web1 www1

@@ -17,6 +17,12 @@ import type { InstanceBackupList } from "#shared/contract/workloads.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { fetchInstance, INSTANCE_HELP } from "./instances-client.ts";
+import { restoreRetainedFiles, retainedFilesCommand } from "./retained-files.ts";
+
+interface RestoreOptions extends ForceOptions {
+  readonly retained?: string;
+  readonly disk?: string;
+}
 
 export function backupIntervalOption(): Option {
   return new Option("--backup-every <hours>", "hours between a VM's scheduled backups; 0 for none").argParser(
@@ -55,11 +61,23 @@ export function instanceBackupCommands(instances: Command): void {
       print(options, { ...all, backups }, () => backupsTable({ ...all, backups }));
     });
 
-  clientCommand(instances, "restore", "replace a VM's disks with those of a backup; a running VM restarts")
+  retainedFilesCommand(instances);
+
+  clientCommand(
+    instances,
+    "restore",
+    "replace disks with a VM's backup or with retained files; the instance restarts",
+  )
     .argument("<instance>", INSTANCE_HELP)
     .argument("[backup]", "backup ID from `muster instances backups` (default: the VM's latest backup)")
+    .option("--retained <id>", "restore files from `muster instances retained` instead of a backup")
+    .option("--disk <disk>", "with --retained: the mount path, name or index of the only disk to replace")
     .option("--force", "confirm the operation without a prompt")
-    .action(async (text: string, id: string | undefined, options: ForceOptions) => {
+    .action(async (text: string, id: string | undefined, { retained, disk, ...options }: RestoreOptions) => {
+      if (retained !== undefined && id !== undefined)
+        throw new CliError("name either a backup or --retained");
+      if (retained !== undefined) return restoreRetainedFiles(text, { id: retained, disk }, options);
+      if (disk !== undefined) throw new CliError("--disk needs --retained");
       const target = await targetOf(options);
       const [{ uuid, name }, listed] = [await fetchInstance(target, text), await listBackups(target)];
       const backup = listed.backups.find((one) =>

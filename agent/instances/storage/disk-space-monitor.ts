@@ -13,6 +13,7 @@ import {
   reserveOf,
   type DiskUsageSample,
 } from "#shared/instances/disk-space-reserve.ts";
+import { entriesBeingRestored } from "#shared/instances/retained-file-plans.ts";
 import { DISK_TEMPLATES } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { pruneRetired } from "./disks/retired-disks.ts";
@@ -94,7 +95,8 @@ export class DiskSpaceMonitor implements AsyncDisposable {
       this.#lastUsage = null;
       return nextCheckDelayMs(disk);
     }
-    await pruneRetired(this.#deps.storage.local).catch((error: unknown) => this.#warnOnce(error));
+    const inUse = entriesBeingRestored(this.#deps.registry.state);
+    await pruneRetired(this.#deps.storage.local, inUse).catch((error: unknown) => this.#warnOnce(error));
     const before = this.#lastUsage;
     const isStale = before === null || clock.monotonicMs() - before.atMs > USAGE_AGE_MS_MAX;
     if (!isStale && (disk.freeBytes >= reserveOf(disk) || disk.freeBytes >= before.freeBytes))

@@ -1,4 +1,4 @@
-import { lstat, mkdir, mkdtemp, mkdtempDisposable, readdir, rename } from "node:fs/promises";
+import { lstat, mkdir, mkdtempDisposable, readdir, rename } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 
 import { SCRATCH_PREFIX, type InstancePaths } from "#agent/instances/drivers/driver-interface.ts";
@@ -13,10 +13,22 @@ import {
   type DiskTemplate,
 } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import type { RestoreRetainedParams } from "#shared/instances/retained-file-plans.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
+import type { RetainedFiles } from "#shared/model/retained-files.ts";
+import { linkAsRaw, packCopy } from "./archives/raw-copies.ts";
 import { pack, type ArchiveStream } from "#agent/instances/storage/archives/tar-writer.ts";
 import { qcow2Files } from "./disks/qcow2-files.ts";
 import { DISK_FILE_PREFIX, RAW_FILES, rawFileOf, allocatedBytesOf } from "./disks/raw-files.ts";
-import { pruneRetired, retire, RETIRED_DIRECTORY, retiredEntries } from "./disks/retired-disks.ts";
+import {
+  describeRetired,
+  listRetired,
+  pruneRetired,
+  retire,
+  RETIRED_DIRECTORY,
+  retiredEntries,
+} from "./disks/retired-disks.ts";
 import type { DiskStore, DiskOwner } from "./disks/disk-store-interface.ts";
 import { requirePlainUuid } from "#agent/instances/path-component-validation.ts";
 import { INSTALL_MARKER, readMarker, writeMarker, type InstallMarker } from "./install-marker.ts";
@@ -29,7 +41,10 @@ const HOME = "home";
 export const ARRIVING_SUFFIX = ".arriving";
 
 type InstanceRef = Pick<Instance, "uuid" | "diskTemplate" | "diskFormat">;
-type StoredInstance = InstanceRef & Pick<Instance, "disks" | "installed" | "made">;
+/** Retired files can be listed only if the instance has a name and a kind. */
+type StoredInstance = InstanceRef &
+  Pick<Instance, "disks" | "installed" | "made"> &
+  Partial<Pick<Instance, "name" | "kind">>;
 
 interface Options {
   /** Directory for instances stored only on this host. */
@@ -39,6 +54,8 @@ interface Options {
   /** The store for disks on LVM volumes. Omitted if this host has no volume group. */
   readonly volumes?: DiskStore | undefined;
   readonly stopped?: AbortSignal;
+  /** Returns the entries of retired files that are being read, and must not be pruned. */
+  readonly entriesInUse?: () => ReadonlySet<string>;
 }
 
 /** Called before removing a disk that the instance does not list. Rejects if the instance record is stale. */
@@ -69,10 +86,19 @@ export class DisksLostError extends Error {
 export class InstanceStorage {
   readonly local: string;
   readonly #shared: string | null;
-  readonly #stores: Readonly<Record<DiskForm, DiskStore | undefined>>;
+  readonly #stores: Readonly<Record<DiskForm, DiskStore | undefined> & { qcow2: DiskStore }>;
+  readonly #entriesInUse: () => ReadonlySet<string>;
   #pruningShared: Promise<void> | null = null;
+  #listingShared: Promise<readonly RetainedFiles[]> | null = null;
 
-  constructor({ local, shared, volumes, stopped = new AbortController().signal }: Options) {
+  constructor({
+    local,
+    shared,
+    volumes,
+    stopped = new AbortController().signal,
+    entriesInUse = () => new Set(),
+  }: Options) {
+    this.#entriesInUse = entriesInUse;
     this.local = local;
     this.#shared = shared;
     this.#stores = { raw: RAW_FILES, qcow2: qcow2Files(stopped), volume: volumes };
@@ -110,8 +136,45 @@ export class InstanceStorage {
   async retire(instance: StoredInstance): Promise<void> {
     const directory = this.directoryOf(instance);
     if ((await readMarker(directory)) === null) return;
-    const paths = (await readdir(directory)).map((name) => join(directory, name));
-    await retire(dirname(directory), instance, paths);
+    // The marker goes last, so that a call after a crash moves the remaining files.
+    const names = [...(await readdir(directory)).filter((name) => name !== INSTALL_MARKER), INSTALL_MARKER];
+    const paths = names.map((name) => join(directory, name));
+    await this.#moveAside(instance, paths).catch((error: unknown) => {
+      // A full disk retains nothing, and must not block the deletion that frees it.
+      if (errorCode(error) !== "ENOSPC") throw error;
+    });
+  }
+
+  /** Retires some files of a stopped instance, and moves received ones with raw disks into their place. */
+  async replaceFiles(
+    instance: StoredInstance,
+    received: string,
+    { disks, replacesHome }: Pick<RestoreRetainedParams, "disks" | "replacesHome">,
+  ): Promise<void> {
+    const directory = this.directoryOf(instance);
+    if ((await readMarker(directory)) === null) throw new Error("the instance's own disks do not exist yet");
+    if (disks.some(({ to }) => !instance.disks.some(({ uuid }) => uuid === to)))
+      throw new Error("the instance's disks have changed meanwhile");
+    const moves = [
+      ...disks.map(({ from, to }) => [rawFileOf(received, from), rawFileOf(directory, to)] as const),
+      ...(replacesHome ? [[join(received, HOME), join(directory, HOME)] as const] : []),
+    ];
+    for (const [from] of moves) await lstat(from);
+    // Files such as a container's overlay belong with its home directory.
+    const others = (replacesHome ? await readdir(directory) : [])
+      .filter((name) => name !== INSTALL_MARKER && !name.startsWith(DISK_FILE_PREFIX))
+      .map((name) => join(directory, name));
+    await this.#retireDisks(
+      instance,
+      disks.map(({ to }) => to),
+      others,
+    );
+    for (const [from, to] of moves) await rename(from, to);
+    await syncDirectory(directory);
+  }
+
+  async listRetained(): Promise<readonly RetainedFiles[]> {
+    return [...(await listRetired(this.local)), ...(await this.#listShared())];
   }
 
   async removeRetired(instance: InstanceRef): Promise<void> {
@@ -121,10 +184,10 @@ export class InstanceStorage {
 
   /** Deletes superseded instance files that have expired, or whose space is needed. */
   async prune(): Promise<void> {
-    await pruneRetired(this.local);
+    await pruneRetired(this.local, this.#entriesInUse());
     // Shared storage may hang, so pruning it is not awaited, and only one pass runs there at a time.
     if (this.#shared !== null && this.#pruningShared === null)
-      this.#pruningShared = pruneRetired(this.#shared)
+      this.#pruningShared = pruneRetired(this.#shared, this.#entriesInUse())
         .catch(() => undefined)
         .finally(() => (this.#pruningShared = null));
   }
@@ -154,33 +217,34 @@ export class InstanceStorage {
   async pack(instance: InstanceRef, signal: AbortSignal): Promise<ArchiveStream> {
     const directory = this.directoryOf(instance);
     if (this.#storeOf(instance).raw === undefined) return pack(directory);
-    const copy = await mkdtemp(join(directory, SCRATCH_PREFIX));
-    const remove = (): Promise<void> =>
-      WorkloadPath.entry(copy)
-        .remove()
-        .catch(() => undefined);
-    try {
+    return packCopy(directory, [], signal, async (copy) => {
       await mkdir(join(copy, HOME));
       if ((await readMarker(directory)) !== null)
         await new WorkloadPath(directory).below(INSTALL_MARKER).copyTo(join(copy, INSTALL_MARKER));
       await this.linkRawDisks(instance, copy, signal);
-      signal.throwIfAborted();
-    } catch (error) {
-      await remove();
-      throw error;
-    }
-    const packing = pack(copy);
-    return { ...packing, isComplete: packing.isComplete.then((isWhole) => remove().then(() => isWhole)) };
+    });
+  }
+
+  /** Streams retained files as an archive with raw disk files. */
+  async packRetained(id: string, signal: AbortSignal): Promise<ArchiveStream> {
+    const local = (await listRetired(this.local)).find((one) => one.id === id);
+    const files = local ?? (await this.#listShared()).find((one) => one.id === id);
+    const root = local === undefined ? this.#shared : this.local;
+    if (files === undefined || root === null)
+      throw new AppError("not_found", { what: `the retained copy ${id}` });
+    const owner = { uuid: files.entry, directory: join(root, RETIRED_DIRECTORY, files.entry) };
+    const { directory } = owner;
+    const disks = files.disks.map(({ uuid }) => uuid);
+    return packCopy(directory, files.hasHome ? [join(directory, HOME)] : [], signal, (copy) =>
+      linkAsRaw(this.#stores.qcow2, owner, disks, copy, signal),
+    );
   }
 
   /** Puts each disk into a private directory as a raw file: a hard link if it is one, or else a copy. */
   async linkRawDisks(instance: InstanceRef, into: string, signal: AbortSignal): Promise<void> {
     const [store, owner] = [this.#storeOf(instance), this.#ownerOf(instance)];
-    const raw = await RAW_FILES.list(owner);
-    for (const disk of raw.keys())
-      await WorkloadPath.entry(rawFileOf(owner.directory, disk)).linkTo(rawFileOf(into, disk));
-    for (const disk of (await store.list(owner)).keys())
-      if (!raw.has(disk)) await store.raw?.write(owner, disk, rawFileOf(into, disk), signal);
+    const disks = new Set([...(await RAW_FILES.list(owner)).keys(), ...(await store.list(owner)).keys()]);
+    await linkAsRaw(store, owner, disks, into, signal);
   }
 
   /** Recreates lost disks as empty ones, either all or those in `only`, and returns their UUIDs. */
@@ -275,7 +339,7 @@ export class InstanceStorage {
     const { directory } = owner;
     const [first] = withoutVolumes(instance.disks);
     await this.#retireDisks({ ...instance, installed }, first ? [first.uuid] : [], [join(directory, HOME)]);
-    await pruneRetired(dirname(directory), (first?.size ?? 0) * MIB);
+    await pruneRetired(dirname(directory), this.#entriesInUse(), (first?.size ?? 0) * MIB);
     return [...(await store.list(owner)).keys(), ...(await RAW_FILES.list(owner)).keys()];
   }
 
@@ -289,9 +353,28 @@ export class InstanceStorage {
     const files = disks.flatMap((disk) => [store, RAW_FILES].map((one) => one.pathOf(owner, disk)));
     const present = (await readdir(owner.directory)).map((name) => join(owner.directory, name));
     const paths = present.filter((path) => files.includes(path) || otherPaths.includes(path));
-    await retire(dirname(owner.directory), instance, paths);
+    await this.#moveAside(instance, paths);
     // A logical volume is not a file in the instance's directory, so it is deleted instead of moved aside.
     for (const disk of disks) await store.remove(owner, disk);
+  }
+
+  async #moveAside(instance: StoredInstance, paths: readonly string[]): Promise<void> {
+    const { name, kind, diskTemplate } = instance;
+    const owner = this.#ownerOf(instance);
+    const sizes = new Map<string, number>();
+    for (const store of [this.#stores.qcow2, RAW_FILES])
+      for (const [disk, size] of await store.list(owner))
+        if (paths.includes(store.pathOf(owner, disk))) sizes.set(disk, size);
+    const isListed = name !== undefined && kind !== undefined && !DISK_TEMPLATES[diskTemplate].inVolumes;
+    const hasHome = paths.includes(join(owner.directory, HOME));
+    const descriptions = isListed ? describeRetired({ ...instance, name, kind }, sizes, hasHome) : [];
+    await retire(dirname(owner.directory), instance, paths, descriptions);
+  }
+
+  /** Shared storage may hang, so callers share one pass over it. */
+  async #listShared(): Promise<readonly RetainedFiles[]> {
+    if (this.#shared === null) return [];
+    return (this.#listingShared ??= listRetired(this.#shared).finally(() => (this.#listingShared = null)));
   }
 
   /**

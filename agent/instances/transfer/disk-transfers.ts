@@ -11,6 +11,8 @@ import type { FileTransport } from "#agent/ports/mesh-transport.ts";
 import type { SystemUser } from "#agent/host/supervision/run-as-user.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { EXPORT_TASK, IMPORT_TASK } from "#shared/instances/operation-plans.ts";
+import { RESTORE_RETAINED_TASK } from "#shared/instances/retained-file-plans.ts";
+import { RetainedId } from "#shared/model/retained-files.ts";
 import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { ARRIVAL_MARKER, pack, type ArchiveStream } from "#agent/instances/storage/archives/tar-writer.ts";
@@ -32,12 +34,20 @@ const STALL_MS = TRIES * REQUEST_TIMEOUT_MS;
 /** An outgoing disk transfer is dropped after this long without a request. */
 const IDLE_MS = 60_000;
 
-/** What a host can send: the disks of an instance that is moving or being exported, or an existing export. */
+/** What a host can send: the disks of an instance that is moving or being exported, an export, or retained files. */
 const TransferSubject = Type.Union([
   Type.Object({ kind: Type.Enum(["move", "instance"]), of: PlainUuid }),
   Type.Object({ kind: Type.Literal("export"), of: PlainName }),
+  Type.Object({ kind: Type.Literal("retained"), of: RetainedId }),
 ]);
 type TransferSubject = Readonly<Static<typeof TransferSubject>>;
+
+/** The job task that entitles a host to a subject, and its parameter that names the subject. */
+const RECEIVING_TASKS = {
+  instance: [EXPORT_TASK, "uuid"],
+  export: [IMPORT_TASK, "export"],
+  retained: [RESTORE_RETAINED_TASK, "retained"],
+} as const;
 
 const ChunkRequest = Type.Intersect([
   TransferSubject,
@@ -64,6 +74,8 @@ interface Deps {
   readonly directoryOf: (uuid: string) => string;
   /** Streams an instance's directory as an archive. May be slow to start. */
   readonly pack: (uuid: string, signal: AbortSignal) => Promise<ArchiveStream>;
+  /** Streams retained files as an archive. Omitted if this host retains none. */
+  readonly packRetained?: (id: string, signal: AbortSignal) => Promise<ArchiveStream>;
   /** Returns the directory of the named export. */
   readonly exportOf: (name: string) => string;
   /** Keeps an instance stopped until the result is disposed, so that its disks do not change. */
@@ -230,8 +242,8 @@ export class DiskTransfers implements Disposable {
 
   async #serve(body: ChunkRequest): Promise<Chunk> {
     const { kind, of, transfer, piece } = body;
-    // Several hosts may read an export concurrently. Other transfers have a single receiver.
-    const key = kind === "export" ? transfer : `${kind} ${of}`;
+    // Several hosts may read an export or retained files concurrently. Other transfers have a single receiver.
+    const key = kind === "export" || kind === "retained" ? transfer : `${kind} ${of}`;
     const known = this.#outgoing.get(key);
     const current = known?.transfer === transfer ? known : piece === 0 ? this.#begin(key, body) : null;
     if (current === null || piece < current.piece || piece > current.piece + 1)
@@ -254,14 +266,14 @@ export class DiskTransfers implements Disposable {
     await this.#deps.registry.readBarrier({ timeoutMs: READ_BARRIER_TIMEOUT_MS }).catch(() => undefined);
   }
 
-  /** Allows disk downloads only by an instance's new host, or one with a job task to write or read the export. */
+  /** Allows disk downloads only by an instance's new host, or one with a job task that needs them. */
   #isAuthorized(from: string, { kind, of }: TransferSubject): boolean {
     const { registry, transport } = this.#deps;
     if (kind === "move") {
       const instance = registry.state.instances.get(of);
       return instance?.host === from && instance.source === transport.self;
     }
-    const [work, key] = kind === "instance" ? [EXPORT_TASK, "uuid"] : [IMPORT_TASK, "export"];
+    const [work, key] = RECEIVING_TASKS[kind];
     return liveJobs(registry.state).some((job) => {
       const step = awaitedStep(job);
       if (step?.do !== "hosts" || step.work !== work) return false;
@@ -282,13 +294,16 @@ export class DiskTransfers implements Disposable {
   }
 
   async #open({ kind, of }: TransferSubject, signal: AbortSignal): Promise<Archive> {
-    const { exportOf, hold } = this.#deps;
+    const { exportOf, hold, packRetained } = this.#deps;
     const held = kind === "instance" ? await hold(of, signal) : null;
     const end = (): void => held?.[Symbol.dispose]();
     if (signal.aborted) end();
     signal.throwIfAborted();
-    const packing = async (): Promise<ArchiveStream> =>
-      kind === "export" ? pack(exportOf(of)) : this.#deps.pack(of, signal);
+    const packing = async (): Promise<ArchiveStream> => {
+      if (kind !== "retained") return kind === "export" ? pack(exportOf(of)) : this.#deps.pack(of, signal);
+      if (packRetained === undefined) throw refused("send the retained files", "this host has none");
+      return packRetained(of, signal);
+    };
     const { content, isComplete, stop } = await packing().catch((error: unknown) => {
       end();
       throw error;

@@ -29,6 +29,9 @@ import {
   InstanceDetail,
   InstanceList,
   InstanceRestoreRequest,
+  RetainedFileList,
+  RetainedFileQuery,
+  RetainedRestoreRequest,
   MoveRequest,
   NewInstance,
   ReinstallRequest,
@@ -84,6 +87,8 @@ export const INSTANCE_ROUTES = {
   "GET /instance-backups": { response: { 200: InstanceBackupList } },
   "POST /instances/:instance/snapshot": started,
   "POST /instances/:instance/restore": { ...started, body: InstanceRestoreRequest },
+  "GET /retained-files": { querystring: RetainedFileQuery, response: { 200: RetainedFileList } },
+  "POST /instances/:instance/restore-retained": { ...started, body: RetainedRestoreRequest },
   "DELETE /instance-backups/:backup": {
     ...started,
     params: Type.Object({ backup: InstanceBackup.properties.id }),

@@ -1,6 +1,7 @@
 import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { Prng } from "#shared/lib/prng.ts";
+import { RETAINED_FILES_SINCE } from "#shared/model/retained-files.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import type { ElasticCluster, ElasticClusterStatus } from "#shared/registry/records/elastic-cluster.ts";
@@ -31,7 +32,9 @@ export function deleteNodeCommands(
   { clusterView, action }: PlanContext,
   nodes: readonly ElasticNode[],
   isForced: boolean,
+  retains = false,
 ): readonly Command[] {
+  const retain = retains && clusterView.registry.level >= RETAINED_FILES_SINCE;
   const isLost = ({ instance }: ElasticNode): boolean => {
     const known = clusterView.registry.instances.get(instance);
     const peer = known === undefined ? null : assignedHostOf(known);
@@ -42,6 +45,7 @@ export function deleteNodeCommands(
     nodes: group.map(({ id }) => id),
     action,
     force,
+    ...(retain && { retain }),
   }));
 }
 

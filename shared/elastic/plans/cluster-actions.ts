@@ -42,13 +42,17 @@ export function initialNodesPlan(context: PlanContext, cluster: ElasticCluster):
 export function deletePlan(
   context: PlanContext,
   cluster: ElasticCluster,
-  { isForced, evenIfUsed }: { readonly isForced: boolean; readonly evenIfUsed?: true },
+  {
+    isForced,
+    evenIfUsed,
+    retains,
+  }: { readonly isForced: boolean; readonly evenIfUsed?: true; readonly retains?: true },
 ): readonly StepSpec[] {
   const name = "CLUSTER_DELETE";
   const inUse = evenIfUsed ? null : whyAddressIsNeeded(context.clusterView.registry, cluster);
   if (inUse !== null) return failureSteps(`The scaling group ${cluster.name} cannot be deleted: ${inUse}.`);
   const nodes = nodesOfCluster(context.clusterView.registry, cluster.id);
-  const deletions = deleteNodeCommands(context, nodes, isForced);
+  const deletions = deleteNodeCommands(context, nodes, isForced, retains);
   const begin: ActionStart = { name, status: "deleting", reason: "Deletion in progress", force: true };
   const steps = clusterSteps(context, cluster, begin, [deletions]).slice(0, -1);
   return [...steps, commands({ type: "elasticcluster.delete", id: cluster.id })];

@@ -235,6 +235,10 @@ export const databasesSection: Section = {
       const backup = backupJobSpec(nodeLocationsOf(state).get(node)?.peer ?? "", node).ops.flatMap(
         (op) => op.steps,
       );
+      // The UUID still finds the backup after another database has taken the name.
+      draft.notes.push(
+        `To get database ${name} back from its final backup, run \`muster databases create ${name} --from ${set.uuid}\`, or give it another name there.`,
+      );
       yield draft.add({
         action: "delete",
         kind: "database",

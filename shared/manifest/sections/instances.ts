@@ -184,7 +184,7 @@ export const instancesSection: Section = {
     for (const instance of standaloneInstances(draft.state)) {
       const { name } = instance;
       if (listed.has(name.toLowerCase())) continue;
-      const { steps, locks } = deleteInstance(draft.view, instance, { evenIfUsed: true });
+      const { steps, locks } = deleteInstance(draft.view, instance, { evenIfUsed: true, retains: true });
       yield draft.add({
         action: "delete",
         kind: "instance",

@@ -188,7 +188,9 @@ export const scalingGroupsSection: Section = {
   *prune(draft, { scaling_groups: groups = {} }) {
     for (const [name, [cluster, other]] of clustersByName(draft.state)) {
       if (cluster === undefined || other !== undefined || Object.hasOwn(groups, name)) continue;
-      const steps = [clusterOrderStep(cluster, { what: "delete", isForced: false, evenIfUsed: true })];
+      const steps = [
+        clusterOrderStep(cluster, { what: "delete", isForced: false, evenIfUsed: true, retains: true }),
+      ];
       yield* draft.addInSteps({
         action: "delete",
         kind: KIND,

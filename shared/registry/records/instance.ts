@@ -219,6 +219,8 @@ export const Instance = Type.Object({
   made: Type.Boolean(),
   /** Set during deletion: the host removes the instance's data, then this record. */
   deleting: Type.Optional(Type.Literal(true)),
+  /** Set during a deletion that a manifest asked for; see `retainsFiles`. Since level 6. */
+  retainsFiles: Type.Optional(Type.Literal(true)),
   /** Peer ID of the only host that may run the instance, while it holds the lease; null if none may. */
   host: Host,
   /** The instance's previous host. */

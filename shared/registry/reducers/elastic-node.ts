@@ -23,6 +23,7 @@ import { ruleSince, type EntryContext } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { NodeTemplate } from "#shared/registry/records/instance-template.ts";
 import { createNodeInstance } from "./elastic-node-instance.ts";
+import { DELETION_OPTIONS } from "./instance.ts";
 import { RECONCILED_SINCE } from "#shared/registry/records/desired-state.ts";
 
 const Role = Type.String({ maxLength: 255 });
@@ -140,12 +141,12 @@ const drained = ruleSince(
  */
 const drop = ruleSince(
   2,
-  { nodes: Nodes, action: Uuid, force: Type.Optional(Type.Boolean()) },
-  (state, { nodes, action, force = false }, entry) => {
+  { nodes: Nodes, action: Uuid, ...DELETION_OPTIONS },
+  (state, { nodes, action, force = false, retain = false }, entry) => {
     const existing = existingNodes(state, nodes);
     const touched = existing.flatMap((node) => {
       if (!state.instances.has(node.instance)) return [removeNode(state, node)];
-      const gone = deleteInstance(state, node, entry, force);
+      const gone = deleteInstance(state, node, entry, { force, retain });
       if (!state.instances.has(node.instance)) return [...gone, removeNode(state, node)];
       return [...gone, putNode(state, { ...node, ...startedWork("delete", action) })];
     });
@@ -346,11 +347,11 @@ function deleteInstance(
   state: RegistryState,
   { instance: uuid }: ElasticNode,
   entry: EntryContext,
-  force = false,
+  options: { readonly force?: boolean; readonly retain?: boolean } = {},
 ): readonly Touched[] {
   return [
     ...runInstanceCommand(state, "instance.stop", { uuid, grace_s: STOP_GRACE_S }, entry),
-    ...runInstanceCommand(state, "instance.delete", { uuid, force }, entry),
+    ...runInstanceCommand(state, "instance.delete", { uuid, ...options }, entry),
   ];
 }
 

@@ -43,6 +43,7 @@ import { BackupInterval, INSTANCE_BACKUPS_SINCE } from "#shared/model/instance-b
 import { CONTAINER_FIELDS_SINCE } from "#shared/model/container-mounts.ts";
 import { hasVolumes, whyInvalidVolumes } from "#shared/registry/queries/instance-volumes.ts";
 import { memoryOn } from "#shared/registry/queries/host-load.ts";
+import { RETAINED_FILES_SINCE } from "#shared/model/retained-files.ts";
 import { whyInvalidVcpus } from "#shared/model/vcpus.ts";
 
 const Name = Type.String({ pattern: `^[\\w-][\\w.-]{0,${INSTANCE_NAME_CHARS_MAX - 1}}$` });
@@ -56,6 +57,11 @@ const COPIED_FIELDS = [
   ...(Object.keys(INSTANCE_FIELDS) as (keyof typeof INSTANCE_FIELDS)[]),
   ...OPTION_NAMES,
 ];
+export const DELETION_OPTIONS = {
+  force: Type.Optional(Type.Boolean()),
+  /** Has the host retain the instance's files instead of erasing them. */
+  retain: newSince(RETAINED_FILES_SINCE, Type.Optional(Type.Boolean())),
+};
 const InstanceTerm = { uuid: Uuid, term: Count };
 
 /** Creates an instance. If `host` is null, the leader chooses one later. */
@@ -270,7 +276,7 @@ const markDisksCreated = ruleSince(2, { uuid: Uuid }, (state, { uuid }, entry) =
  * Has the host stop the instance and remove its disks, then deletes the record. With `force` the record is deleted
  * immediately, and the data stays on the host.
  */
-const drop = ruleSince(2, { uuid: Uuid, force: Type.Optional(Type.Boolean()) }, (state, command, entry) => {
+const drop = ruleSince(2, { uuid: Uuid, ...DELETION_OPTIONS }, (state, command, entry) => {
   const { uuid, force = false } = command;
   const existing = state.instances.get(uuid);
   if (existing === undefined) return instanceNotFound(uuid);
@@ -279,7 +285,7 @@ const drop = ruleSince(2, { uuid: Uuid, force: Type.Optional(Type.Boolean()) }, 
   if (existing.deleting) return done([]);
   const stays = existing.host === null ? hostAssignment(existing, holder, entry) : {};
   const deleting: Instance = { ...withoutMigration(existing), ...stays, wanted: "down", deleting: true };
-  return putInstance(state, deleting, entry);
+  return putInstance(state, command.retain === true ? { ...deleting, retainsFiles: true } : deleting, entry);
 });
 
 /** Submitted by the instance's host once it has removed all of the instance's data. */

@@ -1,4 +1,5 @@
 import { spawn, type ChildProcess } from "node:child_process";
+import { basename, dirname, resolve } from "node:path";
 import { PassThrough, pipeline, type Readable } from "node:stream";
 
 import { childEnvironment } from "#agent/lib/child-environment.ts";
@@ -14,11 +15,16 @@ export interface ArchiveStream {
   readonly stop: () => void;
 }
 
-/** Streams a directory as a sparse tar archive. The matching parser is in tar-reader.ts. */
-export function pack(directory: string): ArchiveStream {
+/**
+ * Streams a directory as a sparse tar archive. The matching parser is in tar-reader.ts.
+ *
+ * @param more Paths elsewhere, which are archived as if they were in the directory.
+ */
+export function pack(directory: string, more: readonly string[] = []): ArchiveStream {
   const formatArgs = ["--format=gnu", "--numeric-owner", "--sparse"];
   const excluded = [ARRIVAL_MARKER, `${ROOT_FILE_PREFIX}*`].map((name) => `--exclude=./${name}`);
-  const args = ["-C", directory, ...formatArgs, ...excluded, "-cf", "-", "."];
+  const added = more.flatMap((path) => ["-C", resolve(dirname(path)), `./${basename(path)}`]);
+  const args = ["-C", directory, ...formatArgs, ...excluded, "-cf", "-", ".", ...added];
   const child = spawn("tar", args, { stdio: ["ignore", "pipe", "ignore"], env: childEnvironment("tool") });
   // Node discards a child process's output if the child exits before anything reads it.
   const content = pipeline(child.stdout, new PassThrough(), () => undefined);
@@ -26,8 +32,8 @@ export function pack(directory: string): ArchiveStream {
 }
 
 async function exitsSuccessfully(child: ChildProcess): Promise<boolean> {
-  return new Promise((resolve) => {
-    child.once("exit", (code) => resolve(code === 0));
-    child.once("error", () => resolve(false));
+  return new Promise((settle) => {
+    child.once("exit", (code) => settle(code === 0));
+    child.once("error", () => settle(false));
   });
 }

@@ -94,6 +94,38 @@ test("prunes expired retired files and keeps unrelated files", async () => {
   expect(await readdir(retired())).toEqual(["rescued"]);
 });
 
+test("lists a dropped disk separately from the files of its deleted instance", async () => {
+  const named = { ...instance, disks: [disk], name: "ledger", kind: "process" as const };
+  await storage.ensure({ ...named, disks: [disk, { ...disk, uuid: "logs" }] });
+  await storage.ensure(named);
+  await storage.retire(named);
+  await writeFile(retired("i-1.7", "retained-damaged.json"), "{");
+  expect(await storage.listRetained()).toMatchObject([
+    { id: "i-1.7", instance: "ledger", disks: [{ uuid: "d-1", position: 0, size: 1 }], hasHome: true },
+    { id: "logs", instance: "ledger", disks: [{ uuid: "logs", size: 1 }], hasHome: false },
+  ]);
+});
+
+test("does not prune retired files while they are being restored", async () => {
+  const inUse = new Set(["i-1.7"]);
+  storage = new InstanceStorage({ local: storage.local, shared: null, entriesInUse: () => inUse });
+  await storage.retire({ ...instance, disks: [] });
+  await utimes(retired("i-1.7"), 0, 0);
+  await storage.prune();
+  expect(await readdir(retired())).toEqual(["i-1.7"]);
+  inUse.clear();
+  await storage.prune();
+  expect(await readdir(retired())).toEqual([]);
+});
+
+test("an incomplete copy of retained files replaces nothing", async () => {
+  const stored = { ...instance, disks: [disk] };
+  await storage.ensure(stored);
+  const parts = { disks: [{ from: "missing", to: disk.uuid }], replacesHome: false };
+  await expect(storage.replaceFiles(stored, root, parts)).rejects.toThrow("ENOENT");
+  expect(await readdir(path())).toContain("disk-d-1");
+});
+
 test.each([
   [{ hours: 23, free: 200, needed: 50 }, true],
   [{ hours: 25, free: 200, needed: 0 }, false],

@@ -1,0 +1,18 @@
+import { RETAINED_FILES_SINCE } from "#shared/model/retained-files.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { isReplaced } from "./elastic-clusters.ts";
+
+/**
+ * Whether the host retains the files of an instance that it deletes. It erases them only if a user has asked to delete
+ * that instance or its whole scaling group, outside a manifest.
+ */
+export function retainsFiles(state: Readonly<RegistryState>, instance: Instance): boolean {
+  if (instance.retainsFiles === true || isReplaced(state, instance)) return true;
+  const id = instance.metadata["elastic_node"];
+  if (id === undefined || state.level < RETAINED_FILES_SINCE) return false;
+  const node = state.elasticNodes.get(id);
+  // A group forgets a node at once if its host is down.
+  if (node === undefined) return instance.deleting === true;
+  return node.work === "delete" && state.elasticClusters.get(node.cluster ?? "")?.status !== "deleting";
+}

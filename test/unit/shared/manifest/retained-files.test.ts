@@ -1,0 +1,93 @@
+import { expect, test } from "vitest";
+
+import type { Manifest } from "#shared/contract/manifest.ts";
+import type { ClusterView } from "#shared/instances/cluster-view.ts";
+import { Prng } from "#shared/lib/prng.ts";
+import { runToCompletion } from "#shared/lib/time-slicing.ts";
+import type { EpochMs } from "#shared/lib/time.ts";
+import { planManifest } from "#shared/manifest/manifest.ts";
+import { instanceNamed } from "#shared/registry/queries/instances.ts";
+import { clusterViewOf, makeHostView, withHosts } from "#test/support/instances/instance-builders.ts";
+
+// What a plan says about the disks that it removes. test/e2e/instances/retained-files.test.ts runs its commands.
+
+const APP = { image: "web", disks: ["1G"] };
+const KEPT = "The previous files stay on the host for a day, if there is free space.";
+
+function plan(clusterView: ClusterView, manifest: Manifest) {
+  const { view, losses, notes, stages } = runToCompletion(
+    planManifest({ clusterView, at: 0 as EpochMs, random: new Prng(0) }, manifest, {
+      by: "admin",
+      prunes: true,
+      newUuid: () => crypto.randomUUID(),
+      openLogins: () => expect.unreachable(),
+      parseSetting: () => expect.unreachable(),
+      reports: { statusOf: () => undefined, isInGrace: () => false },
+    }),
+  );
+  return { view, notes, stages, losses: [...losses.values()].filter(({ of }) => of === "data") };
+}
+
+function clusterWith(manifest: Manifest, level: 5 | 6 = 6): ClusterView {
+  return plan(clusterViewOf(withHosts(1, { level }), [makeHostView()]), manifest).view;
+}
+
+const instanceOf = ({ registry }: ClusterView, name: string) =>
+  instanceNamed(registry, name) ?? expect.unreachable();
+
+test("a renamed instance's disk is retained without force, and the plan names the way back", () => {
+  const view = clusterWith({ instances: { ledger: APP } });
+  const { uuid, installed } = instanceOf(view, "ledger");
+  const { losses, notes } = plan(view, { instances: { books: APP } });
+  expect(losses).toMatchObject([{ needs_force: false, text: expect.stringContaining(KEPT) }]);
+  expect(losses[0]?.text).toContain(`\`muster instances restore ledger --retained ${uuid}.${installed}\``);
+  expect(notes).toEqual([expect.stringContaining(`restore books --retained ${uuid}.${installed}\``)]);
+});
+
+test.each([
+  ["pruned", {}],
+  ["shrunk", { web: { ...APP, size: 1 } }],
+] as const)("the disks of a %s scaling group are retained from rules level 6", (_, scaling_groups) => {
+  const planAt = (level: 5 | 6) =>
+    plan(clusterWith({ scaling_groups: { web: { ...APP, size: 2 } } }, level), { scaling_groups });
+  const [older, current] = [planAt(5), planAt(6)];
+  expect(current.losses[0]?.text).toMatch(
+    /^Instance web-\d is deleted .* for a day.* restore NAME --retained /,
+  );
+  expect(current.losses[0]?.identity).toEqual([`Instance is deleted with its disk (1.0 GiB). ${KEPT}`]);
+  expect(current.notes).toEqual([]);
+  expect(older.losses[0]?.text).toMatch(/^Instance web-\d is deleted with its disk \(1.0 GiB\)\.$/);
+  expect(older.notes).toEqual([expect.stringContaining("erased at once")]);
+});
+
+test("below rules level 6, the plan says that a pruned disk is erased, and sends no new field", () => {
+  const { losses, notes, stages } = plan(clusterWith({ instances: { ledger: APP } }, 5), {
+    instances: { books: APP },
+  });
+  expect(losses.map(({ text }) => text)).toEqual(["Instance ledger is deleted with its disk (1.0 GiB)."]);
+  expect(notes).toEqual([
+    expect.stringContaining("erased at once"),
+    expect.stringMatching(/rename ledger books`\.$/),
+  ]);
+  expect(JSON.stringify(stages)).not.toContain("retain");
+});
+
+test("the plan promises nothing for an LVM volume", () => {
+  const view = clusterWith({ instances: { ledger: APP } });
+  const ledger = instanceOf(view, "ledger");
+  view.registry.instances.set(ledger.uuid, { ...ledger, kind: "vm", diskTemplate: "plain" });
+  expect(plan(view, { instances: {} }).losses.map(({ text }) => text)).toEqual([
+    "Instance ledger is deleted with its disk (1.0 GiB). The previous data is not kept.",
+  ]);
+});
+
+test("the plan warns of a host that is too full to retain a disk", () => {
+  const { registry } = clusterWith({ instances: { ledger: APP } });
+  const { liveness, report } = makeHostView();
+  const { facts } = report ?? expect.unreachable();
+  const storage = facts.live.storage.map((disk) => ({ ...disk, free: (disk.size ?? 0) / 11 }));
+  const host = { liveness, report: { ...report, facts: { ...facts, live: { ...facts.live, storage } } } };
+  expect(plan({ registry, membership: { view: () => host } }, { instances: {} }).notes).toEqual([
+    expect.stringMatching(/^warning: too little space is free on tnt1.* erased at once$/),
+  ]);
+});
