@@ -10,7 +10,6 @@ import { maskedOutput } from "#shared/lib/mask-output.ts";
 import {
   addressesIn,
   databasesIn,
-  literalSecretsIn,
   whyTooLarge,
   secretsIn,
   type Environment,
@@ -126,14 +125,10 @@ export class EnvironmentResolver {
   }
 
   /** Masks an instance's secrets in its output, line by line, because viewers and job logs see the end of it. */
-  redact(env: Environment | undefined, output: string): string {
+  redact(env: Environment | undefined, output: string, literals: readonly string[] = []): string {
     if (env === undefined) return output;
     try {
-      return maskedOutput(output, [
-        ...this.#delivered,
-        ...this.#secretValuesIn(env),
-        ...literalSecretsIn(env),
-      ]);
+      return maskedOutput(output, [...this.#delivered, ...this.#secretValuesIn(env), ...literals]);
     } catch {
       return ""; // The output may hold a secret that this host cannot read now.
     }

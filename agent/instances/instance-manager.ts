@@ -53,7 +53,6 @@ import { DiskSpaceMonitor, onePathPerDevice } from "#agent/instances/storage/dis
 import { openDrivers, type HostDrivers } from "./host-drivers.ts";
 import { Exports } from "#agent/instances/transfer/export-store.ts";
 import { InstanceReconciler } from "./instance-reconciler.ts";
-import { withSecretFiles } from "#shared/model/container-mounts.ts";
 import { trimOutputTail } from "./reconcile-outcome.ts";
 import { InstanceLeases } from "./leases.ts";
 import { MeshUsage } from "./resource-usage-rpc.ts";
@@ -410,7 +409,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
   async lastOutputOf(uuid: string): Promise<string> {
     const { data } = await this.#drivers.process.readOutput(uuid, null);
     const instance = requireInstance(this.#deps.registry, uuid);
-    return trimOutputTail(this.#provisioning.redact(withSecretFiles(instance), data.toString()));
+    return trimOutputTail(this.#provisioning.redact(instance, data.toString()));
   }
 
   get balancerOffer(): BalancerOffer {

@@ -1,5 +1,6 @@
 import { IMAGES_OPT_IN_FILE } from "#shared/model/images.ts";
-import { hasUnprefixedVariables } from "#shared/model/instance-environment.ts";
+import { findCredentialsInArguments } from "#shared/lib/find-credentials.ts";
+import { hasUnprefixedVariables, literalSecretsIn } from "#shared/model/instance-environment.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { OutdatedSecrets } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -25,7 +26,8 @@ interface Host extends Pick<HostDrivers, "systems" | "registryImages" | "exposur
 
 export interface Provisioning {
   readonly provide: Provide;
-  readonly redact: EnvironmentResolver["redact"];
+  /** Masks an instance's secrets in its output, also those that are written in its variables and its command. */
+  readonly redact: (instance: Partial<Instance>, output: string) => string;
   readonly exposureOf: HostDrivers["exposureOf"];
   /** Returns which of a running instance's secrets are known to be outdated. Never rejects. */
   readonly outdatedIn: (instance: Instance, status: RunningStatus) => Promise<OutdatedSecrets | null>;
@@ -74,7 +76,12 @@ export function provisioningOf({ registry, images, environment }: Deps, host: Ho
       }
       return null;
     },
-    redact: (env, output) => environment?.redact(env, output) ?? output,
+    redact(instance, output) {
+      const { env = {}, params = {}, system = "" } = instance;
+      const command = instance.command ?? registry.state.images.get(system)?.definition.command ?? [];
+      const literals = [...literalSecretsIn(env), ...literalSecretsIn(params), ...credentialsIn(command)];
+      return environment?.redact(withSecretFiles(instance), output, literals) ?? output;
+    },
   };
 }
 
@@ -93,4 +100,10 @@ function withFiles(
     secretFiles: Object.fromEntries(Object.entries(resolved).filter(([name]) => !Object.hasOwn(files, name))),
     mountedFiles: Object.fromEntries(contents),
   };
+}
+
+function credentialsIn(command: readonly string[]): readonly string[] {
+  return findCredentialsInArguments(command).flatMap((spans, at) =>
+    spans.map(([from, to]) => command[at]?.slice(from, to) ?? ""),
+  );
 }

@@ -54,7 +54,6 @@ import { errorMessage } from "#shared/lib/error-message.ts";
 import { desiredInstanceOf } from "./desired-instance.ts";
 import type { Provisioning } from "./provisioning.ts";
 import { restartsAlways } from "#shared/registry/queries/group-behavior.ts";
-import { withSecretFiles } from "#shared/model/container-mounts.ts";
 import { cpuLimitOf } from "#shared/model/vcpus.ts";
 
 const QUORUM_TIMEOUT_MS = 2500;
@@ -574,8 +573,7 @@ export class ReconcileSteps {
     at = this.#deps.clock.now(),
     outputTail = "",
   }: Omit<ExitedStatus, "state" | "run" | "well">): InstanceExit {
-    const redacted =
-      this.#deps.provisioning?.redact(withSecretFiles(this.#instance ?? {}), outputTail) ?? outputTail;
+    const redacted = this.#deps.provisioning?.redact(this.#instance ?? {}, outputTail) ?? outputTail;
     return { why, at, said: trimOutputTail(redacted), ...(code === undefined ? {} : { code }) };
   }
 

@@ -21,14 +21,18 @@ const environment = new EnvironmentResolver({
   clock: new SystemClock(),
 });
 
-function provide(system: string, env: Environment, isAllowed: boolean, command: string[] = []) {
+function provisioning(isAllowed: boolean) {
   const host = {
     exposureOf: async () => null,
     drivers: { process: { recordDelivery: () => expect.unreachable() } },
     systems: [{ name: "own", kind: "process" as const }],
     registryImages: isAllowed ? [] : undefined,
   };
-  return provisioningOf({ registry, environment }, host).provide(
+  return provisioningOf({ registry, environment }, host);
+}
+
+function provide(system: string, env: Environment, isAllowed: boolean, command: string[] = []) {
+  return provisioning(isAllowed).provide(
     { system, kind: "process", env, command } as Instance,
     new AbortController().signal,
   );
@@ -71,10 +75,11 @@ test("each line of a secret is masked in output, and output is withheld if a sec
   expect(environment.redact({ A: { secret: "gone" } }, "anything")).toBe("");
 });
 
-test("the passwords in an instance's own variables are masked in its output", () => {
-  const env = { URL: "postgres://shop:ab/cd@db/shop", API_TOKEN: "hunter2", COOKIE_SECURE: "true" };
-  expect(environment.redact(env, `${env.URL} refused hunter2: true.`)).toBe(
-    `postgres://shop:${MASK}@db/shop refused ${MASK}: true.`,
+test("the passwords in an instance's variables, parameters and command are masked in its output", () => {
+  const env = { URL: "postgres://shop:ab/cd@db/shop", COOKIE_SECURE: "true" };
+  const instance = { env, params: { api_token: "hunter2" }, command: ["app", "--password", "sesame"] };
+  expect(provisioning(true).redact(instance, `${env.URL} refused hunter2 and sesame: true.`)).toBe(
+    `postgres://shop:${MASK}@db/shop refused ${MASK} and ${MASK}: true.`,
   );
 });
 
