@@ -5,9 +5,10 @@ import { join } from "node:path";
 
 import { Type } from "typebox";
 
+import { Loop } from "#agent/lib/clock/loop.ts";
 import { Debouncer } from "#agent/lib/clock/debounce.ts";
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
-import type { IntervalTimer, Clock } from "#agent/ports/clock.ts";
+import type { Clock } from "#agent/ports/clock.ts";
 import type { ConsoleKind, Consoles, LocalInstances, SystemSetting, Usages } from "#agent/ports/instances.ts";
 import type { HostTask, TaskHandler } from "#agent/ports/jobs.ts";
 import type { Log } from "#agent/ports/log.ts";
@@ -168,7 +169,9 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
   readonly #listeners = new Set<() => void>();
   readonly #stack = new AsyncDisposableStack();
   readonly #stopped = new AbortController();
-  #measureTimer: IntervalTimer | null = null;
+  readonly #measurements: Loop;
+  /** Measures the volume group apart from the rest, because LVM may hang on a failing disk. */
+  readonly #volumeMeasurements: Loop;
   #isMonitoringDisks = false;
   #probing = Promise.resolve();
   #usage: readonly NamedUsage[] = [];
@@ -200,6 +203,9 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     this.#capabilities = capabilities;
     this.#balancers = options.balancers ?? { setting: BALANCERS_OFF, apiAddresses: [] };
     const { signal: stopped } = this.#stopped;
+    const onError = (err: unknown): void => deps.log.warn({ err }, "failed to measure this host's storage");
+    this.#measurements = new Loop(deps, () => this.#measure(), { everyMs: MEASURE_EVERY_MS, onError });
+    this.#volumeMeasurements = new Loop(deps, () => this.#measureVolumes(), { onError });
     this.#volumes = openVolumes({ ...deps, stopped }, options.volumeGroup ?? null);
     const entriesInUse = () => entriesBeingRestored(registry.state);
     this.#storage = new InstanceStorage({ local, shared, volumes: this.#volumes, stopped, entriesInUse });
@@ -320,7 +326,9 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     const { registry, clock } = this.#deps;
     this.#stack.use(this.#leases).start();
     this.#stack.use(this.#deps.images)?.start();
-    this.#measureTimer = this.#stack.use(clock.every(MEASURE_EVERY_MS, () => void this.#measure()));
+    // Shutdown does not wait for a measurement, which may hang with a disk.
+    for (const loop of [this.#measurements.start(), this.#volumeMeasurements])
+      this.#stack.defer(() => loop[Symbol.dispose]());
     this.#stack.use(
       registry.watch(["instances"], (changes) => {
         if (changes === null) this.#wakeAll();
@@ -611,7 +619,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     );
     this.#reconcilers.set(uuid, reconciler);
     if (!this.#stopped.signal.aborted) reconciler.start();
-    this.#measureTimer?.resume();
+    this.#measurements.resume();
     return reconciler;
   }
 
@@ -624,10 +632,13 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
   }
 
   /** Removes leftover instance files, then refreshes usage, disk capacity and the list of exports. Never rejects. */
+  async #measureVolumes(): Promise<void> {
+    if ((await this.#volumes?.measure()) === true) this.#changes.schedule();
+  }
+
   async #measure(): Promise<void> {
-    if (this.#reconcilers.size === 0) this.#measureTimer?.pause(IDLE_MEASURE_MS);
-    // Measuring the volume group is not awaited, because LVM may hang on a failing disk.
-    void this.#volumes?.measure().then((isUpdated) => isUpdated && this.#changes.schedule());
+    if (this.#reconcilers.size === 0) this.#measurements.pause(IDLE_MEASURE_MS);
+    this.#volumeMeasurements.tick();
     await this.#cleaner.clean();
     try {
       const exported = await this.#exports.list();
