@@ -61,6 +61,8 @@ async function run(local: LocalSettings): Promise<number> {
   }
   const notifier = new Notifier({ log: log.child({ part: "systemd" }), clock: new SystemClock() }, notify);
 
+  // The leases of this host's workloads run out while a restarted agent is still starting.
+  await prioritizeOwnSession();
   try {
     // Imported late, so that --help and configuration errors are fast and an old Node never loads libp2p.
     const { startAgent } = await import("#agent/wiring/agent.ts");
@@ -74,7 +76,6 @@ async function run(local: LocalSettings): Promise<number> {
     growYoungHeap(true);
     releaseMemoryWhenIdle();
     limitHeapGrowth();
-    void prioritizeOwnSession();
     log.info({ urls: agent.urls, data_dir: config.dataDir }, "agent is ready");
     let restartEndsMs = 0;
     await notifier.ready(
