@@ -69,6 +69,8 @@ const ALONE = [
   // and tests together, because it has its own session.
   "test/e2e/databases/sharding.test.ts",
   "test/e2e/databases/sharding-failover.test.ts",
+  // This test runs some fifty workloads, and fails if one of them loses its lease.
+  "test/e2e/upgrade/unchanged-objects.test.ts",
 ];
 /**
  * Reusing a process across test files loads the source once and halves the run time. Tests must restore any global

@@ -1,0 +1,37 @@
+interface ExpectedChange {
+  /** The last release whose upgrade makes the change. Absent if every restart of an agent does. */
+  readonly until?: string;
+  /** Matches the lines of `changesBetween`. */
+  readonly pattern: RegExp;
+}
+
+/** What an upgrade may change. A change that a user can notice must also be in docs/guides/UPGRADES.md. */
+export const EXPECTED_CHANGES: readonly ExpectedChange[] = [
+  // Hosts report their new version, and the cluster its new level.
+  { pattern: /^(?:added|changed) record (?:members .* (?:software_version|changedAt)|cluster changedAt):/ },
+  // An agent that stops hands its primaries over.
+  { pattern: /^changed record replicaSets .* master:/ },
+  // The database proxy and the lease watchdog restart, on the same ports.
+  { pattern: /^changed port .*\/(?:forwarder|watchdog), socket \d+$/ },
+  // The watchdog renews leases without agents, over UDP on the mesh's port.
+  { until: "0.4.0", pattern: /^added port udp .*\/watchdog,/ },
+  // A dedicated router, which these releases failed to start, accepts connections.
+  { until: "0.4.0", pattern: /^added port tcp \S+: tarantool in host-1\/router,/ },
+  // The registry records which replica sets were shards, and what the reconciler knows of a group.
+  { until: "0.4.0", pattern: /^added record cluster implicitShards:/ },
+  { until: "0.4.0", pattern: /^added record elasticClusters .* (?:desiredState \w+|draining|hasSpares):/ },
+  // A `safe` Redis keeps accepting direct writes.
+  { until: "0.3.0", pattern: /^added record cluster directWriteSets:/ },
+  // The databases that the cluster has placed are listed as service groups, under their UUIDs.
+  { until: "0.3.0", pattern: /^added record serviceClusters [\da-f-]{36}#/ },
+  // The cluster gets a CA, and its replica sets get numbers.
+  { until: "0.2.0", pattern: /^added record (?:cluster authority|replicaSets .* uid):/ },
+  // Agents open the ports on which clients discover a database's primary.
+  { until: "0.2.0", pattern: /^added port tcp \S+:(?:26379|8001|8008): agent / },
+  // HAProxy restarts, on the same ports.
+  { until: "0.2.0", pattern: /^(?:(?:added|removed) process|changed port) .*: haproxy in / },
+  // Database logins are encrypted.
+  { until: "0.1.0", pattern: /^(?:added record loginKeys|changed record nodes .* user:) / },
+  // The agents are listed as a service group.
+  { until: "0.1.0", pattern: /^added record serviceClusters test\.cluster#/ },
+];
