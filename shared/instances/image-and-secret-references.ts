@@ -55,7 +55,7 @@ function* storedSpecs(state: Readonly<RegistryState>): Generator<readonly [Refer
     ];
   const ofGroups = new Set(groups.map(({ profile }) => profile));
   const ofNodes = new Set(
-    elasticNodes.values().flatMap(({ cluster, profile }) => (cluster === null ? profile : [])),
+    elasticNodes.values().flatMap(({ cluster, profile }) => (cluster === null ? [profile] : [])),
   );
   for (const { id, name, spec } of profiles.values())
     if (!ofGroups.has(id) && (ofNodes.has(id) || !wasMadeForGroup(id)))

@@ -111,8 +111,11 @@ const ROUTES: Readonly<Record<string, { readonly path: string; readonly woken: r
   "/muster/v1/instances/:instance": { path: "/muster/v1/instances/i-1", woken: ["instance", "member"] },
   "/muster/v1/elastic-clusters": { path: "/muster/v1/elastic-clusters", woken: GROUP_CHANGES },
   "/muster/v1/elastic-clusters/:id": { path: "/muster/v1/elastic-clusters/farm-1", woken: GROUP_CHANGES },
-  "/muster/v1/images": { path: "/muster/v1/images", woken: ["instance", "elasticCluster"] },
-  "/muster/v1/secrets": { path: "/muster/v1/secrets", woken: ["instance", "elasticCluster"] },
+  "/muster/v1/images": { path: "/muster/v1/images", woken: ["instance", "elasticCluster", "profile", "job"] },
+  "/muster/v1/secrets": {
+    path: "/muster/v1/secrets",
+    woken: ["instance", "elasticCluster", "profile", "job"],
+  },
   "/muster/v1/networks": { path: "/muster/v1/networks", woken: ["network", "group", "instance"] },
   "/muster/v1/tags": { path: "/muster/v1/tags", woken: INSTANCE_CHANGES },
   "/muster/v1/users": { path: "/muster/v1/users", woken: ["user"] },
