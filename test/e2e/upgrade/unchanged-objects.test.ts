@@ -4,7 +4,7 @@ import { describe, expect, onTestFinished, test, vi } from "vitest";
 
 import { isOlder } from "#shared/lib/compare-versions.ts";
 import { SUPPORTED_LEVEL, versionOfLevel } from "#shared/registry/rules-level.ts";
-import { collectionsAt } from "#shared/registry/tables.ts";
+import { collectionsAt, type TableName } from "#shared/registry/tables.ts";
 import { untilClusterHealthy } from "#test/e2e/cluster/cluster-helpers.ts";
 import { leaderOf, MAIN, MUSTER } from "#test/support/fleet/agent-processes.ts";
 
@@ -23,17 +23,23 @@ import { expectAgreement, expectNoDivergence, untilLevel } from "./upgrade-helpe
 
 const TABLES = [INSTANCE_OBJECTS, GROUP_OBJECTS, DATABASE_OBJECTS, CLUSTER_OBJECTS];
 
-/** Registry tables that may be empty. A manifest's job has stages only while it runs, and it blocks other manifests. */
-const EMPTY_TABLES: ReadonlySet<string> = new Set(["jobStages"]);
+/** The registry's tables that may be empty. */
+const EMPTY_TABLES: readonly { table: TableName; until?: string }[] = [
+  // A manifest's job has stages only while it runs, and it blocks other manifests meanwhile.
+  { table: "jobStages" },
+  // Only the Keystone API, which is off by default, issues login tokens in this release.
+  { table: "loginTokens", until: "0.2.0" },
+];
 
 /** One version for each rules level. The last is the checkout, which tests the entries that no release has yet. */
 const VERSIONS = Array.from({ length: SUPPORTED_LEVEL }, (_, at) => versionOfLevel(at + 1));
 
 /**
  * How long nothing may happen after the level has risen. No event shows that a controller will not act, so this wait
- * outlasts their timers: three failed health checks and the healing delay take 11 s, and spreading starts within 20 s.
+ * outlasts their timers. Three failed health checks and the healing delay take 11 s, and spreading starts within 20 s.
+ * An instance that has never passed a check first gets the start timeout of 60 s.
  */
-const QUIET_MS = 25_000;
+const QUIET_MS = 75_000;
 /** The old cluster has settled once it has not changed for this long. It takes 3 s to report a crash loop. */
 const SETTLED_MS = 4000;
 
@@ -75,7 +81,8 @@ function observeSettled(cluster: OldCluster): Promise<Facts> {
 async function emptyTablesOf(cluster: OldCluster): Promise<string[]> {
   const registry = await readRegistry(cluster);
   const names = collectionsAt(cluster.level).map(({ name }) => name);
-  return names.filter((name) => !EMPTY_TABLES.has(name) && registry[name].size === 0);
+  const excused = EMPTY_TABLES.filter((one) => isWithin(cluster.version, one)).map(({ table }) => table);
+  return names.filter((name) => !excused.includes(name) && registry[name].size === 0);
 }
 
 /** Replaces the agents as the manual says: one at a time, and the leader last. */
