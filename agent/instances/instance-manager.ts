@@ -170,7 +170,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
   readonly #stack = new AsyncDisposableStack();
   readonly #stopped = new AbortController();
   readonly #measurements: Loop;
-  /** Measures the volume group apart from the rest, because LVM may hang on a failing disk. */
+  /** Measures the volume group separately, because LVM may hang on a failing disk. */
   readonly #volumeMeasurements: Loop;
   #isMonitoringDisks = false;
   #probing = Promise.resolve();
