@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
+import { levelOfVersion, SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import {
   formCluster,
   MAIN,
@@ -54,7 +54,7 @@ async function expectOrders(agents: readonly AgentProcess[], round: string): Pro
 test("agents of each version execute orders submitted through any other version", async () => {
   await using oldest = await ReleasedAgent.unpack("0.1.0");
   await using older = await ReleasedAgent.unpack("0.2.0");
-  await using newest = await ReleasedAgent.unpack("0.5.0");
+  await using releases = new AsyncDisposableStack();
   await using fleet = await TestFleet.create({ main: oldest.main });
   const agents = await Promise.all([1, 2, 3].map(() => fleet.add()));
   const [first, second, third] = agents as [AgentProcess, AgentProcess, AgentProcess];
@@ -94,10 +94,13 @@ test("agents of each version execute orders submitted through any other version"
   await untilVoters(agents, agents.length);
   // Two agents per round, because hosts with two CPUs have room for only 24 instances.
   await expectOrders([first, second], "with-one-of-0-2");
-  await replace(second, newest.main);
-  await untilLevel(agents, 4);
-  await makeLeader(second);
-  await expectOrders([first, second], "led-by-0-4");
+  for (const version of ["0.4.0", "0.5.0"] as const) {
+    const later = releases.use(await ReleasedAgent.unpack(version));
+    await replace(second, later.main);
+    await untilLevel(agents, levelOfVersion(version));
+    await makeLeader(second);
+    await expectOrders([first], `led-at-level-${levelOfVersion(version)}`);
+  }
   await replace(second, MAIN);
   await untilLevel(agents, SUPPORTED_LEVEL);
   await expectOrders([second, third], "with-none");
