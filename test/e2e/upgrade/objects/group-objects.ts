@@ -114,9 +114,11 @@ export const GROUP_OBJECTS: readonly TestObject[] = [
     since: "0.3.0",
     create: async (cluster) => cluster.muster(`instances stop ${(await createGroup(cluster, "paused"))[0]}`),
   },
+  // From 0.5.0 on, a group repairs the following states by itself.
   {
     name: "a group that is crowded on one host",
     since: "0.3.0",
+    until: "0.4.0",
     async create(cluster) {
       const [first, second] = await createGroup(cluster, "crowded");
       const hostOf = async (name: string) => (await cluster.request("GET", `/2/instances/${name}`)).pnode;
@@ -125,7 +127,6 @@ export const GROUP_OBJECTS: readonly TestObject[] = [
         await cluster.runJob("PUT", `/2/instances/${second}/failover`, { target_node });
     },
   },
-  // From 0.5.0 on, a group repairs the following states by itself.
   {
     name: "a group whose workers have finished",
     since: "0.3.0",
