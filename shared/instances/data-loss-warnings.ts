@@ -1,5 +1,5 @@
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
-import { formatBytes, formatNameList } from "#shared/lib/human-readable-format.ts";
+import { formatBytes, formatNameList, shellQuote } from "#shared/lib/human-readable-format.ts";
 import { DISK_TEMPLATES } from "#shared/model/instance-reports.ts";
 import { identifiedBy, requestedLoss, sideEffectLoss, type Loss } from "#shared/model/data-loss-warning.ts";
 import { levelOfVersion } from "#shared/registry/rules-level.ts";
@@ -212,9 +212,7 @@ function retention(
 }
 
 function restoreCommand(instance: string, id: string, disk?: string): string {
-  const word =
-    disk === undefined || /^[\w./-]+$/.test(disk) ? disk : `'${disk.replaceAll("'", String.raw`'\''`)}'`;
-  return `\`muster instances restore ${instance} --retained ${id}${word === undefined ? "" : ` --disk ${word}`}\``;
+  return `\`muster instances restore ${instance} --retained ${id}${disk === undefined ? "" : ` --disk ${shellQuote(disk)}`}\``;
 }
 
 function keepsFiles({ members }: State, instance: Instance, since = FILES_KEPT_SINCE): boolean {
