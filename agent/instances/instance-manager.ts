@@ -631,11 +631,11 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     for (const driver of Object.values(this.#drivers)) await driver.requestStop(uuid).catch(() => undefined);
   }
 
-  /** Removes leftover instance files, then refreshes usage, disk capacity and the list of exports. Never rejects. */
   async #measureVolumes(): Promise<void> {
     if ((await this.#volumes?.measure()) === true) this.#changes.schedule();
   }
 
+  /** Removes leftover instance files, then refreshes usage, disk capacity and the list of exports. Never rejects. */
   async #measure(): Promise<void> {
     if (this.#reconcilers.size === 0) this.#measurements.pause(IDLE_MEASURE_MS);
     this.#volumeMeasurements.tick();

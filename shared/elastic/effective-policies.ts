@@ -1,3 +1,4 @@
+import { addressOfGroup } from "#shared/registry/queries/addresses.ts";
 import type { Binding, ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { Policy } from "#shared/registry/records/elastic-profile-and-policy.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -94,6 +95,14 @@ export function effectivePolicies(
   const known = BY_BINDINGS.get(cluster.policies) ?? readPolicies(state, cluster);
   BY_BINDINGS.set(cluster.policies, known);
   return known;
+}
+
+/** Whether a load balancer serves a cluster, on the port of its policy or on that of its address. */
+export function isBalanced(
+  state: Pick<RegistryState, "policies" | "addresses">,
+  cluster: ElasticCluster,
+): boolean {
+  return effectivePolicies(state, cluster).balancing !== null || addressOfGroup(state, cluster) !== undefined;
 }
 
 function readPolicies(

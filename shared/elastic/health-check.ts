@@ -1,12 +1,11 @@
 import { canonicalJson } from "#shared/lib/canonical-json.ts";
 import { fnv1a52 } from "#shared/registry/fnv-hash.ts";
-import { addressOfGroup } from "#shared/registry/queries/addresses.ts";
 import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { BalancerSettings, HealthMonitor } from "./balancer-policy-settings.ts";
-import { effectivePolicies } from "./effective-policies.ts";
+import { effectivePolicies, isBalanced } from "./effective-policies.ts";
 
 // Which health check applies to a scaling group's instances. Their hosts run it, and so do its load balancers.
 
@@ -34,8 +33,7 @@ export function healthCheckOf(
   const monitor = monitorOf(cluster, balancing);
   // An outdated instance may not have the new release's health path.
   const isOutdated = hasMixedChecks(cluster) && node.profile !== cluster.profile;
-  const isBalanced = balancing !== null || addressOfGroup(state, cluster) !== undefined;
-  if (!isBalanced && (monitor === null || isOutdated)) return null;
+  if (!isBalanced(state, cluster) && (monitor === null || isOutdated)) return null;
   const { http, isTls, ...timing } = monitor === null || isOutdated ? CONNECT : monitor;
   const id = fnv1a52(canonicalJson([http, isTls]));
   return { ...timing, http, isTls, id, isContinuous: isReconciled(cluster) && monitor !== null };

@@ -1,6 +1,6 @@
 import type { DocumentPath } from "#shared/contract/check-document.ts";
 import type { ScalingGroupSpec } from "#shared/contract/scaling-groups.ts";
-import { isBalanced } from "#shared/elastic/reconciler/group-spec.ts";
+import { isBalanced } from "#shared/elastic/effective-policies.ts";
 import { pickFields } from "#shared/lib/pick-fields.ts";
 import { DEFAULT_BEHAVIOR, SCRIPTED_BEHAVIOR } from "#shared/registry/queries/group-behavior.ts";
 import {
@@ -78,13 +78,18 @@ export function withInheritedValues<T extends ScalingGroup>(
   };
 }
 
+type Inheritance = Pick<Behavior, "inherited">;
+
+/** Returns the fields that a group stops inheriting, because its new spec names them. */
+export function namedFields(before: Inheritance | undefined, desired: Inheritance): BehaviorField[] {
+  return before?.inherited?.filter((field) => desired.inherited?.includes(field) !== true) ?? [];
+}
+
 /** Returns the plan's lines for the inherited fields that a spec names. */
 export function namedInheritedFields(before: Behavior, desired: Behavior) {
-  return (before.inherited ?? [])
-    .filter((field) => desired.inherited?.includes(field) !== true)
-    .map((field) => ({
-      field,
-      from: `${SCRIPTED_BEHAVIOR[field]} (inherited)`,
-      to: desired[field] ?? DEFAULT_BEHAVIOR[field],
-    }));
+  return namedFields(before, desired).map((field) => ({
+    field,
+    from: `${SCRIPTED_BEHAVIOR[field]} (inherited)`,
+    to: desired[field] ?? DEFAULT_BEHAVIOR[field],
+  }));
 }

@@ -13,6 +13,7 @@ import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts
 import { invalid } from "./draft.ts";
 import { shortened } from "./group-shorthand.ts";
 import { profileSpecOf, type ScalingGroup } from "./group-template.ts";
+import { namedFields } from "./inherited-behavior.ts";
 import {
   describeScalingGroup,
   namedBindings,
@@ -47,8 +48,7 @@ export function definitionSteps(
   const formerHealth = existing && shortened(describeScalingGroup(view, existing)).health;
   const movesHealth =
     health !== null && formerHealth !== undefined && existing?.desiredState?.health === null;
-  const named =
-    existing?.desiredState?.inherited?.filter((field) => !desired.inherited?.includes(field)) ?? [];
+  const named = namedFields(existing?.desiredState, desired);
   const definition = changeStep(
     {
       type: "scalinggroup.define",

@@ -1,16 +1,14 @@
-import { effectivePolicies } from "#shared/elastic/effective-policies.ts";
+import { effectivePolicies, isBalanced } from "#shared/elastic/effective-policies.ts";
 import { fixedPortOf } from "#shared/instances/fixed-ports.ts";
 import { allocationRequestOf } from "#shared/elastic/template-allocation-request.ts";
 import { batchSizeOf } from "#shared/elastic/update-batches.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
-import { addressOfGroup } from "#shared/registry/queries/addresses.ts";
 import { behaviorOf } from "#shared/registry/queries/group-behavior.ts";
 import {
   isSameRelease,
   releaseOf,
   type ReconciledGroup,
 } from "#shared/registry/queries/reconciled-groups.ts";
-import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { NodeTemplate } from "#shared/registry/records/instance-template.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -52,12 +50,6 @@ export function groupSpecOf(
     gracePeriodMs: (health?.gracePeriodS ?? 0) * 1000,
     rollout: rollout && (isReturning ? "rolling_back" : "rolling_out"),
   };
-}
-
-export function isBalanced(registry: Readonly<RegistryState>, group: ElasticCluster): boolean {
-  return (
-    effectivePolicies(registry, group).balancing !== null || addressOfGroup(registry, group) !== undefined
-  );
 }
 
 /** How many of a group's instances are replaced or moved at a time. */
