@@ -32,28 +32,29 @@ test("sends READY with a status, then STOPPING", async () => {
   expect(await manager.next()).toEqual(["STOPPING=1"]);
 });
 
-test("pings the watchdog at half its timeout, only while healthy and not stopping", async () => {
-  const clock = new FakeClock();
-  let healthy = true;
-  let status = "up";
-  const notifier = new Notifier({ log: quiet, clock }, { socket, watchdogMs: 30_000 });
-  await notifier.ready(
-    () => status,
-    () => healthy,
-  );
-  expect(await manager.next()).toEqual(["READY=1", "STATUS=up"]);
-  await clock.advance(14_999);
-  await clock.advance(1);
-  expect(await manager.next()).toEqual(["WATCHDOG=1"]);
-  healthy = false;
-  await clock.advance(60_000);
-  healthy = true;
-  status = "leads";
-  await clock.advance(30_000);
-  await notifier.stopping();
-  await clock.advance(60_000);
-  expect(clock.timers).toBe(0);
-  expect(await manager.next()).toEqual(["WATCHDOG=1", "STATUS=leads"]);
-  expect(await manager.next()).toEqual(["WATCHDOG=1"]);
-  expect(await manager.next()).toEqual(["STOPPING=1"]);
-});
+test.each([
+  ["up", ["WATCHDOG=1"]],
+  ["leads", ["WATCHDOG=1", "STATUS=leads"]],
+])(
+  "pings the watchdog at half its timeout, only while healthy and not stopping (%s)",
+  async (latest, ping) => {
+    const clock = new FakeClock();
+    let healthy = false;
+    let status = "up";
+    const notifier = new Notifier({ log: quiet, clock }, { socket, watchdogMs: 30_000 });
+    await notifier.ready(
+      () => status,
+      () => healthy,
+    );
+    await clock.advance(60_000);
+    [healthy, status] = [true, "too early"];
+    await clock.advance(14_999);
+    status = latest;
+    await clock.advance(1);
+    await notifier.stopping();
+    await clock.advance(60_000);
+    expect(clock.timers).toBe(0);
+    for (const message of [["READY=1", "STATUS=up"], ping, ["STOPPING=1"]])
+      expect(await manager.next()).toEqual(message);
+  },
+);
