@@ -56,7 +56,10 @@ export async function readManifest(file: string): Promise<ManifestFile> {
   const [syntax] = [...document.errors, ...document.warnings];
   if (syntax !== undefined) {
     const line = text.split("\n")[lineCounter.linePos(syntax.pos[0]).line - 1];
-    throw new CliError(`${placeOf(syntax.pos[0])}: ${syntax.message}${hintFor(line)}`);
+    const rule = line?.startsWith("```")
+      ? "remove this Markdown code fence"
+      : `${syntax.message}${hintFor(line)}`;
+    throw new CliError(`${placeOf(syntax.pos[0])}: ${rule}`);
   }
   if (second !== undefined)
     throw new CliError(`${placeOf(second.range[0])}: a manifest is one document; remove this separator`);

@@ -355,6 +355,7 @@ instances:
     ["users: &a {b: *a}\n", "its aliases cannot be resolved"],
     ["users:\n  a:\u00A0{}\n", "users: must be a map; it has a no-break space"],
     ["users:\n  a:\u00A0b\n  c: {}\n", "it has a no-break space"],
+    ["```yaml\nusers: {}\n```\n", "cluster.yaml:1:1: remove this Markdown code fence"],
     ["---\n---\n", "cluster.yaml is empty"],
     ["# nothing\n", "cluster.yaml is empty"],
   ])("has its errors named by line and column: %j", async (text, message) => {
