@@ -1,10 +1,17 @@
+import { once } from "node:events";
+import type { IncomingMessage } from "node:http";
+import { get } from "node:https";
+
 import { expect, vi } from "vitest";
+
+import { issueTestCertificate } from "#test/support/certificates.ts";
 
 import { LONG, type OldCluster } from "./old-cluster.ts";
 import { exitWith, failHealthPath, isRunning, readStarts, startCrashLoop, untilExited } from "./program.ts";
 import type { TestObject } from "./test-object.ts";
 
 const SENLIN = "/clustering/v1";
+const SITE = "site.example.com";
 const TEMPLATE = { image: "program", memory: "128M", size: 2 };
 const HEALTH_POLICY = {
   type: "senlin.policy.health",
@@ -66,6 +73,17 @@ async function createSenlinCluster(
 /** Counts the starts of a group's instances, which bear its name from 0.5.0 on. */
 async function countStarts(cluster: OldCluster, group: string): Promise<number> {
   return (await readStarts(cluster)).filter(({ name }) => name.startsWith(`${group}-`)).length;
+}
+
+async function untilSiteResponds({ hosts }: OldCluster): Promise<void> {
+  const options = { path: "/health", servername: SITE, headers: { host: SITE }, rejectUnauthorized: false };
+  for (const { address: host } of hosts)
+    await vi.waitFor(async () => {
+      const [response] = (await once(get({ ...options, host, agent: false }), "response")) as [
+        IncomingMessage,
+      ];
+      expect(response.resume().statusCode).toBe(200);
+    }, LONG);
 }
 
 /** Checks that a host without an agent stops the instances of one group, and keeps running those of another. */
@@ -216,6 +234,36 @@ export const GROUP_OBJECTS: readonly TestObject[] = [
     since: "0.5.0",
     manifest: {
       scaling_groups: { front: { ...TEMPLATE, size: 1, env: { OSP_API: { address: "api" } } } },
+    },
+  },
+  {
+    name: "a group with HTTPS",
+    since: "0.5.0",
+    skipReason: process.getuid?.() === 0 ? null : "port 443 needs root",
+    async prepare(cluster) {
+      const { certificate, key } = await issueTestCertificate({ name: "site", hosts: [SITE] });
+      await cluster.request("PUT", "/muster/v1/secrets/site", { secret: certificate + key });
+    },
+    manifest: {
+      scaling_groups: {
+        site: { ...TEMPLATE, size: 1, https: { host: SITE, certificate: { secret: "site" } } },
+      },
+    },
+    create: untilSiteResponds,
+    check: untilSiteResponds,
+  },
+  {
+    name: "a group that leaves finished and unhealthy instances alone",
+    since: "0.6.0",
+    manifest: {
+      scaling_groups: {
+        manual: { ...TEMPLATE, health: "/health", restart: "on-failure", auto_replace: false },
+      },
+    },
+    async create(cluster) {
+      const [first, second] = await instancesOf(cluster, "manual");
+      await exitWith(cluster, first, 0);
+      await failHealthPath(cluster, second);
     },
   },
   {

@@ -98,6 +98,18 @@ export const INSTANCE_OBJECTS: readonly TestObject[] = [
     create: (cluster) => cluster.request("PUT", "/muster/v1/secrets/key", { secret: "second" }),
   },
   {
+    name: "the retained files of a reinstalled program",
+    since: "0.6.0",
+    async create(cluster) {
+      await createProgram(cluster, "renewed", "--disk 1G");
+      await cluster.muster("instances reinstall renewed --force");
+    },
+    async check(cluster) {
+      const { files } = await cluster.request("GET", "/muster/v1/retained-files?instance=renewed");
+      await cluster.muster(`instances restore renewed --retained ${files[0].id} --force`);
+    },
+  },
+  {
     name: "a running and a stopped container",
     since: "0.3.0",
     skipReason: CONTAINER_SKIP_REASON,
