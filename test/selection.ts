@@ -69,7 +69,8 @@ function files(patterns: readonly string[], except: readonly string[] = []): str
 export const LANDING_SETS = {
   quick: () => files(NODE_ONLY, [...SLOW, ...SDK_CONTRACTS]),
   slow: () => files(SLOW),
-  journeys: () => files([...DRIVERS, ...JOURNEYS, ...SDK_CONTRACTS]),
+  journeys: () => files([...JOURNEYS, ...SDK_CONTRACTS]),
+  drivers: () => files(DRIVERS),
   hosts: () => files(["package/systemd/getting-started", "faults/netns/partition"]),
 };
 

@@ -14,7 +14,7 @@ describe.each(MUTATION_GROUPS)("mutations of $area", ({ tests, mutations }) => {
     expect(tests).not.toEqual([]);
     for (const path of tests) {
       expect(path).toMatch(/^test\/(?:unit|tidy|contract|sim|integration\/engines)\//);
-      if (path.startsWith("test/integration/")) expect(LANDING_SETS.journeys()).toContain(path);
+      if (path.startsWith("test/integration/")) expect(LANDING_SETS.drivers()).toContain(path);
       expect(existsSync(join(ROOT, path)), path).toBe(true);
     }
   });

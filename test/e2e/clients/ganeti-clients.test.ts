@@ -282,7 +282,7 @@ test("instance lifecycle operations succeed", async () => {
   expect(await client.job("PowercycleNode", [other])).toMatchObject({ status: "error" });
 });
 
-test("Ganeti's move-instance moves an instance to another cluster", async () => {
+test.runIf(IS_EXTENDED)("Ganeti's move-instance moves an instance to another cluster", async () => {
   const destinationAgent = await fleet.add(settings);
   await destinationAgent.start();
   await formCluster([destinationAgent]);

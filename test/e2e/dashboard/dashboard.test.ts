@@ -23,6 +23,7 @@ import {
   TestBrowser,
 } from "#test/support/clients/browser.ts";
 import { MusterCommand } from "#test/support/clients/muster-command.ts";
+import { IS_EXTENDED } from "#test/support/extended.ts";
 
 // Tests the dashboard in a browser: creating a cluster from idle agents, operating it, observing failures, and
 // recovering it.
@@ -282,18 +283,21 @@ async function recoverFromBackup(): Promise<void> {
   await other.close();
 }
 
-test("a cluster with a database is created, lost and recovered in the browser", async () => {
-  onTestFinished(closePageAndAgents);
-  await startAgents();
-  page = await browser.open(agents[0].url);
-  await createCluster();
-  await joinByCommand();
-  await createAndSwitchDatabase();
-  await switchByKeyboard();
-  await downloadBackup();
-  await killHosts();
-  await recoverFromBackup();
-});
+test.runIf(IS_EXTENDED)(
+  "a cluster with a database is created, lost and recovered in the browser",
+  async () => {
+    onTestFinished(closePageAndAgents);
+    await startAgents();
+    page = await browser.open(agents[0].url);
+    await createCluster();
+    await joinByCommand();
+    await createAndSwitchDatabase();
+    await switchByKeyboard();
+    await downloadBackup();
+    await killHosts();
+    await recoverFromBackup();
+  },
+);
 
 describe.skipIf(CHROMIUM === null)("in a running cluster", () => {
   beforeAll(async () => {

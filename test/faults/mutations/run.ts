@@ -82,7 +82,7 @@ async function runTests(copy: string, { tests }: MutationGroup): Promise<Result>
     // By default, only the tests and seeds of .ci/run count.
     env: {
       ...process.env,
-      MUSTER_TEST_SET: "quick,slow,journeys",
+      MUSTER_TEST_SET: "quick,slow,drivers",
       MUSTER_TEST_EXTENDED: "",
       SIM_SEEDS: options.seeds,
     },
