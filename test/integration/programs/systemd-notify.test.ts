@@ -1,4 +1,4 @@
-import { afterEach, beforeEach, expect, test } from "vitest";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
 import { createLog } from "#agent/telemetry/log/logger.ts";
 import { Notifier } from "#agent/host/systemd/notify.ts";
@@ -58,3 +58,26 @@ test.each([
       expect(await manager.next()).toEqual(message);
   },
 );
+
+test("keeps pinging the watchdog, and sends a changed status only once", async () => {
+  const clock = new FakeClock();
+  let status = "up";
+  const notifier = new Notifier({ log: quiet, clock }, { socket, watchdogMs: 30_000 });
+  await notifier.ready(
+    () => status,
+    () => true,
+  );
+  status = "leads";
+  await clock.advance(15_000);
+  expect(await manager.next()).toEqual(["READY=1", "STATUS=up"]);
+  expect(await manager.next()).toEqual(["WATCHDOG=1", "STATUS=leads"]);
+  const received = vi.fn<(message: unknown) => void>();
+  const next = manager.next().then(received);
+  // Ticks are skipped until the last ping's `systemd-notify` has exited.
+  await vi.waitFor(async () => {
+    await clock.advance(15_000);
+    expect(received).toHaveBeenCalled();
+  });
+  await Promise.all([next, notifier.stopping()]);
+  expect(received).toHaveBeenCalledExactlyOnceWith(["WATCHDOG=1"]);
+});
