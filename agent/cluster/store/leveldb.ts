@@ -44,7 +44,7 @@ export function readsOf(db: Database): ActiveReads {
   return reads;
 }
 
-/** Creates an unopened database in this directory. Its reads reject with `StoreDamaged` if files are corrupt. */
+/** Creates a database, which starts to open at once. Its reads reject with `StoreDamaged` if files are corrupt. */
 export function createLevelDatabase(dir: string): Database {
   const db: Database = new Level(dir, { keyEncoding: "utf8", valueEncoding: "view" });
   const reader = db as unknown as Reader;

@@ -29,15 +29,12 @@ export type DiskStores = Stores & { readonly disk: StoreDisk } & AsyncDisposable
  */
 export async function openStores(dir: string, deps: { readonly log: Log }): Promise<DiskStores> {
   await makePrivate(dir);
-  await requireCurrentFile(dir);
+  await checkFiles(dir);
   const db = createLevelDatabase(dir);
   await openDatabase(db, dir);
   try {
     const migrated = await migrateFormat(db, dir, deps.log);
-    if ((await initBatchCounter(db)) || migrated) {
-      await db.close();
-      await openDatabase(db, dir);
-    }
+    if ((await initBatchCounter(db)) || migrated) await reopen(db, dir);
     return createStores(db, await JournaledWriter.open(db, `${dir}.journal`), deps.log, dir);
   } catch (error) {
     await db.close();
@@ -45,8 +42,18 @@ export async function openStores(dir: string, deps: { readonly log: Log }): Prom
   }
 }
 
-async function openDatabase(db: Database, dir: string): Promise<void> {
+async function checkFiles(dir: string): Promise<void> {
+  await requireCurrentFile(dir);
   await checkReadable(dir);
+}
+
+async function reopen(db: Database, dir: string): Promise<void> {
+  await db.close();
+  await checkFiles(dir);
+  await openDatabase(db, dir);
+}
+
+async function openDatabase(db: Database, dir: string): Promise<void> {
   try {
     await db.open();
   } catch (error) {
@@ -58,9 +65,7 @@ function createStores(db: Database, writes: JournaledWriter, log: Log, dir: stri
   const logStore = new LevelLogStore({ db, writes, log });
   const snapshots = new LevelSnapshotStore({ db, writes, log });
   const reopenDatabase = async (): Promise<void> => {
-    await db.close();
-    await requireCurrentFile(dir);
-    await openDatabase(db, dir);
+    await reopen(db, dir);
     logStore.invalidateCache();
   };
   const scrub = new Scrub({ db, snapshots }, { dir });

@@ -1,6 +1,6 @@
 import { spawn } from "node:child_process";
 import { randomBytes } from "node:crypto";
-import { mkdir, open, readdir, stat, truncate } from "node:fs/promises";
+import { mkdir, open, readdir, rmdir, stat, truncate } from "node:fs/promises";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 
@@ -336,4 +336,7 @@ test("reports an unreadable table as damage before it is memory-mapped", async (
   await expect(withStores((stores) => stores.log.load())).rejects.toThrow(
     "999999.ldb cannot be read (EISDIR)",
   );
+  // A database that the refusal had left open would still hold the lock.
+  await rmdir(join(directory.dir, "999999.ldb"));
+  expect((await withStores((stores) => stores.log.load())).entries).toEqual(entries(1, 10));
 });
