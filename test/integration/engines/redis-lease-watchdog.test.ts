@@ -10,9 +10,11 @@ import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import type { DesiredEngineState } from "#agent/databases/engines/engine-interface.ts";
 import { LeaseExpiry, redisStateFile } from "#agent/databases/engines/redis/driver.ts";
+import { WATCHDOG_SOCKET } from "#agent/databases/engines/watchdog/messages.ts";
 import { runWatchdog } from "#agent/databases/engines/watchdog/process.ts";
 import { readOutputTail } from "#agent/host/supervision/output-log.ts";
 import { ENGINE_LEASE_MS, ENGINE_FENCE_MS } from "#shared/lib/limits.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 import { UnmanagedRedis } from "./unmanaged-redis-fixture.ts";
 import { CLOSED, RedisServer, TESTER } from "./redis-server-fixture.ts";
@@ -160,11 +162,29 @@ test("a hung watchdog is replaced", async () => {
   await untilReplaced(pid);
 });
 
-test("a watchdog that another version started is replaced", async () => {
-  runWatchdog(redis.supervisor, redis.watchdogDirectory, "0.0.1");
-  const pid = await vi.waitFor(() => redis.watchdogPid, LONG);
+/** Returns whether the watchdog responds to an agent of that version, rather than exit. */
+async function respondsTo(version: string): Promise<boolean> {
+  const socket = connect(join(redis.watchdogDirectory, WATCHDOG_SOCKET));
+  await once(socket, "connect");
+  socket.write(`${JSON.stringify({ type: "confirmQuorum", node: "a", id: 1, version })}\n`);
+  return !(
+    await socket[Symbol.asyncIterator]()
+      .next()
+      .finally(() => socket.destroy())
+  ).done;
+}
+
+test("a watchdog serves the older agent that was running when it was installed", async () => {
+  runWatchdog(redis.supervisor, redis.watchdogDirectory);
+  expect(await vi.waitFor(() => respondsTo("0.5.0"), LONG)).toBe(true);
+  expect(await respondsTo(SOFTWARE_VERSION)).toBe(true);
+});
+
+test.each(["0.5.0", "3.0.0"])("a watchdog is replaced once its agent has changed to %s", async (version) => {
   await vi.waitFor(promote, LONG);
+  const pid = redis.watchdogPid;
   keepRenewingLease();
+  await vi.waitFor(async () => expect(await respondsTo(version)).toBe(false), LONG);
   await untilReplaced(pid);
   await vi.waitFor(async () => {
     // The driver ends the promotion if the watchdog's restart outlasts the lease.

@@ -5,7 +5,6 @@ import { SMALL_NODE } from "#agent/host/supervision/small-node.ts";
 import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 
 const SCRIPT = fileURLToPath(new URL("./watchdog-child.ts", import.meta.url));
 const STOP = { timeoutMs: ENGINE_LEASE_MS };
@@ -13,12 +12,8 @@ const STOP = { timeoutMs: ENGINE_LEASE_MS };
 const LEGACY_FILES = ["access", "ca.pem", "cert.pem", "key.pem", "silence", "lease"];
 
 /** Keeps the host's lease watchdog running. Idempotent. */
-export function runWatchdog(
-  supervisor: Supervisor,
-  workDir: string,
-  version: string = SOFTWARE_VERSION,
-): void {
-  supervisor.run({ command: [...SMALL_NODE, SCRIPT, version], workDir });
+export function runWatchdog(supervisor: Supervisor, workDir: string): void {
+  supervisor.run({ command: [...SMALL_NODE, SCRIPT], workDir });
 }
 
 /** Stops the watchdog scripts that versions up to 0.3.0 ran for each database. Returns whether one was running. */

@@ -13,7 +13,9 @@ import { LeaseEnforcer } from "#agent/databases/engines/redis/lease-enforcer.ts"
 import { writeLeaseFile } from "#agent/databases/engines/tarantool/lease-file.ts";
 import { LEASE_NICENESS, prioritizeOwnSession } from "#agent/host/supervision/scheduling-priority.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
+import { isOlder } from "#shared/lib/compare-versions.ts";
 import { ENGINE_FENCE_MS, ENGINE_LEASE_MS, ENGINE_RESTART_GRACE_MS } from "#shared/lib/limits.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import { FailsafeServer } from "./failsafe-server.ts";
 import {
   QUORUM_CHECK,
@@ -27,15 +29,15 @@ import {
 import { STANDBY, Standby } from "./standby.ts";
 
 // The lease watchdog: one process per host, which outlives the agent. It stops the writes of each Redis whose lease
-// expires, and renews the leases of all databases while their agents cannot. Its argument is the version of the agent
-// that started it, or `STANDBY`. No fence waits for the disk, which may hang.
+// expires, and renews the leases of all databases while their agents cannot. No fence waits for the disk, which may hang.
 
-const [, , version] = process.argv;
+const isStandby = process.argv[2] === STANDBY;
 const standby = new Standby();
 const failsafe = new FailsafeServer({ extend: (...args) => void extend(...args), log: logger("") });
 const enforcers = new Map<string, Promise<LeaseEnforcer>>();
 /** The newest expiry for each lease file that is being written. */
 const unsaved = new Map<string, number>();
+let firstAgentVersion: string | undefined;
 
 function ignore(): void {}
 
@@ -62,7 +64,7 @@ async function createEnforcer({ leaseFile, target, type }: RedisRequest): Promis
 
 /** Overwrites the file in place, because the disk may be full. Expiries that arrive during a write are coalesced. */
 async function saveExpiry(file: string, untilMs: number): Promise<void> {
-  if (version === STANDBY) return;
+  if (isStandby) return;
   const isSaving = unsaved.has(file);
   unsaved.set(file, untilMs);
   if (isSaving) return;
@@ -119,9 +121,18 @@ async function handle(line: string, send: (response: WatchdogResponse) => void):
   if (request.type === "delegate") response = { ...response, leases: await delegate(request, send) };
   else if (request.type === "confirmQuorum") failsafe.confirmQuorum(request.node);
   else response = { ...response, isReady: await enforce(request) };
-  // After an upgrade, the agent restarts the watchdog from the installed version.
-  if (request.version !== version) await exitIfSafeFor(ENGINE_LEASE_MS - 2 * ENGINE_FENCE_MS);
+  if (isOutdated(request.version)) await exitIfSafeFor(ENGINE_LEASE_MS - 2 * ENGINE_FENCE_MS);
   send(response);
+}
+
+/**
+ * Whether another version has been installed since this process started, so that a restart would run that one. An older
+ * agent that was there first is itself about to be replaced.
+ */
+function isOutdated(agentVersion: string): boolean {
+  firstAgentVersion ??= agentVersion;
+  if (agentVersion === SOFTWARE_VERSION) return false;
+  return agentVersion !== firstAgentVersion || isOlder(SOFTWARE_VERSION, agentVersion);
 }
 
 async function exitIfSafeFor(ms: number): Promise<void> {
@@ -135,7 +146,7 @@ try {
   // Raising the priority needs root or RLIMIT_NICE.
 }
 
-if (version === STANDBY) {
+if (isStandby) {
   for await (const line of createInterface(process.stdin)) void enforce(JSON.parse(line) as RedisRequest);
   for (;;) await exitIfSafeFor(Infinity).then(() => sleep(ENGINE_FENCE_MS));
 }
