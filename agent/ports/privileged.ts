@@ -106,6 +106,21 @@ export interface StartUnitRequest {
   readonly container?: Container;
 }
 
+/** The agent's own processes that serve databases without it. Each is also the name of its unit. */
+export const OWN_SERVICES = ["watchdog", "proxy"] as const;
+export type OwnService = (typeof OWN_SERVICES)[number];
+
+/**
+ * Runs a process of the agent's own as a unit that systemd restarts. It has the agent's user and permissions, so the
+ * agent gains nothing by choosing the command. The response holds its pid, also if it was already running.
+ */
+export interface OwnServiceRequest {
+  readonly do: "service";
+  readonly unit: OwnService;
+  /** What the unit runs. Null stops it. */
+  readonly to: { readonly command: readonly string[]; readonly workDir: string } | null;
+}
+
 /** Signals all processes of a unit. A container is stopped gracefully through its init process. */
 interface SignalUnitRequest {
   readonly do: "signal";
@@ -212,6 +227,7 @@ export interface InstallOsRequest {
 /** Any request to the root helper other than an OS installation. */
 export type PrivilegedRequest =
   | StartUnitRequest
+  | OwnServiceRequest
   | SignalUnitRequest
   | ReclaimFilesRequest
   | UnitStatusRequest

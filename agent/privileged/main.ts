@@ -25,6 +25,7 @@ import {
   grantDirectory,
   reclaimDirectory,
 } from "./directory-ownership.ts";
+import { setOwnService } from "./own-services.ts";
 import { serveConnection } from "./connection.ts";
 import { createStage, stageSecrets } from "./unit-bind-mount-staging.ts";
 import { exitCauseOf, exitTimeOf, isActive, stateOf, wasRestarted } from "./unit-state.ts";
@@ -51,8 +52,8 @@ import { requireAllowedGroup, volumeCommand } from "./lvm-volumes.ts";
 // cached: every request is checked against the current allowlists.
 //
 // Requests (request-validation.ts): start, limit and stop a unit; reclaim its files; report its output, exit status and disk usage;
-// enforce instance leases; attach a tap device to a bridge; run an OS definition; manage VM disks as volumes; list,
-// enable and repair LVM storage.
+// run the lease watchdog and the database proxy as the agent's user; enforce instance leases; attach a tap device to a
+// bridge; run an OS definition; manage VM disks as volumes; list, enable and repair LVM storage.
 //
 // No shell parses names or paths, other users' files are never touched, and only known variables reach root. A VM can
 // open /dev/kvm and its own taps and volumes. Volumes are created only in groups that root has allowed, and only those
@@ -78,6 +79,7 @@ async function handleRequest(request: PrivilegedRequest): Promise<PrivilegedResp
       requireListed("volume group", group, LVM_MAINTENANCE_ALLOWLIST, VOLUME_GROUP_ALLOWLIST);
     return { output: (await run("systemd-run", toolArguments(request.command))).stdout };
   }
+  if (request.do === "service") return setOwnService(request);
   const { uid, gid } = lstatSync(SOCKET);
   if (request.do === "volume") {
     const unitOf = (unit: string) => [userOf(unit), serviceOf(unit)] as const;

@@ -1,14 +1,17 @@
 import { isIP } from "node:net";
 import { dirname } from "node:path";
 
-import type {
-  BridgePort,
-  InstallOsRequest,
-  LvmRequest,
-  PrivilegedRequest,
-  StartUnitRequest,
-  TapRequest,
-  VolumeRequest,
+import {
+  OWN_SERVICES,
+  type BridgePort,
+  type InstallOsRequest,
+  type LvmRequest,
+  type OwnService,
+  type OwnServiceRequest,
+  type PrivilegedRequest,
+  type StartUnitRequest,
+  type TapRequest,
+  type VolumeRequest,
 } from "#agent/ports/privileged.ts";
 import { RUNTIMES } from "./container-config.ts";
 import { BRIDGE_NAME, TAP_NAME } from "./tap-devices.ts";
@@ -17,6 +20,7 @@ import { isVolumeOf } from "./lvm-volumes.ts";
 
 const KINDS = [
   "start",
+  "service",
   "signal",
   "take",
   "tell",
@@ -72,6 +76,7 @@ export function parseHelperRequest(text: string): PrivilegedRequest | InstallOsR
   if (kind === "volume") return request as unknown as VolumeRequest; // LVM volume requests are validated later, by `volumeCommand`.
   if (kind === "tap") return readTap(request);
   if (kind === "install") return readInstall(request);
+  if (kind === "service") return readOwnService(request);
   if (kind === "fence") {
     check(
       unit === "fence-instances" && isSharedDirectory({ path: request["folder"] }, ANY_PATH),
@@ -79,7 +84,8 @@ export function parseHelperRequest(text: string): PrivilegedRequest | InstallOsR
     );
     return request as unknown as PrivilegedRequest;
   }
-  check(typeof unit === "string" && UNIT.test(unit), "bad unit name");
+  const isOwn = isOwnService(unit) && (kind === "signal" || kind === "tell");
+  check(typeof unit === "string" && (isOwn || UNIT.test(unit)), "bad unit name");
   // A sandbox's paths do not appear in its systemd unit settings, so they may contain any character.
   const pathPattern = isSandbox(unit) ? ANY_PATH : PATH;
   check(SIGNALS.includes(signal as string), "unsupported signal");
@@ -141,6 +147,19 @@ function readInstall(request: UntrustedFields): InstallOsRequest {
   check(typeof directory === "string" && PATH.test(directory), "bad directory");
   check(disks === null || (Array.isArray(disks) && disks.every(isDisk)), "bad disk list");
   return request as unknown as InstallOsRequest;
+}
+
+function isOwnService(unit: unknown): unit is OwnService {
+  return OWN_SERVICES.some((one) => one === unit);
+}
+
+function readOwnService({ unit, to }: UntrustedFields): OwnServiceRequest {
+  check(isOwnService(unit), "bad unit name");
+  if (to === null) return { do: "service", unit, to };
+  const { command, workDir } = (to ?? {}) as UntrustedFields;
+  check(isStringArray(command) && command.length > 0, "bad command");
+  check(typeof workDir === "string" && PATH.test(workDir), "bad directory");
+  return { do: "service", unit, to: { command, workDir } };
 }
 
 function readTap({ name, to, unit }: UntrustedFields): TapRequest {

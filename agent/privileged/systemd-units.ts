@@ -6,6 +6,8 @@ import { fileURLToPath } from "node:url";
 import {
   IMAGE_MOUNT_POINT,
   SECRETS_MOUNT_POINT,
+  type OwnService,
+  type OwnServiceRequest,
   type StartUnitRequest,
   type UnitLimits,
 } from "#agent/ports/privileged.ts";
@@ -25,34 +27,57 @@ export function userOf(unit: string): number {
   return 0x70_00_00_00 + (hash & 0x0f_ff_ff_ff);
 }
 
-/** Sandboxing applied to every isolated workload; see systemd.exec(5). */
-const COMMON_PROPERTIES = [
-  "ProtectSystem=strict",
-  "ProtectHome=tmpfs",
-  "TemporaryFileSystem=/var/lib/muster:ro /run:ro",
-  "InaccessiblePaths=-/etc/muster",
-  "BindReadOnlyPaths=-/run/systemd/resolve -/run/resolvconf -/run/NetworkManager", // /etc/resolv.conf may be a symlink into these directories.
+/**
+ * The order in which the kernel kills processes when memory runs out, highest first. A score counts as that many
+ * thousandths of the host's memory, so even a small application goes before a large database. The agent's is in
+ * systemd/muster.service.
+ */
+const OOM_SCORES = { application: 500, dataPath: -500, proxy: -900, watchdog: -999 };
+
+function oomProperties(unit: string): readonly string[] {
+  if (!/^(?:database|balancer)-/.test(unit)) return [`OOMScoreAdjust=${OOM_SCORES.application}`];
+  // A database survives the loss of the child that writes its snapshot, and HAProxy replaces a worker.
+  return [`OOMScoreAdjust=${OOM_SCORES.dataPath}`, "OOMPolicy=continue"];
+}
+
+/** Sandboxing applied to every unit of a workload or of the agent's own processes; see systemd.exec(5). */
+const BASE_PROPERTIES = [
   "PrivateTmp=yes",
   "ProtectControlGroups=yes",
   "ProtectKernelModules=yes",
   "RestrictRealtime=yes",
   "LockPersonality=yes",
   "SystemCallArchitectures=native",
-  "LimitNOFILE=65536",
   // At host shutdown the agent stops before its workloads, so that it can hand over its database primaries.
   "Before=muster.service",
 ];
 
-/** Additional systemd restrictions for workloads other than containers. */
-const PROGRAM_PROPERTIES = [
+/** Sandboxing applied to every isolated workload. */
+const COMMON_PROPERTIES = [
+  ...BASE_PROPERTIES,
+  "ProtectSystem=strict",
+  "ProtectHome=tmpfs",
+  "TemporaryFileSystem=/var/lib/muster:ro /run:ro",
+  "InaccessiblePaths=-/etc/muster",
+  "BindReadOnlyPaths=-/run/systemd/resolve -/run/resolvconf -/run/NetworkManager", // /etc/resolv.conf may be a symlink into these directories.
+  "LimitNOFILE=65536",
+];
+
+/** Additional restrictions for every unit that does not run as root. */
+const UNPRIVILEGED_PROPERTIES = [
   "NoNewPrivileges=yes",
   "ProtectClock=yes",
   "ProtectKernelLogs=yes",
   "ProtectKernelTunables=yes",
-  "ProtectProc=invisible",
   "RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK",
   "RestrictNamespaces=yes",
   "RestrictSUIDSGID=yes",
+];
+
+/** Additional systemd restrictions for workloads other than containers. */
+const PROGRAM_PROPERTIES = [
+  ...UNPRIVILEGED_PROPERTIES,
+  "ProtectProc=invisible",
   // Umask 0 lets the agent read the program's files. This is safe: no other user can enter their directories.
   "UMask=0000",
 ];
@@ -162,6 +187,7 @@ export function startArguments(request: StartUnitRequest, context: StartContext)
     ...(container === undefined ? unprivilegedProperties(request, host) : CONTAINER_PROPERTIES),
     ...(container?.port === undefined ? [] : ["DeviceAllow=/dev/net/tun rwm"]),
     ...(isSandbox(unit) ? SANDBOX_PROPERTIES : []),
+    ...oomProperties(unit),
     ...mountsOf(request, context),
     `SyslogIdentifier=${basename(program).replaceAll(/[^\w.+-]/g, "_")}`,
     // Pass variables in a file: they may be secret, and arguments are visible to other users.
@@ -217,6 +243,78 @@ function unprivilegedProperties(
     `CapabilityBoundingSet=${capabilities}`,
     `AmbientCapabilities=${capabilities}`,
   ];
+}
+
+/** What the agent's own services take from muster.service, where an operator's drop-ins may have changed it. */
+export const INHERITED_PROPERTIES = [
+  "User",
+  "Group",
+  "SupplementaryGroups",
+  "CapabilityBoundingSet",
+  "AmbientCapabilities",
+  "ProtectSystem",
+  "ProtectHome",
+  "StateDirectory",
+  "StateDirectoryMode",
+  "ReadWritePaths",
+  "ReadOnlyPaths",
+  "InaccessiblePaths",
+  "BindPaths",
+  "BindReadOnlyPaths",
+  "NetworkNamespacePath",
+  "IPAddressAllow",
+  "IPAddressDeny",
+  "Slice",
+  "LimitNOFILE",
+  "LimitNICE",
+  "UMask",
+];
+
+const OWN_SERVICE_PROPERTIES = [
+  ...BASE_PROPERTIES,
+  ...UNPRIVILEGED_PROPERTIES,
+  "PrivateDevices=yes",
+  "SystemCallFilter=@system-service",
+  "SystemCallErrorNumber=EPERM",
+  "Restart=always",
+  "RestartSec=100ms",
+  "StartLimitIntervalSec=0",
+  // systemd's exit code for a missing working directory: the host's data was deleted.
+  "RestartPreventExitStatus=200",
+  "TimeoutStopSec=5",
+  "OOMPolicy=continue",
+  // A proxy names its successor as the unit's main process.
+  "NotifyAccess=all",
+];
+
+const CPU_WEIGHTS = { watchdog: 10_000, proxy: 1000 };
+
+/** Returns the systemd-run arguments for the lease watchdog or the database proxy. */
+export function ownServiceArguments(
+  unit: OwnService,
+  { command, workDir }: NonNullable<OwnServiceRequest["to"]>,
+  agentUnit: Readonly<Record<string, string>>,
+): readonly string[] {
+  if (!agentUnit["User"] || ["root", "0"].includes(agentUnit["User"]))
+    throw new Error("muster.service must have an unprivileged user");
+  const inherited = INHERITED_PROPERTIES.filter(
+    // An empty bounding set allows nothing, whereas other empty values are the default.
+    (name) => agentUnit[name] || name === "CapabilityBoundingSet",
+  ).map((name) => `${name}=${agentUnit[name] ?? ""}`);
+  const description = unit === "proxy" ? "muster database proxy" : "muster lease watchdog";
+  return runArguments(
+    ["--collect", "--service-type=exec", `--unit=${serviceOf(unit)}`, `--description=${description}`],
+    [
+      ...OWN_SERVICE_PROPERTIES,
+      ...inherited,
+      `WorkingDirectory=${workDir}`,
+      `SyslogIdentifier=muster-${unit}`,
+      `OOMScoreAdjust=${OOM_SCORES[unit]}`,
+      `CPUWeight=${CPU_WEIGHTS[unit]}`,
+    ],
+    // setpriv looks the program up inside the unit, as for a workload.
+    ["setpriv", "--no-new-privs", "--", ...command],
+  );
 }
 
 const PIN = fileURLToPath(new URL("./pin.sh", import.meta.url));

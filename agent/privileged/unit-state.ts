@@ -27,7 +27,10 @@ const UNKNOWN_UNIT: State = {
 export async function stateOf(service: string): Promise<State> {
   // A query for an unknown unit is expensive: systemd searches all unit directories for it.
   if (existsSync(TRANSIENT_UNITS) && !existsSync(`${TRANSIENT_UNITS}/${service}`)) return UNKNOWN_UNIT;
-  const properties = Object.keys(UNKNOWN_UNIT);
+  return propertiesOf(service, Object.keys(UNKNOWN_UNIT));
+}
+
+export async function propertiesOf(service: string, properties: readonly string[]): Promise<State> {
   const { stdout } = await run("systemctl", ["show", service, `--property=${properties.join(",")}`]);
   return Object.fromEntries(stdout.split("\n").map((line) => line.split(/=(.*)/s, 2))) as State;
 }

@@ -113,7 +113,7 @@ async function build(settings: LiveSettings, options: StartOptions, from?: Hando
   const balancers = await openBalancers(base, cluster, instances);
   const databases = await openDatabases(base, cluster, { willRestart, files: files.imageFiles });
   const services = await openServices(base, host, cluster, databases);
-  const proxy = openProxy(base, cluster);
+  const proxy = await openProxy(base, cluster);
   const served = { ...files, services, certificate, instances, reports, databases };
   const api = await buildApi(base, host, cluster, served);
 

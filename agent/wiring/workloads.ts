@@ -11,6 +11,7 @@ import type { ApiComponents } from "./api.ts";
 import { proxyMetrics } from "#agent/telemetry/metrics/proxy-metrics.ts";
 import { instanceMetrics } from "#agent/telemetry/metrics/instance-metrics.ts";
 import { ProxyManager } from "#agent/databases/proxy/proxy-manager.ts";
+import { findPrivileged } from "#agent/host/supervision/root-helper-client.ts";
 import { HealthChecks } from "#agent/databases/discovery/load-balancer-health-endpoint.ts";
 import { Sentinel } from "#agent/databases/discovery/sentinel-server.ts";
 import { tcpCheck } from "#agent/services/checks/tcp.ts";
@@ -205,10 +206,10 @@ export function serveHealth(
 }
 
 /** Creates the proxy for replica set ports on this host. Opens no port yet. */
-export function openProxy(
+export async function openProxy(
   { config, settings, clock, part, timings }: WiringContext,
   { replica, membership, mesh, logins }: ClusterComponents,
-): ProxyManager {
+): Promise<ProxyManager> {
   const directory = join(config.dataDir, "forwarder");
   const seen = { registry: replica, membership, self: mesh.self };
   const deps = {
@@ -217,6 +218,7 @@ export function openProxy(
     log: part("forwarder"),
     openLogins: logins.open,
     datagramKey: logins.datagramKey,
+    privileged: await findPrivileged(),
   };
   const options = settings.options(({ database }) => ({
     ...database,

@@ -13,6 +13,7 @@ import type { Log } from "#agent/ports/log.ts";
 import type { Liveness, Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { readOutputTail } from "#agent/host/supervision/output-log.ts";
+import type { Privileged } from "#agent/host/supervision/root-helper-client.ts";
 import { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import {
   ProxyReport,
@@ -52,6 +53,8 @@ interface Deps {
   readonly log: Log;
   readonly openLogins: DecryptLogins;
   readonly datagramKey: DatagramKey;
+  /** The root helper's client, through which the proxy becomes a systemd unit. */
+  readonly privileged?: Privileged | null;
 }
 
 interface Options {
@@ -194,7 +197,8 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
   }
 
   #startProcess(): void {
-    this.#supervisor.run({ command: [...SMALL_NODE, PROXY_SCRIPT], workDir: this.#options.directory });
+    const { directory: workDir } = this.#options;
+    this.#supervisor.run({ command: [...SMALL_NODE, PROXY_SCRIPT], workDir, service: "proxy" });
   }
 
   async #stopProcess(): Promise<void> {

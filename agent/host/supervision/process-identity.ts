@@ -6,7 +6,7 @@ export interface ProcessIdentity {
   /** Process start time in clock ticks since boot. */
   readonly startTicks: string;
   readonly bootId: string;
-  /** The systemd unit, if the process runs isolated. See agent/ports/privileged.ts. */
+  /** The systemd unit, if the process has its own. See agent/ports/privileged.ts. */
   readonly unit?: string;
 }
 

@@ -57,7 +57,7 @@ export function privilegedClient(socket: string): Privileged {
  * also have one, so that databases do not wait behind hundreds of them.
  */
 function queueOf(request: PrivilegedRequest): "signals" | "starts" | "storage" | "instances" | "others" {
-  if (request.do === "signal") return "signals";
+  if (request.do === "signal" || request.do === "service") return "signals";
   if (request.do === "start" || request.do === "tap" || request.do === "fence") return "starts";
   if (request.do === "lvm" || request.do === "volume" || request.do === "weigh") return "storage";
   return request.unit.startsWith("instance-") ? "instances" : "others";

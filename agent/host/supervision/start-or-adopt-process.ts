@@ -1,9 +1,14 @@
 import { spawn } from "node:child_process";
-import { mkdir, stat, utimes } from "node:fs/promises";
+import { mkdir, readFile, stat, utimes } from "node:fs/promises";
 
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import { UNIT_RESTARTED, type PrivilegedResponse, type StartUnitRequest } from "#agent/ports/privileged.ts";
+import {
+  UNIT_RESTARTED,
+  type OwnService,
+  type PrivilegedResponse,
+  type StartUnitRequest,
+} from "#agent/ports/privileged.ts";
 import { childEnvironment } from "#agent/lib/child-environment.ts";
 import { identify, isAlive, type ProcessIdentity } from "./process-identity.ts";
 import { whyNotShareable, type IsolationTrial } from "./unit-isolation-fallback.ts";
@@ -21,6 +26,8 @@ export interface Command {
   readonly prepare?: () => Promise<readonly string[]>;
   /** Runs the program as this systemd unit, confined to these directories, if the host supports isolation. */
   readonly isolated?: Pick<StartUnitRequest, "unit" | "folders" | "lowPorts">;
+  /** Runs one of the agent's own programs as this unit, which systemd restarts, if the agent is muster.service. */
+  readonly service?: OwnService;
   /** Reason to run as the agent's user even though isolation is configured. */
   readonly exempt?: string;
   /** Enables falling back to the agent's user for a program that may not work isolated in a systemd unit. */
@@ -105,9 +112,11 @@ export async function start(
   deps: Deps,
   { mayIsolate, signal }: { readonly mayIsolate: boolean; readonly signal: AbortSignal },
 ): Promise<RunningProcess> {
-  const { workDir, isolated } = command;
+  const { workDir, isolated, service } = command;
   const { privileged } = deps;
   await mkdir(workDir, { recursive: true, mode: 0o700 });
+  if (privileged !== null && service !== undefined && (await isPackagedService()))
+    return startOwnService({ ...command, service }, { ...deps, privileged }, signal);
   if (privileged === null || isolated === undefined) return startAsAgentUser(command, signal);
   if (mayIsolate) return startIsolated({ ...command, ...isolated }, { ...deps, privileged }, signal);
   const { unit, folders: directories } = isolated;
@@ -116,6 +125,21 @@ export async function start(
     if (pid !== undefined) throw new Error(`the unit muster-${unit} is still running`);
   }
   return startAsAgentUser(command, signal);
+}
+
+/** The agent's own services get the permissions of muster.service, which fit no agent that runs otherwise. */
+async function isPackagedService(): Promise<boolean> {
+  return /\/muster\.service(?:\/|$)/m.test(await readFile("/proc/self/cgroup", "utf8"));
+}
+
+async function startOwnService(
+  { command, workDir, service: unit }: Command & { readonly service: OwnService },
+  deps: Deps & { readonly privileged: Privileged },
+  signal: AbortSignal,
+): Promise<RunningProcess> {
+  signal.throwIfAborted();
+  const { pid = 0 } = await deps.privileged({ do: "service", unit, to: { command, workDir } });
+  return followUnit(workDir, { unit, pid }, deps, signal);
 }
 
 async function startIsolated(
@@ -146,8 +170,18 @@ async function startIsolated(
   };
   // Reuse a unit that is still running after a previous agent lost track of it.
   const { pid = (await begin()).pid ?? 0 } = await privileged({ do: "take", unit, folders: directories });
+  return followUnit(workDir, { unit, pid }, deps, signal);
+}
+
+/** Records a unit's main process, and watches for its exit. Rejects with the reason if it has already exited. */
+async function followUnit(
+  workDir: string,
+  { unit, pid }: { readonly unit: string; readonly pid: number },
+  deps: Deps & { readonly privileged: Privileged },
+  signal: AbortSignal,
+): Promise<RunningProcess> {
   const identity = identify(pid);
-  if (identity === null) throw new Error(await collectUnitExit(workDir, { unit, pid }, privileged));
+  if (identity === null) throw new Error(await collectUnitExit(workDir, { unit, pid }, deps.privileged));
   const known = { ...identity, unit };
   writePidFile(workDir, known);
   return { pid, isIsolated: true, ended: waitForExit(workDir, known, deps, signal) };

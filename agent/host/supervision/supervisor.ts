@@ -3,6 +3,7 @@ import { once } from "node:events";
 import { Loop } from "#agent/lib/clock/loop.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
+import { OWN_SERVICES } from "#agent/ports/privileged.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { activityOf, isAlive, type Activity, type ProcessIdentity } from "./process-identity.ts";
 import { rotateOutput } from "./output-log.ts";
@@ -115,6 +116,9 @@ export class Supervisor implements AsyncDisposable {
   ): Promise<void> {
     const { clock, privileged } = this.#deps;
     const identity = await readOwnPidFile(directory);
+    const service = OWN_SERVICES.find((one) => one === identity?.unit);
+    // systemd would restart a service after a signal, and may have done so since the pid file was written.
+    if (service !== undefined) await privileged?.({ do: "service", unit: service, to: null });
     if (identity !== null && isAlive(identity)) {
       const deadlineMs = clock.monotonicMs() + timeoutMs;
       do await this.#signal(identity, "SIGTERM");
@@ -124,7 +128,8 @@ export class Supervisor implements AsyncDisposable {
     }
     const { unit } = identity ?? {};
     const directories = command?.isolated?.folders ?? [{ path: directory }];
-    if (unit !== undefined) await privileged?.({ do: "take", unit, folders: directories, forget: true });
+    if (unit !== undefined && service === undefined)
+      await privileged?.({ do: "take", unit, folders: directories, forget: true });
     await removePidFile(directory);
   }
 
@@ -139,6 +144,7 @@ class SupervisedProcess implements AsyncDisposable {
   pid: number | null = null;
   isLegacyUnisolated = false;
   whyNotIsolated: string | null = null;
+  #isRestartedBySystemd = false;
   readonly #deps: { readonly clock: Clock; readonly privileged: Privileged | null };
   readonly #log: Log;
   readonly #watcher: ProcessWatcher;
@@ -172,7 +178,8 @@ class SupervisedProcess implements AsyncDisposable {
       this.command.trial?.ended(reason, { wasIsolated: this.whyNotIsolated === null });
       this.#watcher.ended?.(reason);
       exits = consecutiveExits(exits, this.#deps.clock.monotonicMs() - fromMs);
-      const delayMs = restartDelayMs(exits);
+      // systemd restarts a service without backoff, and the pid file must keep up.
+      const delayMs = restartDelayMs(this.#isRestartedBySystemd ? 1 : exits);
       this.#log.warn({ reason, delayMs }, "process exited and will be restarted");
       await this.#deps.clock.sleep(delayMs, detached).catch(() => {});
     }
@@ -196,6 +203,7 @@ class SupervisedProcess implements AsyncDisposable {
       const running =
         found ?? (await start(this.command, this.#deps, { mayIsolate: obstacle === null, signal: detached }));
       this.pid = running.pid;
+      this.#isRestartedBySystemd = running.isIsolated && this.command.service !== undefined;
       if (running.isIsolated) void this.#watchTrial(over.signal);
       this.#log.info(
         { pid: running.pid },

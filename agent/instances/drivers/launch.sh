@@ -9,7 +9,7 @@ exec 4<&-
 read -r now _ </proc/uptime
 [ "$1" = - ] || [ "${now%%.*}" -lt "$1" ] || exit 125
 [ "$2" = - ] || ulimit -d "$2" || exit 125
-{ echo 0 >/proc/self/oom_score_adj; } 2>/dev/null
+{ echo 500 >/proc/self/oom_score_adj; } 2>/dev/null # When memory runs out, the kernel kills applications first.
 exec 5<> <(:) # An empty pipe: a timed read from it acts as a sleep.
 exec > >(exec "$BASH" "${0%/*}/keep-output.sh" "$3" "$4" 3>&- 5>&-) 2>/dev/null
 output_writer=$!

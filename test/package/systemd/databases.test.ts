@@ -113,6 +113,34 @@ describe.skipIf(deb === "")("a database under systemd", () => {
     await hosts.run("h2", `${restartUnitsScript("muster-database-*")}; ${ONLINE}`);
   });
 
+  test("has its lease watchdog and its proxy in units that restart without the agent", async () => {
+    await hosts.run("h1", "muster databases create served --engine redis --replicas 2");
+    const output = await hosts.run(
+      "h1",
+      `pid() { systemctl show --value --property=MainPID "muster-$1"; }
+       systemctl kill --signal=KILL muster; systemctl stop muster
+       for unit in watchdog proxy; do
+         before=$(pid $unit)
+         kill -KILL "$before"
+         until now=$(pid $unit); [ "$now" != "$before" ] && [ "/proc/$now/exe" -ef /usr/lib/muster/node ]; do
+           [ $SECONDS -lt 60 ]; sleep 0.1
+         done
+         ps -o user= -p "$now"; grep -E '^(CapBnd|NoNewPrivs)' "/proc/$now/status" | xargs
+       done
+       restarted=$(pid watchdog; pid proxy)
+       systemctl start muster; ( ${ONLINE.replace("!= 4", "!= 6")} )
+       until [ "$(cut -d , -f 1 /var/lib/muster/{watchdog,forwarder}/muster.pid | tr -dc '0-9\\n')" = "$restarted" ]; do
+         [ $SECONDS -lt 120 ]; sleep 0.1
+       done
+       systemctl show --value --property=OOMPolicy muster-database-served`,
+    );
+    const unprivileged = "muster\nCapBnd: 0000000000000000 NoNewPrivs: 1\n";
+    expect(output).toBe(`${unprivileged}${unprivileged}continue\n`);
+
+    await hosts.run("h1", "muster databases delete served --force");
+    await expect.poll(() => hosts.run("h1", "systemctl is-active muster-proxy || true")).toBe("inactive\n");
+  });
+
   test("has its journal shown by `muster logs`, and its host passes `muster doctor`", async () => {
     expect(await hosts.run("h1", "muster logs redis -n 1000")).toContain("Ready to accept connections");
     expect(await hosts.run("h1", "muster doctor || true")).toMatch(/^ok +disk [^]*^ok +settings /m);

@@ -13,7 +13,7 @@ const LEGACY_FILES = ["access", "ca.pem", "cert.pem", "key.pem", "silence", "lea
 
 /** Keeps the host's lease watchdog running. Idempotent. */
 export function runWatchdog(supervisor: Supervisor, workDir: string): void {
-  supervisor.run({ command: [...SMALL_NODE, SCRIPT], workDir });
+  supervisor.run({ command: [...SMALL_NODE, SCRIPT], workDir, service: "watchdog" });
 }
 
 /** Stops the watchdog scripts that versions up to 0.3.0 ran for each database. Returns whether one was running. */

@@ -33,6 +33,13 @@ test.each([
   ["an option in place of a unit", { unit: "--property=User=root" }],
   ["the name of an installation's unit", { unit: "install-0123456789abcdef" }],
   ["a signal to the unit that fences instances", { do: "signal", unit: "fence-instances" }],
+  ["a workload in the watchdog's unit", { unit: "watchdog" }],
+  ["a database as a service of the agent's", { do: "service", to: null }],
+  ["a service without a command", { do: "service", unit: "proxy", to: { command: [], workDir: "/srv" } }],
+  [
+    "a newline in a service's directory",
+    { do: "service", unit: "proxy", to: { command: ["node"], workDir: "/srv\nUser=root" } },
+  ],
   ["a start-up file for bash", { variables: { BASH_ENV: "/srv/cache/mine" } }],
   ["no command", { command: [] }],
   ["a command that is a shell line", { command: "redis-server; id" }],

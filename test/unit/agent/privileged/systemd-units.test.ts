@@ -3,6 +3,7 @@ import { expect, test } from "vitest";
 import type { StartUnitRequest } from "#agent/ports/privileged.ts";
 import {
   fenceArguments,
+  ownServiceArguments,
   pinArguments,
   unitCommandOf,
   startArguments,
@@ -122,4 +123,45 @@ test.each([
   ],
 ])("the root unit for %s is confined", (_purpose, args, properties) => {
   expect(propertiesOf(args)).toMatchObject({ NoNewPrivileges: "yes", ...properties });
+});
+
+const AGENT_UNIT = {
+  User: "muster",
+  ProtectSystem: "strict",
+  ReadWritePaths: "-/srv/a /srv/b",
+  BindPaths: "",
+};
+const serviceOf = (unit: "watchdog" | "proxy", agentUnit: Record<string, string> = AGENT_UNIT) =>
+  propertiesOf(ownServiceArguments(unit, { command: ["node"], workDir: "/var/lib/muster/a" }, agentUnit));
+
+test.each(["watchdog", "proxy"] as const)(
+  "the %s restarts by itself, with the agent's permissions",
+  (unit) => {
+    const properties = serviceOf(unit);
+    expect(properties).toMatchObject({
+      Restart: "always",
+      StartLimitIntervalSec: "0",
+      User: "muster",
+      ProtectSystem: "strict",
+      ReadWritePaths: "-/srv/a /srv/b",
+      CapabilityBoundingSet: "",
+      NoNewPrivileges: "yes",
+    });
+    expect(properties).not.toHaveProperty("BindPaths");
+  },
+);
+
+test.each(["", "root", "0"])("no command of the agent's runs if muster.service has the user %j", (User) => {
+  expect(() => serviceOf("proxy", { ...AGENT_UNIT, User })).toThrow("unprivileged user");
+});
+
+test("the kernel kills applications first, then databases, and the watchdog last", () => {
+  const scoreOf = (unit: Record<string, string>): number => Number(unit["OOMScoreAdjust"]);
+  const database = scoreOf(unitOf(DATABASE));
+  // A gap of 1000 outweighs any difference in size.
+  for (const application of [MACHINE, CONTAINER, SANDBOX])
+    expect(scoreOf(unitOf(application)) - database).toBeGreaterThanOrEqual(1000);
+  expect(scoreOf(serviceOf("proxy"))).toBeLessThan(database);
+  expect(scoreOf(serviceOf("watchdog"))).toBeLessThan(scoreOf(serviceOf("proxy")));
+  expect(unitOf(DATABASE)["OOMPolicy"]).toBe("continue");
 });
