@@ -137,7 +137,7 @@ export const WALLS: Walls = {
   "agent/instances/balancers/haproxy.ts": [...PART, SUPERVISION],
   "agent/databases": [...PART, ...TYPEBOX, SUPERVISION, BACKUP_STORE],
   "agent/databases/discovery": [...PART, ADMISSION, AUDIT],
-  "agent/databases/proxy": [...PART, ...TYPEBOX, SUPERVISION],
+  "agent/databases/proxy": [...PART, ...TYPEBOX, SUPERVISION, ADMISSION],
   "agent/databases/backups": [
     ...PART,
     ...TYPEBOX,

@@ -1,6 +1,7 @@
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
+import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 
 import { threadCpuSeconds } from "#test/bench/process-stats.ts";
@@ -9,40 +10,30 @@ import { bulk, generateLoad, GET, SET } from "#test/bench/redis-load.ts";
 import type { Report } from "#test/bench/report.ts";
 import { median, percentile } from "#test/bench/statistics.ts";
 
-/** One kind of traffic, which redis-benchmark generates. */
+/** One kind of traffic. */
 interface Shape {
   readonly name: string;
-  readonly options: string;
-  readonly command: string;
+  /** The arguments of redis-benchmark. Null for TLS handshakes, which it cannot start all at once. */
+  readonly options: string | null;
   /** Enough requests for about a second. */
   readonly requests: number;
-  readonly isTls?: true;
 }
 
 const SHAPES: readonly Shape[] = [
-  { name: "4 readers of 1 MB values", options: "-c 4", command: "GET large", requests: 600 },
-  {
-    name: "50 clients with pipelines of 100 GETs",
-    options: "-c 50 -P 100",
-    command: "GET key",
-    requests: 300_000,
-  },
-  { name: "50 clients that connect for each GET", options: "-c 50 -k 0", command: "GET key", requests: 3000 },
-  {
-    name: "50 clients that connect with TLS for each GET",
-    options: "-c 50 -k 0 --tls --insecure",
-    command: "GET key",
-    requests: 600,
-    isTls: true,
-  },
+  { name: "4 readers of 1 MB values", options: "-c 4 GET large", requests: 600 },
+  { name: "50 clients with pipelines of 100 GETs", options: "-c 50 -P 100 GET key", requests: 300_000 },
+  { name: "50 clients that connect for each GET", options: "-c 50 -k 0 GET key", requests: 3000 },
+  { name: "bursts of 100 TLS handshakes", options: null, requests: 500 },
 ];
+const TLS_BURSTS = fileURLToPath(new URL("./tls-bursts.ts", import.meta.url));
 const LARGE_BYTES = 1_000_000;
 /** The quiet client pauses between requests, or most of its samples would come from the moments without delay. */
 const QUIET_PAUSE_MS = 1;
-const WARM_UP_MS = 300;
+const WARM_UP_MS = 500;
 
 /** The ways to the busy database and to the quiet one, and the proxy on each. */
-function pathsOf({ ports, quietPorts, haproxy, proxy }: ProxyFixture, { isTls }: Shape) {
+function pathsOf({ ports, quietPorts, haproxy, proxy }: ProxyFixture, { options }: Shape) {
+  const isTls = options === null;
   const viaHaproxy = { how: "through HAProxy", quiet: quietPorts.haproxy, pid: haproxy.pid ?? 0 };
   const viaMuster = { how: "through muster", quiet: quietPorts.plain, pid: proxy.pid ?? 0 };
   return [
@@ -52,8 +43,11 @@ function pathsOf({ ports, quietPorts, haproxy, proxy }: ProxyFixture, { isTls }:
   ];
 }
 
-const argumentsOf = ({ options, command }: Shape, port: number, requests: number): string[] =>
-  `-p ${port} -n ${requests} -q ${options} ${command}`.split(" ");
+function commandOf({ options }: Shape, port: number, requests: number): [string, string[]] {
+  return options === null
+    ? [process.execPath, [TLS_BURSTS, String(port), String(requests)]]
+    : ["redis-benchmark", `-p ${port} -n ${requests} -q ${options}`.split(" ")];
+}
 
 async function storeValues({ ports, quietPorts }: ProxyFixture): Promise<void> {
   const oneRequest = { clients: 1, seconds: 0 };
@@ -82,7 +76,7 @@ export async function measureTrafficShapes(
     for (let run = 0; run < runs; run += 1) {
       for (const { port, pid, rates, costs } of paths) {
         const [fromMs, before] = [performance.now(), threadCpuSeconds(pid)];
-        await promisify(execFile)("redis-benchmark", argumentsOf(shape, port, shape.requests));
+        await promisify(execFile)(...commandOf(shape, port, shape.requests));
         rates.push((shape.requests * 1000) / (performance.now() - fromMs));
         costs.push(((threadCpuSeconds(pid) - before) * 1e6) / shape.requests);
       }
@@ -119,7 +113,7 @@ export async function measureNeighbors(
 }
 
 async function startLoad(shape: Shape, port: number): Promise<AsyncDisposable> {
-  const child = spawn("redis-benchmark", ["-l", ...argumentsOf(shape, port, 100 * shape.requests)], {
+  const child = spawn(...commandOf(shape, port, 1000 * shape.requests), {
     stdio: "ignore",
   });
   const ended = once(child, "exit");

@@ -8,6 +8,13 @@ import { isTls } from "#shared/databases/proxy/redis-read-only-filter.ts";
 const HANDSHAKE_MS_MAX = 10_000;
 const TLS_REQUIRED = "-ERR this database requires TLS; connect with rediss://\r\n";
 
+interface Acceptor {
+  readonly mode: () => Route["tls"];
+  /** Starts a handshake when it is the port's turn. */
+  readonly schedule: (start: () => void) => void;
+  readonly serve: (plaintext: Socket) => void;
+}
+
 /** Terminates the TLS of the proxy's clients. */
 export class ClientTls {
   #identity: ProxyConfig["identity"];
@@ -24,14 +31,14 @@ export class ClientTls {
   }
 
   /** Passes a client on with its plaintext stream, or closes it. Detects TLS by the first byte. */
-  accept(client: Socket, mode: () => Route["tls"], serve: (plaintext: Socket) => void): void {
+  accept(client: Socket, { mode, schedule, serve }: Acceptor): void {
     client.on("error", () => client.destroy());
     const decide = (): void => {
       clearTimeout(silence);
       client.off("readable", decide);
       const first = client.read() as Buffer | null;
       if (first !== null) client.unshift(first);
-      if (isTls(first ?? undefined)) this.#handshake(client, serve);
+      if (isTls(first ?? undefined)) schedule(() => this.#handshake(client, serve));
       else if (mode() === "required") client.resume().end(TLS_REQUIRED, () => client.destroy());
       else serve(client);
     };
@@ -40,7 +47,7 @@ export class ClientTls {
   }
 
   #handshake(client: Socket, serve: (plaintext: Socket) => void): void {
-    if (this.#identity === undefined) return void client.destroy();
+    if (this.#identity === undefined || client.destroyed) return void client.destroy();
     const { createSecureContext, TLSSocket } = process.getBuiltinModule("node:tls");
     const { certificate: cert, key } = this.#identity;
     this.#context ??= createSecureContext({ cert, key, minVersion: "TLSv1.2" });

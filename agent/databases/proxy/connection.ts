@@ -7,6 +7,7 @@ import type { Route } from "#shared/databases/proxy/control-messages.ts";
 import type { RequestFilter } from "#shared/databases/proxy/request-filter-interface.ts";
 import { isTls } from "#shared/databases/proxy/redis-read-only-filter.ts";
 
+import type { PortScheduler } from "./port-scheduler.ts";
 import type { WriteConfirmer } from "./write-confirmer.ts";
 
 /** Maximum time that a client waits for a primary. Covers a switchover and most failovers. */
@@ -15,6 +16,8 @@ const CONNECT_MS_MAX = 2000;
 const RETRY_MS = 100;
 /** Buffer limit for client data sent before a database is connected, and for unconfirmed responses. */
 const HELD_BYTES_MAX = 64 * 1024;
+/** The most bytes that are relayed in one step. Requests that the proxy parses take far longer for each byte. */
+const STEP_BYTES_MAX = { copied: 64 * 1024, parsed: 16 * 1024 };
 const KEEP_ALIVE_MS = 60_000;
 const HALF_OPEN_MS_MAX = 60_000;
 /**
@@ -34,10 +37,21 @@ export interface Upstream {
   readonly filter: (() => RequestFilter) | null;
 }
 
+interface Deps {
+  readonly scheduler: PortScheduler;
+  /** The client's address. */
+  readonly source: string;
+  /** Called once when the proxied connection ends, with whether the client ever reached a database. */
+  readonly onEnd: (hadServer: boolean) => void;
+}
+
+/** Starts reading a socket while `isReady`, and returns a function that checks that again. */
+type Pace = (from: Socket, isReady: () => boolean) => () => void;
+
 /** A client connection paired with its database connection. */
 export class ProxyConnection {
   readonly #client: Socket;
-  readonly #onEnd: (hadServer: boolean) => void;
+  readonly #deps: Deps;
   readonly #deadline: NodeJS.Timeout;
   #early: Buffer[] = [];
   #earlyBytes = 0;
@@ -48,10 +62,9 @@ export class ProxyConnection {
   #retry: NodeJS.Timeout | undefined;
   #isHeld = (): boolean => false;
 
-  /** @param onEnd Called once when the proxied connection ends, with whether the client ever reached a database. */
-  constructor(client: Socket, upstream: Upstream | null, onEnd: (hadServer: boolean) => void) {
+  constructor(deps: Deps, client: Socket, upstream: Upstream | null) {
     this.#client = client;
-    this.#onEnd = onEnd;
+    this.#deps = deps;
     this.#deadline = setTimeout(() => client.destroy(), WAIT_MS_MAX);
     client.setNoDelay(true);
     client.setKeepAlive(true, KEEP_ALIVE_MS);
@@ -97,7 +110,15 @@ export class ProxyConnection {
     this.#server?.destroy();
     this.#server = null;
     const upstream = this.#upstream;
-    if (upstream === null || this.#client.destroyed) return;
+    if (upstream === null) return;
+    const { scheduler, source } = this.#deps;
+    scheduler.open(source, { isTls: upstream.target.tls !== undefined }, () => {
+      if (this.#upstream === upstream && this.#server === null && !this.#client.destroyed)
+        this.#dial(upstream);
+    });
+  }
+
+  #dial(upstream: Upstream): void {
     const server: Socket = connectToDatabase(upstream.target, () => this.#logIn(server, upstream), {
       allowHalfOpen: true,
     });
@@ -137,20 +158,28 @@ export class ProxyConnection {
     client.off("data", this.#bufferEarlyData).off("end", this.#handleEarlyEnd);
     const early = this.#early;
     this.#early = [];
-    if (confirmer === null) relay(server, client);
+    const { scheduler, source } = this.#deps;
+    const pace: Pace = (from, isReady) => {
+      const isParsed = from === client && (confirmer !== null || filter !== null);
+      return scheduler.pace(from, {
+        source,
+        isReady,
+        bytesMax: STEP_BYTES_MAX[isParsed ? "parsed" : "copied"],
+      });
+    };
+    if (confirmer === null) relay(server, client, pace);
     else {
       const held = new ReplyBuffer((command) => confirmer.mayWrite(command), login !== null);
       // The proxy's reply buffer must see each client request before the database receives it.
       for (const bytes of early) held.onRequestData(bytes);
       client.on("data", (bytes: Buffer) => held.onRequestData(bytes));
       this.#isHeld = () => held.bytes > 0;
-      relayAfterConfirmation(server, client, held, confirmer);
+      relayAfterConfirmation(server, client, pace, held, confirmer);
     }
     const send = filter === null ? (bytes: Buffer) => server.write(bytes) : filteredWriter(server, filter());
-    relay(client, server, send);
+    relay(client, server, pace, send);
     for (const bytes of early) send(bytes);
     if (client.readableEnded) server.end();
-    if (!server.writableNeedDrain) client.resume();
   }
 
   #end(): void {
@@ -160,7 +189,7 @@ export class ProxyConnection {
     if (server !== null && this.#isRelaying) closeAfterFlush(server);
     else server?.destroy();
     this.#early = [];
-    this.#onEnd(this.#isRelaying);
+    this.#deps.onEnd(this.#isRelaying);
   }
 }
 
@@ -178,11 +207,17 @@ function limitFirstRequest(client: Socket): void {
   client.on("data", read).on("close", stop);
 }
 
-function relay(from: Socket, to: Socket, send = (bytes: Buffer) => to.write(bytes)): void {
-  from.on("data", (bytes: Buffer) => {
-    if (!send(bytes)) from.pause();
-  });
-  to.on("drain", () => from.resume());
+function relay(
+  from: Socket,
+  to: Socket,
+  pace: Pace,
+  send = (bytes: Buffer): unknown => to.write(bytes),
+): void {
+  to.on(
+    "drain",
+    pace(from, () => !to.writableNeedDrain),
+  );
+  from.on("data", send);
   from.once("end", () => end(to));
 }
 
@@ -190,9 +225,11 @@ function relay(from: Socket, to: Socket, send = (bytes: Buffer) => to.write(byte
 function relayAfterConfirmation(
   server: Socket,
   client: Socket,
+  pace: Pace,
   held: ReplyBuffer,
   confirmer: NonNullable<Upstream["confirmer"]>,
 ): void {
+  const resume = pace(server, () => !client.writableNeedDrain && held.bytes <= HELD_BYTES_MAX);
   const flush = (): void => {
     if (!client.writable) return;
     const { pieces, ends } = held.take();
@@ -202,8 +239,7 @@ function relayAfterConfirmation(
     if (ends) server.destroy();
     if (ends || (held.bytes === 0 && server.destroyed)) closeAfterFlush(client);
     else if (held.bytes === 0 && server.readableEnded) end(client);
-    else if (client.writableNeedDrain || held.bytes > HELD_BYTES_MAX) server.pause();
-    else if (server.isPaused()) server.resume();
+    else resume();
   };
   server.on("data", (bytes: Buffer) => {
     const gate = held.onReplyData(bytes);
@@ -214,15 +250,14 @@ function relayAfterConfirmation(
   server.once("end", flush);
 }
 
-function filteredWriter(server: Socket, filter: RequestFilter): (bytes: Buffer) => boolean {
+function filteredWriter(server: Socket, filter: RequestFilter): (bytes: Buffer) => void {
   return (bytes) => {
-    if (server.writableEnded) return true;
+    if (server.writableEnded) return;
     const { pieces, ends } = filter.push(bytes);
     server.cork();
     for (const chunk of pieces) server.write(chunk);
     server.uncork();
     if (ends) end(server);
-    return !server.writableNeedDrain;
   };
 }
 

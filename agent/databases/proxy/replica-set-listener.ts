@@ -10,6 +10,7 @@ import { hostInUrl } from "#shared/lib/host-in-url.ts";
 
 import { WriteConfirmer } from "./write-confirmer.ts";
 import { ProxyConnection, type Upstream } from "./connection.ts";
+import { PortScheduler } from "./port-scheduler.ts";
 import type { ClientTls } from "./client-tls.ts";
 import { isOpen } from "#shared/databases/proxy-user-variants.ts";
 
@@ -35,6 +36,7 @@ export class ReplicaSetPort {
   readonly #servers = new Map<string, Server>();
   readonly #errors = new Map<string, string>();
   readonly #connections = new Set<ProxyConnection>();
+  readonly #scheduler = new PortScheduler();
   #route: Route;
   #upstream: Upstream | null = null;
   #confirmer: WriteConfirmer | null = null;
@@ -165,7 +167,8 @@ export class ReplicaSetPort {
   }
 
   #accept(client: Socket): void {
-    const release = this.#deps.admit(client.remoteAddress ?? "");
+    const source = client.remoteAddress ?? "";
+    const release = this.#deps.admit(source);
     if (release === null) {
       this.#refused += 1;
       client.destroy();
@@ -173,22 +176,27 @@ export class ReplicaSetPort {
     }
     this.#accepted += 1;
     client.once("close", release);
-    if (this.#route.tls === undefined) this.#serve(client);
+    if (this.#route.tls === undefined) this.#serve(client, source);
     else
-      this.#deps.tls.accept(
-        client,
-        () => this.#route.tls,
-        (plaintext) => this.#serve(plaintext),
-      );
+      this.#deps.tls.accept(client, {
+        mode: () => this.#route.tls,
+        schedule: (start) => this.#scheduler.open(source, { isTls: true }, start),
+        serve: (plaintext) => this.#serve(plaintext, source),
+      });
   }
 
-  #serve(client: Socket): void {
-    const connection = new ProxyConnection(client, this.#upstream, (hadServer) => {
+  #serve(client: Socket, source: string): void {
+    const onEnd = (hadServer: boolean): void => {
       this.#connections.delete(connection);
       this.#sent += connection.sent;
       this.#received += connection.received;
       if (!hadServer) this.#refused += 1;
-    });
+    };
+    const connection = new ProxyConnection(
+      { scheduler: this.#scheduler, source, onEnd },
+      client,
+      this.#upstream,
+    );
     this.#connections.add(connection);
     if (this.#confirmer === null && this.#route.safe !== null && this.#upstream === null) this.#reroute();
   }
