@@ -167,16 +167,13 @@ export class ProxyConnection {
         bytesMax: STEP_BYTES_MAX[isParsed ? "parsed" : "copied"],
       });
     };
-    if (confirmer === null) relay(server, client, pace);
+    const held = confirmer && new ReplyBuffer((command) => confirmer.mayWrite(command), login !== null);
+    if (confirmer === null || held === null) relay(server, client, pace);
     else {
-      const held = new ReplyBuffer((command) => confirmer.mayWrite(command), login !== null);
-      // The proxy's reply buffer must see each client request before the database receives it.
-      for (const bytes of early) held.onRequestData(bytes);
-      client.on("data", (bytes: Buffer) => held.onRequestData(bytes));
       this.#isHeld = () => held.bytes > 0;
       relayAfterConfirmation(server, client, pace, held, confirmer);
     }
-    const send = filter === null ? (bytes: Buffer) => server.write(bytes) : filteredWriter(server, filter());
+    const send = requestWriter(server, filter?.() ?? null, held);
     relay(client, server, pace, send);
     for (const bytes of early) send(bytes);
     if (client.readableEnded) server.end();
@@ -233,9 +230,7 @@ function relayAfterConfirmation(
   const flush = (): void => {
     if (!client.writable) return;
     const { pieces, ends } = held.take();
-    client.cork();
-    for (const chunk of pieces) client.write(chunk);
-    client.uncork();
+    writeAll(client, pieces);
     if (ends) server.destroy();
     if (ends || (held.bytes === 0 && server.destroyed)) closeAfterFlush(client);
     else if (held.bytes === 0 && server.readableEnded) end(client);
@@ -250,15 +245,27 @@ function relayAfterConfirmation(
   server.once("end", flush);
 }
 
-function filteredWriter(server: Socket, filter: RequestFilter): (bytes: Buffer) => void {
+/** Forwards the client's requests. The reply buffer must see each one before the database receives it. */
+function requestWriter(
+  server: Socket,
+  filter: RequestFilter | null,
+  held: ReplyBuffer | null,
+): (bytes: Buffer) => void {
   return (bytes) => {
     if (server.writableEnded) return;
-    const { pieces, ends } = filter.push(bytes);
-    server.cork();
-    for (const chunk of pieces) server.write(chunk);
-    server.uncork();
+    const { pieces, ends, commands } = filter?.push(bytes) ?? { pieces: [bytes], ends: false };
+    held?.onRequestData(bytes, commands);
+    writeAll(server, pieces);
     if (ends) end(server);
   };
+}
+
+/** Writes with one system call. Corking has a cost, which a single piece is spared. */
+function writeAll(socket: Socket, pieces: readonly (Uint8Array | string)[]): void {
+  const isCorked = pieces.length > 1;
+  if (isCorked) socket.cork();
+  for (const piece of pieces) socket.write(piece);
+  if (isCorked) socket.uncork();
 }
 
 function end(socket: Socket): void {

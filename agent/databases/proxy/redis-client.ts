@@ -37,21 +37,20 @@ export class RedisClient {
     return !this.#connection.socket.destroyed;
   }
 
-  /** Rejects if Redis replies with an error. Commands sent in the same tick form one pipeline. */
+  /** Sends the commands as one pipeline. Rejects if Redis replies to any with an error. */
+  async sendCommands<T extends readonly Reply[]>(commands: readonly (readonly string[])[]): Promise<T> {
+    const replies: readonly Reply[] = await this.#connection.send(commands);
+    for (const reply of replies) if (reply instanceof Error) throw reply;
+    return replies as T;
+  }
+
   async sendCommand<T extends Reply = Reply>(command: readonly string[]): Promise<T> {
-    const { socket } = this.#connection;
-    if (socket.writableCorked === 0) {
-      socket.cork();
-      process.nextTick(() => socket.uncork());
-    }
-    const [reply] = await this.#connection.send([command]);
-    if (reply instanceof Error) throw reply;
-    return reply as T;
+    return (await this.sendCommands<[T]>([command]))[0];
   }
 
   /** Reads the server's state from INFO, which before Redis 7.0 takes one section at a time. */
   async readState(...sections: readonly ("replication" | "persistence" | "stats")[]): Promise<ServerState> {
-    const texts = await Promise.all(sections.map((section) => this.sendCommand<string>(["INFO", section])));
+    const texts = await this.sendCommands<string[]>(sections.map((section) => ["INFO", section]));
     return serverStateOf(texts.join(""));
   }
 

@@ -6,6 +6,7 @@ import type { PortLogin } from "#shared/databases/proxy/login-rewriter.ts";
 import type { Route, ConfirmationConfig } from "#shared/databases/proxy/control-messages.ts";
 import type { ConfirmationGate } from "#shared/databases/proxy/hold-replies-until-replicated.ts";
 import { writeCommandClassifier } from "#shared/databases/proxy/redis-write-commands.ts";
+import { serverStateOf } from "#shared/databases/proxy/replica-durability.ts";
 import { ENGINE_FENCE_MS } from "#shared/lib/limits.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 
@@ -163,16 +164,20 @@ export class WriteConfirmer {
   async #isConfirmed(waitMs = WAIT_MS): Promise<boolean> {
     const client = this.#client;
     const { marker, hasWaitAof } = (this.#features ??= await this.#readCommands(client));
-    if (!this.#checksDisks) return this.#waitForReplicas(client, marker, waitMs);
+    // Since Redis 7.2, WAIT covers only writes made on the same connection.
+    const wait = [marker, ["WAIT", String(this.#replicas), String(waitMs)]];
+    const isEnough = (acknowledged: number): boolean => acknowledged >= this.#replicas;
+    if (!this.#checksDisks) return isEnough((await client.sendCommands<[Reply, number]>(wait))[1]);
     this.#isPrimaryDurable ||= (await client.readState("persistence")).hasCompleteAof;
     const needed = this.#replicas + (this.#isPrimaryDurable ? 0 : 1);
-    const [before, isReplicated, { syncs }] = await Promise.all([
-      client.readState("replication"),
-      this.#waitForReplicas(client, marker, waitMs),
-      client.readState("stats"),
+    const [before, , acknowledged, after] = await client.sendCommands<[string, Reply, number, string]>([
+      ["INFO", "replication"],
+      ...wait,
+      ["INFO", "stats"],
     ]);
-    if (!isReplicated) return false;
-    const written = { ...before, syncs };
+    if (!isEnough(acknowledged)) return false;
+    const written = serverStateOf(before + after);
+    const { syncs } = written;
     if (this.#isPrimaryDurable && this.#probes.areAllDurable(written)) return true;
     if (await this.#probes.reach(written, needed, WAIT_MS))
       return (await client.readState("stats")).syncs === syncs;
@@ -182,15 +187,6 @@ export class WriteConfirmer {
     const command = ["WAITAOF", "0", String(this.#replicas), String(WAIT_MS)];
     const [own, replicas] = await client.sendCommand<[number, number]>(command);
     return replicas >= (own === 1 ? this.#replicas : needed);
-  }
-
-  async #waitForReplicas(client: RedisClient, marker: Features["marker"], waitMs: number): Promise<boolean> {
-    // Since Redis 7.2, WAIT covers only writes made on the same connection.
-    const [, replicas] = await Promise.all([
-      client.sendCommand(marker),
-      client.sendCommand(["WAIT", String(this.#replicas), String(waitMs)]),
-    ]);
-    return Number(replicas) >= this.#replicas;
   }
 
   #settle(state: ConfirmationGate["state"], matches: (write: Write) => boolean): void {

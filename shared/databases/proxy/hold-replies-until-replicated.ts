@@ -1,5 +1,6 @@
 import { ReplyReader } from "./redis-reply-parser.ts";
 import { CommandReader, type SentCommand } from "./redis-command-parser.ts";
+import { sliceOf } from "./request-filter-interface.ts";
 
 /** Replication status of the writes whose replies are being held back. */
 export interface ConfirmationGate {
@@ -9,11 +10,18 @@ export interface ConfirmationGate {
 /** A reply waits for a confirmation, waits only for earlier replies (null), or is not meant for the client. */
 type Handling = ConfirmationGate | null | "drop";
 
+/** A part of a chunk. Adjacent replies share one, which saves two allocations for each. */
+interface Range {
+  readonly bytes: Uint8Array;
+  readonly from: number;
+  to: number;
+}
+
 /** Whole or partial replies that are released to the client together. */
 interface Segment {
   /** The write confirmation that these held replies wait for; null if they wait only for earlier replies. */
   readonly gate: ConfirmationGate | null;
-  readonly pieces: Uint8Array[];
+  readonly ranges: Range[];
   /** Number of Redis replies that start in this segment of held data. */
   replyCount: number;
 }
@@ -32,10 +40,11 @@ const BUSY = /^-BUSY \w+ is busy running a /;
 /** Recognizes the reply to RESET, or its refusal, where replies cannot be matched to commands. */
 const RESET_REPLY = /^(?:\+RESET$|-.*['`]reset['`])/i;
 
+const UNPAIRED = new Set(["monitor", "sync", "psync", "replconf"]);
+
 /** Returns whether a command produces no reply, several replies, or an endless one. */
-function breaksReplyPairing({ name, argument }: SentCommand): boolean {
-  const never = ["monitor", "sync", "psync", "replconf"];
-  return name.endsWith("subscribe") || never.includes(name) || (name === "client" && argument === "reply");
+function breaksReplyPairing({ name, subcommand }: SentCommand): boolean {
+  return name.endsWith("subscribe") || UNPAIRED.has(name) || (name === "client" && subcommand === "reply");
 }
 
 /**
@@ -62,7 +71,7 @@ export class ReplyBuffer {
   /** Whether that reply was matched to a command, so that an error can replace it. */
   #isCounted = false;
   /** Chunks of a status or error reply that is still too short to be classified. */
-  readonly #line: Uint8Array[] = [];
+  readonly #line: Range[] = [];
   #held: Segment[] = [];
   #heldBytes = 0;
 
@@ -79,9 +88,12 @@ export class ReplyBuffer {
     return this.#heldBytes;
   }
 
-  /** Tracks data from the client. Call before forwarding it to the database. */
-  onRequestData(bytes: Uint8Array): void {
-    const commands = this.#commands.push(bytes);
+  /**
+   * Tracks data from the client. Call before forwarding it to the database.
+   *
+   * @param commands The commands in `bytes`, if the connection's request filter has parsed them already.
+   */
+  onRequestData(bytes: Uint8Array, commands = this.#commands.push(bytes)): void {
     if (commands === null) {
       this.#isPaired = false;
       this.#hasWritten = true;
@@ -89,7 +101,7 @@ export class ReplyBuffer {
     }
     for (const command of commands) {
       // Only some subcommands of FUNCTION write, and others must work while a function runs.
-      const name = command.name === "function" ? `function|${command.argument}` : command.name;
+      const name = command.name === "function" ? `function|${command.subcommand}` : command.name;
       this.#hasWritten ||= this.#mayWrite(name);
       if (this.#hasImplicitLogin && name === "reset") this.#resets += 1;
       if (breaksReplyPairing(command)) this.#isPaired = false;
@@ -113,10 +125,10 @@ export class ReplyBuffer {
         this.#isResp = false;
         this.#isPaired = false;
         this.#flushLine(this.#hasWritten ? gate : null);
-        this.#hold(bytes.subarray(at), this.#hasWritten ? gate : null, 0);
+        this.#hold({ bytes, from: at, to: bytes.length }, this.#hasWritten ? gate : null, 0);
         return isUsed || this.#hasWritten ? gate : null;
       }
-      const chunk = bytes.subarray(at, to);
+      const chunk = { bytes, from: at, to };
       at = to;
       const { text } = this.#replies;
       if (this.#current === undefined) {
@@ -146,12 +158,15 @@ export class ReplyBuffer {
   take(): { readonly pieces: readonly (Uint8Array | string)[]; readonly ends: boolean } {
     const pieces: (Uint8Array | string)[] = [];
     let done = 0;
-    for (const { gate, pieces: own, replyCount } of this.#held) {
+    for (const { gate, ranges, replyCount } of this.#held) {
       if (gate?.state === "waits") break;
       done += 1;
-      for (const chunk of own) this.#heldBytes -= chunk.length;
-      if (gate?.state !== "lost") pieces.push(...own);
-      else if (replyCount > 0) pieces.push(UNKNOWN.repeat(replyCount));
+      for (const { bytes, from, to } of ranges) {
+        this.#heldBytes -= to - from;
+        if (gate?.state !== "lost") pieces.push(sliceOf(bytes, from, to));
+      }
+      if (gate?.state !== "lost") continue;
+      if (replyCount > 0) pieces.push(UNKNOWN.repeat(replyCount));
       else if (!this.#isPaired) return { pieces, ends: true };
     }
     if (done > 0) this.#held = this.#held.slice(done);
@@ -195,24 +210,17 @@ export class ReplyBuffer {
     if (this.#line.length > 0) for (const chunk of this.#line.splice(0)) this.#hold(chunk, gate, 0);
   }
 
-  #hold(chunk: Uint8Array, gate: Handling, replyCount: number): void {
+  #hold(chunk: Range, gate: Handling, replyCount: number): void {
     if (gate === "drop") return;
-    this.#heldBytes += chunk.length;
+    this.#heldBytes += chunk.to - chunk.from;
     const last = this.#held.at(-1);
     if (last === undefined || last.gate !== gate) {
-      this.#held.push({ gate, pieces: [chunk], replyCount });
+      this.#held.push({ gate, ranges: [chunk], replyCount });
       return;
     }
     last.replyCount += replyCount;
-    const before = last.pieces.at(-1);
-    const whole = before === undefined ? null : mergeAdjacent(before, chunk);
-    if (whole === null) last.pieces.push(chunk);
-    else last.pieces[last.pieces.length - 1] = whole;
+    const before = last.ranges.at(-1);
+    if (before?.bytes === chunk.bytes && before.to === chunk.from) before.to = chunk.to;
+    else last.ranges.push(chunk);
   }
-}
-
-function mergeAdjacent(one: Uint8Array, next: Uint8Array): Uint8Array | null {
-  const { buffer, byteOffset, length } = one;
-  if (buffer !== next.buffer || byteOffset + length !== next.byteOffset) return null;
-  return new Uint8Array(buffer, byteOffset, length + next.length);
 }

@@ -6,8 +6,8 @@ import {
 } from "#shared/databases/discovery/resp-command-reader.ts";
 import { encode } from "#shared/databases/discovery/resp-encoder.ts";
 
-import { CommandReader } from "./redis-command-parser.ts";
-import type { Filtered, RequestFilter } from "./request-filter-interface.ts";
+import { CommandReader, type SentCommand } from "./redis-command-parser.ts";
+import { sliceOf, type Filtered, type RequestFilter } from "./request-filter-interface.ts";
 
 /** An incomplete command is buffered up to this size. A longer one cannot be a login and is streamed. */
 const LOGIN_BYTES_MAX = 16 * 1024;
@@ -46,6 +46,11 @@ export class LoginRewriter implements RequestFilter {
   /** Returns the client's data to send to Redis. Sets `ends` if no more may follow, as its user would be unknown. */
   push(bytes: Uint8Array): Filtered {
     const commands = this.#commands.push(bytes);
+    const { pieces, ends } = this.#rewrite(bytes, commands);
+    return { pieces, ends, commands };
+  }
+
+  #rewrite(bytes: Uint8Array, commands: readonly SentCommand[] | null): Filtered {
     // A login that is not rewritten loses the permission to write at a `safe` port, but would gain it at a read port.
     const isSafe = this.#user.role === "safe";
     // Redis reports the protocol error itself.
@@ -54,10 +59,10 @@ export class LoginRewriter implements RequestFilter {
     const pieces: Uint8Array[] = [];
     let [passed, start] = [0, 0];
     const passUpTo = (end: number): void => {
-      if (end > passed) pieces.push(...this.#pending.splice(0), bytes.subarray(passed, end));
+      if (end > passed) pieces.push(...this.#pending.splice(0), sliceOf(bytes, passed, end));
       passed = end;
     };
-    for (const { name, argument, end } of commands) {
+    for (const { name, subcommand, end } of commands) {
       if (isLogin(name)) {
         passUpTo(start);
         const isWithinLimit = this.#size + end - start <= LOGIN_BYTES_MAX;
@@ -77,7 +82,7 @@ export class LoginRewriter implements RequestFilter {
         if (login === null) return { pieces, ends: true };
         pieces.push(login);
       }
-      this.#maySkipReply = name === "client" && argument === "reply";
+      this.#maySkipReply = name === "client" && subcommand === "reply";
       start = end;
       this.#size = 0;
     }

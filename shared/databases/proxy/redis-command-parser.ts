@@ -4,8 +4,8 @@
 /** The parts of a Redis command that the proxy needs, in lower case. */
 export interface SentCommand {
   readonly name: string;
-  /** The command's first argument, or empty if there is none. */
-  readonly argument: string;
+  /** The first argument of `CLIENT` and `FUNCTION`. Empty for other commands, whose keys would be costly to read. */
+  readonly subcommand: string;
   /** Offset just past the command in the chunk that completed it. */
   readonly end: number;
 }
@@ -18,24 +18,28 @@ const LINE_MAX = 64 * 1024;
 const COUNT_MAX = 2 ** 31 - 1;
 
 const [LF, CR, STAR, DOLLAR, MINUS, ZERO, NINE] = [10, 13, 42, 36, 45, 48, 57];
+const [UPPER_A, UPPER_Z, LOWER_CASE_BIT] = [65, 90, 32];
+
+const hasSubcommand = (name: string): boolean => name === "client" || name === "function";
 
 /** Finds Redis command boundaries in a stream, regardless of how it is chunked. */
 export class CommandReader {
-  #state: "begin" | "line" | "count" | "length" | "word" | "rest" = "begin";
+  #state: "begin" | "line" | "count" | "length" | "word" | "skipped" = "begin";
   /** The RESP array count or string length being parsed. */
   #number = 0;
   #isNegative = false;
   /** Words remaining in the command, and bytes remaining in the current word including CRLF. */
   #words = 0;
   #bytes = 0;
-  #read: string[] = [];
+  #name: string | null = null;
+  #subcommand: string | null = null;
   #word = "";
   #line = "";
   #isInvalid = false;
 
   /** The name of the partly received command. Null if there is none or its name is incomplete. */
   get incompleteName(): string | null {
-    return this.#state === "begin" ? null : (this.#read[0]?.toLowerCase() ?? null);
+    return this.#state === "begin" ? null : this.#name;
   }
 
   /** Returns the Redis commands that this chunk completes. Null means invalid input: the rest cannot be parsed. */
@@ -49,7 +53,7 @@ export class CommandReader {
     const found: SentCommand[] = [];
     let at = 0;
     while (at < bytes.length) {
-      if (this.#state === "rest" || this.#state === "word") {
+      if (this.#state === "skipped" || this.#state === "word") {
         at = this.#consumeWord(bytes, at, found);
         continue;
       }
@@ -57,7 +61,8 @@ export class CommandReader {
       at += 1;
       if (this.#state === "begin") {
         this.#state = byte === STAR ? "count" : "line";
-        this.#read = [];
+        this.#name = null;
+        this.#subcommand = null;
         if (byte === STAR) continue;
       }
       if (this.#state === "line") {
@@ -74,16 +79,21 @@ export class CommandReader {
 
   #consumeWord(bytes: Uint8Array, from: number, found: SentCommand[]): number {
     const to = Math.min(bytes.length, from + this.#bytes);
-    if (this.#state === "word")
-      for (let at = from; at < to && this.#word.length < WORD_MAX; at += 1)
-        this.#word += String.fromCharCode(bytes[at] ?? 0);
+    if (this.#state === "word") {
+      const textEnd = Math.min(to, from + this.#bytes - 2);
+      for (let at = from; at < textEnd && this.#word.length < WORD_MAX; at += 1) {
+        const byte = bytes[at] ?? 0;
+        this.#word += String.fromCharCode(byte >= UPPER_A && byte <= UPPER_Z ? byte | LOWER_CASE_BIT : byte);
+      }
+    }
     this.#bytes -= to - from;
     if (this.#bytes > 0) return to;
-    if (this.#state === "word") this.#read.push(this.#word.replace(/\r\n?$/, ""));
+    if (this.#name === null) this.#name = this.#word;
+    else this.#subcommand ??= this.#word;
     this.#word = "";
     this.#words -= 1;
     this.#state = this.#words === 0 ? "begin" : "length";
-    if (this.#words === 0) this.#emit(found, to);
+    if (this.#words === 0) found.push({ name: this.#name, subcommand: this.#subcommand ?? "", end: to });
     return to;
   }
 
@@ -106,22 +116,19 @@ export class CommandReader {
       this.#state = number === 0 ? "begin" : "length";
     } else {
       this.#bytes = number + 2;
-      this.#state = this.#read.length < 2 ? "word" : "rest";
+      const isNeeded = this.#name === null || (this.#subcommand === null && hasSubcommand(this.#name));
+      this.#state = isNeeded ? "word" : "skipped";
     }
   }
 
   #endLine(found: SentCommand[], end: number): void {
-    this.#read = this.#line
+    const [name, argument = ""] = this.#line
+      .toLowerCase()
       .split(/[ \t\r]+/)
       .filter((word) => word !== "")
       .map((word) => word.replaceAll(/["']/g, ""));
     this.#line = "";
     this.#state = "begin";
-    if (this.#read.length > 0) this.#emit(found, end);
-  }
-
-  #emit(found: SentCommand[], end: number): void {
-    const [name = "", argument = ""] = this.#read;
-    found.push({ name: name.toLowerCase(), argument: argument.toLowerCase(), end });
+    if (name !== undefined) found.push({ name, subcommand: hasSubcommand(name) ? argument : "", end });
   }
 }

@@ -51,8 +51,8 @@ export const DURABILITY: MutationGroup = {
       edits: [
         {
           file: "agent/databases/proxy/write-confirmer.ts",
-          find: "Number(replicas) >= this.#replicas",
-          put: "Number(replicas) >= 1",
+          find: "acknowledged >= this.#replicas",
+          put: "acknowledged >= 1",
         },
       ],
     },
@@ -75,8 +75,8 @@ export const DURABILITY: MutationGroup = {
       edits: [
         {
           file: "agent/databases/proxy/write-confirmer.ts",
-          find: "sendCommand(marker)",
-          put: 'sendCommand(["PING"])',
+          find: "const wait = [marker,",
+          put: 'const wait = [["PING"],',
         },
       ],
     },

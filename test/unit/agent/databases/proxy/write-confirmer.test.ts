@@ -4,7 +4,7 @@ import { createServer, type AddressInfo, type Socket } from "node:net";
 import { expect, onTestFinished, test, vi } from "vitest";
 
 import { WriteConfirmer } from "#agent/databases/proxy/write-confirmer.ts";
-import { CommandReader, type SentCommand } from "#shared/databases/proxy/redis-command-parser.ts";
+import { CommandReader } from "#shared/databases/discovery/resp-command-reader.ts";
 import type { ConfirmationGate } from "#shared/databases/proxy/hold-replies-until-replicated.ts";
 
 const until = (condition: () => boolean) => vi.waitUntil(condition, { interval: 1, timeout: 60_000 });
@@ -25,7 +25,7 @@ aof_rewrite_in_progress:${hasAof ? 0 : 1}
 }
 
 /** Like Redis, runs the commands of a connection one at a time. */
-async function fakeRedis(reply: (command: SentCommand) => string | Promise<string>) {
+async function fakeRedis(reply: (command: { name: string; argument: string }) => string | Promise<string>) {
   const sockets: Socket[] = [];
   const server = createServer({ noDelay: true }, (socket) => {
     sockets.push(socket);
@@ -33,8 +33,11 @@ async function fakeRedis(reply: (command: SentCommand) => string | Promise<strin
     let queue: Promise<unknown> = Promise.resolve();
     socket.on("error", () => socket.destroy());
     socket.on("data", (bytes: Buffer) => {
-      for (const command of reader.push(bytes) ?? [])
-        queue = queue.then(async () => socket.write(await reply(command)));
+      reader.push(bytes.toString("latin1"));
+      for (let words; (words = reader.next()) !== null;) {
+        const [name = "", argument = ""] = words.map((word) => word.toLowerCase());
+        queue = queue.then(async () => socket.write(await reply({ name, argument })));
+      }
     });
   });
   const stop = (): void => {

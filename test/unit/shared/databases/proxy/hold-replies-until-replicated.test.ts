@@ -56,7 +56,9 @@ describe("with arbitrary chunk boundaries", () => {
         fc.constantFrom("*0\r\n", "\r\n", "*-1\r\n").map((text) => ({ text, words: [] })),
       ),
     );
-    const plain = (text = ""): string => Buffer.from(text).toString("latin1").slice(0, 32).toLowerCase();
+    // Like Redis, the parser ignores only the case of ASCII letters.
+    const plain = (text = ""): string =>
+      Buffer.from(text.replaceAll(/[A-Z]/g, (letter) => letter.toLowerCase())).toString("latin1", 0, 32);
     fc.assert(
       fc.property(sent, offsets, (all, at) => {
         const reader = new CommandReader();

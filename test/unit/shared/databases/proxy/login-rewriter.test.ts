@@ -69,3 +69,14 @@ test("a `safe` port logs in again after RESET for an application without a login
   expect(rewrite(open, "RESET\r\nPING\r\n")).toBe(`RESET\r\n${resp("AUTH default:safe ")}PING\r\n`);
   expect(rewrite(open, "CLIENT REPLY SKIP\r\nRESET\r\n")).toMatch(/RESET\r\nEND$/);
 });
+
+test("passes on the commands that it has parsed, as the client sent them", () => {
+  const rewriter = new LoginRewriter({ login: { name: "shop", password: "secret" }, role: "safe" });
+  const { commands } = rewriter.push(Buffer.from("AUTH shop secret\r\nCLIENT Reply off\r\nSET a 1\r\nGE"));
+  expect(commands?.map(({ name, subcommand }) => `${name} ${subcommand}`)).toEqual([
+    "auth ",
+    "client reply",
+    "set ",
+  ]);
+  expect(rewriter.push(Uint8Array.of(0)).commands).toBeNull();
+});
