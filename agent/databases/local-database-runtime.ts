@@ -23,6 +23,7 @@ import { FailsafeDelegate, type FailsafeChannel } from "#agent/databases/ha/fail
 import type { LeaseRecipient } from "#agent/databases/engines/watchdog/messages.ts";
 import { FailsafeGrant } from "#shared/databases/ha/failsafe-lease.ts";
 import type { FailsafeLeaseRpc } from "#agent/databases/ha/failsafe-lease-rpc.ts";
+import type { PortProbeRpc } from "#agent/databases/ha/port-probe-rpc.ts";
 import { describeBlockedElection } from "#shared/databases/ha/blocked-election-message.ts";
 import { ExitReason } from "./exit-reason.ts";
 import type { LeaseManager } from "#agent/host/supervision/lease-manager.ts";
@@ -50,6 +51,7 @@ interface Deps {
   readonly certificates?: ReplicaCertificates | undefined;
   readonly leaseManager: LeaseManager;
   readonly failsafeLeases: Pick<FailsafeLeaseRpc, "request">;
+  readonly portProbes?: Pick<PortProbeRpc, "reachedFrom">;
   /** `hasQuorum` resolves with true if the watchdog need not grant a failsafe lease, because a failover can follow. */
   readonly openFailsafeChannel: (
     recipient: LeaseRecipient,
@@ -334,6 +336,7 @@ export class Database implements AsyncDisposable {
     const replication = report.replication.map((link) => ({ ...link, error: truncate(link.error) }));
     const { generation } = this.#localState.current;
     const { refusesBelow } = this.#failsafe;
+    const { blockedPorts } = this.#loop.state;
     const warning = truncate(
       [report.warning, this.#legacyIsolator.warning].filter(Boolean).join("; ") || null,
     );
@@ -344,6 +347,7 @@ export class Database implements AsyncDisposable {
       ...(warning === null ? {} : { warning }),
       ...(generation === undefined ? {} : { generation }),
       ...(this.#hasGranted() ? { agreed: true } : {}),
+      ...(blockedPorts !== null && { blockedPorts: [...blockedPorts] }),
       ...(refusesBelow !== null && { refusesBelow }),
       ...(this.#loop.state.config.divergence !== null ? { diverged: true } : {}),
       replication,

@@ -4,6 +4,7 @@ import { buildMemberComponents, type MemberDeps } from "./member.ts";
 import { Mesh } from "#agent/cluster/mesh/mesh-transport.ts";
 import { MeshDatabaseBackups } from "#agent/databases/backups/peer-transfer.ts";
 import { FailsafeLeaseRpc } from "#agent/databases/ha/failsafe-lease-rpc.ts";
+import { PortProbeRpc } from "#agent/databases/ha/port-probe-rpc.ts";
 import { MeshEngineReports } from "#agent/databases/status-rpc.ts";
 import { LeaseManager } from "#agent/host/supervision/lease-manager.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
@@ -62,6 +63,7 @@ export async function startClusterComponents(
     mesh,
     leaseManager,
     failsafeLeases,
+    portProbes: new PortProbeRpc({ transport: mesh, registry }),
     databaseBackups,
     engines,
     logins,

@@ -26,7 +26,16 @@ import { InstanceHealthMonitor } from "#agent/services/instance-health-monitor.t
 /** Opens this host's database subsystem without starting or touching any database. */
 export async function openDatabases(
   { settings, clock, part, timings }: WiringContext,
-  { leaseManager, failsafeLeases, databaseBackups, engines, logins, replica, mesh }: ClusterComponents,
+  {
+    leaseManager,
+    failsafeLeases,
+    portProbes,
+    databaseBackups,
+    engines,
+    logins,
+    replica,
+    mesh,
+  }: ClusterComponents,
   { willRestart, files }: { readonly willRestart: () => Promise<boolean>; readonly files: ImageFiles },
 ): Promise<Databases> {
   const deps = {
@@ -35,6 +44,7 @@ export async function openDatabases(
     self: mesh.self,
     reports: engines,
     failsafeLeases,
+    portProbes,
     datagramKey: logins.datagramKey,
     backups: databaseBackups,
     clock,

@@ -4,13 +4,13 @@ import { appliedConfiguration } from "#shared/registry/queries/database-config.t
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { nodeLocationsOf } from "./ha/replica-set-members.ts";
+import { PORT_BLOCKED } from "./ha/step-data-path.ts";
+import { ACK_AGE_S_MAX } from "./ha/timing.ts";
 import { quorumOf, supportsWriteQuorum } from "./ha/write-quorum.ts";
 
 // Whether a database accepts writes now, and whether it would after the loss of a host. Status and `databases show`
 // share these rules.
 
-/** Redis lists a replica long after its host has died. A live one acknowledges the stream every second. */
-const ACK_AGE_S_MAX = 2;
 /** The fewest voters that keep a quorum when one is lost. */
 export const VOTERS_MIN = 3;
 
@@ -26,7 +26,9 @@ export function whyNotWritable(state: State, set: ReplicaSet, report: EngineRepo
   if (quorum === null || engine === undefined) return null;
   const acknowledging = report.replication.filter(({ lagS }) => lagS !== null && lagS <= ACK_AGE_S_MAX);
   const isShort = ENGINES[engine].hasQuorum ? report.lacksQuorum === true : acknowledging.length + 1 < quorum;
-  return isShort ? `durability safe stores each write on ${quorum} replicas, and fewer are available` : null;
+  if (!isShort) return null;
+  const cause = report.blockedPorts === undefined ? "fewer are available" : PORT_BLOCKED;
+  return `durability safe stores each write on ${quorum} replicas, and ${cause}`;
 }
 
 export interface FailoverGap {

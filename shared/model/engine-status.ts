@@ -113,6 +113,11 @@ const EngineReport = Type.Object({
   isMemoryFull: Type.Optional(Type.Literal(true)),
   /** Set if a Tarantool primary has too few replicas for its write quorum. */
   lacksQuorum: Type.Optional(Type.Literal(true)),
+  /**
+   * Set while too few hosts can connect to this primary's port, and until it has a successor. Lists the nodes of its
+   * set for which that holds.
+   */
+  blockedPorts: Type.Optional(Type.Array(Text, { maxItems: 64 })),
   /** Set if the primary is at work but does not respond. The other fields are then from its last response. */
   isBusy: Type.Optional(Type.Literal(true)),
   /** A non-fatal limitation of the database and its cause, for the operator. */

@@ -27,6 +27,7 @@ import { ENGINE_FENCE_MS, ENGINE_LEASE_MS, ENGINE_RESTART_GRACE_MS } from "#shar
 import type { EngineReport } from "#shared/model/engine-status.ts";
 import type { FailsafeDelegate } from "./failsafe-delegate.ts";
 import type { FailsafeLeaseRpc } from "./failsafe-lease-rpc.ts";
+import type { PortProbeRpc } from "./port-probe-rpc.ts";
 import { awaitSuccessor } from "./peer-status.ts";
 
 export interface ActionDeps {
@@ -41,6 +42,7 @@ export interface ActionDeps {
   readonly supervisor: Pick<Supervisor, "activityOf" | "hasEnded" | "kill">;
   readonly leaseManager: Pick<LeaseManager, "renew" | "nextRenewalInMs">;
   readonly failsafeLeases: Pick<FailsafeLeaseRpc, "request">;
+  readonly portProbes?: Pick<PortProbeRpc, "reachedFrom">;
   readonly failsafe: Pick<FailsafeDelegate, "set" | "flush" | "heldUntilMs">;
   readonly reinitializer: Pick<
     Reinitializer,
@@ -81,6 +83,12 @@ export class DatabaseActions implements Executors {
 
   queryPeer({ node }: Params<"queryPeer">) {
     return this.#deps.reportOf(node);
+  }
+
+  probePorts({ replicaset, hosts }: Params<"probePorts">) {
+    const reachedFrom = async (host: MemberId) =>
+      (await this.#deps.portProbes?.reachedFrom(host, replicaset).catch(() => [])) ?? [];
+    return Promise.all(hosts.map(async (host) => ({ host, reached: await reachedFrom(host) })));
   }
 
   async submit({ command, expect }: Params<"submit">, signal: AbortSignal) {

@@ -28,6 +28,10 @@ const SYNC_LOOP: Obstacle = {
   state: "stopped",
   limitMs: 0,
 };
+const QUORUM_RISING: Obstacle = {
+  reason: "does not count toward the write quorum yet",
+  state: "unreachable",
+};
 const TOO_OLD: Obstacle = { reason: "cannot sync", state: "stopped", limitMs: LAG_MS };
 
 export interface ReadinessParts {
@@ -77,8 +81,9 @@ async function awaitReady(
   const startedMs = clock.monotonicMs();
   const logged = new Set<string>();
   const check = readinessCheck(node, parts);
+  const record = () => registry.state.masters.get(appliedSetOf(registry.state, node)?.uuid ?? "");
   for (let progressMs = startedMs; ; await clock.sleep(RETRY_MS, signal)) {
-    const obstacle = await check();
+    const obstacle = (await check()) ?? (record()?.formerQuorum === undefined ? null : QUORUM_RISING);
     if (obstacle === null) return null;
     const { reason, state, limitMs = Infinity } = obstacle;
     const nowMs = clock.monotonicMs();

@@ -1,9 +1,9 @@
 import { open, rm } from "node:fs/promises";
-import { connect } from "node:net";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import type { Clock } from "#agent/ports/clock.ts";
+import { probePort } from "#agent/lib/probe-port.ts";
 import { ANY_PORT, SignedDatagrams } from "#agent/lib/signed-datagrams.ts";
 import type { WatchdogPing, WatchedNode } from "#shared/databases/ha/failsafe-renewer.ts";
 import { WATCHDOG_PROBE, type PortProbe } from "#shared/issues/doctor-checks.ts";
@@ -28,7 +28,9 @@ export function probeMemberPorts({ api_urls, mesh_addrs }: Member): Promise<Port
     return parsed === null ? [] : [{ what: "mesh", host: parsed.address, port: parsed.port }];
   });
   const targets = [...api.slice(0, ADDRESSES_PER_KIND_MAX), ...mesh.slice(0, ADDRESSES_PER_KIND_MAX)];
-  return Promise.all(targets.map(async (target) => ({ ...target, error: await probePort(target) })));
+  return Promise.all(
+    targets.map(async (target) => ({ ...target, error: await probePort(target, CONNECT_TIMEOUT_MS) })),
+  );
 }
 
 /** Tests the path to the lease watchdog of a member with databases. Never rejects. */
@@ -47,19 +49,6 @@ export async function probeWatchdog({ addresses }: WatchedNode, key: string): Pr
   return [
     { what: WATCHDOG_PROBE, host: first.address, port: first.port, error: hasReply ? null : "no reply" },
   ];
-}
-
-function probePort({ host, port }: { readonly host: string; readonly port: number }): Promise<string | null> {
-  return new Promise((resolve) => {
-    const socket = connect({ host, port, timeout: CONNECT_TIMEOUT_MS });
-    const end = (error: string | null): void => {
-      socket.destroy();
-      resolve(error);
-    };
-    socket.once("connect", () => end(null));
-    socket.once("timeout", () => end("ETIMEDOUT"));
-    socket.on("error", (error) => end(errorCode(error) ?? error.message));
-  });
 }
 
 /** Returns the median latency of a few small synced writes in milliseconds, or an error string. */

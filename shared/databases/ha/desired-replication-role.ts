@@ -25,6 +25,8 @@ export interface Assignment {
   /** The other replicating members. */
   readonly others: readonly string[];
   readonly isOff: boolean;
+  /** `Readiness.quorum`, which the desired state enforces. */
+  readonly quorum?: number;
   /** Set while the replica set follows an external Redis. */
   readonly hasSource?: true;
   /**
@@ -64,6 +66,7 @@ export function assignmentOf(
     master: isOff ? uuid : (known?.node ?? known?.former ?? null),
     others: peers.map((peer) => peer.uuid).filter((other) => other !== uuid),
     isOff,
+    ...(known?.readiness?.quorum !== undefined && { quorum: known.readiness.quorum }),
     ...(set.source !== undefined && { hasSource: true }),
     desiredState: (uuidOfPrimary, older = null) => {
       const master = peers.find((peer) => peer.uuid === uuidOfPrimary);
@@ -177,7 +180,8 @@ export function primaryRoleOf(state: State, uuid: string, host: MemberId): Prima
   return { type: "holds", replicaset, term, position, hasOthers, hasBegun, version: followed, leaseMs };
 }
 
-export function switchoverCommand(state: State, held: Held, next: string, reason: string) {
+/** Without `next`, the leader elects the successor. */
+export function switchoverCommand(state: State, held: Held, next: string | null, reason: string) {
   const { replicaset, term, version } = held;
   return { type: "master.release", replicaset, term, next, version, ...reasonField(state, reason) } as const;
 }

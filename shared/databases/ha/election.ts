@@ -16,7 +16,7 @@ import {
   type SetMember,
   type SetView,
 } from "./replica-set-view.ts";
-import { BACKOFF_MS, LOAD_MS, REPORT_MS, RETURN_MS, STABLE_MS } from "./timing.ts";
+import { ACTION_MS, BACKOFF_MS, LOAD_MS, REPORT_MS, RETURN_MS, STABLE_MS } from "./timing.ts";
 import { intersectsEveryQuorum, majorityOf } from "./write-quorum.ts";
 import { isLoading } from "./readiness.ts";
 
@@ -38,22 +38,32 @@ export function electPrimary(view: SetView): PrimaryStep {
   if (isExpected(unreported.filter((member) => isFailoverCandidate(view, master, member))))
     return queryUnreported;
   if (!view.failover && waitsForFormer(view, master)) return queryUnreported;
-  return electSuccessor(view, master, unreported) ?? queryAll;
+  // A primary behind a blocked port is better than none.
+  const blocked = (view.failover && view.reportOf(master.former ?? "")?.blockedPorts) || [];
+  const mayBeBlocked = blocked.length > 0 && view.vacantMs >= ACTION_MS;
+  return (
+    electSuccessor(view, master, unreported, blocked) ??
+    (mayBeBlocked ? electSuccessor(view, master, unreported, []) : null) ??
+    queryAll
+  );
 }
 
 /**
  * Takes the replica that provably contains the others. If none does, a set with a write quorum waits, and any other
  * takes the highest once waiting can no longer help. Returns null to wait.
+ *
+ * @param blocked The nodes that other replicas cannot connect to.
  */
 function electSuccessor(
   view: SetView,
   primary: Primary,
   unreported: readonly SetMember[],
+  blocked: readonly string[],
 ): PrimaryCommand | null {
   const { vacantMs, quorum } = view;
-  // A stuck replica cannot be promoted, but its position still shows which writes it has confirmed.
+  // A stuck or blocked replica cannot be promoted, but its position still shows which writes it has confirmed.
   const witnesses = candidatesOf(view, primary);
-  const all = witnesses.filter(({ report }) => report.stuck !== true);
+  const all = witnesses.filter(({ node, report }) => report.stuck !== true && !blocked.includes(node));
   const formerReport = view.reportOf(primary.former ?? "");
   const mayHaveData = view.setMembers.filter((member) => {
     const report = view.reportOf(member.node);
@@ -70,27 +80,31 @@ function electSuccessor(
   if (highest === undefined) return null;
   const elect = (one: Candidate, reason: string, target = one) =>
     grant(view, one.node, target.report.position, reason);
-  // The former primary's last writes may still be in flight, unless they are stuck in its queue.
-  const isInFlight = primary.position !== null && !highest.isCaughtUp && formerReport?.stuck !== true;
+  // The former primary's last writes may still be in flight, unless they are stuck in its queue or behind its port.
+  const canSend = formerReport?.stuck !== true && blocked.length === 0;
+  const isInFlight = primary.position !== null && !highest.isCaughtUp && canSend;
   if (isInFlight && vacantMs < BACKOFF_MS) return null;
   if (quorum === null)
     return mayBeOutdone(view, primary, highest, unreported)
       ? null
       : elect(highest, "it has the most data of the available replicas");
-  const hasAll = (one: Candidate): boolean =>
-    one.isCaughtUp ||
+  const hasAllOf = (one: Candidate, recorded = Infinity): boolean =>
     // A lone primary has yet to rely on the replicas that were added to it.
-    (primary.readiness?.quorum === 1 && one.node === primary.writer?.node) ||
-    // An outage can interrupt the full syncs of all replicas, which leaves the primary's disk as the only copy.
-    (one.isSource && mayHaveData.every(({ node }) => node === one.node)) ||
+    (recorded === 1 && one.node === primary.writer?.node) ||
     coversAll(
-      view,
+      { ...view, quorum: Math.min(quorum, recorded) },
       primary,
       // A primary that is alone, as after a restore, may have no position to prove anything with.
       witnesses.length === 1 && one.node === primary.former
         ? all
         : witnesses.filter((other) => contains(one, other)),
     );
+  const hasAll = (one: Candidate): boolean =>
+    one.isCaughtUp ||
+    // An outage can interrupt the full syncs of all replicas, which leaves the primary's disk as the only copy.
+    (one.isSource && mayHaveData.every(({ node }) => node === one.node)) ||
+    (hasAllOf(one, primary.readiness?.quorum) &&
+      (primary.formerQuorum === undefined || hasAllOf(one, primary.formerQuorum)));
   const reports = view.setMembers.map(({ node }) => ({ report: view.reportOf(node) }));
   const complete = eligible.filter(hasAll);
   const readable = complete.find((one) => olderThan(one, reports) === undefined);

@@ -76,7 +76,8 @@ export function recordConfiguration({ state, assignment, nowMs, resyncRequest }:
   }
   config.failures = 0;
   if (event.type === "configure") {
-    const { version: applied, master, hasSource = false } = event.assignment;
+    const { version: applied, master, quorum, hasSource = false } = event.assignment;
+    if (config.enforced?.quorum !== quorum) config.enforced = { quorum, sinceMs: nowMs };
     // A restarted replica's report prompts the check of its primary's version.
     if (config.starts > 0 && event.sync === "unchanged") state.probeAtMs = nowMs;
     Object.assign(config, { applied, starts: 0, rejected: null, error: null, divergence: null });

@@ -2,6 +2,7 @@ import type { Position } from "#shared/model/engine-status.ts";
 import { isPositionExact } from "./data-position.ts";
 import { reasonField, type Held, type SetTerm } from "./desired-replication-role.ts";
 import { announceReplicas, hasOlderReplica, recordAnnouncement, recordReplica } from "./step-replicas.ts";
+import { recordPortProbe, watchDataPath } from "./step-data-path.ts";
 import { adaptLeaseLength, announceLease, recordLeaseLength } from "./step-lease-length.ts";
 import type { Event, State, Step, Tenure } from "./step-types.ts";
 import { POLL_MS, PROMOTION_MS, RETRY_MS, STABLE_MS, WRITE_ERROR_MS } from "./timing.ts";
@@ -44,6 +45,7 @@ export function recordTenure(now: Step, event: Event): void {
   recordLeaseLength(now, tenure, event);
   if (event.type === "started" || event.type === "exited") tenure.renewAtMs = nowMs;
   else if (event.type === "queryPeer") recordReplica(now, tenure, event);
+  else if (event.type === "probePorts") recordPortProbe(now, tenure, event);
   else if (event.type === "submit") recordAnnouncement(tenure, event);
   else if ("held" in event) recordLease(now, tenure, event);
 }
@@ -71,6 +73,8 @@ function newTenure(held: Held, nowMs: number): Tenure {
     renewAtMs: nowMs,
     mayHaveWritten: true,
     announced: [],
+    raised: null,
+    dataPath: null,
     ...unknown,
   };
 }
@@ -176,7 +180,10 @@ function serve(now: Step, held: Held, tenure: Tenure): void {
     start({ type: "submit", command: { type: "master.writes", replicaset, term } });
   const own = state.reportMs >= tenure.sinceMs ? state.report : null;
   if (own?.takesWrites !== true) return;
-  if (record !== undefined) announceReplicas(now, record, tenure, own);
+  if (record !== undefined) {
+    watchDataPath(now, record, tenure, own);
+    announceReplicas(now, record, tenure, own);
+  }
   const mayMove = record !== undefined && registry.cluster?.settings.automaticFailover !== false;
   if (mayMove && now.events.some(({ type }) => type === "probe") && hasOlderReplica(now, record, own))
     start({ type: "handOver", reason: "a replica runs an older version, which cannot load its data" });

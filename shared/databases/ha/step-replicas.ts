@@ -6,10 +6,13 @@ import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import type { Primary, Readiness } from "#shared/registry/records/replica-set-primary.ts";
 import { hasCaughtUp, READINESS_SINCE, whyNotReady } from "./readiness.ts";
 import type { Result, Step, Tenure } from "./step-types.ts";
-import { LAG_MS, POLL_MS } from "./timing.ts";
+import { LAG_MS, POLL_MS, RETRY_MS } from "./timing.ts";
 import { nextQuorum } from "./write-quorum.ts";
 
 // A primary's agent watches the replicas, and records their state in the registry.
+
+/** The first rules level at which the registry records `Primary.formerQuorum`. */
+const FORMER_QUORUM_LEVEL = 6;
 
 /** Under steady writes a replica never has the very last one, so the position of the previous query counts too. */
 export function recordReplica(
@@ -44,13 +47,17 @@ export function announceReplicas(now: Step, record: Primary, tenure: Tenure, own
   ));
   // A replica is classified as of its last query, so that a stall of this host does not count as lag.
   const askedMs = (node: string): number => state.peers[node]?.askedMs ?? -Infinity;
-  const nodes = among.filter(
-    (node) => node in caughtUpMs && (state.peers[node]?.respondedMs ?? 0) - (caughtUpMs[node] ?? 0) <= LAG_MS,
-  );
+  const isInSync = (node: string): boolean =>
+    node in caughtUpMs && (state.peers[node]?.respondedMs ?? 0) - (caughtUpMs[node] ?? 0) <= LAG_MS;
+  const retained = tenure.dataPath?.isPending === true ? (record.synced ?? []) : [];
+  const nodes = among.filter((node) => isInSync(node) || retained.includes(node));
   const readiness = registry.level < READINESS_SINCE ? undefined : readinessOf(now, record, tenure, nodes);
+  const formerQuorum = formerQuorumOf(now, record, tenure, readiness?.quorum);
   for (const node of among) {
     const isSettled =
-      (caughtUpMs[node] ?? -Infinity) >= askedMs(node) && readiness?.ready.includes(node) !== false;
+      (caughtUpMs[node] ?? -Infinity) >= askedMs(node) &&
+      readiness?.ready.includes(node) !== false &&
+      formerQuorum === undefined;
     if (state.reportMs - askedMs(node) > (isSettled ? POLL_MS : 0)) start({ type: "queryPeer", node, own });
   }
   // From this position, Redis replicas learn which replication id belongs to the term.
@@ -59,10 +66,15 @@ export function announceReplicas(now: Step, record: Primary, tenure: Tenure, own
   const needsStart = !comparator.survivesCrash && comparator.progress(own.position) > 0 && !isRecorded;
   if (
     !needsStart &&
+    formerQuorum === record.formerQuorum &&
     summaryOf({ synced: nodes, among, ...(readiness && { readiness }) }) === summaryOf(record)
   )
     return;
-  const details = { ...(needsStart && { began: own.position }), ...(readiness && { readiness }) };
+  const details = {
+    ...(needsStart && { began: own.position }),
+    ...(readiness && { readiness }),
+    ...(formerQuorum !== undefined && { former_quorum: formerQuorum }),
+  };
   const command = { type: "master.synced", replicaset, term, nodes, among, ...details } as const;
   if (start({ type: "submit", command })) tenure.announced = [...new Set([...tenure.announced, ...among])];
 }
@@ -94,6 +106,31 @@ function readinessOf(now: Step, record: Primary, tenure: Tenure, synced: readonl
   const joining = among.filter((node) => isNew(node) && !ready.includes(node));
   if (appliedSetOf(registry, local.uuid)?.promise !== "safe") return { ready, joining };
   return { ready, joining, quorum: nextQuorum(before?.quorum, among.length + 1, joining.length) };
+}
+
+/** A replica that was ready a moment ago may lack the last writes that the lower quorum acknowledged. */
+function formerQuorumOf(
+  { state, registry, engine }: Step,
+  { readiness, formerQuorum, among = [] }: Primary,
+  tenure: Tenure,
+  quorum: number | undefined,
+): number | undefined {
+  const lowest = formerQuorum ?? readiness?.quorum ?? Infinity;
+  if (registry.level < FORMER_QUORUM_LEVEL || quorum === undefined || lowest >= quorum) {
+    tenure.raised = null;
+    return undefined;
+  }
+  const { report, reportMs, config, peers } = state;
+  // The proxies enforce Redis's quorum, and may learn of it a little later.
+  const isEnforced = config.enforced?.quorum === quorum && reportMs > config.enforced.sinceMs + RETRY_MS;
+  if (report === null || !isEnforced) return lowest;
+  const raised = tenure.raised?.quorum === quorum ? tenure.raised : { quorum, position: report.position };
+  tenure.raised = raised;
+  const holders = among.filter((node) => {
+    const theirs = peers[node]?.report ?? null;
+    return theirs?.lacksAof !== true && hasCaughtUp(engine, theirs, raised);
+  });
+  return holders.length + 1 >= quorum ? undefined : lowest;
 }
 
 function summaryOf({ synced, among, readiness }: Pick<Primary, "synced" | "among" | "readiness">): string {

@@ -1,3 +1,4 @@
+import type { MemberId } from "#shared/lib/ids.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import type { EngineReport, Generation, Position } from "#shared/model/engine-status.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
@@ -46,6 +47,11 @@ export interface Observation {
 export interface Actions {
   probe(params: object): EngineReport;
   queryPeer(params: { node: string; own: EngineReport | null }): EngineReport | null;
+  /** Returns the nodes whose ports each host can connect to. A host that does not respond reaches none. */
+  probePorts(params: {
+    replicaset: string;
+    hosts: readonly MemberId[];
+  }): readonly { readonly host: MemberId; readonly reached: readonly string[] }[];
   /** `expect`: the version that the record must still have. */
   submit(params: { command: Command; expect?: { topic: "masters"; id: string; version: number } }): void;
   /** `failsafe`: the replicas announced so far, if the primary may fall back on a failsafe lease. */
@@ -106,6 +112,19 @@ export type Result = {
 
 export type Event = Result | { readonly type: "started" } | { readonly type: "exited" };
 
+/** What a primary's agent has found out since replication was interrupted. See step-data-path.ts. */
+export interface DataPath {
+  /** When the next probe is due, and when the last one that did not reach the primary ended. */
+  readonly probeAtMs: number;
+  readonly probedMs: number;
+  /** Whether a failover may be about to follow. The replicas that were in sync remain its candidates meanwhile. */
+  readonly isPending: boolean;
+  /** The start of the first in a series of probes that did not reach the primary. */
+  readonly blockedSinceMs: number | null;
+  /** The nodes that too few hosts can connect to. Null unless the primary has been among them for a while. */
+  readonly blockedPorts: readonly string[] | null;
+}
+
 /** One term in which the registry names this database as primary. */
 export interface Tenure {
   readonly held: Held;
@@ -135,6 +154,10 @@ export interface Tenure {
   caughtUpMs: Readonly<Record<string, number>> | null;
   /** The replicas in the last committed announcement and in any since, even if no entry shows those yet. */
   announced: readonly string[];
+  /** A position that includes every write acknowledged before `quorum` was enforced. */
+  raised: { readonly quorum: number; readonly position: Position } | null;
+  /** Null while most replicas follow the primary. */
+  dataPath: DataPath | null;
 }
 
 /** Progress in applying the configuration. */
@@ -149,6 +172,8 @@ export interface Configuration {
   rejected: { readonly version: number; readonly crashes: boolean } | null;
   /** The version that the database runs with. */
   applied: number | null;
+  /** The recorded write quorum that the database runs with, and since when. */
+  enforced: { readonly quorum: number | undefined; readonly sinceMs: number } | null;
   /** Why the newest version is not applied. */
   error: string | null;
   /** Why the database must resync, and whether that is yet to be tried. */
@@ -193,6 +218,10 @@ export interface State {
     readonly isHung: boolean;
     readonly position?: Position | null;
   } | null;
+  /** `DataPath.blockedPorts` of the current tenure, or of the last one until a successor is named. */
+  blockedPorts: readonly string[] | null;
+  /** When this database last gave up the primary role with a blocked port. */
+  blockedReleaseMs: number;
   config: Configuration;
 }
 

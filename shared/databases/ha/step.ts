@@ -1,4 +1,5 @@
 import { configure, recordConfiguration } from "./step-configuration.ts";
+import { trackBlockedPorts } from "./step-data-path.ts";
 import { actAsPrimary, recordTenure, wasPromoted } from "./step-primary.ts";
 import type { Action, Event, Observation, Phase, State, Step } from "./step-types.ts";
 import { BACKOFF_MS, POLL_MS, RETRY_MS, STALL_MS } from "./timing.ts";
@@ -33,6 +34,8 @@ export const INITIAL_STATE: Readonly<State> = {
   peers: {},
   tenure: null,
   demotion: null,
+  blockedPorts: null,
+  blockedReleaseMs: -Infinity,
   config: {
     inputs: "",
     dueMs: 0,
@@ -40,6 +43,7 @@ export const INITIAL_STATE: Readonly<State> = {
     starts: 0,
     rejected: null,
     applied: null,
+    enforced: null,
     error: null,
     divergence: null,
     disconnectedTerm: null,
@@ -80,6 +84,7 @@ export function step(before: Readonly<State>, observation: Observation): Decisio
   }
   configure(now);
   actAsPrimary(now);
+  trackBlockedPorts(now);
   watchUpstream(now);
   monitor(now);
   const [phase, reason] = phaseOf(now);

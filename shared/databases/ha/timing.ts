@@ -6,10 +6,16 @@ export const SLOW_MS = 50;
 export const RETRY_MS = 200;
 /** Interval between status reports of a healthy database. A primary that is idle and silent this long is hung. */
 export const POLL_MS = 1000;
+/** How long a host tries to connect to a database's port. Allows for one lost SYN. */
+export const CONNECT_MS = 1500;
+/** Redis lists a replica long after its host has died. A live one acknowledges the stream every second. */
+export const ACK_AGE_S_MAX = 2;
 /** How long to wait for a status report from a live host. */
 export const REPORT_MS = 2000;
 /** How long a primary may reject writes before a healthy replica replaces it. */
 export const WRITE_ERROR_MS = 3000;
+/** How long other hosts must fail to connect to a primary's port before it is replaced. */
+export const BLOCKED_MS = 3000;
 /** How long a replica may lag behind its primary and remain a failover candidate. */
 export const LAG_MS = 5000;
 /** Timeout for a registry change, or for a killed process to exit. */

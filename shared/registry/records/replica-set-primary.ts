@@ -14,13 +14,15 @@ const RoleChange = Type.Object({
 });
 export type RoleChange = Readonly<Static<typeof RoleChange>>;
 
+export const Quorum = Type.Integer({ minimum: 1, maximum: REPLICA_SET_NODES_MAX });
+
 /** The replicas' state according to the primary's agent. See `whyNotReady`. */
 export const Readiness = Type.Object({
   ready: Type.Array(Id, { maxItems: REPLICA_SET_NODES_MAX }),
   /** The replicas that were added to the set and have never been ready. */
   joining: Type.Array(Id, { maxItems: REPLICA_SET_NODES_MAX }),
   /** An upper bound on a `safe` set's write quorum, so that adding replicas raises it only once they are ready. */
-  quorum: Type.Optional(Type.Integer({ minimum: 1, maximum: REPLICA_SET_NODES_MAX })),
+  quorum: Type.Optional(Quorum),
 });
 export type Readiness = Readonly<Static<typeof Readiness>>;
 
@@ -63,6 +65,8 @@ export const Primary = Type.Object({
   among: Type.Optional(Type.Array(Id, { maxItems: REPLICA_SET_NODES_MAX })),
   /** Absent before rules level 5, and until a first or restored primary has reported. */
   readiness: Type.Optional(Readiness),
+  /** The write quorum before it was raised. Set until the writes that it acknowledged are on the new one. */
+  formerQuorum: Type.Optional(Quorum),
   /**
    * For engines that do not track which primary wrote a replica's data: the primary's position shortly after promotion,
    * and its predecessor.

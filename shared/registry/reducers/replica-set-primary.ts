@@ -10,7 +10,12 @@ import {
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { detectedNode } from "#shared/registry/queries/database-nodes.ts";
 import { Count, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
-import { Readiness, type Primary, type RoleChange } from "#shared/registry/records/replica-set-primary.ts";
+import {
+  Quorum,
+  Readiness,
+  type Primary,
+  type RoleChange,
+} from "#shared/registry/records/replica-set-primary.ts";
 import { done, refuse, recordSet, type Refused, type Touched } from "./result-types.ts";
 import { ruleSince } from "./define-command.ts";
 import { newSince } from "./level-gated-fields.ts";
@@ -111,6 +116,7 @@ const grant = ruleSince(
       ...(existing === undefined ? {} : inheritSyncState(existing, node)),
       ...(existing?.writer === undefined ? {} : { writer: existing.writer }),
       ...(existing?.readiness && restore?.awaited !== true && { readiness: existing.readiness }),
+      ...(existing?.formerQuorum && restore?.awaited !== true && { formerQuorum: existing.formerQuorum }),
       ...(restore === undefined ? {} : restored(restore)),
     };
     return done([put(state, { ...granted, version }), ...stageNewPrimary(state, replicaset, former, node)]);
@@ -148,8 +154,9 @@ const synced = ruleSince(
     among: Nodes,
     began: Type.Optional(Type.String({ maxLength: POSITION_CHARS_MAX })),
     readiness: newSince(5, Type.Optional(Readiness)),
+    former_quorum: newSince(6, Type.Optional(Quorum)),
   },
-  (state, { replicaset, term, nodes, among, began, readiness }) => {
+  (state, { replicaset, term, nodes, among, began, readiness, former_quorum: formerQuorum }) => {
     const existing = state.masters.get(replicaset);
     if (existing?.term !== term || existing.node === null) return staleTerm(replicaset);
     const others = (named: readonly string[]) => [...new Set(named)].filter((node) => node !== existing.node);
@@ -157,9 +164,11 @@ const synced = ruleSince(
       synced: others(nodes),
       among: others(among),
       ...(readiness && { readiness }),
+      ...(formerQuorum !== undefined && { formerQuorum }),
       ...(began === undefined ? {} : { began: { at: began, after: existing.former } }),
     };
-    return done([put(state, { ...existing, ...reported })]);
+    const { formerQuorum: _outdated, ...kept } = existing;
+    return done([put(state, { ...kept, ...reported })]);
   },
 );
 

@@ -11,6 +11,7 @@ import type { Privileged } from "#agent/host/supervision/root-helper-client.ts";
 import { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import { INIT_FILE } from "#agent/databases/engines/tarantool/driver.ts";
 import { MeshDatabaseBackups } from "#agent/databases/backups/peer-transfer.ts";
+import { PortProbeRpc } from "#agent/databases/ha/port-probe-rpc.ts";
 import { FailsafeLeaseRpc } from "#agent/databases/ha/failsafe-lease-rpc.ts";
 import { MeshEngineReports } from "#agent/databases/status-rpc.ts";
 import { Databases } from "#agent/databases/host-databases.ts";
@@ -93,6 +94,7 @@ export class TestHost {
       self: this.peer,
       reports,
       failsafeLeases,
+      portProbes: new PortProbeRpc({ transport, registry }),
       backups,
       clock,
       log: this.log,

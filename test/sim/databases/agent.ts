@@ -8,6 +8,7 @@ import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import type { EngineReports } from "#agent/ports/database-engines.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry, RegistryStatus } from "#agent/ports/registry.ts";
+import { CONNECT_MS } from "#shared/databases/ha/timing.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import type { EngineStatus } from "#shared/model/engine-status.ts";
@@ -59,7 +60,7 @@ export class Agent extends AgentProcess {
       readBarrier: ({ timeoutMs }) => cluster.readBarrier(this, timeoutMs),
     };
     this.#registry = registry as Registry;
-    const membership = { self: () => ({ score: 0, loopDelayMs: 0 }) };
+    const membership = { self: () => machine.health };
     this.#controller = new PrimaryController({
       registry,
       membership,
@@ -119,6 +120,7 @@ export class Agent extends AgentProcess {
               )
               .catch(() => false),
         },
+        portProbes: { reachedFrom: (host) => this.#probePorts(host) },
         openFailsafeChannel: (_recipient, hasQuorum) => failsafeChannel(this, hasQuorum),
         localState: await openLocalState(`${AGENT_DIR}/instance.json`, name, { storage: this.storage }),
         openLogins: inClearText,
@@ -132,6 +134,18 @@ export class Agent extends AgentProcess {
       },
       { setting, directory: AGENT_DIR, locate: this.locate },
     );
+  }
+
+  /** Bypasses the mesh's random delays, so that probes do not change the rest of a seed's run. */
+  async #probePorts(peer: string): Promise<readonly string[]> {
+    const { world, agents } = this.cluster;
+    const prober = agents.values().find(({ machine }) => machine.peer === peer);
+    const responds = prober !== undefined && this.cluster.connects(this, prober);
+    const reached = world.machines.filter(
+      (one) => responds && one.engine !== null && world.reachesPort(prober.machine, one),
+    );
+    await this.clock.sleep(reached.includes(this.machine) ? 10 : CONNECT_MS);
+    return reached.map(({ name }) => name);
   }
 
   async #poll(peer: string): Promise<readonly EngineStatus[]> {

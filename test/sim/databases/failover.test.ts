@@ -18,6 +18,7 @@ const RARE_SEEDS = [
   203, // A restarted Tarantool cannot accept writes, and must not be elected.
   210, // The checkpoints of a safe Redis are only lower bounds.
   1235, // A lone Tarantool crashes with an unconfirmed write, before its new replicas have any data.
+  2531, // A primary is lost just after its write quorum has risen, with writes that only it has.
   3400, // A primary returns empty, and only a replica that was never recorded as in sync has data.
   8087, // An outage follows the first sync of new Tarantools, before their agents have recorded it.
   10_088, // A Redis primary has replicated a write that its full disk refused.

@@ -183,6 +183,19 @@ export const CONTROL_PLANE_FAULTS = {
   "watchdog pause": (_sim, machine) => pause(machine.watchdog),
 } satisfies Record<string, Fault>;
 
+/** Faults of the data's path alone. */
+export const PORT_FAULTS = {
+  "blocked port": (sim, machine) => block(sim, (_from, to) => to === machine),
+  "all ports blocked": (sim) => block(sim, () => true),
+  "blocked outgoing connections": (sim, machine) => block(sim, (from) => from === machine),
+  "blocked in both directions": (sim, machine) => block(sim, (from, to) => [from, to].includes(machine)),
+} satisfies Record<string, Fault>;
+
+function block({ world }: FailoverSimulation, drops: (from: Machine, to: Machine) => boolean): () => void {
+  world.firewalls.add(drops);
+  return () => void world.firewalls.delete(drops);
+}
+
 /** The agents return one by one. */
 function stopAgents(sim: FailoverSimulation, machines: readonly Machine[]): () => void {
   const { schedule, prng } = sim.world;

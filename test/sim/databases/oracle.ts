@@ -16,6 +16,9 @@ const UNCERTAIN_MS = 1000;
 /** A replica that an unreadable sync has emptied gets its data back within this time, if its agent runs. */
 const RELOAD_MS = 10_000;
 
+/** A primary may give up its role this long after its port has opened again. */
+const BLOCKED_MS = 10_000;
+
 /** A database's true data at the time of a status request. */
 export interface Testimony {
   readonly machine: Machine;
@@ -31,6 +34,7 @@ export interface Testimony {
  * - A primary with a newer data format leaves the other replicas their data.
  * - `safe` loses no acknowledged write.
  * - `fast` loses none in a switchover, and in a failover none that an eligible replica has which is available or has reported.
+ *   A replica whose port is blocked, or was a moment ago, is not eligible.
  */
 export class Oracle {
   readonly violations: string[] = [];
@@ -50,6 +54,8 @@ export class Oracle {
   /** When each machine's database was last loading, and when it last had its data or no agent to reload it. */
   readonly #loadingMs = new Map<Machine, number>();
   readonly #intactMs = new Map<Machine, number>();
+  /** When a firewall last dropped traffic to each machine's database. */
+  readonly #blockedMs = new Map<Machine, number>();
   /** The process of each promotion that failed on unconfirmed writes. */
   readonly #stuck: EngineProcess[] = [];
   /** The writes that the next primary may lack. */
@@ -130,7 +136,10 @@ export class Oracle {
   }
 
   #observeData(machine: Machine): void {
-    const { nowMs } = this.#cluster.world;
+    const { nowMs, machines, firewalls } = this.#cluster.world;
+    for (const drops of firewalls)
+      if (machines.some((from) => from !== machine && drops(from, machine)))
+        this.#blockedMs.set(machine, nowMs);
     const { isLoading = false, isEmptied = false } = machine.engine ?? {};
     if (isLoading || isEmptied) this.#loadingMs.set(machine, nowMs);
     if (!isEmptied || !this.#isAvailable(machine)) this.#intactMs.set(machine, nowMs);
@@ -174,7 +183,9 @@ export class Oracle {
     const isFinal = ({ machine }: { machine: Machine }): boolean =>
       reported.some((one) => one.machine === machine && one.askedMs >= finalFromMs);
     const witnesses = [...available.filter((one) => !isFinal(one)), ...reported].filter(
-      ({ machine: { name } }) => name === record.former || record.synced?.includes(name) === true,
+      ({ machine }) =>
+        (machine.name === record.former || record.synced?.includes(machine.name) === true) &&
+        (this.#blockedMs.get(machine) ?? -Infinity) < this.#vacantSinceMs - BLOCKED_MS,
     );
     const held = new Set(witnesses.flatMap((witness) => this.#provableWritesOf(witness)));
     for (const write of this.acknowledged.keys()) if (!held.has(write)) this.#excused.add(write);

@@ -5,7 +5,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
 import { Agent } from "./agent.ts";
 import { Cluster } from "./cluster.ts";
-import { CONTROL_PLANE_FAULTS, FAULTS, type Fault } from "./faults.ts";
+import { CONTROL_PLANE_FAULTS, FAULTS, PORT_FAULTS, type Fault } from "./faults.ts";
 import { PORT, TICK_MS, World, type Machine } from "./models/machine.ts";
 import { REDIS_MODEL } from "./models/redis.ts";
 import { TARANTOOL_MODEL } from "./models/tarantool.ts";
@@ -43,14 +43,17 @@ export class FailoverSimulation implements Disposable {
   hasRestored = false;
   readonly #registries = new Map<Machine, RegistryState>();
   readonly #failsControlPlane: boolean;
+  /** Every seventh seed also uses `PORT_FAULTS`. */
+  readonly #blocksPorts: boolean;
   readonly #writeBytes: number;
   #writeChance = 0;
   #writes = 0;
   #acknowledgedMs = -Infinity;
   #faultsEndMs = 0;
 
-  constructor(seed: number, { level = 5, size }: Options = {}) {
+  constructor(seed: number, { level = 6, size }: Options = {}) {
     this.#failsControlPlane = seed >= CONTROL_PLANE_SEEDS_FROM;
+    this.#blocksPorts = seed % 7 === 4;
     this.engine = seed % 2 === 0 ? "redis" : "tarantool";
     this.durability = seed % 4 < 2 ? "fast" : "safe";
     const world = new World(seed, this.engine === "redis" ? REDIS_MODEL : TARANTOOL_MODEL);
@@ -116,6 +119,18 @@ export class FailoverSimulation implements Disposable {
       if (this.oracle.observe() === undefined) sumMs += TICK_MS;
     }
     return sumMs;
+  }
+
+  /** Runs for `ms`, and returns whether a write was acknowledged meanwhile. */
+  async acknowledgesWithin(ms: number): Promise<boolean> {
+    const fromMs = this.world.nowMs;
+    await this.#until(ms, () => false);
+    return this.#acknowledgedMs > fromMs;
+  }
+
+  /** Stops the clients' writes. */
+  idle(): void {
+    this.#writeChance = 0;
   }
 
   /** Postpones the check for recovery. */
@@ -211,6 +226,8 @@ export class FailoverSimulation implements Disposable {
     const kinds: [string, Fault][] = prng.shuffle(Object.entries(FAULTS)).slice(0, 2 + prng.below(4));
     if (this.#failsControlPlane)
       kinds.push(...prng.shuffle(Object.entries(CONTROL_PLANE_FAULTS)).slice(0, 4));
+    if (this.#blocksPorts)
+      kinds.push(...Object.entries(PORT_FAULTS), ["blocked port", PORT_FAULTS["blocked port"]]);
     for (let left = 1 + prng.below(FAULTS_MAX); left > 0; left -= 1) {
       const { index } = this.cluster.committed;
       // Some faults strike right after a registry change, in the middle of a failover.
@@ -222,7 +239,9 @@ export class FailoverSimulation implements Disposable {
       if (this.oracle.violations.length > 0) return;
       const [name, inject] = prng.pick(kinds);
       const machine = (prng.chance(0.5) ? this.primary : undefined) ?? prng.pick(world.machines);
-      const lastsMs = prng.below(prng.pick([1000, 6000, 6000, FAULT_MS_MAX]));
+      const lastsMs = prng.below(
+        name in PORT_FAULTS ? 2 * FAULT_MS_MAX : prng.pick([1000, 6000, 6000, FAULT_MS_MAX]),
+      );
       world.record(`FAULT ${name} at ${machine.name} for ${lastsMs} ms`);
       const end = inject(this, machine);
       if (end === undefined) continue;

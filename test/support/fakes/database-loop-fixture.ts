@@ -48,6 +48,7 @@ export function loopDeps(overrides: Overrides): Deps {
     supervisor: { activityOf: async () => null, hasEnded: async () => false, kill: async () => {} },
     leaseManager: new LeaseManager({ registry, uptimeMs }),
     failsafeLeases: { request: async () => false },
+    portProbes: { reachedFrom: async () => [] },
     failsafe: { set: () => {}, flush: async () => {}, heldUntilMs: async () => 0 },
     reinitializer: {
       pendingRequest: null,

@@ -23,6 +23,8 @@ export class World implements Disposable {
   readonly machines: Machine[] = [];
   /** Each partition separates its machines from all others. */
   readonly partitions = new Set<ReadonlySet<Machine>>();
+  /** Each rule says whether it drops the traffic to a database's port. The agents and watchdogs stay connected. */
+  readonly firewalls = new Set<(from: Machine, to: Machine) => boolean>();
   /** How many databases must have a write on disk before the Redis proxy acknowledges it; null without a proxy. */
   proxyQuorum: number | null = null;
   /** The longest time that loading, transferring or rewriting all data takes. */
@@ -63,6 +65,12 @@ export class World implements Disposable {
     return one.hasPower && other.hasPower;
   }
 
+  /** Whether a host's traffic gets to the port of another's database, and back. */
+  reachesPort(from: Machine, to: Machine): boolean {
+    for (const drops of this.firewalls) if (from !== to && drops(from, to)) return false;
+    return this.connects(from, to);
+  }
+
   everyTick(run: () => void): void {
     this.schedule.after(TICK_MS, () => {
       this.everyTick(run);
@@ -94,6 +102,8 @@ export class Machine {
   readonly disk = new Disk();
   readonly time: HostTime;
   hasPower = true;
+  /** How slow the agent finds itself. */
+  health = { score: 0, loopDelayMs: 0 };
   /** Whether the installed engine has a newer data format than the initial one. */
   hasNewerEngine = false;
   /** The database receives no replication traffic until this time. */
@@ -141,7 +151,7 @@ export class Machine {
   /** Whether replication traffic from the source arrives in this tick. */
   receivesFrom(source: Machine): boolean {
     const { world } = this;
-    const isFlowing = world.nowMs >= this.lagsUntilMs && world.connects(this, source);
+    const isFlowing = world.nowMs >= this.lagsUntilMs && world.reachesPort(this, source);
     return isFlowing && source.engine?.life.frozen === false && world.prng.chance(0.8);
   }
 

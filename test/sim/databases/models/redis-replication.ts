@@ -144,7 +144,7 @@ export class RedisReplication {
   #isClosed(link: Link): boolean {
     const { source, replica } = link;
     const { world } = this.#machine;
-    if (!world.connects(source.machine, replica.machine)) return world.nowMs - link.lastIoMs > TIMEOUT_MS;
+    if (!world.reachesPort(replica.machine, source.machine)) return world.nowMs - link.lastIoMs > TIMEOUT_MS;
     const isKept = source.replication.replicas.has(link) && replica.replication.#link === link;
     return !(isKept && source.life.alive && replica.life.alive);
   }

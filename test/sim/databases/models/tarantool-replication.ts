@@ -11,7 +11,7 @@ const DIVERGED = "the replica has changes that the primary lacks";
 /** Returns the loaded Tarantool that listens at a replication URI, or null. */
 export function connectTo(from: Machine, uri: string): TarantoolProcess | null {
   const machine = from.world.machineAt(uri.slice(uri.indexOf("@") + 1));
-  if (machine === undefined || !from.world.connects(from, machine)) return null;
+  if (machine === undefined || !from.world.reachesPort(from, machine)) return null;
   const process = machine.engine as TarantoolProcess | null;
   return process !== null && !process.life.frozen && process.cfg["listen"] !== undefined ? process : null;
 }

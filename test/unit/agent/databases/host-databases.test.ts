@@ -4,6 +4,7 @@ import { join } from "node:path";
 
 import { expect, test } from "vitest";
 
+import { PortProbeRpc } from "#agent/databases/ha/port-probe-rpc.ts";
 import { FailsafeLeaseRpc } from "#agent/databases/ha/failsafe-lease-rpc.ts";
 import { MeshEngineReports } from "#agent/databases/status-rpc.ts";
 import { Databases } from "#agent/databases/host-databases.ts";
@@ -30,12 +31,13 @@ test("rejects two databases with the same uuid on one host and names both", asyn
     return { engine: "tarantool", name, uuid: null, workDir, listen, command: null, managed: true } as const;
   });
   const clock = new FakeClock();
+  const registry = new LocalRegistry();
   const transport = new FakeMesh({ clock }).join("peer-1");
   const meshClients = {
     reports: new MeshEngineReports({ transport }),
     failsafeLeases: new FailsafeLeaseRpc({ transport }),
+    portProbes: new PortProbeRpc({ transport, registry }),
   };
-  const registry = new LocalRegistry();
   const leaseManager = new LeaseManager({ registry, uptimeMs });
   const deps = {
     registry,
@@ -85,6 +87,7 @@ test.each(["a change", "a snapshot"])(
     const meshClients = {
       reports: new MeshEngineReports({ transport }),
       failsafeLeases: new FailsafeLeaseRpc({ transport }),
+      portProbes: new PortProbeRpc({ transport, registry }),
     };
     const leaseManager = new LeaseManager({ registry, uptimeMs });
     const deps = {

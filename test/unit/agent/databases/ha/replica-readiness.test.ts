@@ -37,11 +37,11 @@ async function must(...commands: Command[]): Promise<void> {
     expect((await registry.submit(command, { by: "test" })).result).toMatchObject({ ok: true });
 }
 
-async function start(nodes = "abc"): Promise<void> {
+async function start(nodes = "abc", level = 5): Promise<void> {
   clock = new FakeClock();
   registry = new LocalRegistry({ clock });
   const set = { promise: "safe", port: 10_000, read_port: 10_100, nodes: membersOf(nodes) } as const;
-  registry.replace(withReplicaSet(["a", "b", "c"], { level: 5, engine: "redis", set }).state);
+  registry.replace(withReplicaSet(["a", "b", "c"], { level, engine: "redis", set }).state);
   reports = {};
   const engine = engineWith(clock, { report: async () => (await reportOf("a")) as EngineReport });
   const setting = { engine: "redis", managed: true, workDir: "/srv/shop" } as const;
@@ -109,6 +109,20 @@ test("new replicas raise the write quorum, and end the job, only once they are r
   expect([proxy().confirmations, job.outcome]).toEqual([0, "running"]);
   await observe({ c: FULL_SYNC });
   expect([proxy().confirmations, job.outcome]).toEqual([1, "done"]);
+});
+
+test("a raised write quorum proves nothing until it has the writes from before", async () => {
+  await start("a", 6);
+  const formerQuorum = () => registry.state.masters.get(SET)?.formerQuorum;
+  const at = (offset: number) => ({ position: `one:${offset}` });
+  await observe({ a: at(100), b: at(100), c: FULL_SYNC });
+  await resize("abc");
+  await clock.until(() => proxy().confirmations === 1);
+  const job = track(requireReady("b", TASK, partsOf("b")));
+  await observe({ a: at(200), b: at(100), c: FULL_SYNC });
+  expect([formerQuorum(), job.outcome]).toEqual([1, "running"]);
+  await observe({ a: at(200), b: at(200), c: FULL_SYNC });
+  expect([formerQuorum(), job.outcome]).toEqual([undefined, "done"]);
 });
 
 test("replacing a replica does not lower the write quorum", async () => {
