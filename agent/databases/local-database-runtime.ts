@@ -7,6 +7,7 @@ import type { Timings } from "#agent/ports/metrics.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { CfgRefused, EngineUnreachable, type Engine } from "#agent/databases/engines/engine-interface.ts";
 import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts";
@@ -320,8 +321,8 @@ export class Database implements AsyncDisposable {
           return report;
         },
         (error: unknown) => {
-          this.#accessError =
-            error instanceof EngineUnreachable && error.needsOperator ? error.message : null;
+          const isSilent = error instanceof EngineUnreachable && !error.needsOperator;
+          this.#accessError = isSilent ? null : errorMessage(error);
           return null;
         },
       )

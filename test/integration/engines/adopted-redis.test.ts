@@ -193,6 +193,29 @@ describe("adopting an unmanaged Redis", () => {
     expect(await engine.configure(DESIRED)).toEqual([]);
   });
 
+  test.each([
+    ...["CONFIG", "INFO", "ACL", "MULTI", "EXEC", "REPLICAOF"].flatMap((name) => [
+      [`rename-command ${name} ""`, `command ${name} is disabled or renamed`],
+      [`user default on nopass ~* &* +@all -${name}`, `ACL denies ${name}`],
+    ]),
+    ["rename-command CONFIG cfg-7f3a", "`renamed_commands_file`"],
+    ["user default on nopass ~* &* +@all -config|set", "ACL denies CONFIG SET"],
+  ])("names the command that it lacks: %s", async (line, message) => {
+    const old = stack.use(await UnmanagedRedis.start([line]));
+    const hosted = await adoptWithGuard(old, {});
+    const { engine } = hosted;
+    const own = { uuid: "old", address: `127.0.0.1:${old.port}` };
+    const configureFor = (master: typeof own) =>
+      engine.configure({ user: null, replUser: null, cfg: {}, replicaSet: { uuid: "s", master, peers: [] } });
+    const serveAndFollow = async (): Promise<void> => {
+      await configureFor(own);
+      hosted.startWatchdog();
+      await engine.promote({ after: null, timeoutMs: 0, lease: { term: 1, untilMs: uptimeMs() + 10_000 } });
+      await configureFor({ ...own, uuid: "other" });
+    };
+    await expect(serveAndFollow()).rejects.toThrow(message);
+  });
+
   test("reports a server that is not Redis", async () => {
     const server = createServer().listen(0, "127.0.0.1");
     await once(server, "listening");

@@ -9,6 +9,7 @@ import { joinAddress } from "./address.ts";
 import { parseInfo, type Info } from "./parse-info.ts";
 import type { RedisStateFile } from "./local-state.ts";
 import type { Ownership } from "./port-ownership.ts";
+import { CommandUnavailable, explainRefusal } from "./unavailable-command.ts";
 import { WATCHDOG_RETRY_MS } from "#agent/databases/engines/watchdog/messages.ts";
 
 /** Sends one command. Rejects with an ErrorReply when Redis refuses it. */
@@ -154,6 +155,7 @@ export class RedisConnection implements AsyncDisposable {
       this.#drop();
       if (error instanceof EngineUnreachable) throw error;
       const message = errorMessage(error);
+      if (error instanceof CommandUnavailable) throw this.#unreachable(message, true);
       const { localState } = this.#options;
       // The agent has stopped between switching the port to TLS and recording that.
       if ((await localState.read()).isSwitchingTls && CLOSED_BY_SERVER.test(message))
@@ -220,6 +222,11 @@ export class RedisConnection implements AsyncDisposable {
   }
 }
 
-function send({ client, access }: OpenConnection, [name = "", ...args]: readonly string[]): Promise<unknown> {
-  return client.sendCommand([access.renamed.get(name) ?? name, ...args]);
+async function send({ client, access }: OpenConnection, command: readonly string[]): Promise<unknown> {
+  const [name = "", ...args] = command;
+  try {
+    return await client.sendCommand([access.renamed.get(name) ?? name, ...args]);
+  } catch (error) {
+    throw explainRefusal(error, command);
+  }
 }

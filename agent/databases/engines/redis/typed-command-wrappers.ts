@@ -6,6 +6,7 @@ import type { Send } from "./connection.ts";
 import { DISCONNECT_CLIENTS, endHold, HOLD_WRITES, pauseWrites } from "./fence-commands.ts";
 import { parseInfo, type Info } from "./parse-info.ts";
 import type { Options } from "./options.ts";
+import { CommandUnavailable } from "./unavailable-command.ts";
 import { parseUsers, userCommand, type AclUser } from "./acl-user-definitions.ts";
 
 const NUMERIC_OPTIONS = ["maxmemory-samples", "hz"] as const;
@@ -64,7 +65,7 @@ export class RedisCommands {
     try {
       await this.#send(["CONFIG", "SET", name, value, other, "none"]);
     } catch (error) {
-      if (!(error instanceof ErrorReply)) throw error;
+      if (!(error instanceof ErrorReply) || error instanceof CommandUnavailable) throw error;
       const [, named, reason] = /argument '([^']+)'\) - (.*)$/.exec(error.message) ?? [];
       if (named === name) throw new CfgRefused(name, reason ?? "Redis rejected the value");
     }
@@ -74,7 +75,7 @@ export class RedisCommands {
     try {
       await this.#change(["CONFIG", "SET", name, value]);
     } catch (error) {
-      if (!(error instanceof ErrorReply)) throw error;
+      if (!(error instanceof ErrorReply) || error instanceof CommandUnavailable) throw error;
       // Use only Redis's error text after the dash: the rest may quote the option's value, which may be a secret.
       throw new CfgRefused(name, / - (.*)$/.exec(error.message)?.[1] ?? "Redis rejected the value");
     }
