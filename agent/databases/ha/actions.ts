@@ -134,7 +134,7 @@ export class DatabaseActions implements Executors {
     await this.#recordPromotion(held);
   }
 
-  async fence({ isHung }: Params<"fence">) {
+  async fence({ isHung, leaseEndsMs }: Params<"fence">) {
     const { engine, setting, supervisor, clock, uptimeMs } = this.#deps;
     // The watchdog must neither extend the lease nor lift the fence from now on.
     await this.#deps.failsafe.flush();
@@ -144,7 +144,10 @@ export class DatabaseActions implements Executors {
       if (!(error instanceof EngineUnreachable)) throw error;
     }
     if (setting.managed) await supervisor.kill(setting.workDir, { timeoutMs: ACTION_MS });
-    else await clock.sleep(Math.max(ENGINE_LEASE_MS, this.#inheritedLeaseEndsMs - uptimeMs()));
+    else {
+      const endsMs = Math.max(this.#inheritedLeaseEndsMs, leaseEndsMs + ENGINE_FENCE_MS);
+      await clock.sleep(Math.max(ENGINE_LEASE_MS, endsMs - uptimeMs()));
+    }
     return null;
   }
 

@@ -1,4 +1,5 @@
 import { EngineUnreachable } from "#agent/databases/engines/engine-interface.ts";
+import type { Activity } from "#agent/host/supervision/process-identity.ts";
 import { raceTimeout, startTimer } from "#agent/lib/timeouts.ts";
 import {
   assignmentOf,
@@ -28,6 +29,19 @@ interface Deps extends ActionDeps {
   readonly onPhaseChange: () => void;
 }
 
+type Sample = Activity & { readonly atMs: number };
+
+function progressBetween(
+  before: Sample | null,
+  after: Sample | null,
+): { isActive: boolean; starvedMs: number } {
+  if (before === null || after === null) return { isActive: after?.isWaiting === true, starvedMs: 0 };
+  const hasRun = after.cpuTicks !== before.cpuTicks || after.runMs !== before.runMs;
+  // The kernel counts a wait only once it is over.
+  const waitedMs = after.isRunnable && !hasRun ? Infinity : Math.max(0, after.waitMs - before.waitMs);
+  return { isActive: hasRun || after.isWaiting, starvedMs: Math.min(waitedMs, after.atMs - before.atMs) };
+}
+
 /** The one control loop of a database: it observes, lets `step` decide, and runs the actions in the background. */
 export class DatabaseLoop implements AsyncDisposable {
   state = INITIAL_STATE;
@@ -40,7 +54,8 @@ export class DatabaseLoop implements AsyncDisposable {
   #events: Event[] = [];
   #timer: (Disposable & { readonly atMs: number }) | null = null;
   #isWoken = false;
-  #cpuTicks: number | undefined;
+  /** The process's activity when it last failed to respond. */
+  #sample: Sample | null = null;
   #afterStep = (): void => {};
 
   constructor(deps: Deps) {
@@ -161,15 +176,16 @@ export class DatabaseLoop implements AsyncDisposable {
   async #describe({ type }: Action, error: unknown): Promise<Failure> {
     const failure = { name: error instanceof Error ? error.name : "", message: errorMessage(error) };
     if (!(error instanceof EngineUnreachable) || (type !== "probe" && type !== "extendLease")) return failure;
-    const { supervisor, setting } = this.#deps;
+    const { supervisor, setting, clock } = this.#deps;
+    const sampledMs = clock.monotonicMs();
     const activity = await supervisor.activityOf(setting.workDir).catch(() => null);
+    const before = this.state.silence === null ? null : this.#sample;
+    const sample = (this.#sample = activity && { ...activity, atMs: clock.monotonicMs() });
     const hasExited = setting.managed && (await supervisor.hasEnded(setting.workDir).catch(() => false));
-    const hasWorked = this.state.silence !== null && activity?.cpuTicks !== this.#cpuTicks;
-    this.#cpuTicks = activity?.cpuTicks;
-    const isActive = activity !== null && (hasWorked || activity.isWaiting);
+    const isRestartable = sample !== null && !error.needsOperator;
     return {
       ...failure,
-      process: { hasExited, isActive, isRestartable: activity !== null && !error.needsOperator },
+      process: { hasExited, isRestartable, sampledMs, ...progressBetween(before, sample) },
     };
   }
 

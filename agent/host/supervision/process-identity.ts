@@ -64,6 +64,14 @@ export interface Activity {
   readonly cpuTicks: number;
   /** Whether the process is running, or waiting for a CPU or the disk. */
   readonly isWaiting: boolean;
+  /** Whether the process is running, or waiting for a CPU. */
+  readonly isRunnable: boolean;
+  /**
+   * The main thread's total time on a CPU, and in the queue for one until it last ran. Zero without scheduler
+   * statistics. Unlike the ticks, `runMs` rises each time that an idle database wakes.
+   */
+  readonly runMs: number;
+  readonly waitMs: number;
 }
 
 export function activityOf(pid: number): Activity | null {
@@ -73,8 +81,19 @@ export function activityOf(pid: number): Activity | null {
     return {
       cpuTicks: Number(fields[11]) + Number(fields[12]),
       isWaiting: fields[0] === "R" || fields[0] === "D",
+      isRunnable: fields[0] === "R",
+      ...schedulerTimesOf(pid),
     };
   } catch {
     return null;
+  }
+}
+
+function schedulerTimesOf(pid: number): Pick<Activity, "runMs" | "waitMs"> {
+  try {
+    const [runNs = 0, waitNs = 0] = readFileSync(`/proc/${pid}/schedstat`, "utf8").split(" ").map(Number);
+    return { runMs: runNs / 1e6, waitMs: waitNs / 1e6 };
+  } catch {
+    return { runMs: 0, waitMs: 0 };
   }
 }

@@ -5,7 +5,7 @@ import { announceReplicas, hasOlderReplica, recordAnnouncement, recordReplica } 
 import { recordPortProbe, watchDataPath } from "./step-data-path.ts";
 import { adaptLeaseLength, announceLease, recordLeaseLength } from "./step-lease-length.ts";
 import type { Event, State, Step, Tenure } from "./step-types.ts";
-import { POLL_MS, PROMOTION_MS, RETRY_MS, STABLE_MS, WRITE_ERROR_MS } from "./timing.ts";
+import { POLL_MS, PROMOTION_MS, RETRY_MS, STABLE_MS, STARVED_MS_MAX, WRITE_ERROR_MS } from "./timing.ts";
 
 /** The first rules level at which the registry records the writer and its in-sync replicas. */
 const ANNOUNCEMENTS_LEVEL = 3;
@@ -28,7 +28,8 @@ export function actAsPrimary(now: Step): void {
   }
   const { position, isHung, reason } = state.demotion;
   const { replicaset, term } = role;
-  if (position === undefined) now.start({ type: "fence", term, isHung });
+  if (position === undefined)
+    now.start({ type: "fence", term, isHung, leaseEndsMs: state.tenure?.untilMs ?? 0 });
   else
     now.start({
       type: "submit",
@@ -105,12 +106,16 @@ function recordLease({ state, nowMs }: Step, tenure: Tenure, event: Extract<Even
 
 /** A primary gives up its role only if another replica could take it, and the cluster is reachable. */
 function reasonToStepDown(now: Step, held: Held, tenure: Tenure): State["demotion"] {
-  const { state, nowMs, busyTimeoutMs } = now;
+  const { state, nowMs } = now;
   const { silence } = state;
   const engine = tenure.lease?.engine;
   // No other replica could initialize a replica set that has no data yet.
   if (!held.hasOthers || !held.hasBegun || (engine !== "silent" && engine !== "unpromoted")) return null;
-  const because = (reason: string) => ({ term: held.term, reason, isHung: engine === "silent" });
+  const because = (reason: string) => ({
+    term: held.term,
+    reason,
+    isHung: engine === "silent" && hangs(now),
+  });
   const stopped = (reason: string) => ({ ...because(reason), position: null });
   if (!wasPromoted(now, held)) {
     if (engine === "unpromoted" && tenure.held.hasBegun && held.position === null)
@@ -125,8 +130,16 @@ function reasonToStepDown(now: Step, held: Held, tenure: Tenure): State["demotio
   if (engine === "unpromoted") return state.running["writes"] ? null : stopped("the primary restarted");
   if (silence === null) return null;
   if (silence.hasExited) return stopped("the primary's process exited");
-  const isHung = silence.idleMs >= POLL_MS || (silence.isActive && nowMs - silence.sinceMs >= busyTimeoutMs);
-  return isHung ? because("the primary is not responding") : null;
+  return hangs(now) ? because("the primary is not responding") : null;
+}
+
+/** Whether the database is silent and idle, or has been busy for too long. Waiting for a CPU is neither. */
+function hangs({ state: { silence }, nowMs, busyTimeoutMs }: Step): boolean {
+  if (silence === null) return false;
+  const excusedMs = Math.min(silence.starvedMs, STARVED_MS_MAX);
+  return (
+    silence.idleMs >= POLL_MS || (silence.isActive && nowMs - silence.sinceMs - excusedMs >= busyTimeoutMs)
+  );
 }
 
 /** Returns a position that includes every write of the replica set, or null if this host cannot vouch for one. */

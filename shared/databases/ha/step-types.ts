@@ -63,7 +63,7 @@ export interface Actions {
   extendLease(params: { held: Held; untilMs: number }): boolean;
   promote(params: { held: Held; untilMs: number; after: Position | null }): void;
   /** Stops writes for certain, by force if the database is hung. Returns its final position, if known. */
-  fence(params: { term: number; isHung: boolean }): Position | null;
+  fence(params: { term: number; isHung: boolean; leaseEndsMs: number }): Position | null;
   handOver(params: { reason: string }): void;
   restart(params: { reason: string }): void;
   disconnectWriters(params: object): void;
@@ -96,6 +96,9 @@ export interface Failure {
     readonly hasExited: boolean;
     /** Whether it has used CPU since the last sample, or is waiting for a CPU or the disk. */
     readonly isActive: boolean;
+    /** For how long it has waited for a CPU since the last sample. */
+    readonly starvedMs: number;
+    readonly sampledMs: number;
     readonly isRestartable: boolean;
   };
 }
@@ -192,7 +195,10 @@ export interface State {
   /** The database's last report, and when it was requested. */
   report: EngineReport | null;
   reportMs: number;
-  /** Set while the database does not respond. `idleMs`: for how long it was seen without activity. */
+  /**
+   * Set while the database does not respond. `idleMs`: for how long it was seen without activity. `starvedMs` is the
+   * total.
+   */
   silence:
     | ({ readonly sinceMs: number; readonly activeMs: number; readonly idleMs: number } & NonNullable<
         Failure["process"]

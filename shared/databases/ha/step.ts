@@ -115,12 +115,16 @@ function record({ state, nowMs }: Step, event: Event): void {
   if (type === "probe" && event.value !== undefined)
     [state.report, state.reportMs] = [event.value, startedMs];
   if (type !== "probe" && type !== "extendLease" && type !== "restart") return;
-  // Idle time counts from the first sample, not from the request, because the agent itself may have stalled.
-  const { sinceMs = startedMs, activeMs: before = nowMs } = state.silence ?? {};
-  const activeMs = failure?.process?.isActive === true ? nowMs : before;
-  state.silence = failure?.process
-    ? { ...failure.process, sinceMs, activeMs, idleMs: nowMs - activeMs }
-    : null;
+  const { sinceMs = startedMs, activeMs: before = nowMs, starvedMs = 0 } = state.silence ?? {};
+  const sample = failure?.process;
+  if (sample === undefined) {
+    state.silence = null;
+    return;
+  }
+  // Only the time between samples counts as idle, because the agent itself may have stalled before or after one.
+  const activeMs = sample.isActive ? nowMs : before;
+  const idleMs = Math.max(0, sample.sampledMs - activeMs);
+  state.silence = { ...sample, sinceMs, activeMs, idleMs, starvedMs: starvedMs + sample.starvedMs };
 }
 
 /** Polls the database, and restarts it if it hangs. One that uses CPU time, as when loading data, is left alone. */

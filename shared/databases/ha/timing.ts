@@ -28,6 +28,8 @@ export const RETURN_MS = 15_000;
 export const STALL_MS = 20_000;
 /** The longest wait for anything that may still happen by itself: a retry, or a replica catching up. */
 export const BACKOFF_MS = 30_000;
+/** How much waiting for a CPU is excused while a primary does not respond at all. */
+export const STARVED_MS_MAX = 600_000;
 /** How long an election waits for a replica that is loading data, which may be the newest. */
 export const LOAD_MS = 1_800_000;
 /** A process or primary that has lasted this long is not part of a series of failures. */

@@ -35,7 +35,8 @@ export class SimulatedSupervisor {
 
   async activityOf(): Promise<Activity | null> {
     const { engine, world } = this.#agent.machine;
-    return engine && { cpuTicks: engine.life.frozen ? 0 : world.nowMs, isWaiting: false };
+    const cpuTicks = engine?.life.frozen === true ? 0 : world.nowMs;
+    return engine && { cpuTicks, isWaiting: false, isRunnable: false, runMs: 0, waitMs: 0 };
   }
 
   async kill(): Promise<void> {

@@ -2,12 +2,12 @@ import { expect, test, vi } from "vitest";
 
 import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import { DatabaseActions } from "#agent/databases/ha/actions.ts";
-import { ENGINE_LEASE_MS, ENGINE_RESTART_GRACE_MS } from "#shared/lib/limits.ts";
+import { ENGINE_FENCE_MS, ENGINE_LEASE_MS, ENGINE_RESTART_GRACE_MS } from "#shared/lib/limits.ts";
 import { loopDeps } from "#test/support/fakes/database-loop-fixture.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 
-async function fencing(managed: boolean, agentAgeMs = 0) {
+async function fencing(managed: boolean, agentAgeMs = 0, leftMs = 0) {
   const clock = new FakeClock();
   const kill = vi.fn<Supervisor["kill"]>(async () => undefined);
   const deps = loopDeps({ clock, registry: new LocalRegistry({ clock }) });
@@ -18,7 +18,9 @@ async function fencing(managed: boolean, agentAgeMs = 0) {
   });
   await clock.advance(agentAgeMs);
   const onFenced = vi.fn<() => void>();
-  const done = actions.fence({ term: 1, isHung: true }).then(onFenced);
+  const done = actions
+    .fence({ term: 1, isHung: true, leaseEndsMs: clock.monotonicMs() + leftMs - ENGINE_FENCE_MS })
+    .then(onFenced);
   return { clock, kill, over: onFenced, done };
 }
 
@@ -29,12 +31,13 @@ test("fences a managed database by killing it", async () => {
 });
 
 test.each([
-  [ENGINE_LEASE_MS, ENGINE_RESTART_GRACE_MS],
-  [ENGINE_RESTART_GRACE_MS, 0],
+  [ENGINE_LEASE_MS, ENGINE_RESTART_GRACE_MS, 0],
+  [ENGINE_RESTART_GRACE_MS, 0, 0],
+  [8000, ENGINE_RESTART_GRACE_MS, 8000],
 ])(
-  "fences an unmanaged database by waiting %i ms if the agent started %i ms ago",
-  async (leaseMs, agentAgeMs) => {
-    const { clock, kill, over: onFenced } = await fencing(false, agentAgeMs);
+  "fences an unmanaged database by waiting %i ms if the agent started %i ms ago and %i ms of the lease are left",
+  async (leaseMs, agentAgeMs, leftMs) => {
+    const { clock, kill, over: onFenced } = await fencing(false, agentAgeMs, leftMs);
     await clock.advance(leaseMs - 1);
     expect(onFenced).not.toHaveBeenCalled();
     await clock.advance(1);

@@ -1,9 +1,10 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 
+import type { Activity } from "#agent/host/supervision/process-identity.ts";
 import { LeaseManager } from "#agent/host/supervision/lease-manager.ts";
 import type { DatabaseLoop } from "#agent/databases/ha/database-loop.ts";
 import type { Lease } from "#agent/databases/engines/engine-interface.ts";
-import { STABLE_MS } from "#shared/databases/ha/timing.ts";
+import { STABLE_MS, STARVED_MS_MAX } from "#shared/databases/ha/timing.ts";
 import { isBusy } from "#shared/databases/ha/step-primary.ts";
 import { ENGINE_RESTART_GRACE_MS, ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
@@ -37,6 +38,11 @@ let leaseDelayMs: number;
 const BUSY_TIMEOUT_MS = 30_000;
 /** Hook that lets a test change the registry during a lease renewal. */
 let beforeRenew: (() => Promise<void>) | null;
+
+/** What the kernel reports about the process at a given time. */
+let activity: ((nowMs: number) => Partial<Activity>) | undefined;
+let afterSample: (() => Promise<void>) | undefined;
+beforeEach(() => void (activity = afterSample = undefined));
 
 /** Starts an agent for node `a`. Any previous agent must have stopped. */
 async function startAgent(): Promise<void> {
@@ -72,8 +78,18 @@ async function startAgent(): Promise<void> {
     }),
     localState,
     supervisor: {
-      hasEnded: async () => hasEnded,
-      activityOf: async () => ({ cpuTicks: (cpuTicks += Number(isProcessActive)), isWaiting: false }),
+      hasEnded: async () => {
+        await afterSample?.();
+        return hasEnded;
+      },
+      activityOf: async () => ({
+        cpuTicks: (cpuTicks += Number(isProcessActive)),
+        isWaiting: false,
+        isRunnable: false,
+        runMs: 0,
+        waitMs: 0,
+        ...activity?.(clock.monotonicMs()),
+      }),
       kill: async () => {
         fenced += 1;
         instance.stop();
@@ -371,6 +387,40 @@ test("a restarting agent does not switch over", async () => {
   await loop[Symbol.asyncDispose]();
   expect(primary()).toMatchObject({ node: "a", leaseMs: ENGINE_RESTART_GRACE_MS });
   expect(instance.takesWrites).toBe(true);
+});
+
+test.each<[string, typeof activity]>([
+  ["never gets a CPU", () => ({ isWaiting: true, isRunnable: true })],
+  ["gets a CPU now and then", (nowMs) => ({ runMs: Math.floor(nowMs / 500) / 10, waitMs: nowMs * 0.9 })],
+])("a silent primary that %s outlasts the busy timeout, but not forever", async (_how, starved) => {
+  await grant("a");
+  await clock.advance(500);
+  instance.stop();
+  activity = starved;
+  await clock.advance(2 * BUSY_TIMEOUT_MS);
+  expect([fenced, primary()?.node]).toEqual([0, "a"]);
+  await clock.until(() => fenced > 0, STARVED_MS_MAX);
+});
+
+test("an idle primary that still wakes is not hung, although it uses no clock tick", async () => {
+  await grant("a");
+  await clock.advance(500);
+  instance.stop();
+  activity = (nowMs) => ({ runMs: Math.floor(nowMs / 100) / 10 });
+  await clock.advance(10_000);
+  expect([fenced, primary()?.node]).toEqual([0, "a"]);
+});
+
+test("the agent's stall after a sample does not count as the primary's idle time", async () => {
+  await grant("a");
+  await clock.advance(500);
+  instance.stop();
+  // The probe and the lease renewal take their samples at the same moment, so the second one sees no progress.
+  activity = (nowMs) => ({ cpuTicks: nowMs });
+  let samples = 0;
+  afterSample = () => clock.sleep((samples += 1) % 2 === 0 ? 1500 : 0);
+  await clock.advance(10_000);
+  expect([fenced, primary()?.node]).toEqual([0, "a"]);
 });
 
 test("a busy primary keeps its role until the busy timeout", async () => {
