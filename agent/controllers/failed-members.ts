@@ -5,7 +5,7 @@ import type { Registry } from "#agent/ports/registry.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { SETTINGS_DEFAULT } from "#shared/registry/records/cluster.ts";
 import type { Member } from "#shared/registry/records/member.ts";
-import { canDetectFailures } from "./can-detect-failures.ts";
+import { FailureDetector } from "./failure-detector.ts";
 
 /** How long a failed member must be alive before its mark is cleared, so a flapping one stays failed. */
 const RECOVERY_MS = 5000;
@@ -24,11 +24,11 @@ interface Deps {
  * Marks members `failed` after a prolonged outage and clears the mark when they return. Repair relies on the mark
  * because it is committed, whereas liveness is local to each agent.
  *
- * Time counts only while this leader is healthy and has quorum, and a new leader starts from zero. A stalled or
- * partitioned leader therefore never blames other members.
+ * Time counts only while this leader has quorum and is sure that the member is down. A new leader starts from zero.
  */
 export class FailedMemberController implements Controller {
   readonly #deps: Deps;
+  readonly #detector: FailureDetector;
   readonly #absentMs = new Map<MemberId, number>();
   readonly #recoveredMs = new Map<MemberId, number>();
   readonly #marking = new Set<MemberId>();
@@ -36,12 +36,15 @@ export class FailedMemberController implements Controller {
 
   constructor(deps: Deps) {
     this.#deps = deps;
+    this.#detector = new FailureDetector(deps);
   }
 
-  run({ state, nowMs, alive }: ClusterView): void {
+  run(view: ClusterView): void {
+    const { state, nowMs, alive } = view;
     const elapsedMs = this.#lastRunMs === null ? 0 : Math.min(nowMs - this.#lastRunMs, STEP_MS_MAX);
     this.#lastRunMs = nowMs;
-    if (!canDetectFailures(this.#deps)) return;
+    this.#detector.observe(view);
+    if (!this.#deps.registry.status().quorum) return;
     const { failedAfterMs } = state.cluster?.settings ?? SETTINGS_DEFAULT;
     for (const durations of [this.#absentMs, this.#recoveredMs]) {
       for (const peer of durations.keys()) if (!state.members.has(peer)) durations.delete(peer);
@@ -49,7 +52,8 @@ export class FailedMemberController implements Controller {
     for (const member of state.members.values()) {
       if (member.status !== "active") continue;
       const isAlive = alive.has(member.peer);
-      const absent = accumulateDuration(this.#absentMs, member.peer, !isAlive, elapsedMs);
+      const downMs = this.#detector.isDown(member.peer) ? elapsedMs : 0;
+      const absent = accumulateDuration(this.#absentMs, member.peer, !isAlive, downMs);
       const isBack = isAlive && member.failedAt !== null;
       const back = accumulateDuration(this.#recoveredMs, member.peer, isBack, elapsedMs);
       if (member.failedAt === null && absent >= failedAfterMs) this.#mark(member, true);
@@ -58,6 +62,7 @@ export class FailedMemberController implements Controller {
   }
 
   reset(): void {
+    this.#detector.reset();
     this.#absentMs.clear();
     this.#recoveredMs.clear();
     this.#lastRunMs = null;

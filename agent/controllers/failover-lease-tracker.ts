@@ -3,6 +3,9 @@ import { BACKOFF_MS, POLL_MS, STABLE_MS } from "#shared/databases/ha/timing.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
+/** A longer gap between two runs of a controller means that the leader has stalled. */
+const STALL_MS_MIN = 1000;
+
 interface Release {
   /** The record's mark after the release. */
   readonly mark: number;
@@ -29,6 +32,10 @@ export class FailoverTracker {
   #lastElectionMs = -Infinity;
   /** This leader's last release of a primary or instance, and when the lease expires. */
   #release: (Release & { endsMs: number | null }) | null = null;
+
+  /** When the lease was last checked, and when the last stall that prolonged the wait ended. */
+  #checkedMs = Infinity;
+  #resumedMs = -Infinity;
 
   constructor(mark: number, nowMs: number) {
     this.#mark = mark;
@@ -63,6 +70,21 @@ export class FailoverTracker {
   ): number {
     const provenMs = host === null ? null : this.#leaseEndsMs(view, host, leaseMs);
     return Math.min(this.sinceMs + leaseMs, provenMs ?? Infinity);
+  }
+
+  /**
+   * Returns when the current holder's lease counts as expired unless it is renewed. After a stall, renewals may be
+   * waiting in this leader's sockets, so it takes a moment to read them, once per renewal.
+   */
+  lapsesMs(
+    { nowMs, lastBarrierMs }: Pick<ControllerView, "nowMs" | "lastBarrierMs">,
+    { host, leaseMs }: { readonly host: MemberId; readonly leaseMs: number },
+  ): number {
+    const endsMs = Math.max(lastBarrierMs(host), this.sinceMs) + leaseMs;
+    const hasStalled = nowMs - this.#checkedMs > STALL_MS_MIN;
+    if (hasStalled && this.#resumedMs + POLL_MS <= endsMs) this.#resumedMs = nowMs;
+    this.#checkedMs = nowMs;
+    return Math.max(endsMs, this.#resumedMs + POLL_MS);
   }
 
   /** Records a primary election and delays the next one, unless this is the first after a stable period. */

@@ -18,7 +18,7 @@ import { supportsWriteQuorum, quorumOf } from "#shared/databases/ha/write-quorum
 import { nodeLocationsOf, setMembersOf, usedBefore } from "#shared/databases/ha/replica-set-members.ts";
 import type { PrimaryCommand, SetMember } from "#shared/databases/ha/replica-set-view.ts";
 import { EngineStatusPoller } from "./engine-status-poller.ts";
-import { canDetectFailures } from "./can-detect-failures.ts";
+import { FailureDetector } from "./failure-detector.ts";
 import { FailoverTracker } from "./failover-lease-tracker.ts";
 
 /** Limit on concurrent commits of primary changes, since a whole site can go down at once. */
@@ -55,6 +55,7 @@ interface AppliedSets {
  */
 export class PrimaryController implements Controller {
   readonly #deps: Deps;
+  readonly #detector: FailureDetector;
   readonly #poller: EngineStatusPoller;
   readonly #trackers = new Map<string, FailoverTracker>();
   readonly #seenAlive = new Set<MemberId>();
@@ -64,6 +65,7 @@ export class PrimaryController implements Controller {
 
   constructor(deps: Deps) {
     this.#deps = deps;
+    this.#detector = new FailureDetector(deps);
     this.#poller = new EngineStatusPoller(deps.reports);
   }
 
@@ -75,24 +77,20 @@ export class PrimaryController implements Controller {
     if (sets === null) return;
     for (const replicaset of this.#trackers.keys())
       if (!sets.setMembers.has(replicaset)) this.#trackers.delete(replicaset);
-    const trustsLiveness = canDetectFailures(this.#deps);
-    for (const set of sets.applied.replicaSets) this.#reconcileSet(set, sets, view, trustsLiveness);
+    this.#detector.observe(view);
+    for (const set of sets.applied.replicaSets) this.#reconcileSet(set, sets, view);
   }
 
   reset(): void {
     this.#trackers.clear();
     this.#seenAlive.clear();
     this.#poller.reset();
+    this.#detector.reset();
     this.#sets = null;
     this.#leadsSinceMs = null;
   }
 
-  #reconcileSet(
-    set: ReplicaSet,
-    { applied, setMembers, used }: AppliedSets,
-    view: ControllerView,
-    trustsLiveness: boolean,
-  ): void {
+  #reconcileSet(set: ReplicaSet, { applied, setMembers, used }: AppliedSets, view: ControllerView): void {
     const { state, nowMs, alive } = view;
     const own = setMembers.get(set.uuid) ?? [];
     const master = state.masters.get(set.uuid) ?? null;
@@ -111,8 +109,7 @@ export class PrimaryController implements Controller {
     const isOver = hasNoPossibleWriter(set, master, used);
     const leaseEndsMs = tracker.freeFromMs(view, { host, leaseMs });
     const freeFromMs = isOver ? Math.min(tracker.sinceMs, leaseEndsMs) : leaseEndsMs;
-    const lapsesMs =
-      isVacant || host === null ? Infinity : Math.max(view.lastBarrierMs(host), tracker.sinceMs) + leaseMs;
+    const lapsesMs = isVacant || host === null ? Infinity : tracker.lapsesMs(view, { host, leaseMs });
     const isLapsed = lapsesMs <= nowMs;
     const nextMs = isVacant ? freeFromMs : lapsesMs;
     if (nextMs > nowMs && nextMs < Infinity) view.runAgain(nextMs - nowMs);
@@ -141,11 +138,11 @@ export class PrimaryController implements Controller {
       setMembers: own,
       master,
       vacantMs: nowMs - freeFromMs,
-      idleMs: trustsLiveness ? nowMs - tracker.provenMs : 0,
+      idleMs: Math.max(0, nowMs - tracker.provenMs - this.#detector.waitMs),
       recordAgeMs: nowMs - tracker.sinceMs,
-      isLeaseExpired: trustsLiveness && isLapsed,
+      isLeaseExpired: isLapsed && this.#deps.registry.status().quorum,
       isUp: (peer) => alive.has(peer),
-      isDown: (peer) => trustsLiveness && !alive.has(peer) && this.#isLivenessKnown(peer, nowMs),
+      isDown: (peer) => this.#detector.isDown(peer) && this.#isLivenessKnown(peer, nowMs),
       quorum: supportsWriteQuorum(own[0]?.engine, set) ? quorumOf(applied, set, master) : null,
       failover: state.cluster?.settings.automaticFailover ?? true,
       reportOf,

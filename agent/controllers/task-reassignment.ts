@@ -4,7 +4,7 @@ import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
-import { canDetectFailures } from "./can-detect-failures.ts";
+import { FailureDetector } from "./failure-detector.ts";
 
 interface Deps {
   readonly registry: Pick<Registry, "submit" | "status">;
@@ -15,21 +15,24 @@ interface Deps {
 /** Reassigns job tasks that can run on any host when their host becomes unresponsive. */
 export class TaskReassignmentController implements Controller {
   readonly #deps: Deps;
+  readonly #detector: FailureDetector;
   #isChanging = false;
 
   constructor(deps: Deps) {
     this.#deps = deps;
+    this.#detector = new FailureDetector(deps);
   }
 
   /** Reassigns tasks of unresponsive hosts, one job at a time. Later runs handle the rest. */
-  run({ state, alive }: ClusterView): void {
+  run(view: ClusterView): void {
+    this.#detector.observe(view);
     const { leader } = this.#deps.registry.status();
     if (this.#isChanging || leader === null) return;
-    for (const job of liveJobs(state)) {
+    for (const job of liveJobs(view.state)) {
       const step = awaitedStep(job);
       if (job.status !== "running" || step?.do !== "hosts" || step.lenient !== true) continue;
-      const lost = step.tasks.filter(({ peer, outcome }) => outcome === null && !alive.has(peer));
-      if (lost.length === 0 || !canDetectFailures(this.#deps)) continue;
+      const lost = step.tasks.filter(({ peer, outcome }) => outcome === null && this.#detector.isDown(peer));
+      if (lost.length === 0) continue;
       const from = lost.map(({ peer }) => peer);
       void this.#move({ type: "job.move", id: job.id, turn: job.turn, from, to: leader });
       return;
@@ -37,7 +40,7 @@ export class TaskReassignmentController implements Controller {
   }
 
   reset(): void {
-    // Nothing to reset: task reassignment depends only on the registry and current liveness.
+    this.#detector.reset();
   }
 
   /** Commits a job task's move to another host. Never rejects: a later run retries if the commit fails. */

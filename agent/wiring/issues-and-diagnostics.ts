@@ -10,6 +10,7 @@ import type { WiringContext, Host } from "./host.ts";
 import { MeshAgentLogs } from "#agent/telemetry/issues/agent-logs-rpc.ts";
 import { MeshDiagnostics } from "#agent/telemetry/issues/diagnostics-rpc.ts";
 import { IssueList } from "#agent/telemetry/issues/issue-list.ts";
+import { LeasedPrimaries } from "#agent/telemetry/issues/leased-primaries.ts";
 import { HistoryRecorder } from "#agent/telemetry/issues/metric-history-recorder.ts";
 import { HostIssueMonitor } from "#agent/telemetry/issues/host-issue-monitor.ts";
 import { issueMetrics } from "#agent/telemetry/metrics/issue-metrics.ts";
@@ -28,7 +29,16 @@ export interface LocalWorkloads {
 export function openIssues(
   { config, settings, clock, stack, part, logBuffer, timings }: WiringContext,
   { inventory }: Host,
-  { mesh, replica: registry, membership, split, engines, databaseBackups, logins }: ClusterComponents,
+  {
+    mesh,
+    replica: registry,
+    membership,
+    split,
+    engines,
+    databaseBackups,
+    logins,
+    portProbes,
+  }: ClusterComponents,
   parts: LocalWorkloads & {
     readonly backups: BackupHealth;
     readonly certificate: Pick<CertificateRenewer, "notAfter" | "maker" | "forbidden">;
@@ -59,7 +69,17 @@ export function openIssues(
   }));
   const hostIssues = stack.use(new HostIssueMonitor({ ...known, ...own }, options));
   hostIssues.start();
-  const issues = new IssueList({ ...known, split: () => split.current, refresh: () => hostIssues.refresh() });
+  const probePorts = (replicaset: string) => portProbes.reachedFrom(mesh.self, replicaset);
+  const leased = stack.use(
+    new LeasedPrimaries({ ...known, log: own.log, datagramKey: logins.datagramKey, probePorts }),
+  );
+  leased.start();
+  const issues = new IssueList({
+    ...known,
+    split: () => split.current,
+    leased: () => leased.current,
+    refresh: () => hostIssues.refresh(),
+  });
   timings.add(issueMetrics(issues));
 
   const programOf = ({ kind, uuid }: WorkloadLogQuery) => {

@@ -53,7 +53,8 @@ function engineOf(state: State, { master }: ReplicaSet): EngineKind | undefined 
   return nodeLocationsOf(state).get(master)?.engine;
 }
 
-function writeQuorumOf(state: State, set: ReplicaSet): number | null {
+/** Returns how many replicas must store a write, or null if only the primary. */
+export function writeQuorumOf(state: State, set: ReplicaSet): number | null {
   const applied = appliedConfiguration(state);
   const waits = set.promise === "safe" && applied !== null && supportsWriteQuorum(engineOf(state, set), set);
   return waits ? quorumOf(applied, set, state.masters.get(set.uuid)) : null;

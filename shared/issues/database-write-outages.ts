@@ -1,3 +1,4 @@
+import { writeQuorumOf } from "#shared/databases/availability.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import type { HostIssue, HostIssueKind } from "#shared/model/host-issues.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
@@ -14,7 +15,7 @@ const NO_WRITES = "Applications cannot write to the database.";
 /** Returns the issue of a database that accepts no writes, or may not. Null if it does. */
 export function writeOutageOf(context: IssueContext, setInfo: SetInfo): DetectedIssue | null {
   const { set, primary, replicas } = setInfo;
-  if (set.source !== undefined) return null;
+  if (set.source !== undefined || writesWithoutAgent(context, setInfo)) return null;
   if (isRegistryStale(context.consensus)) return unknownState(context, setInfo);
   if (primary === undefined || reported(primary, "database_down") !== undefined)
     return missingPrimary(context, setInfo);
@@ -28,6 +29,15 @@ export function writeOutageOf(context: IssueContext, setInfo: SetInfo): Detected
   return (
     refusedWrites(context, setInfo, primary) ??
     (isHandoverLate(context, record) ? missingPrimary(context, setInfo) : null)
+  );
+}
+
+/** Whether a primary on a silent host holds a lease, and this host can connect to it and to enough replicas. */
+function writesWithoutAgent({ leased, registry }: IssueContext, { set }: SetInfo): boolean {
+  const found = leased?.get(set.uuid);
+  return (
+    found?.reached.includes(found.node) === true &&
+    found.reached.length >= (writeQuorumOf(registry, set) ?? 1)
   );
 }
 

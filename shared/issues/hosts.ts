@@ -5,6 +5,7 @@ import {
   formatNameList,
   cliNameOrId,
 } from "#shared/lib/human-readable-format.ts";
+import { OVERLOAD_WAIT_MS } from "#shared/model/overload.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
@@ -178,6 +179,15 @@ function describeHostIssue(
         meaning: "The host serves stale data, and changes reach its databases and instances late.",
         remedy: "Check the host's disk and network latency:",
         command: "muster doctor",
+      };
+    case "leader_overloaded":
+      return {
+        kind,
+        summary: `Leader ${name} is overloaded, so failover may be slower`,
+        meaning: `It waits ${OVERLOAD_WAIT_MS / 1000} s longer before it counts a silent host as down. Primaries and fenced instances are still replaced when their leases expire.`,
+        remedy:
+          "Reduce the host's load, or check its network with `muster doctor`. To see what uses its CPUs:",
+        command: "top -b -n 1 | head -n 20",
       };
     case "disk_full":
       return {

@@ -51,6 +51,7 @@ export interface LocalAgentStatus {
   readonly halted: string | null;
   readonly diskFull: { readonly path: string } | null;
   readonly ageMs: number | null;
+  readonly isOverloadedLeader?: boolean;
   readonly storage: readonly StoragePath[];
   /** Status of the agent's API certificate. Null if the API does not use TLS. */
   readonly certificate: CertificateStatus | null;
@@ -79,6 +80,7 @@ export function detectAgentIssues(
   else if (halted !== null) seen.push({ kind: "halted", of: "", why: halted });
   else if ((ageMs ?? 0) > REGISTRY_AGE_MS_MAX)
     seen.push({ kind: "behind", of: "", why: "", since: now - (ageMs ?? 0) });
+  if (own.isOverloadedLeader === true) seen.push({ kind: "leader_overloaded", of: "", why: "" });
 
   const disks = new Map(storage.map((one) => [one.mount_point ?? one.path, one]));
   for (const [of, { size, free }] of disks) {

@@ -52,6 +52,7 @@ export const ISSUE_KINDS = {
   instance_secret_outdated: "warning",
   elastic_degraded: "warning",
   service_failing: "warning",
+  leader_overloaded: "warning",
   host_behind: "warning",
   clock_off: "warning",
   certificate_expiring: "warning",
@@ -113,6 +114,12 @@ export interface ObservedHost {
   readonly clockAlarm: boolean;
 }
 
+/** A replica that holds a lease according to its watchdog, and the nodes of its set that this host can connect to. */
+export interface LeasedPrimary {
+  readonly node: string;
+  readonly reached: readonly string[];
+}
+
 /** All inputs of the issue rules. They are in the agent's memory, so no host is queried. */
 export interface IssueContext {
   readonly now: EpochMs;
@@ -129,6 +136,8 @@ export interface IssueContext {
     readonly missing: readonly MemberId[];
     readonly config: { readonly voters: readonly MemberId[] };
   };
+  /** The primaries on silent hosts, by replica set. Known only without a quorum. */
+  readonly leased?: ReadonlyMap<string, LeasedPrimary> | undefined;
   readonly split: { readonly incarnation: number; readonly peer: MemberId } | null;
 }
 

@@ -17,6 +17,7 @@ export type HostIssue = Readonly<Static<typeof HostIssue>>;
 export type HostIssueKind =
   | "halted"
   | "behind"
+  | "leader_overloaded"
   | "disk_full"
   | "disk_filling"
   | "certificate_expired"

@@ -5,6 +5,8 @@ import type { LocalInstances } from "#agent/ports/instances.ts";
 import type { Inventory } from "#agent/ports/inventory.ts";
 import type { LocalHostIssues } from "#agent/ports/issues-and-diagnostics.ts";
 import type { Log } from "#agent/ports/log.ts";
+import type { Membership } from "#agent/ports/membership.ts";
+import { isOverloaded } from "#shared/model/overload.ts";
 import type { Logins } from "#agent/ports/database-logins.ts";
 import {
   needsFastPolls,
@@ -31,6 +33,7 @@ const FAST_POLL_MS = 1000;
 
 interface Deps extends CheckDeps {
   readonly log: Log;
+  readonly membership: Pick<Membership, "view" | "self">;
   readonly instances: LocalInstances;
   readonly inventory: Pick<Inventory, "current">;
   readonly logins: Pick<Logins, "status">;
@@ -106,12 +109,13 @@ export class HostIssueMonitor implements LocalHostIssues, Disposable {
   /** Recomputes the agent's own issues from in-memory state. */
   refresh(): void {
     const { self, registry, inventory, logins, backups, storeBackups, certificate, clock } = this.#deps;
-    const { halted, diskFull = null, ageMs } = registry.status();
+    const { halted, diskFull = null, ageMs, leader, quorum } = registry.status();
     const { storage } = inventory.current().live;
     const own = { halted, diskFull, ageMs, storage, certificate: certificate(), logins: logins.status() };
     const seen = detectAgentIssues(
       {
         ...own,
+        isOverloadedLeader: leader === self && quorum && isOverloaded(this.#deps.membership.self()),
         backupFailure: backups.failure,
         storeFailure: storeBackups?.failure,
         backupGap: this.#isTrial ? null : storeBackups?.gap,

@@ -33,19 +33,16 @@ describe("marking members as failed", () => {
     await replicas.clock.until(() => failedAt(lost, lost) === null, 10_000);
   });
 
-  test("the grace period runs only while the leader is healthy", async () => {
+  test("an overloaded leader starts the grace period 30 s later", async () => {
     const replicas = await RegistryCluster.form(3);
     await configure(replicas, { failed_after_ms: 10_000 });
     const lost = followerOf(replicas);
     await replicas.kill(lost);
     const leader = leaderOf(replicas);
     leader.score = 5;
-    await replicas.clock.advance(60_000);
+    await replicas.clock.advance(38_000);
     expect(failedAt(leader, lost)).toBeNull();
-    leader.score = 1;
-    await replicas.clock.advance(8000);
-    expect(failedAt(leader, lost)).toBeNull();
-    await replicas.clock.until(() => failedAt(leader, lost) !== null, 4000);
+    await replicas.clock.until(() => failedAt(leader, lost) !== null, 6000);
   });
 
   test("a new leader restarts the grace period", async () => {

@@ -279,6 +279,23 @@ describe("a database", () => {
     ]);
   });
 
+  test.each([
+    ["fast", ["on-a"], []],
+    ["fast", ["on-b", "on-c"], ["database_unreachable"]],
+    ["safe", ["on-a", "on-b"], []],
+    ["safe", ["on-a"], ["database_unreachable"]],
+  ] as const)(
+    "that is %s, has a lease but no agent, and is open on %j has: %j",
+    (promise, reached, listed) => {
+      if (promise === "safe") changeDatabase(api, { promise });
+      loseQuorum();
+      lose(A, C);
+      expect(ofShop()).toMatchObject([{ kind: "database_unreachable" }]);
+      const issues = issuesOf({ ...known(), self: B, leased: new Map([["set", { node: "on-a", reached }]]) });
+      expect(issues.filter(({ subject }) => subject === "shop").map(({ kind }) => kind)).toEqual(listed);
+    },
+  );
+
   test.each<[string, () => void]>([
     ["the replica's host has not asked for it", () => reportFrom(B, { troubles: NEEDS_RESYNC.slice(0, 1) })],
     ["there is no quorum", loseQuorum],
@@ -548,4 +565,10 @@ describe("a database whose hosts were replaced", () => {
     report("c");
     expect(issuesOf(known())).toMatchObject([lost]);
   });
+});
+
+test("an overloaded leader says that failover may be slower", () => {
+  const seen = detectAgentIssues({ ...HEALTHY, isOverloadedLeader: true }, [], NOW);
+  reportFrom(A, { troubles: withStartTimes(seen, [], NOW) });
+  expect(issuesOf(known())).toMatchObject([{ kind: "leader_overloaded", severity: "warning", subject: "a" }]);
 });
