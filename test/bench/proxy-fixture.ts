@@ -6,7 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { promisify } from "node:util";
 
-import { SMALL_NODE } from "#agent/host/supervision/small-node.ts";
+import { PROXY_NODE } from "#agent/databases/proxy/proxy-build.ts";
 import type { ProxyConfig, Route } from "#shared/databases/proxy/control-messages.ts";
 import { generateLoad, HOST, openSocket, SET } from "#test/bench/redis-load.ts";
 import { Bundle } from "#test/support/fleet/agent-bundle.ts";
@@ -69,7 +69,7 @@ export class ProxyFixture implements AsyncDisposable {
     await writeFile(config, sections.join(""));
     this.haproxy = this.#run("haproxy", ["-db", "-f", config], root);
     const bundle = this.#stack.use(await Bundle.make());
-    const [node, ...flags] = SMALL_NODE;
+    const [node, ...flags] = PROXY_NODE;
     this.proxy = this.#run(node, [...flags, join(bundle.dir, "forwarder-child.js")], root);
     const control = await this.#control(join(root, "control.sock"));
     this.#stack.defer(() => void control.destroy());

@@ -1,3 +1,4 @@
+import { rm } from "node:fs/promises";
 import { connect } from "node:net";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
@@ -18,6 +19,7 @@ import { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import {
   ProxyReport,
   type ProxyConfig,
+  type ProxyRequest,
   type PortReport,
   type Route,
 } from "#shared/databases/proxy/control-messages.ts";
@@ -27,12 +29,13 @@ import type { DecryptLogins } from "#shared/registry/queries/database-login-encr
 import type { Topic } from "#shared/registry/tables.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { CLOSED_PORTS_MAX } from "#shared/lib/limits.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 
 import { CONTROL_SOCKET, LineSplitter } from "./control-socket.ts";
-import { SMALL_NODE } from "#agent/host/supervision/small-node.ts";
+import { buildOf, PROXY_NODE } from "./proxy-build.ts";
+import { ROUTES_FILE } from "./stored-routes.ts";
 
 const PROXY_SCRIPT = fileURLToPath(new URL("./forwarder-child.ts", import.meta.url));
+const COMMAND = [...PROXY_NODE, PROXY_SCRIPT] as const;
 /** Registry topics that the proxy's routes depend on: rules level, replica sets, their primaries and hosts. */
 const TOPICS: readonly Topic[] = ["cluster", "configVersions", "masters", "members"];
 const MEMBERSHIP_DEBOUNCE_MS = 500;
@@ -46,7 +49,7 @@ const NO_PROCESS = "the proxy process is not responding; see the agent's log";
 const SWITCHED_OFF = "the proxy is disabled because database.port_listen is empty on this host";
 
 interface Deps {
-  readonly registry: Pick<Registry, "state" | "watch" | "readBarrier">;
+  readonly registry: Pick<Registry, "state" | "status" | "watch" | "readBarrier">;
   readonly membership: Pick<Membership, "view" | "onChange">;
   readonly self: MemberId;
   readonly clock: Clock;
@@ -79,13 +82,16 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
   /** The database proxy's configuration. Null until the routes are first computed. */
   #config: ProxyConfig | null = null;
   #identity: ProxyConfig["identity"];
-  /** Sends the configuration to the proxy process. Null while disconnected. */
-  #sendConfig: ((config: ProxyConfig) => void) | null = null;
+  /** Null while the proxy process is disconnected. */
+  #send: ((request: ProxyRequest) => void) | null = null;
   /** Serializes starts and stops of the proxy process. */
   #lifecycleQueue: Promise<void> = Promise.resolve();
   #link: { readonly controller: AbortController; readonly done: Promise<void> } | null = null;
-  /** Whether the proxy process has reported another version than the agent's. */
-  #isOutdated = false;
+  /** The build of the proxy that was installed when the agent started. */
+  #build = "";
+  /** What the supervisor must do before the next connection to the proxy process. */
+  #due: "replace" | "adopt" | null = null;
+  #reported: ProxyReport["process"];
   #ports: readonly PortReport[] = [];
   #closed: readonly ClosedPort[] = [];
   readonly #listeners = new Set<() => void>();
@@ -113,6 +119,7 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
 
   /** The proxy keeps its routes from before an agent restart until the local registry has caught up or failed to. */
   start(): void {
+    this.#build = buildOf(PROXY_SCRIPT);
     this.#lifecycleQueue = this.#begin();
   }
 
@@ -153,11 +160,18 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
     const routes = this.#routes();
     const identity = routes.some(({ tls }) => tls !== undefined) ? this.#identity : undefined;
     const key = this.#deps.datagramKey.current();
-    const config = { listen, key, routes: listen.length === 0 ? [] : routes, ...(identity && { identity }) };
+    const { quorum: hasQuorum } = this.#deps.registry.status();
+    const config = {
+      listen,
+      key,
+      hasQuorum,
+      routes: listen.length === 0 ? [] : routes,
+      ...(identity && { identity }),
+    };
     if (listen.length === 0) this.#setClosedPorts(routes.map(({ port }) => ({ port, reason: SWITCHED_OFF })));
     if (this.#config !== null && JSON.stringify(config) === JSON.stringify(this.#config)) return;
     this.#config = config;
-    this.#sendConfig?.(config);
+    this.#send?.(config);
     this.#lifecycleQueue = this.#lifecycleQueue
       .then(() => this.#reconcileProcess(config))
       .catch((err: unknown) => this.#deps.log.warn({ err }, "failed to release the replica set ports"));
@@ -198,11 +212,12 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
 
   #startProcess(): void {
     const { directory: workDir } = this.#options;
-    this.#supervisor.run({ command: [...SMALL_NODE, PROXY_SCRIPT], workDir, service: "proxy" });
+    this.#supervisor.run({ command: COMMAND, workDir, service: "proxy" });
   }
 
   async #stopProcess(): Promise<void> {
     await this.#supervisor.end(this.#options.directory, { timeoutMs: STOP_TIMEOUT_MS });
+    await rm(join(this.#options.directory, ROUTES_FILE), { force: true });
   }
 
   async #unlink(): Promise<void> {
@@ -217,7 +232,7 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
     let isReported = false;
     while (!signal.aborted) {
       const failure = await this.#runControlSession(signal);
-      if (this.#isOutdated && !signal.aborted) await this.#replaceProcess();
+      if (this.#due !== null && !signal.aborted) await this.#adoptOrReplace();
       if (failure === null) [fromMs, isReported] = [clock.monotonicMs(), false];
       else if (!isReported && clock.monotonicMs() - fromMs > START_MS_MAX) {
         isReported = true;
@@ -243,34 +258,58 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
       const lines = new LineSplitter((line) => this.#handleReport(line, disconnect));
       socket.on("data", (bytes) => lines.push(bytes));
       socket.on("error", (error) => {
-        if (this.#sendConfig === null) failure = error;
+        if (this.#send === null) failure = error;
         disconnect();
       });
       socket.once("connect", () => {
-        this.#sendConfig = (config) => void socket.write(`${JSON.stringify(config)}\n`);
-        if (this.#config !== null) this.#sendConfig(this.#config);
+        this.#send = (request) => void socket.write(`${JSON.stringify(request)}\n`);
+        if (this.#config !== null) this.#send(this.#config);
       });
       socket.once("close", () => {
         signal.removeEventListener("abort", disconnect);
-        this.#sendConfig = null;
+        this.#send = null;
         resolve(failure);
       });
     });
   }
 
   #handleReport(line: string, disconnect: () => void): void {
-    const { version, ports } = JSON.parse(line) as ProxyReport;
-    this.#isOutdated = version !== SOFTWARE_VERSION;
-    if (this.#isOutdated) disconnect();
-    else if (Value.Check(ProxyReport, { version, ports })) this.#updatePorts(ports);
+    const { registry, log } = this.#deps;
+    const report = JSON.parse(line) as ProxyReport;
+    if (report.process === undefined) {
+      this.#due = "replace";
+      return disconnect();
+    }
+    const [former, { pid, build, handoverFailure }] = [this.#reported, report.process];
+    this.#reported = report.process;
+    if (pid !== former?.pid && pid !== (this.#supervisor.pidOf(this.#options.directory) ?? pid)) {
+      this.#due = "adopt";
+      return disconnect();
+    }
+    if (Value.Check(ProxyReport, report)) this.#updatePorts(report.ports);
+    // The registry has no event for a change of its quorum.
+    if (this.#config?.hasQuorum !== registry.status().quorum) this.#debouncer.schedule();
+    if (build === this.#build) return;
+    if (handoverFailure !== null && handoverFailure !== former?.handoverFailure)
+      log.warn(
+        { build, cause: handoverFailure },
+        "an outdated proxy process keeps serving, because its handover failed",
+      );
+    this.#send?.({ successor: { command: COMMAND, build: this.#build } });
   }
 
-  /** Replaces a proxy of another version. Its ports are closed meanwhile, so the delay after a crash must not apply. */
-  async #replaceProcess(): Promise<void> {
-    this.#isOutdated = false;
-    await this.#stopProcess().catch((err: unknown) => {
-      this.#deps.log.warn({ err }, "failed to stop the outdated proxy process");
-    });
+  /**
+   * Adopts a proxy's successor, or replaces a proxy that cannot hand its ports over. Those are closed meanwhile, so the
+   * delay after a crash must not apply.
+   */
+  async #adoptOrReplace(): Promise<void> {
+    const due = this.#due;
+    this.#due = null;
+    if (due === "adopt") await this.#supervisor.release(this.#options.directory);
+    else
+      await this.#stopProcess().catch((err: unknown) => {
+        this.#deps.log.warn({ err }, "failed to stop the outdated proxy process");
+      });
     this.#startProcess();
   }
 

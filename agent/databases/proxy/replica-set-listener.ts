@@ -55,6 +55,15 @@ export class ReplicaSetPort {
     this.#reroute();
   }
 
+  get route(): Route {
+    return this.#route;
+  }
+
+  /** The listening sockets, by address. */
+  get servers(): ReadonlyMap<string, Server> {
+    return this.#servers;
+  }
+
   get report(): PortReport {
     const { replicaset, port } = this.#route;
     const open = [...this.#connections];
@@ -90,6 +99,21 @@ export class ReplicaSetPort {
     for (const address of this.#errors.keys())
       if (address !== PRIMARY_ERROR_KEY && !addresses.includes(address)) this.#setError(address, null);
     for (const address of addresses) if (!this.#servers.has(address)) this.#open(address);
+  }
+
+  /** Accepts clients from a socket, which may be one that another proxy has opened. */
+  adopt(address: string, server: Server): void {
+    this.#servers.set(address, server);
+    server.on("connection", (client) => this.#accept(client));
+    server.on("error", (error) => {
+      const code = errorCode(error) ?? String(error);
+      if (!server.listening) {
+        if (this.#servers.get(address) === server) this.#servers.delete(address);
+        if (isIPv6(address) && NO_IPV6_ERRORS.includes(code)) return;
+      }
+      const cause = code === "EADDRINUSE" ? "the port is in use by another program" : code;
+      this.#setError(address, `${hostInUrl(address)}:${this.#route.port}: ${cause}`);
+    });
   }
 
   close(): void {
@@ -144,18 +168,9 @@ export class ReplicaSetPort {
   }
 
   #open(address: string): void {
-    const server = createServer({ allowHalfOpen: true }, (client) => this.#accept(client));
-    this.#servers.set(address, server);
+    const server = createServer();
+    this.adopt(address, server);
     const { port } = this.#route;
-    server.on("error", (error) => {
-      const code = errorCode(error) ?? String(error);
-      if (!server.listening) {
-        if (this.#servers.get(address) === server) this.#servers.delete(address);
-        if (isIPv6(address) && NO_IPV6_ERRORS.includes(code)) return;
-      }
-      const cause = code === "EADDRINUSE" ? "the port is in use by another program" : code;
-      this.#setError(address, `${hostInUrl(address)}:${port}: ${cause}`);
-    });
     server.listen({ host: address, port, ipv6Only: isIPv6(address) }, () => this.#setError(address, null));
   }
 
@@ -175,6 +190,7 @@ export class ReplicaSetPort {
       return;
     }
     this.#accepted += 1;
+    client.allowHalfOpen = true;
     client.once("close", release);
     if (this.#route.tls === undefined) this.#serve(client, source);
     else

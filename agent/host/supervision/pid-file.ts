@@ -1,11 +1,11 @@
-import { renameSync, rmSync, statSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { statSync } from "node:fs";
 
 import { Type } from "typebox";
 import { Value } from "typebox/value";
 
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
+import { pidFileIn, replacePidFile } from "./main-process.ts";
 import { identify, isAlive, type ProcessIdentity } from "./process-identity.ts";
 
 const Stored = Type.Object({
@@ -18,8 +18,6 @@ const Stored = Type.Object({
   /** The supervising agent's pid and start time. Not written before 0.3.0. */
   agent: Type.Optional(Type.Object({ pid: Type.Integer(), startTicks: Type.String() })),
 });
-
-const pathIn = (directory: string): string => join(directory, "muster.pid");
 
 /** Returns null if the pid file is missing or corrupt. A power cut can tear it, but also ends the process. */
 export async function readPidFile(directory: string): Promise<ProcessIdentity | null> {
@@ -42,7 +40,7 @@ export async function readOwnPidFile(directory: string): Promise<ProcessIdentity
 
 async function read(directory: string) {
   try {
-    await using file = await WorkloadPath.entry(pathIn(directory)).open();
+    await using file = await WorkloadPath.entry(pidFileIn(directory)).open();
     // Check the pid file's owner, since an isolated program can also write to its directory.
     if (!isOwn((await file.stat()).uid)) return null;
     const { inode, agent, ...identity } = Value.Parse(Stored, JSON.parse(await file.readFile("utf8")));
@@ -58,15 +56,11 @@ const isOwn = (uid: number): boolean => uid === process.getuid?.() || uid === 0;
 
 /** Synchronous, because an agent killed between spawning and writing the pid file would start a duplicate. */
 export function writePidFile(directory: string, identity: ProcessIdentity): void {
-  const path = pathIn(directory);
   const self = identify(process.pid);
   const agent = self === null ? {} : { agent: { pid: self.pid, startTicks: self.startTicks } };
-  const stored = { ...identity, inode: statSync(directory).ino, ...agent };
-  rmSync(`${path}.new`, { force: true });
-  writeFileSync(`${path}.new`, `${JSON.stringify(stored)}\n`, { mode: 0o600, flag: "wx" });
-  renameSync(`${path}.new`, path);
+  replacePidFile(directory, { ...identity, inode: statSync(directory).ino, ...agent });
 }
 
 export function removePidFile(directory: string): Promise<void> {
-  return WorkloadPath.entry(pathIn(directory)).remove();
+  return WorkloadPath.entry(pidFileIn(directory)).remove();
 }

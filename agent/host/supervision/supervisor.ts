@@ -98,9 +98,14 @@ export class Supervisor implements AsyncDisposable {
    */
   async end(workDir: string, options: StopOptions): Promise<void> {
     const known = this.#processes.get(workDir);
-    await known?.[Symbol.asyncDispose]();
-    this.#processes.delete(workDir);
+    await this.release(workDir);
     await this.#endProcess(workDir, options, known?.command);
+  }
+
+  /** Stops supervising a process, and leaves it running. The next `run` adopts the one that the pid file names. */
+  async release(workDir: string): Promise<void> {
+    await this.#processes.get(workDir)?.[Symbol.asyncDispose]();
+    this.#processes.delete(workDir);
   }
 
   /** Stops supervising, and leaves all processes running. */

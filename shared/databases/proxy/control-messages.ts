@@ -24,6 +24,10 @@ export interface ConfirmationConfig {
   readonly login: Login | null;
 }
 
+/**
+ * A draining proxy of an older version gets routes too. It closes a port's connections when any field that it does not
+ * know appears or changes, except within `withoutAgent`.
+ */
 export interface Route {
   readonly replicaset: string;
   readonly port: number;
@@ -46,6 +50,8 @@ export interface Route {
   readonly readOnly?: { readonly protocol: "resp" | "iproto"; readonly login: Login | null };
   /** Lets a proxy without an agent follow the primary. Absent before rules level 5. */
   readonly withoutAgent?: {
+    /** The replica set's term, even while it has no primary. Absent before 0.6.0. */
+    readonly term?: number;
     /** The primary that this route was made for, or null if there is none. */
     readonly primary: { readonly node: string; readonly term: number } | null;
     /** Each replica, and this port's route if that is the primary instead. */
@@ -68,7 +74,20 @@ export interface ProxyConfig {
   readonly key?: string | null;
   /** The certificate and key for TLS clients, in PEM. Absent if no route needs them, or the host has none. */
   readonly identity?: { readonly certificate: string; readonly key: string };
+  /** False if the agent may have missed a failover. Absent before 0.6.0. */
+  readonly hasQuorum?: boolean;
 }
+
+/** What a proxy's connections depend on. */
+export type Routing = Pick<ProxyConfig, "routes" | "identity">;
+
+/** The proxy to which a running one hands its ports. */
+export interface Successor {
+  readonly command: readonly [string, ...string[]];
+  readonly build: string;
+}
+
+export type ProxyRequest = ProxyConfig | { readonly successor: Successor };
 
 const Count = Type.Integer({ minimum: 0 });
 
@@ -88,5 +107,12 @@ const PortReport = Type.Object({
 export type PortReport = Readonly<Static<typeof PortReport>>;
 
 /** The proxy's status report to its agent, as one line of JSON. */
-export const ProxyReport = Type.Object({ version: Type.String(), ports: Type.Array(PortReport) });
+export const ProxyReport = Type.Object({
+  version: Type.String(),
+  /** Absent before 0.6.0, whose proxies cannot hand their ports over. */
+  process: Type.Optional(
+    Type.Object({ pid: Type.Integer(), build: Type.String(), handoverFailure: Nullable(Type.String()) }),
+  ),
+  ports: Type.Array(PortReport),
+});
 export type ProxyReport = Readonly<Static<typeof ProxyReport>>;

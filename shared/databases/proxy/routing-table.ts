@@ -106,7 +106,7 @@ export function routesOf(state: Readonly<RegistryState>, context: RoutingContext
       }));
       return {
         ...route,
-        withoutAgent: { primary: takesWrites ? { node: master.uuid, term } : null, replicas },
+        withoutAgent: { term, primary: takesWrites ? { node: master.uuid, term } : null, replicas },
       };
     });
   });

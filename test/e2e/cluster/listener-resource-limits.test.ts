@@ -151,7 +151,7 @@ const EXEMPT: Readonly<Record<string, string>> = {
   "agent/credentials/verify-client-chain.ts": "a handshake in memory",
   "agent/databases/discovery/load-balancer-health-endpoint.ts": "gets its connections from tcp-listener.ts",
   "agent/databases/engines/watchdog/watchdog-child.ts": "a unix socket",
-  "agent/databases/proxy/forwarder-child.ts": "a unix socket",
+  "agent/databases/proxy/serving-proxy.ts": "unix sockets",
   "agent/lib/signed-datagrams.ts": "datagrams, of which only authenticated ones are read",
   "agent/cluster/mesh/multicast-discovery.ts": "multicast datagrams of 512 bytes, without a response",
 };

@@ -11,8 +11,10 @@ export const EXPECTED_CHANGES: readonly ExpectedChange[] = [
   { pattern: /^(?:added|changed) record (?:members .* (?:software_version|changedAt)|cluster changedAt):/ },
   // An agent that stops hands its primaries over.
   { pattern: /^changed record replicaSets .* master:/ },
-  // The database proxy and the lease watchdog restart, on the same ports.
-  { pattern: /^changed port .*\/(?:forwarder|watchdog), socket \d+$/ },
+  // The lease watchdog restarts, on the same ports.
+  { pattern: /^changed port .*\/watchdog, socket \d+$/ },
+  // So does the database proxy of these releases, which cannot hand its sockets over.
+  { until: "0.5.0", pattern: /^changed port .*\/forwarder, socket \d+$/ },
   // The watchdog renews leases without agents, over UDP on the mesh's port.
   { until: "0.4.0", pattern: /^added port udp .*\/watchdog,/ },
   // A dedicated router, which these releases failed to start, accepts connections.
