@@ -12,9 +12,13 @@ import { printsToJournal } from "#agent/telemetry/log/journald.ts";
 import { createLog, type RootLog } from "#agent/telemetry/log/logger.ts";
 import { prioritizeOwnSession } from "#agent/host/supervision/scheduling-priority.ts";
 import { Notifier, NOTIFY_VARIABLES, notifySettings, notifyFailure } from "#agent/host/systemd/notify.ts";
+import { isHostShutdown, queryStopCause, type StopCause } from "#agent/host/systemd/stop-cause.ts";
+import { SHUTDOWN_MS_MAX } from "#shared/lib/limits.ts";
 import { killHostProcesses } from "#agent/host/supervision/kill-host-processes.ts";
 
 const SHUTDOWN_TIMEOUT_MS = 5000;
+/** The limit if the whole host shuts down: the time to prepare that, and to stop on a slow host. */
+const HOST_SHUTDOWN_TIMEOUT_MS = SHUTDOWN_MS_MAX + 30_000;
 /** How long a restart within the process counts as healthy. One skipped keep-alive can trip systemd's watchdog. */
 const RESTART_MS_MAX = 15_000;
 /** Exit code for invalid configuration (sysexits(3)). The systemd unit does not restart on it. */
@@ -90,8 +94,9 @@ async function run(local: LocalSettings): Promise<number> {
       agent = await agent.restart();
       log.info({ urls: agent.urls }, "agent is ready");
     }
-    const stopping = notifier.stopping();
-    await agent.stop();
+    const cause = await stopRequested;
+    const stopping = notifier.stopping(isHostShutdown(cause) ? HOST_SHUTDOWN_TIMEOUT_MS : undefined);
+    await agent.stop(cause);
     if (config.instances.isTrial) await killHostProcesses(config.dataDir);
     await stopping;
     log.info({}, "agent has stopped");
@@ -121,10 +126,20 @@ function nameProcess(): void {
 }
 
 /**
- * Resolves on the first stop signal, or when a parent such as `muster dev` closes the IPC channel. The shutdown timeout
- * then starts, and a second signal exits immediately.
+ * Resolves with the cause of the first stop signal, or when a parent such as `muster dev` closes the IPC channel. The
+ * shutdown timeout then starts, and a second signal exits immediately.
  */
-function untilSignal(log: RootLog): Promise<void> {
+function untilSignal(log: RootLog): Promise<StopCause> {
+  const beginStop = async (signal: string): Promise<StopCause> => {
+    const cause = await queryStopCause();
+    log.info({ signal, cause }, "stopping");
+    const limitMs = isHostShutdown(cause) ? HOST_SHUTDOWN_TIMEOUT_MS : SHUTDOWN_TIMEOUT_MS;
+    setTimeout(() => {
+      log.fatal({ limit_ms: limitMs }, "graceful shutdown timed out, exiting");
+      process.exit(1);
+    }, limitMs).unref();
+    return cause;
+  };
   return new Promise((resolve) => {
     let first: number | null = null;
     for (const signal of [...STOP_SIGNALS, "disconnect"] as const) {
@@ -132,12 +147,7 @@ function untilSignal(log: RootLog): Promise<void> {
         const now = performance.now();
         if (first === null) {
           first = now;
-          log.info({ signal }, "stopping");
-          setTimeout(() => {
-            log.fatal({ limit_ms: SHUTDOWN_TIMEOUT_MS }, "graceful shutdown timed out, exiting");
-            process.exit(1);
-          }, SHUTDOWN_TIMEOUT_MS).unref();
-          resolve();
+          resolve(beginStop(signal));
         } else if (now - first > DUPLICATE_SIGNAL_MS) {
           log.fatal({ signal }, "received a second signal, exiting immediately");
           process.exit(1);

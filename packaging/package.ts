@@ -33,6 +33,25 @@ import { measureStartupMs } from "./start-time.ts";
 const ROOT = join(import.meta.dirname, "..");
 const DIST = join(ROOT, "dist");
 
+const UNITS = [
+  "muster.service",
+  "muster-privileged.socket",
+  "muster-privileged@.service",
+  "muster-data-path.target",
+];
+/** The transient units that each drop-in applies to. A name that ends in a dash is a prefix; see systemd.unit(5). */
+const DROP_INS = {
+  "instance-order.conf": ["instance-.service", "former-.scope"],
+  "data-path-order.conf": [
+    "database-.service",
+    "balancer-.service",
+    "fence-.service",
+    "proxy.service",
+    "watchdog.service",
+  ],
+  "balancer-stop.conf": ["balancer-.service"],
+};
+
 /** The staging directory for the Debian package's files. */
 class PackageTree {
   readonly root: string;
@@ -150,8 +169,9 @@ async function build(arch: string): Promise<{ readonly deb: string; readonly sta
   tree.copy("packaging/deb/muster", "usr/bin/muster", 0o755);
   tree.copy("packaging/deb/muster.json", "etc/muster/muster.json", 0o640);
   tree.copy("packaging/deb/needrestart.conf", "etc/needrestart/conf.d/muster.conf");
-  for (const unit of ["muster.service", "muster-privileged.socket", "muster-privileged@.service"])
-    tree.copy(`systemd/${unit}`, `lib/systemd/system/${unit}`);
+  for (const unit of UNITS) tree.copy(`systemd/${unit}`, `lib/systemd/system/${unit}`);
+  for (const [file, units] of Object.entries(DROP_INS))
+    for (const unit of units) tree.copy(`systemd/${file}`, `lib/systemd/system/muster-${unit}.d/${file}`);
   tree.copy("systemd/muster.sysusers", "usr/lib/sysusers.d/muster.conf");
   const muster = musterCommand();
   for (const [path, page] of manualPages(muster, SOFTWARE_VERSION)) tree.zip(`usr/share/man/${path}`, page);

@@ -2,11 +2,14 @@ import type { Controller, ControllerView } from "#agent/ports/controllers.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
+import { hasActiveSiblingElsewhere } from "#shared/elastic/active-siblings.ts";
+import { isRebooting } from "#shared/instances/cluster-view.ts";
 import { allocate } from "#shared/instances/host-selection.ts";
 import { nextFailoverStep } from "#shared/instances/failover.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { INSTANCE_LEASE_MS } from "#shared/lib/limits.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
+import { elasticNodeOf } from "#shared/registry/queries/elastic-clusters.ts";
 import { diskOwnerOf } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { canDetectFailures } from "./can-detect-failures.ts";
@@ -89,6 +92,7 @@ export class InstanceFailoverController implements Controller {
             this.#deps.membership.view(peer).lastSeenMsAgo ?? Infinity,
             nowMs - tracker.sinceMs + DETECTION_MS_MAX,
           ),
+        awaitsReboot: () => this.#awaitsReboot(instance, view),
         hasLeaseExpired: freeFromMs(instance, tracker, view) <= nowMs,
       });
       if (step === "abandon" && !state.members.has(diskOwnerOf(instance) ?? ""))
@@ -101,6 +105,12 @@ export class InstanceFailoverController implements Controller {
   reset(): void {
     this.#trackers.clear();
     this.#warned.clear();
+  }
+
+  #awaitsReboot({ uuid, host }: Instance, { state }: ControllerView): boolean {
+    if (!isRebooting({ registry: state, membership: this.#deps.membership }, host ?? "")) return false;
+    const node = elasticNodeOf(state, uuid);
+    return node !== undefined && hasActiveSiblingElsewhere(state, node);
   }
 
   /** Aborts a migration if one side is unresponsive, so the other does not hang. Aborting is always safe. */

@@ -55,6 +55,7 @@ import { waitForRegistry } from "#agent/databases/tasks/wait-for-registry.ts";
 import { openLocalState, type AdoptableStateStore } from "./local-state.ts";
 import { collectOptionErrors } from "./validate-options.ts";
 import { DUPLICATE_UUID_HINT, PeerDatabases } from "#agent/databases/ha/peer-status.ts";
+import { handOverForShutdown } from "#agent/databases/ha/shutdown-handover.ts";
 import { ProvisionedDatabases } from "./provisioned-databases.ts";
 import type { MeshEngineReports } from "./status-rpc.ts";
 import { OrphanCleaner } from "#agent/databases/data/orphan-cleanup.ts";
@@ -236,6 +237,12 @@ export class Databases implements AsyncDisposable {
   configureBackups(backups: DatabaseBackupSetting): void {
     this.#forbiddenPaths.push(...pathsOf(backups).filter((path) => !this.#forbiddenPaths.includes(path)));
     this.#backups.configure({ ...backups, dataDir: this.#dataDir });
+  }
+
+  /** Switches this host's primaries over to hosts that stay. See `handOverForShutdown`. */
+  async handOverPrimaries(isStaying: (peer: MemberId) => boolean, signal: AbortSignal): Promise<void> {
+    const deps = { ...this.#deps, isStaying, reportOf: (uuid: string) => this.#neighbours.reportOf(uuid) };
+    await Promise.all(this.#running.map(({ uuid }) => handOverForShutdown(deps, uuid, signal)));
   }
 
   /** Invokes the callback once, as soon as this host has a database. */

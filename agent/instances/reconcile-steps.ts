@@ -10,6 +10,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import {
   exitReasonOf,
   DISK_TEMPLATES,
+  HOST_RESTARTED,
   INSTANCE_KINDS,
   type InstanceExit,
   type InstanceReport,
@@ -250,7 +251,7 @@ export class ReconcileSteps {
       }
       if (this.#retryMs === null) {
         const ranMs = nowMs - this.startedMs;
-        const hasWorked = status.well && ranMs >= CLEAN_RUN_MS_MIN;
+        const hasWorked = status.why === HOST_RESTARTED || (status.well && ranMs >= CLEAN_RUN_MS_MIN);
         this.#crashCount = hasWorked ? 0 : consecutiveExits(this.#crashCount, ranMs);
         this.#retryMs = nowMs + restartDelayMs(this.#crashCount);
         this.#deps.log[hasWorked ? "info" : "warn"](

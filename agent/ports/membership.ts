@@ -5,6 +5,7 @@ import type { HostInstances } from "#shared/model/instance-reports.ts";
 import type { ServiceReport } from "#shared/model/service-reports.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
 import type { SettingsReport } from "#shared/model/settings.ts";
+import type { ShutdownNotice } from "#shared/model/shutdown-notice.ts";
 import type { EngineRelease } from "#shared/model/engine-status.ts";
 
 export type Liveness = "alive" | "suspect" | "dead" | "left" | "unknown";
@@ -32,6 +33,7 @@ export interface HostReport {
   /** Issues that the host has detected on itself. Absent if its agent is too old to report them. */
   readonly troubles?: readonly HostIssue[];
   readonly settings?: SettingsReport;
+  readonly shutdown?: ShutdownNotice;
 }
 
 export interface HostView {

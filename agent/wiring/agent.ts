@@ -26,7 +26,8 @@ import { findPrivileged } from "#agent/host/supervision/root-helper-client.ts";
 import { systemdStatusLine } from "#agent/host/systemd/status-line.ts";
 import type { Databases } from "#agent/databases/host-databases.ts";
 import { ReplicaSetCreator } from "#agent/databases/tasks/provision-replica-set.ts";
-import { isRestarting } from "#agent/host/systemd/restart-detection.ts";
+import { HostShutdown } from "#agent/host/systemd/host-shutdown.ts";
+import { isHostShutdown, type StopCause } from "#agent/host/systemd/stop-cause.ts";
 import { isMember } from "#shared/cluster/bootstrap/state-machine.ts";
 import { startRegistryBackups } from "./registry-backups.ts";
 import { restartTriggers } from "./restart-triggers.ts";
@@ -69,8 +70,11 @@ export interface RunningAgent {
   /** Health check for the watchdog. Returns false if the agent should be restarted. */
   healthy(): boolean;
   summary(): string;
-  /** Transfers leadership, drains requests, leaves the mesh, then closes the store. Call once. */
-  stop(): Promise<void>;
+  /**
+   * Transfers leadership, drains requests, leaves the mesh, then closes the store. If the whole host shuts down, its
+   * roles and traffic move away first. Call once.
+   */
+  stop(cause?: StopCause): Promise<void>;
   /**
    * Restarts the agent while its API stays open, with a new identity if `restartRequired` calls for one. Call once,
    * instead of `stop`.
@@ -107,8 +111,8 @@ async function build(settings: LiveSettings, options: StartOptions, from?: Hando
   const host = await openHost(base);
   const certificate = beginCertificate(base, host);
   const cluster = await startClusterComponents(base, host);
-  let isRestartingInProcess = false;
-  const willRestart = async () => isRestartingInProcess || isRestarting();
+  let ending: StopCause | "in_process" = "stop";
+  const willRestart = async () => ending === "in_process" || ending === "restart";
   const { instances, reports, releaseTasks, ...files } = await openInstances(base, cluster);
   const balancers = await openBalancers(base, cluster, instances);
   const databases = await openDatabases(base, cluster, { willRestart, files: files.imageFiles });
@@ -123,21 +127,17 @@ async function build(settings: LiveSettings, options: StartOptions, from?: Hando
   await cluster.mesh.start();
   const { self, listeners } = api;
   await listeners.start(from?.listeners ?? null);
-  stack.defer(() =>
-    isRestartingInProcess ? listeners.handOver(DRAIN_TIMEOUT_MS) : listeners.close(DRAIN_TIMEOUT_MS),
-  );
+  stack.defer(() => listeners[ending === "in_process" ? "handOver" : "close"](DRAIN_TIMEOUT_MS));
 
   startRegistryBackups(base, cluster, api, files.storeBackups);
-  const sentinel = openSentinel(base, cluster, api);
+  const parts = { host, databases, services, reports, proxy, sentinel: openSentinel(base, cluster, api) };
   services.start();
-  startHostReporting(base, cluster, api, { host, databases, services, reports, sentinel, proxy });
+  const shutdown = buildHostShutdown(base, cluster, databases);
+  startHostReporting(base, cluster, api, { ...parts, shutdown });
   stack.defer(() => cluster.replica.transferLeadership(LEADER_TRANSFER_TIMEOUT_MS));
   const restart = restartTriggers(base, cluster, api.bootstrap, from?.job ?? null);
   await startWorkloads(base, cluster, { ...options, databases, instances, balancers, releaseTasks, restart });
-  await stack.use(sentinel).start();
-  serveHealth(base, cluster, api, databases);
-  api.onCertificate((tls) => proxy.secure(tls));
-  stack.use(proxy).start();
+  await startDatabaseAccess(base, cluster, api, parts);
   stack.use(cluster.settingsReconciler).start({ isMember: isMember(api.bootstrap.state) });
 
   const running = stack.move();
@@ -148,9 +148,13 @@ async function build(settings: LiveSettings, options: StartOptions, from?: Hando
     healthy: () => !running.disposed && cluster.replica.healthy(),
     summary: () =>
       systemdStatusLine(self.apiUrls, cluster.replica.state.cluster?.name ?? null, cluster.replica.status()),
-    stop: () => running.disposeAsync(),
+    stop: async (cause = "stop") => {
+      ending = cause;
+      if (isHostShutdown(cause)) await shutdown.prepare({ isReboot: cause === "reboot" });
+      await running.disposeAsync();
+    },
     restart: async () => {
-      isRestartingInProcess = true;
+      ending = "in_process";
       await running.disposeAsync();
       settings.prepareRestart();
       return build(settings, options, { listeners, job: restart.job() }).catch(async (error: unknown) => {
@@ -185,6 +189,22 @@ async function openContext(
   };
 }
 
+function buildHostShutdown(
+  { clock, part }: WiringContext,
+  { replica, membership, mesh, openRequests }: ClusterComponents,
+  databases: Databases,
+): HostShutdown {
+  return new HostShutdown({
+    registry: replica,
+    membership,
+    clock,
+    log: part("shutdown"),
+    self: mesh.self,
+    handOverPrimaries: (isStaying, signal) => databases.handOverPrimaries(isStaying, signal),
+    hasRequests: (group, node, isAsked) => openRequests.hasRequests(group, node, isAsked),
+  });
+}
+
 function startHostReporting(
   { config, settings, stack }: WiringContext,
   cluster: ClusterComponents,
@@ -201,6 +221,7 @@ function startHostReporting(
     readonly reports: InstanceHealthMonitor;
     readonly sentinel: Sentinel;
     readonly proxy: ProxyManager;
+    readonly shutdown: HostShutdown;
   },
 ): void {
   const known = {
@@ -221,6 +242,23 @@ function startHostReporting(
       bootstrap,
     ),
   );
+}
+
+/** Starts what lets clients find and reach the primaries. */
+async function startDatabaseAccess(
+  base: WiringContext,
+  cluster: ClusterComponents,
+  api: ApiComponents,
+  {
+    databases,
+    sentinel,
+    proxy,
+  }: { readonly databases: Databases; readonly sentinel: Sentinel; readonly proxy: ProxyManager },
+): Promise<void> {
+  await base.stack.use(sentinel).start();
+  serveHealth(base, cluster, api, databases);
+  api.onCertificate((tls) => proxy.secure(tls));
+  base.stack.use(proxy).start();
 }
 
 async function startWorkloads(

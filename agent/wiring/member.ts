@@ -47,6 +47,7 @@ import { isMember, isAttemptInProgress } from "#shared/cluster/bootstrap/state-m
 import type { DeclaredEngine } from "#shared/registry/records/member.ts";
 import type { LocalSettingsReport } from "#agent/ports/settings.ts";
 import type { EngineRelease } from "#shared/model/engine-status.ts";
+import type { HostShutdown } from "#agent/host/systemd/host-shutdown.ts";
 import { OpenRequests } from "#agent/instances/balancers/open-requests.ts";
 
 /** Dependencies of a cluster member. Interfaces only, so simulations build the same member as the agent. */
@@ -301,6 +302,7 @@ export function publishHostState(
     readonly proxy?: LocalPorts;
     readonly settings?: LocalSettingsReport;
     readonly hostIssues?: LocalHostIssues;
+    readonly shutdown?: HostShutdown;
     /** Database engines installed on this host. `onChange` also fires when its databases change. */
     readonly installed?: {
       readonly found: readonly string[];
@@ -313,7 +315,7 @@ export function publishHostState(
   bootstrap: BootstrapDriver,
 ): AsyncDisposable {
   const { clock, part, inventory, self, departure, declared = () => [] } = deps;
-  const { services, instances, sentinel, proxy, installed, hostIssues, settings } = deps;
+  const { services, instances, sentinel, proxy, installed, hostIssues, settings, shutdown } = deps;
   const { membership, replica } = components;
   const log = part("bootstrap");
   const sockets = deps.socketDirectory === undefined ? {} : { socketDirectory: deps.socketDirectory };
@@ -332,9 +334,11 @@ export function publishHostState(
   updater.start();
   const publish = (): void => {
     const { peer, name, apiUrls, meshAddrs } = self;
+    const reports = instances?.reports();
     const optionalFields = {
       ...(services === undefined ? {} : { services: services.reports() }),
-      ...(instances === undefined ? {} : { instances: instances.reports() }),
+      ...(reports && { instances: shutdown?.withdrawFrom(reports) ?? reports }),
+      ...(shutdown?.notice && { shutdown: shutdown.notice }),
       ...(typeof sentinel?.address === "string" ? { sentinel: sentinel.address } : {}),
       ...(installed === undefined ? {} : { engines: installed.found, releases: installed.releases }),
       ...(installed === undefined || installed.takenPorts.length === 0
@@ -351,7 +355,7 @@ export function publishHostState(
     updater.check();
   };
   publish();
-  for (const source of [services, instances, sentinel, proxy, hostIssues, settings])
+  for (const source of [services, instances, sentinel, proxy, hostIssues, settings, shutdown])
     if (source !== undefined) stack.use(source.onChange(publish));
   if (installed !== undefined) stack.use(installed.onChange(publishAndUpdate));
   stack.use(inventory.onChange(publishAndUpdate));

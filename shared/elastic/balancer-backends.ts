@@ -69,8 +69,11 @@ export function backendsOf(view: ClusterView, cluster: ElasticCluster): readonly
   const all = nodesOfCluster(registry, cluster.id).flatMap((node) => {
     const backend = backendOf(registry, node);
     if (backend === null || node.work !== null) return [];
-    const reports = liveReportOf(view, registry.instances.get(node.instance)?.host ?? "")?.instances
-      ?.instances;
+    const host = registry.instances.get(node.instance)?.host ?? "";
+    const report = liveReportOf(view, host);
+    // A silent host's instances may still run, unless it has shut down.
+    if (report === null && view.membership.view(host).report?.shutdown !== undefined) return [];
+    const reports = report?.instances?.instances;
     return [{ node, backend, state: reports?.find(({ uuid }) => uuid === node.instance)?.state }];
   });
   const running = all.filter(({ state }) => state === undefined || state === "up");

@@ -23,6 +23,8 @@ export interface NodeObservation {
   readonly hasCrashed: boolean;
   readonly leavingSinceMs: number | null;
   readonly failedSinceMs: number | null;
+  /** When its host was last seen rebooting. Null once the instance runs again. */
+  readonly rebootSeenMs: number | null;
 }
 
 /** A node with what the leader knows of its instance. */
@@ -31,14 +33,19 @@ export interface NodeCondition {
   readonly view: InstanceView | undefined;
   readonly check: HealthCheck | null;
   readonly seen: NodeObservation;
-  /** Whether its agent may be restarting, or its lease may last. Its instance probably runs then, and must not be replaced yet. */
+  /** Whether its agent may be restarting, its lease may last, or its host reboots. It must not be replaced yet. */
   readonly awaitsAgent: boolean;
 }
 
 export function observeNode(
   earlier: NodeObservation | undefined,
   node: ElasticNode,
-  { view, check, nowMs }: { view: InstanceView | undefined; check: HealthCheck | null; nowMs: number },
+  {
+    view,
+    check,
+    isRebooting,
+    nowMs,
+  }: Pick<NodeCondition, "view" | "check"> & { isRebooting: boolean; nowMs: number },
 ): NodeObservation {
   const subject = `${node.instance} ${view?.instance.term} ${view?.instance.installed} ${node.work} ${node.action} ${check?.id}`;
   const known = earlier?.subject === subject ? earlier : undefined;
@@ -60,6 +67,7 @@ export function observeNode(
     hasCrashed: isNewCrash || known?.hasCrashed === true,
     leavingSinceMs: node.leaving === null || node.isDrained ? null : (earlier?.leavingSinceMs ?? nowMs),
     failedSinceMs: node.status === "error" ? (earlier?.failedSinceMs ?? nowMs) : null,
+    rebootSeenMs: isRebooting ? nowMs : state === "runs" ? null : (known?.rebootSeenMs ?? null),
   };
 }
 

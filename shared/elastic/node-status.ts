@@ -1,7 +1,7 @@
-import type { ClusterView } from "#shared/instances/cluster-view.ts";
+import { isRebooting, type ClusterView } from "#shared/instances/cluster-view.ts";
 import { instanceViews, type InstanceView } from "#shared/instances/status-views.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { INSTANCE_LEASE_MS } from "#shared/lib/limits.ts";
+import { INSTANCE_LEASE_MS, REBOOT_MS_MAX } from "#shared/lib/limits.ts";
 import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import { isAwaitedBy, isLeaving, isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import { RECONCILED_SINCE } from "#shared/registry/records/desired-state.ts";
@@ -30,6 +30,8 @@ const STEADY_MS = 1500;
 const FAILED_MS = 3000;
 /** Time after which a non-running node fails if its action was canceled or timed out. */
 const ABANDONED_MS = 30_000;
+/** How long after its host's reboot an instance is left alone to start. */
+const AFTER_REBOOT_MS = 60_000;
 
 /** Returns why a running instance fails its load balancer's health check, or null if it passes. Never waits. */
 export type ProbeBackend = (
@@ -125,9 +127,13 @@ function observeNodes(clusterView: ClusterView, observations: Map<string, NodeOb
     if (!own.has(node.profile))
       own.set(node.profile, registry.level < RECONCILED_SINCE ? null : healthCheckOf(registry, node));
     const check = view !== undefined && canBeChecked(view) ? (own.get(node.profile) ?? null) : null;
-    const seen = observeNode(observations.get(node.id), node, { view, check, nowMs });
-    observations.set(node.id, seen);
     const peer = view?.host?.peer;
+    const reboots = peer !== undefined && isRebooting(clusterView, peer);
+    const seen = observeNode(observations.get(node.id), node, { view, check, isRebooting: reboots, nowMs });
+    observations.set(node.id, seen);
+    const awaitsReboot = reboots
+      ? seen.state === "unheard" && nowMs - seen.stateSinceMs < REBOOT_MS_MAX
+      : nowMs - (seen.rebootSeenMs ?? -Infinity) < AFTER_REBOOT_MS;
     const isBrieflySilent = seen.state === "unheard" && nowMs - seen.stateSinceMs < INSTANCE_LEASE_MS;
     // A native group's fenced instance may run until its lease ends, even if its host is declared dead.
     const isFenced =
@@ -137,7 +143,7 @@ function observeNodes(clusterView: ClusterView, observations: Map<string, NodeOb
       needsFence(registry, view.instance);
     const awaitsAgent =
       isBrieflySilent && peer !== undefined && (isFenced || membership.view(peer).liveness !== "dead");
-    conditions.set(node.id, { node, view, check, seen, awaitsAgent });
+    conditions.set(node.id, { node, view, check, seen, awaitsAgent: awaitsAgent || awaitsReboot });
   }
   return conditions;
 }

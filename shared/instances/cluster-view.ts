@@ -3,6 +3,7 @@ import type { HostFacts } from "#shared/model/host-facts.ts";
 import type { HostInstances } from "#shared/model/instance-reports.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import type { ShutdownNotice } from "#shared/model/shutdown-notice.ts";
 import type { EngineRelease } from "#shared/model/engine-status.ts";
 
 interface HostView {
@@ -12,6 +13,7 @@ interface HostView {
     readonly engines?: readonly string[];
     readonly releases?: Readonly<Record<string, EngineRelease>>;
     readonly takenPorts?: readonly number[];
+    readonly shutdown?: ShutdownNotice;
   } | null;
   readonly liveness: "alive" | "suspect" | "dead" | "left" | "unknown";
 }
@@ -27,10 +29,16 @@ export function liveReportOf({ membership }: ClusterView, peer: MemberId): HostV
   return liveness === "alive" || liveness === "suspect" ? report : null;
 }
 
+/** Whether a host has announced a reboot, and has not reported since its boot. */
+export function isRebooting({ membership }: ClusterView, peer: MemberId): boolean {
+  return membership.view(peer).report?.shutdown?.isReboot === true;
+}
+
 /** Returns why a host cannot take new workloads, as a phrase to follow its name, or null if it can. */
 export function whyUnschedulable(view: ClusterView, { peer, status, outOfService }: Member): string | null {
   if (outOfService !== undefined) return `is ${outOfService}`;
   if (status === "joining") return "has not joined yet";
-  if (liveReportOf(view, peer) === null) return "is not responding";
-  return null;
+  const report = liveReportOf(view, peer);
+  if (report === null) return "is not responding";
+  return report.shutdown === undefined ? null : "is shutting down";
 }

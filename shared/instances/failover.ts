@@ -1,5 +1,5 @@
 import type { MemberId } from "#shared/lib/ids.ts";
-import { INSTANCE_LEASE_MS } from "#shared/lib/limits.ts";
+import { INSTANCE_LEASE_MS, REBOOT_MS_MAX } from "#shared/lib/limits.ts";
 import { needsFence } from "#shared/registry/queries/fencing.ts";
 import { groupOf } from "#shared/registry/queries/host-groups.ts";
 import { diskOwnerOf, hasUnreplicatedData, isPinned } from "#shared/registry/queries/instances.ts";
@@ -21,6 +21,8 @@ export interface HostsView {
   readonly isLost: (peer: MemberId) => boolean;
   /** How long a lost host has been silent. */
   readonly silentMs: (peer: MemberId) => number;
+  /** Whether the instance's host has announced a reboot, and its group keeps working meanwhile. */
+  readonly awaitsReboot?: () => boolean;
   /** Whether the former host's lease has definitely expired. Meaningless while the instance has a host. */
   readonly hasLeaseExpired: boolean;
 }
@@ -42,7 +44,8 @@ export function nextFailoverStep(
     const holder = diskOwnerOf(instance) ?? "";
     if (!view.isMember(holder)) return "abandon";
     // There is no lease to wait for, but a restarting agent gets the same time.
-    const isDue = desired === "up" && view.isLost(holder) && view.silentMs(holder) >= INSTANCE_LEASE_MS;
+    const graceMs = view.awaitsReboot?.() === true ? REBOOT_MS_MAX : INSTANCE_LEASE_MS;
+    const isDue = desired === "up" && view.isLost(holder) && view.silentMs(holder) >= graceMs;
     return isDue && whyNoFailover(view.registry, instance) === null ? "abandon" : null;
   }
   if (deleting) return null;

@@ -137,6 +137,14 @@ export const ENGINE_RESTART_GRACE_MS = 10_000;
  * earlier. Longer than an agent restart.
  */
 export const INSTANCE_LEASE_MS = 20_000;
+/** How long a scaling group waits for a host that announced its reboot, before it replaces the host's instances. */
+export const REBOOT_MS_MAX = 300_000;
+/** How long a host's shutdown waits for its roles to move and its instances' requests to end. */
+export const SHUTDOWN_MS_MAX = 300_000;
+/** The part of that in which the leadership and the primaries must move. */
+export const SHUTDOWN_HANDOVER_MS_MAX = 120_000;
+/** How long a host's shutdown waits for a lost quorum, or for a silent host. */
+export const SHUTDOWN_SILENCE_MS_MAX = 15_000;
 /** The part of the instance lease reserved for killing the instance on an overloaded host. */
 export const INSTANCE_FENCE_MS = 1000;
 /** Minimum interval between two scans of a host's instances for changed scaling groups, which change in bursts. */

@@ -22,6 +22,7 @@ import { HostInstances } from "#shared/model/instance-reports.ts";
 import { ServiceReport, SERVICES_PER_HOST_MAX } from "#shared/model/service-reports.ts";
 import { HostIssue } from "#shared/model/host-issues.ts";
 import { SettingsReport } from "#shared/model/settings.ts";
+import { ShutdownNotice } from "#shared/model/shutdown-notice.ts";
 import { EngineRelease } from "#shared/model/engine-status.ts";
 
 const Peer = Type.String({ minLength: 1, maxLength: 128 });
@@ -76,6 +77,7 @@ const FactsRecord = Type.Object({
     takenPorts: Type.Optional(Type.Array(Type.Integer(), { maxItems: TAKEN_PORTS_MAX })),
     closedPorts: Type.Optional(Type.Array(ClosedPort, { maxItems: CLOSED_PORTS_MAX })),
     settings: Type.Optional(SettingsReport),
+    shutdown: Type.Optional(ShutdownNotice),
     troubles: Type.Optional(Type.Array(HostIssue, { maxItems: ISSUES_PER_HOST_MAX })),
   }),
 });

@@ -68,11 +68,17 @@ export class Notifier {
     return this.#send(["READY=1", `STATUS=${reported}`]);
   }
 
-  /** Reports shutdown and stops the watchdog keep-alives, because systemd has a separate stop timeout. */
-  stopping(): Promise<void> {
+  /**
+   * Reports shutdown and stops the watchdog keep-alives, because systemd has a separate stop timeout. `withinMs` extends
+   * that timeout.
+   */
+  stopping(withinMs?: number): Promise<void> {
     this.#watchdog?.[Symbol.dispose]();
     this.#watchdog = null;
-    return this.#send(["STOPPING=1"]);
+    return this.#send([
+      "STOPPING=1",
+      ...(withinMs === undefined ? [] : [`EXTEND_TIMEOUT_USEC=${withinMs * 1000}`]),
+    ]);
   }
 
   /** Sends notifications sequentially, so that READY is never reordered. Failures are logged, never thrown. */

@@ -6,8 +6,9 @@ import type { Membership } from "#agent/ports/membership.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { backendOf, balancerHostsOf, type Backend } from "#shared/elastic/balancer-backends.ts";
-import type { HasRequests } from "#shared/elastic/node-status.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
+import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 
 const POLL_EVERY_MS = 200;
 const REQUEST_TIMEOUT_MS = 5000;
@@ -43,7 +44,7 @@ interface Poll {
 
 const keyOf = ({ address, port }: Backend): string => `${address} ${port}`;
 
-/** Lets the leader ask all load balancers whether a leaving instance's requests have ended. */
+/** Lets the leader, or a host that shuts down, ask all load balancers whether a leaving instance's requests have ended. */
 export class OpenRequests {
   /** Set by this host's load balancers once they have started. */
   local: BusyBackends | null = null;
@@ -56,7 +57,8 @@ export class OpenRequests {
     BUSY_BACKENDS.handle(deps.transport, ({ cluster }) => this.#respond(cluster));
   }
 
-  readonly hasRequests: HasRequests = (cluster, node) => {
+  /** Returns whether a host that `isAsked` may still have requests for a node. Never waits. */
+  hasRequests(cluster: ElasticCluster, node: ElasticNode, isAsked = (_peer: MemberId) => true): boolean {
     const { registry, membership, clock } = this.#deps;
     const view = { registry: registry.state, membership };
     const nowMs = clock.monotonicMs();
@@ -70,8 +72,8 @@ export class OpenRequests {
       if (!hasFinished(poll) && nowMs >= poll.dueMs) this.#refresh(poll, peer, cluster.id);
       return !hasFinished(poll);
     });
-    return pending.length > 0;
-  };
+    return pending.some(isAsked);
+  }
 
   #pollOf(peer: MemberId, cluster: string, nowMs: number): Poll {
     const key = `${peer} ${cluster}`;

@@ -32,6 +32,11 @@ test("sends READY with a status, then STOPPING", async () => {
   expect(await manager.next()).toEqual(["STOPPING=1"]);
 });
 
+test("asks for more time to stop", async () => {
+  await new Notifier({ log: quiet, clock: new FakeClock() }, { socket, watchdogMs: null }).stopping(2000);
+  expect(await manager.next()).toEqual(["STOPPING=1", "EXTEND_TIMEOUT_USEC=2000000"]);
+});
+
 test.each([
   ["up", ["WATCHDOG=1"]],
   ["leads", ["WATCHDOG=1", "STATUS=leads"]],

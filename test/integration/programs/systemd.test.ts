@@ -5,6 +5,7 @@ import { join } from "node:path";
 
 import { afterAll, expect, test } from "vitest";
 
+import { STOP_CAUSE_TIMEOUT_MS } from "#agent/host/systemd/stop-cause.ts";
 import { read, ROOT } from "#test/tidy/repository-files.ts";
 
 const dir = mkdtempSync(join(tmpdir(), "muster-units-"));
@@ -49,7 +50,9 @@ test("the unit starts the agent, accepts notifications from children and allows 
   expect(unit).toMatch(/^Type=notify$/m);
   expect(unit).toMatch(/^NotifyAccess=all$/m);
   const stopMs = Number(/SHUTDOWN_TIMEOUT_MS = (\d+)/.exec(read("agent/main.ts"))?.[1]);
-  expect(Number(/^TimeoutStopSec=(\d+)$/m.exec(unit)?.[1]) * 1000).toBeGreaterThan(stopMs);
+  expect(Number(/^TimeoutStopSec=(\d+)$/m.exec(unit)?.[1]) * 1000).toBeGreaterThan(
+    STOP_CAUSE_TIMEOUT_MS + stopMs,
+  );
 });
 
 test("systemd-sysusers accepts the user file", () => {

@@ -14,6 +14,7 @@ import { Prng } from "#shared/lib/prng.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { applyJobSpec, planManifest } from "#shared/manifest/manifest.ts";
 import type { InstanceExit, InstanceReport } from "#shared/model/instance-reports.ts";
+import type { ShutdownNotice } from "#shared/model/shutdown-notice.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { elasticNodeOf, nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 import { needsFence } from "#shared/registry/queries/fencing.ts";
@@ -69,6 +70,8 @@ export class GroupWorld {
   readonly down = new Map<string, number>();
   /** The hosts that are down only to the cluster. Their processes run on, unless a lease expires. */
   readonly cutOff = new Set<string>();
+  /** What hosts announced before they went down. */
+  readonly notices = new Map<string, ShutdownNotice>();
   readonly processes = new Map<string, Process>();
   /** When the last request of each instance ends, once it gets no new ones. */
   readonly requestsEndMs = new Map<string, number>();
@@ -99,8 +102,13 @@ export class GroupWorld {
   }
 
   get view() {
-    const view = (peer: string) =>
-      (this.#appearsAlive(peer) && this.#reports.get(peer)) || { liveness: "dead" as const, report: null };
+    const view = (peer: string) => {
+      const [known, shutdown] = [this.#reports.get(peer), this.down.has(peer) && this.notices.get(peer)];
+      const last = shutdown && known?.report ? { ...known.report, shutdown } : null;
+      if (known === undefined || !this.#appearsAlive(peer))
+        return { liveness: "dead" as const, report: last };
+      return last === null ? known : { ...known, report: last };
+    };
     return { registry: this.state, membership: { view } };
   }
 

@@ -3,7 +3,9 @@ import { expect, test } from "vitest";
 import { policiesWith } from "#shared/contract/scaling-group-policies.ts";
 import { whyNoFailover } from "#shared/instances/failover.ts";
 import { planOnLeader } from "#shared/instances/leader-placement-steps.ts";
+import { REBOOT_MS_MAX } from "#shared/lib/limits.ts";
 import { recoveryJob } from "#shared/manifest/group-jobs.ts";
+import type { ShutdownNotice } from "#shared/model/shutdown-notice.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { GroupWorld } from "./group-world.ts";
 
@@ -97,6 +99,48 @@ test("a member is kept through a short outage of its agent", async () => {
   world.down.clear();
   await world.run(60_000);
   expect(namesOf(world)).toEqual(["web-1", "web-2", "web-3"]);
+});
+
+/** Shuts down the host of the group's first instance. */
+function shutDownFirst(world: GroupWorld, notice: ShutdownNotice): void {
+  const host = world.instances()[0]?.host ?? "";
+  world.down.set(host, world.nowMs);
+  world.notices.set(host, notice);
+}
+
+const HEALS = { policies: policiesWith({}, { heal: true }) };
+
+test.each([
+  ["a group", {}, {}],
+  ["a group with a health policy", HEALS, {}],
+  ["a group with a health policy and disks", { ...HEALS, disks: ["1G"] }, {}],
+  ["the same below rules level 5", { ...HEALS, disks: ["1G"] }, { level: 4 } as const],
+])("%s keeps its instances through a long reboot", async (_name, more, options) => {
+  const world = await started(more, options);
+  await world.run(120_000);
+  const uuids = () => world.instances().map(({ uuid, installed }) => [uuid, installed]);
+  const before = uuids();
+  shutDownFirst(world, { isReboot: true });
+  await world.run(REBOOT_MS_MAX - 20_000);
+  world.down.clear();
+  await world.run(90_000);
+  expect([uuids(), isWhole(world)()]).toEqual([before, true]);
+});
+
+test.each([
+  ["powers off", false, 25_000],
+  ["does not return from its reboot", true, REBOOT_MS_MAX + 5000],
+])("a member is replaced if its host %s", async (_name, isReboot, withinMs) => {
+  const world = await started();
+  shutDownFirst(world, { isReboot });
+  await world.until(isWhole(world), withinMs);
+  expect(namesOf(world)).toEqual(["web-2", "web-3", "web-4"]);
+});
+
+test("a group of one does not wait for a reboot", async () => {
+  const world = await started({ size: 1 });
+  shutDownFirst(world, { isReboot: true });
+  await world.until(isWhole(world), 30_000);
 });
 
 test("without capacity for a successor, a member is not given up", async () => {

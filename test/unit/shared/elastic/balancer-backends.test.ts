@@ -47,6 +47,13 @@ test("ignores the reports of a dead host", () => {
   expect(backendPorts("failed", "dead")).toEqual([15_001, 15_002]);
 });
 
+test("does not return to the instances of a host that has shut down", () => {
+  const { report } = makeHostView();
+  const gone = { liveness: "dead" as const, report: report && { ...report, shutdown: { isReboot: true } } };
+  const view = clusterViewOf(log, [makeHostView(), gone]);
+  expect(balancerSpecFor(view, "peer-1", log.state.elasticClusters.get("farm"))?.backends).toEqual([]);
+});
+
 function markFailed(count: number): void {
   for (const node of nodes().slice(0, count))
     log.state.elasticNodes.set(node.id, { ...node, status: "error" });

@@ -1,0 +1,154 @@
+import { raceAbort, raceTimeout } from "#agent/lib/timeouts.ts";
+import type { Clock } from "#agent/ports/clock.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { Membership } from "#agent/ports/membership.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import { hasActiveSiblingElsewhere } from "#shared/elastic/active-siblings.ts";
+import { updateTimingOf } from "#shared/elastic/update-timing.ts";
+import { liveReportOf } from "#shared/instances/cluster-view.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { SHUTDOWN_HANDOVER_MS_MAX, SHUTDOWN_MS_MAX, SHUTDOWN_SILENCE_MS_MAX } from "#shared/lib/limits.ts";
+import type { ShutdownNotice } from "#shared/model/shutdown-notice.ts";
+import type { HostInstances } from "#shared/model/instance-reports.ts";
+import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+
+const POLL_MS = 100;
+const TRANSFER_ATTEMPT_MS = 5000;
+
+interface Deps {
+  readonly registry: Pick<Registry, "state" | "status" | "transferLeadership">;
+  readonly membership: Pick<Membership, "view">;
+  readonly clock: Clock;
+  readonly log: Log;
+  readonly self: MemberId;
+  /** Resolves once this host's primaries have successors on hosts that stay, or cannot get any. */
+  readonly handOverPrimaries: (isStaying: (peer: MemberId) => boolean, signal: AbortSignal) => Promise<void>;
+  /** Whether the load balancer of a host that `isAsked` may still have requests for a node. Never waits. */
+  readonly hasRequests: (
+    cluster: ElasticCluster,
+    node: ElasticNode,
+    isAsked: (peer: MemberId) => boolean,
+  ) => boolean;
+}
+
+/**
+ * Moves this host's roles and traffic away before it reboots or powers off. The whole agent keeps running meanwhile,
+ * and nothing is recorded that the next boot would have to undo.
+ */
+export class HostShutdown {
+  /** Set from the start of the shutdown, for this host's report. */
+  notice: ShutdownNotice | null = null;
+  readonly #deps: Deps;
+  readonly #withdrawn = new Set<string>();
+  readonly #listeners = new Set<() => void>();
+
+  constructor(deps: Deps) {
+    this.#deps = deps;
+  }
+
+  /** Resolves when the host may go down, after `SHUTDOWN_MS_MAX` at the latest. Never rejects. */
+  async prepare(notice: ShutdownNotice): Promise<void> {
+    const { clock, log, registry } = this.#deps;
+    log.info({ ...notice }, "the host is shutting down; moving its roles and requests away");
+    this.notice = notice;
+    const startedMs = clock.monotonicMs();
+    await this.#attempt("prepare the shutdown", SHUTDOWN_MS_MAX, async (signal) => {
+      const covered = this.#ownNodes().filter((node) => hasActiveSiblingElsewhere(registry.state, node));
+      await Promise.all([
+        this.#drain(covered, signal),
+        this.#attempt("hand over this host's roles", SHUTDOWN_HANDOVER_MS_MAX, (limit) =>
+          this.#handOver(limit),
+        ),
+      ]);
+      // A group's last instances serve as long as possible, also the requests that the others finish.
+      const last = this.#ownNodes().filter(({ instance }) => !this.#withdrawn.has(instance));
+      await this.#drain(last, signal);
+    });
+    log.info({ ms: Math.round(clock.monotonicMs() - startedMs) }, "the host is ready to shut down");
+  }
+
+  /** Reports the withdrawn instances as `stopping`, which takes them out of the load balancers of every version. */
+  withdrawFrom(reports: HostInstances): HostInstances {
+    if (this.#withdrawn.size === 0) return reports;
+    const instances = reports.instances.map((one) =>
+      one.state === "up" && this.#withdrawn.has(one.uuid) ? { ...one, state: "stopping" as const } : one,
+    );
+    return { ...reports, instances };
+  }
+
+  onChange(listener: () => void): Disposable {
+    this.#listeners.add(listener);
+    return { [Symbol.dispose]: () => this.#listeners.delete(listener) };
+  }
+
+  async #attempt(step: string, limitMs: number, work: (signal: AbortSignal) => Promise<void>): Promise<void> {
+    const { clock, log } = this.#deps;
+    await raceTimeout(clock, limitMs, work, () => {
+      throw new Error(`not finished within ${limitMs / 1000} s`);
+    }).catch((err: unknown) => log.warn({ step, err }, "gave up a step of the host's shutdown"));
+  }
+
+  async #handOver(signal: AbortSignal): Promise<void> {
+    const { registry, clock, log, handOverPrimaries } = this.#deps;
+    const isStaying = (peer: MemberId): boolean => this.#isStaying(peer);
+    const moveRoles = async (): Promise<void> => {
+      // Leadership moves first, so that a slow host does not also commit its own switchovers.
+      while (registry.status().role === "leader" && registry.status().config.voters.some(isStaying)) {
+        await raceAbort(registry.transferLeadership(TRANSFER_ATTEMPT_MS), signal);
+        await clock.sleep(POLL_MS, signal);
+      }
+      log.info({ role: registry.status().role }, "handing over this host's primaries");
+      await handOverPrimaries(isStaying, signal);
+    };
+    await Promise.race([moveRoles(), this.#rejectWithoutQuorum(signal)]);
+  }
+
+  async #rejectWithoutQuorum(signal: AbortSignal): Promise<never> {
+    const { registry, clock } = this.#deps;
+    for (;;) {
+      await clock.sleep(POLL_MS, signal);
+      const { quorum, ageMs } = registry.status();
+      if (!quorum && (ageMs ?? Infinity) >= SHUTDOWN_SILENCE_MS_MAX)
+        throw new Error("the cluster has no quorum");
+    }
+  }
+
+  /** Takes nodes out of all load balancers, and waits for their requests as long as their groups allow. */
+  async #drain(nodes: readonly ElasticNode[], signal: AbortSignal): Promise<void> {
+    const { registry, clock, log, hasRequests } = this.#deps;
+    for (const { instance } of nodes) this.#withdrawn.add(instance);
+    for (const listener of this.#listeners) listener();
+    const startedMs = clock.monotonicMs();
+    const isAwaited = (node: ElasticNode): boolean => {
+      const group = registry.state.elasticClusters.get(node.cluster ?? "");
+      if (group === undefined || !hasRequests(group, node, (peer) => this.#isResponding(peer))) return false;
+      if (clock.monotonicMs() - startedMs < updateTimingOf(registry.state, group).drainS * 1000) return true;
+      log.warn({ instance: node.name }, "an instance still has requests at the end of its drain timeout");
+      return false;
+    };
+    for (let left = nodes.filter(isAwaited); left.length > 0; left = left.filter(isAwaited))
+      await clock.sleep(POLL_MS, signal);
+  }
+
+  #ownNodes(): readonly ElasticNode[] {
+    const { elasticNodes, instances } = this.#deps.registry.state;
+    return elasticNodes
+      .values()
+      .filter(({ instance, port }) => port !== null && instances.get(instance)?.host === this.#deps.self)
+      .toArray();
+  }
+
+  #isStaying(peer: MemberId): boolean {
+    const { registry, membership, self } = this.#deps;
+    const report = liveReportOf({ registry: registry.state, membership }, peer);
+    return peer !== self && report !== null && report.shutdown === undefined;
+  }
+
+  /** A host that is left alone never declares the others dead, so their silence must end the wait. */
+  #isResponding(peer: MemberId): boolean {
+    const { liveness, report, lastSeenMsAgo } = this.#deps.membership.view(peer);
+    if (liveness === "alive") return true;
+    return report?.shutdown === undefined && (lastSeenMsAgo ?? Infinity) < SHUTDOWN_SILENCE_MS_MAX;
+  }
+}

@@ -1,0 +1,151 @@
+import { beforeEach, expect, test } from "vitest";
+
+import { HostShutdown } from "#agent/host/systemd/host-shutdown.ts";
+import { OpenRequests } from "#agent/instances/balancers/open-requests.ts";
+import type { HostReport } from "#agent/ports/membership.ts";
+import type { RegistryStatus } from "#agent/ports/registry.ts";
+import { balancerSpecFor, type Backend } from "#shared/elastic/balancer-backends.ts";
+import { SHUTDOWN_HANDOVER_MS_MAX, SHUTDOWN_SILENCE_MS_MAX } from "#shared/lib/limits.ts";
+import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { FakeClock } from "#test/support/fakes/fake-clock.ts";
+import { FakeMembership } from "#test/support/fakes/fake-membership.ts";
+import { RecordingLog } from "#test/support/fakes/recording-log.ts";
+import { makeHostView } from "#test/support/instances/instance-builders.ts";
+import { withScalingGroup } from "#test/support/instances/scaling-group.ts";
+
+// Host 2 shuts down. It leads, and runs the instance on port 15001. Host 1 runs the other, and the load balancer.
+
+const [OTHER, SELF] = ["peer-1", "peer-2"];
+const DRAIN_MS = 60_000;
+
+let clock: FakeClock;
+let log: RecordingLog;
+let membership: FakeMembership;
+let state: RegistryState;
+let status: Pick<RegistryStatus, "role" | "quorum" | "ageMs">;
+let handover: PromiseWithResolvers<void>;
+let events: string[];
+/** The backends that have requests in progress, or null if host 1 does not respond. */
+let inProgress: readonly Backend[] | null;
+
+const routed = () =>
+  balancerSpecFor({ registry: state, membership }, OTHER, state.elasticClusters.get("farm"))?.backends ?? [];
+const routedPorts = () => routed().map(({ port }) => port);
+const reportOf = (peer: string, more: object) =>
+  ({ ...membership.view(peer).report, peer, ...more }) as HostReport;
+
+function place(index: number, host: string): void {
+  const uuid = nodesOfCluster(state, "farm")[index]?.instance ?? "";
+  state.instances.set(uuid, { ...(state.instances.get(uuid) as Instance), host });
+}
+
+async function pass(ms: number): Promise<void> {
+  for (let left = ms; left > 0; left -= 100) await clock.advance(100);
+}
+
+beforeEach(() => {
+  [clock, log, membership] = [new FakeClock(), new RecordingLog(), new FakeMembership(SELF)];
+  ({ state } = withScalingGroup("senlin.policy.loadbalance-1.0"));
+  status = { role: "leader", quorum: true, ageMs: 0 };
+  [handover, events, inProgress] = [Promise.withResolvers(), [], []];
+  place(1, OTHER);
+  membership.receive(reportOf(OTHER, { ...makeHostView({ balancer: "0.0.0.0" }).report }));
+});
+
+function beginShutdown(): void {
+  const registry = {
+    state,
+    status: () => ({ ...status, config: { voters: [OTHER, SELF] } }) as unknown as RegistryStatus,
+    transferLeadership: async () => {
+      // The first attempt times out.
+      if (events.push("transfer") > 1) status = { ...status, role: "follower" };
+    },
+  };
+  const request = async () => {
+    if (inProgress === null) throw new Error("no response");
+    return { index: state.index, backends: [...routed(), ...inProgress].map((one) => ({ ...one })) };
+  };
+  const transport = { self: SELF, request, onRequest: () => undefined };
+  const requests = new OpenRequests({ transport, registry, membership, clock });
+  const shutdown = new HostShutdown({
+    registry,
+    membership,
+    clock,
+    log,
+    self: SELF,
+    handOverPrimaries: () => (events.push("primaries"), handover.promise),
+    hasRequests: (...question) => requests.hasRequests(...question),
+  });
+  const instances = [...state.instances.values()]
+    .filter(({ host }) => host === SELF)
+    .map(({ uuid }) => ({ uuid, state: "up" as const, memory: 0, vcpus: 1, why: "" }));
+  const own = makeHostView({ instances }).report?.instances;
+  shutdown.onChange(() =>
+    membership.publish(reportOf(SELF, { instances: own && shutdown.withdrawFrom(own) })),
+  );
+  void shutdown.prepare({ isReboot: true }).then(() => events.push("ready"));
+}
+
+test("moves the leadership, then the primaries, and waits for those and for the last request", async () => {
+  inProgress = routed();
+  beginShutdown();
+  expect(routedPorts()).toEqual([15_002]);
+  await pass(30_000);
+  handover.resolve();
+  await pass(20_000);
+  expect(events).toEqual(["transfer", "transfer", "primaries"]);
+  inProgress = [];
+  await pass(1000);
+  expect([events.at(-1), log.lines.filter(({ level }) => level === "warn")]).toEqual(["ready", []]);
+});
+
+test("a group's last instances serve until the primaries have moved", async () => {
+  place(1, SELF);
+  beginShutdown();
+  await pass(10_000);
+  expect([routedPorts(), events.at(-1)]).toEqual([[15_001, 15_002], "primaries"]);
+  handover.resolve();
+  await pass(1000);
+  expect([routedPorts(), events.at(-1)]).toEqual([[], "ready"]);
+});
+
+test.each([
+  ["a request that does not end", DRAIN_MS, () => ((inProgress = routed()), handover.resolve())],
+  ["a handover that does not end", SHUTDOWN_HANDOVER_MS_MAX, () => undefined],
+])("gives up %s at its limit", async (_name, limitMs, arrange) => {
+  arrange();
+  beginShutdown();
+  await pass(limitMs - 1000);
+  expect(events).not.toContain("ready");
+  await pass(2000);
+  expect([events.at(-1), log.lines.filter(({ level }) => level === "warn").length]).toEqual(["ready", 1]);
+});
+
+test("bears a short loss of the quorum and of the other host, but not a lasting one", async () => {
+  const loseContactFor = (ms: number): void => {
+    status = { role: "follower", quorum: false, ageMs: ms };
+    membership.views.set(OTHER, { ...membership.view(OTHER), liveness: "suspect", lastSeenMsAgo: ms });
+  };
+  inProgress = null;
+  loseContactFor(SHUTDOWN_SILENCE_MS_MAX - 1);
+  beginShutdown();
+  await pass(1000);
+  expect(events).toEqual(["primaries"]);
+  loseContactFor(SHUTDOWN_SILENCE_MS_MAX);
+  await pass(1000);
+  expect(events).toEqual(["primaries", "ready"]);
+});
+
+test("neither hands over to a host that shuts down too, nor waits for it once it is silent", async () => {
+  membership.receive(reportOf(OTHER, { shutdown: { isReboot: true } }));
+  inProgress = null;
+  handover.resolve();
+  beginShutdown();
+  await pass(1000);
+  expect(events).toEqual(["primaries"]);
+  membership.setLiveness(OTHER, "suspect");
+  await pass(1000);
+  expect(events).toEqual(["primaries", "ready"]);
+});
