@@ -5,7 +5,7 @@
 # - hosts.sh tree DIR [RELEASE]: build the base system once and print its path. The default is this machine's Debian release
 # - hosts.sh hold DIR N: run N hosts (h1 at 10.88.0.1 and so on) until this process exits
 # - hosts.sh enter DIR HOST …: run a command on a host
-# - hosts.sh reboot DIR HOST: reboot a host, returning once it is down
+# - hosts.sh reboot DIR HOST [slow]: reboot a host, returning once it is down. A slow host runs a quarter of the time
 # - hosts.sh destroy DIR HOST: kill a host and delete its disk
 # - hosts.sh clear DIR: clean up after the `hold` process has exited
 #
@@ -109,11 +109,24 @@ enter() {
 		env --ignore-environment HOME=/root LANG=C.UTF-8 PATH=/usr/sbin:/usr/bin:/sbin:/bin "$@"
 }
 
+# Freezes all processes of a host for most of the time, until one of them has exited.
+starve() {
+	local freeze
+	freeze=$(cat "$dir/groups")/$1/payload/cgroup.freeze
+	while [ -e "/proc/$2" ] && [ "$SECONDS" -lt 400 ]; do
+		echo 1 2>/dev/null >"$freeze" || break # The cgroup is removed when the host is down.
+		sleep 0.3
+		echo 0 2>/dev/null >"$freeze" || break
+		sleep 0.1
+	done
+}
+
 # Reboots a host from outside, since a process that entered it would block the shutdown.
 reboot() {
 	local pid
 	pid=$(first "$1")
 	kill -INT "$pid" # systemd treats SIGINT as Ctrl-Alt-Del.
+	[ "${2:-}" != slow ] || starve "$1" "$pid"
 	timeout 120 tail --sleep-interval=0.1 --pid="$pid" --follow /dev/null
 }
 

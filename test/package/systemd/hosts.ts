@@ -91,8 +91,9 @@ export class SystemdHosts implements AsyncDisposable {
     }
   }
 
-  async reboot(host: string): Promise<void> {
-    await promisify(execFile)(SCRIPT, ["reboot", this.#dir, host]);
+  /** @param options.isSlow Whether the host gets only a quarter of the time until it is down. */
+  async reboot(host: string, { isSlow = false }: { readonly isSlow?: boolean } = {}): Promise<void> {
+    await promisify(execFile)(SCRIPT, ["reboot", this.#dir, host, isSlow ? "slow" : ""]);
     await this.untilUp(host);
   }
 
