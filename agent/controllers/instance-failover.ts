@@ -12,7 +12,7 @@ import type { Command } from "#shared/registry/command-catalog.ts";
 import { elasticNodeOf } from "#shared/registry/queries/elastic-clusters.ts";
 import { diskOwnerOf } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { canDetectFailures } from "./can-detect-failures.ts";
+import { FailureDetector } from "./failure-detector.ts";
 import { PlacementLock } from "./placement-lock.ts";
 import { ReplacementPace } from "./replacement-pace.ts";
 import { FailoverTracker } from "./failover-lease-tracker.ts";
@@ -47,6 +47,7 @@ interface Deps {
  */
 export class InstanceFailoverController implements Controller {
   readonly #deps: Deps;
+  readonly #detector: FailureDetector;
   readonly #placementLock: PlacementLock;
   readonly #pace: ReplacementPace;
   /** Instances with no host or a lost host. */
@@ -59,6 +60,7 @@ export class InstanceFailoverController implements Controller {
 
   constructor(deps: Deps) {
     this.#deps = deps;
+    this.#detector = new FailureDetector(deps);
     this.#placementLock = deps.placing ?? new PlacementLock();
     this.#pace = new ReplacementPace(deps);
   }
@@ -66,11 +68,12 @@ export class InstanceFailoverController implements Controller {
   run(view: ControllerView): void {
     const { state, alive, nowMs } = view;
     for (const uuid of this.#trackers.keys()) if (!state.instances.has(uuid)) this.#trackers.delete(uuid);
-    const trustsLiveness = canDetectFailures(this.#deps);
+    this.#detector.observe(view);
+    const { quorum } = this.#deps.registry.status();
     const unplaced: Instance[] = [];
     for (const instance of state.instances.values()) {
       const { uuid, host, term } = instance;
-      this.#abortStalledMigration(instance, view);
+      this.#abortStalledMigration(instance);
       if (host !== null && alive.has(host) && state.members.has(host)) {
         if (this.#trackers.delete(uuid)) this.#warned.delete(uuid);
         continue;
@@ -84,8 +87,10 @@ export class InstanceFailoverController implements Controller {
         registry: state,
         isMember: (peer) => state.members.has(peer),
         // A host counts as lost only once its lease has expired. A restarting agent returns sooner.
+        // The expiry stops a fenced instance, so even an overloaded leader has nothing more to wait for.
         isLost: (peer) =>
-          trustsLiveness && !alive.has(peer) && view.lastBarrierMs(peer) + INSTANCE_RELEASE_MS_MAX <= nowMs,
+          (instance.unfencedAt === undefined ? quorum && !alive.has(peer) : this.#detector.isDown(peer)) &&
+          view.lastBarrierMs(peer) + INSTANCE_RELEASE_MS_MAX <= nowMs,
         // In a large cluster, the leader does not hear from each healthy host all the time.
         silentMs: (peer) =>
           Math.min(
@@ -105,6 +110,7 @@ export class InstanceFailoverController implements Controller {
   reset(): void {
     this.#trackers.clear();
     this.#warned.clear();
+    this.#detector.reset();
   }
 
   #awaitsReboot({ uuid, host }: Instance, { state }: ControllerView): boolean {
@@ -114,9 +120,9 @@ export class InstanceFailoverController implements Controller {
   }
 
   /** Aborts a migration if one side is unresponsive, so the other does not hang. Aborting is always safe. */
-  #abortStalledMigration({ uuid, host, migration }: Instance, { alive }: ControllerView): void {
-    if (migration === undefined || (alive.has(host ?? "") && alive.has(migration.to))) return;
-    if (this.#aborting.has(uuid) || !canDetectFailures(this.#deps)) return;
+  #abortStalledMigration({ uuid, host, migration }: Instance): void {
+    if (migration === undefined || this.#aborting.has(uuid)) return;
+    if (!this.#detector.isDown(host ?? "") && !this.#detector.isDown(migration.to)) return;
     this.#aborting.add(uuid);
     void this.#deps.registry
       .submit({ type: "instance.stays", uuid, migration: migration.index }, { by: "agent" })

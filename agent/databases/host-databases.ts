@@ -42,6 +42,7 @@ import {
 } from "#shared/databases/plans/backup-restore-reinitialize.ts";
 import type { MeshDatabaseBackups } from "./backups/peer-transfer.ts";
 import { BackupManager } from "./backup-manager.ts";
+import type { PortProbeRpc } from "#agent/databases/ha/port-probe-rpc.ts";
 import type { FailsafeLeaseRpc } from "#agent/databases/ha/failsafe-lease-rpc.ts";
 import { stopLegacyWatchdogs } from "./engines/watchdog/process.ts";
 import { DRIVERS } from "./engines/supported-engines.ts";
@@ -75,6 +76,7 @@ interface Deps {
   readonly self: MemberId;
   readonly reports: MeshEngineReports;
   readonly failsafeLeases: FailsafeLeaseRpc;
+  readonly portProbes: PortProbeRpc;
   readonly datagramKey: DatagramKey;
   readonly clock: Clock;
   readonly log: Log;
@@ -283,6 +285,7 @@ export class Databases implements AsyncDisposable {
         localState,
         openLogins,
         failsafeLeases,
+        portProbes: this.#deps.portProbes,
         openFailsafeChannel: (recipient, hasQuorum) =>
           new WatchdogFailsafeChannel(
             { clock, supervisor, datagramKey, hasQuorum },

@@ -52,7 +52,7 @@ interface Deps {
   readonly certificates?: ReplicaCertificates | undefined;
   readonly leaseManager: LeaseManager;
   readonly failsafeLeases: Pick<FailsafeLeaseRpc, "request">;
-  readonly portProbes?: Pick<PortProbeRpc, "reachedFrom">;
+  readonly portProbes: Pick<PortProbeRpc, "reachedFrom">;
   /** `hasQuorum` resolves with true if the watchdog need not grant a failsafe lease, because a failover can follow. */
   readonly openFailsafeChannel: (
     recipient: LeaseRecipient,

@@ -42,7 +42,7 @@ export interface ActionDeps {
   readonly supervisor: Pick<Supervisor, "activityOf" | "hasEnded" | "kill">;
   readonly leaseManager: Pick<LeaseManager, "renew" | "nextRenewalInMs">;
   readonly failsafeLeases: Pick<FailsafeLeaseRpc, "request">;
-  readonly portProbes?: Pick<PortProbeRpc, "reachedFrom">;
+  readonly portProbes: Pick<PortProbeRpc, "reachedFrom">;
   readonly failsafe: Pick<FailsafeDelegate, "set" | "flush" | "heldUntilMs">;
   readonly reinitializer: Pick<
     Reinitializer,
@@ -86,8 +86,8 @@ export class DatabaseActions implements Executors {
   }
 
   probePorts({ replicaset, hosts }: Params<"probePorts">) {
-    const reachedFrom = async (host: MemberId) =>
-      (await this.#deps.portProbes?.reachedFrom(host, replicaset).catch(() => [])) ?? [];
+    const reachedFrom = (host: MemberId) =>
+      this.#deps.portProbes.reachedFrom(host, replicaset).catch(() => []);
     return Promise.all(hosts.map(async (host) => ({ host, reached: await reachedFrom(host) })));
   }
 

@@ -22,6 +22,7 @@ let controller: InstanceFailoverController;
  * continuously.
  */
 let term: number;
+let score: number;
 let lastRenewalMs: Map<string, number>;
 let offer: ReturnType<typeof makeHostView>;
 
@@ -30,6 +31,7 @@ beforeEach(() => {
   nowMs = 0;
   alive = new Set(["peer-1", "peer-2", "peer-3"]);
   term = 1;
+  score = 0;
   lastRenewalMs = new Map();
   offer = makeHostView();
   controller = new InstanceFailoverController({
@@ -39,7 +41,7 @@ beforeEach(() => {
       status: () => ({ quorum: true }) as never,
     },
     membership: {
-      self: () => ({ score: 0, loopDelayMs: 0 }),
+      self: () => ({ score, loopDelayMs: 0 }),
       view: (peer) => ({ ...offer, liveness: alive.has(peer) ? "alive" : "dead" }) as never,
     },
     log: new RecordingLog(),
@@ -78,6 +80,14 @@ test("moves a dead host's instance only after its lease expires", async () => {
   expect(instanceAt()).toMatchObject({ host: "peer-1" });
   await run(4 * RUN_MS);
   expect(instanceAt()).toMatchObject({ host: "peer-2", former: "peer-1" });
+});
+
+test("an overloaded leader moves a fenced instance as soon as its lease expires", async () => {
+  score = 8;
+  create(1, "peer-1");
+  killHost("peer-1");
+  await run(LEASE_MS + 3 * RUN_MS);
+  expect(instanceAt().host).toBe("peer-2");
 });
 
 test("a host that returns before its lease expires keeps its instances", async () => {

@@ -415,10 +415,11 @@ test("the agent's stall after a sample does not count as the primary's idle time
   await grant("a");
   await clock.advance(500);
   instance.stop();
-  // The probe and the lease renewal take their samples at the same moment, so the second one sees no progress.
-  activity = (nowMs) => ({ cpuTicks: nowMs });
-  let samples = 0;
-  afterSample = () => clock.sleep((samples += 1) % 2 === 0 ? 1500 : 0);
+  await clock.until(() => loop.state.silence !== null);
+  // The next sample comes too soon to show progress.
+  const resumesMs = clock.monotonicMs() + 2000;
+  activity = (nowMs) => (nowMs < resumesMs ? {} : { cpuTicks: nowMs });
+  afterSample = () => clock.sleep(Math.max(0, resumesMs - clock.monotonicMs()));
   await clock.advance(10_000);
   expect([fenced, primary()?.node]).toEqual([0, "a"]);
 });
