@@ -208,7 +208,11 @@ export async function bundle(
   if (prebuilt === undefined) throw new Error(`LevelDB has no build for ${arch} with ${libc}`);
   await copyFile(join(ROOT, prebuilds, prebuilt), join(out, ADDON));
   const programs = (await readdir(join(ROOT, ENGINES, "tarantool"))).filter((name) => name.endsWith(".lua"));
-  for (const name of [...programs.map((program) => `tarantool/${program}`), "redis/load.sh"]) {
+  for (const name of [
+    ...programs.map((program) => `tarantool/${program}`),
+    "redis/load.sh",
+    "redis/lease-guard.pl",
+  ]) {
     await copyFile(join(ROOT, ENGINES, name), join(out, basename(name)));
   }
   for (const name of [

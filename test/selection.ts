@@ -34,7 +34,7 @@ const SLOW = [
 ];
 
 const DRIVERS = [
-  "integration/engines/{redis-driver,redis-proxy,managed-redis,tarantool-driver,managed-tarantool}",
+  "integration/engines/{redis-driver,redis-lease-guard,redis-proxy,managed-redis,tarantool-driver,managed-tarantool}",
   "integration/engines/tarantool-shard*",
   "integration/engines/{instance-drivers,process-supervisor,proxy-process}",
   "integration/mesh/{transport-suite,byte-streams}",

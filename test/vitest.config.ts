@@ -161,6 +161,7 @@ export default defineConfig({
             "test/integration/engines/redis-access.test.ts",
             "test/integration/engines/redis-driver.test.ts",
             "test/integration/engines/redis-durability.test.ts",
+            "test/integration/engines/redis-lease-guard.test.ts",
             "test/integration/engines/redis-proxy.test.ts",
             "test/integration/engines/redis-sizing.test.ts",
           ],

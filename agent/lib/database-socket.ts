@@ -1,4 +1,5 @@
 import { connect, type Socket, type TcpSocketConnectOpts, type SocketConstructorOpts } from "node:net";
+import type { Duplex } from "node:stream";
 import type { PeerCertificate, SecureContext } from "node:tls";
 
 export interface DatabaseTls {
@@ -14,6 +15,8 @@ export interface DatabaseEndpoint {
   readonly host: string;
   readonly port: number;
   readonly tls?: DatabaseTls | null;
+  /** A stream that carries the TLS records, instead of a new connection. */
+  readonly transport?: Duplex;
 }
 
 /** Parsing the certificates would otherwise take longer than the handshake. */
@@ -21,7 +24,7 @@ const contexts = new WeakMap<DatabaseTls, SecureContext>();
 
 /** Connects to a database. `onReady` is called once data can flow, after the TLS handshake if there is one. */
 export function connectToDatabase(
-  { host, port, tls = null }: DatabaseEndpoint,
+  { host, port, tls = null, transport }: DatabaseEndpoint,
   onReady: () => void,
   options: Pick<SocketConstructorOpts & TcpSocketConnectOpts, "allowHalfOpen"> = {},
 ): Socket {
@@ -35,5 +38,5 @@ export function connectToDatabase(
       ? undefined
       : new Error("the certificate is another database's");
   const verification = { secureContext, checkServerIdentity, rejectUnauthorized: tls.ca !== undefined };
-  return connectSecurely({ host, port, ...options, ...verification }, onReady);
+  return connectSecurely({ host, port, socket: transport, ...options, ...verification }, onReady);
 }

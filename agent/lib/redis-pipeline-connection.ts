@@ -44,10 +44,12 @@ export class PipelineConnection {
     if (this.socket.destroyed) throw new Error("the connection closed");
     const replies = commands.map(() => Promise.withResolvers<Reply>());
     this.#waiting.push(...replies);
-    this.socket.write(
-      commands.map(([name = "", ...args]) => encode([this.#renamed[name] ?? name, ...args], 2)).join(""),
-    );
+    this.socket.write(this.encode(commands));
     return Promise.all(replies.map(({ promise }) => promise));
+  }
+
+  encode(commands: readonly (readonly string[])[]): string {
+    return commands.map(([name = "", ...args]) => encode([this.#renamed[name] ?? name, ...args], 2)).join("");
   }
 
   #read(text: string): void {

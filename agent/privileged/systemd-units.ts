@@ -311,6 +311,8 @@ export function ownServiceArguments(
       `SyslogIdentifier=muster-${unit}`,
       `OOMScoreAdjust=${OOM_SCORES[unit]}`,
       `CPUWeight=${CPU_WEIGHTS[unit]}`,
+      // The lease guards must outlive the watchdog. They exit by themselves.
+      ...(unit === "watchdog" ? ["KillMode=process"] : []),
     ],
     // setpriv looks the program up inside the unit, as for a workload.
     ["setpriv", "--no-new-privs", "--", ...command],

@@ -2,7 +2,8 @@ import { ENGINE_FENCE_MS, ENGINE_LEASE_MS, FAILSAFE_LEASE_MS } from "#shared/lib
 
 // The failsafe lease (failsafe-lease.ts) without agents. Each agent keeps its host's lease watchdog informed, and the
 // watchdogs request and grant the lease among themselves. Before a replica is promoted, its agent gives its watchdog the
-// new term, after which that refuses the former primary, and waits until the last grant has expired.
+// new term, after which that refuses the former primary, and waits until the last grant has expired. A
+// restarted watchdog resumes the stored delegation, which an agent revokes if it cannot deliver a change.
 //
 // All times are milliseconds since the boot of the host that measured them.
 
@@ -31,6 +32,11 @@ export interface Delegation {
     readonly untilMs: number;
     readonly grantors: readonly WatchedNode[];
   } | null;
+}
+
+/** Returns the part of a delegation that a restarted watchdog resumes. A renewal does not change it. */
+export function resumablePartOf(delegation: Delegation | null): Delegation | null {
+  return delegation?.primary ? { ...delegation, primary: { ...delegation.primary, untilMs: 0 } } : delegation;
 }
 
 /** The failsafe leases that a watchdog has handled for one replica. */
@@ -81,6 +87,11 @@ export class FailsafeRenewer implements FailsafeLeases {
     this.#node = node;
     this.#session = session;
     this.grantedUntilMs = grantedUntilMs;
+  }
+
+  /** What must be stored before the agent learns that its delegation is in effect. */
+  get resumable(): Delegation | null {
+    return resumablePartOf(this.#delegation);
   }
 
   /** When `poll` has something to do. */

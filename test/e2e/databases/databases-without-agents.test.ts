@@ -6,6 +6,7 @@ import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
 import { RedisClient, TarantoolClient, type TestClient } from "#test/integration/engines/database-clients.ts";
+import { UnsupervisedWatchdog } from "#test/integration/engines/watchdog-process-fixture.ts";
 import { pidIn } from "#test/support/database-hosts.ts";
 import {
   formCluster,
@@ -126,8 +127,15 @@ describe.each(["redis", "tarantool"])("%s", (engine) => {
     await keepWriting("shop");
   });
 
-  test("writes stop if the primary's watchdog dies too", async () => {
-    process.kill(await watchdogOf(primary), "SIGKILL");
+  test("writes stop when a watchdog dies, and resume once it is restarted without an agent", async () => {
+    await using restarted = new AsyncDisposableStack();
+    for (const host of [othersThan(primary)[0], primary]) {
+      process.kill(await watchdogOf(host), "SIGKILL");
+      await untilWritesStop();
+      restarted.use(new UnsupervisedWatchdog(join(host.dir, "watchdog")));
+      await keepWriting("shop");
+    }
+    await restarted.disposeAsync();
     await untilWritesStop();
   });
 

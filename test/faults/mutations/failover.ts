@@ -95,6 +95,16 @@ export const FAILSAFE: MutationGroup = {
       edits: [{ file: RUNTIME, find: "this.#failsafe.hasGranted(nowMs)", put: "false" }],
     },
     {
+      name: "a restarted watchdog resumes a term that its agent knows to be over",
+      edits: [
+        {
+          file: "agent/databases/ha/watchdog-failsafe-channel.ts",
+          find: "if (this.#isStored) return true;",
+          put: "return true;",
+        },
+      ],
+    },
+    {
       name: "a replica with a quorum grants a lease, which delays the failover",
       edits: [{ file: RENEWER, find: "firstMs < QUORUM_CHECK_MS", put: "firstMs < 0" }],
     },

@@ -58,7 +58,7 @@ test("the takeover from a released version's script leaves a hold as it is", asy
   const { host, port } = splitAddress(one.self.address);
   const access = { login: TESTER, tls: null, renamed: {} };
   const target = { host, port: Number(port), ...access, runId: null, replicaLag: "7", confirmsWrites: false };
-  await new LeaseEnforcer(target, () => {}).unpause();
+  await new LeaseEnforcer({ log() {}, isAlone: () => false, onChange() {} }, target).unpause();
   // Saving the config restores this value, so the pause that goes with it must last too.
   expect(await one.send(["CONFIG", "GET", LAG])).toEqual([LAG, "0"]);
   void outcomeOf(one, "SET", "a", "1");

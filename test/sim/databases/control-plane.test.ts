@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 
 import { selectSeeds } from "#test/sim/seeds.ts";
 import { SET } from "#test/support/fleet/replica-set-builder.ts";
-import { FAULTS } from "./faults.ts";
+import { FAULTS, killProcesses, PROCESSES } from "./faults.ts";
 import type { Machine } from "./models/machine.ts";
 import { CONTROL_PLANE_SEEDS_FROM, FailoverSimulation } from "./simulation.ts";
 
@@ -91,6 +91,50 @@ test.each([1, 2])("a replica that has left the set need not grant the lease (see
   expect(await sim.unavailableMs(OUTAGE_MS)).toBe(0);
 });
 
+const COMBINATIONS = Array.from({ length: 2 ** PROCESSES.length - 1 }, (_, n) =>
+  PROCESSES.filter((_name, bit) => ((n + 1) >> bit) % 2 === 1),
+);
+
+test.each(COMBINATIONS.map((names) => [names]))(
+  "an idle primary that is cut off stops accepting writes although %j are killed",
+  async (names) => {
+    for (const seed of SEEDS) {
+      using sim = new FailoverSimulation(seed, { size: [3, 3] });
+      await sim.start();
+      sim.idle();
+      const former = sim.primary as Machine;
+      killProcesses(sim, former, names);
+      sim.world.partitions.add(new Set([former]));
+      await sim.unavailableMs(10_000);
+      expect(sim.oracle.violations, `seed ${seed}`).toEqual([]);
+      expect(sim.oracle.observe() ?? former, `seed ${seed}`).not.toBe(former);
+    }
+  },
+);
+
+test.each([1, 2, 3, 4])(
+  "without agents, writes resume once systemd restarts a watchdog (seed %i)",
+  async (seed) => {
+    using sim = new FailoverSimulation(seed, { size: [3, 3] });
+    sim.world.hasSystemd = true;
+    await sim.start();
+    killAgents(sim, sim.world.machines);
+    for (const machine of sim.members) {
+      await sim.unavailableMs(5000);
+      killProcesses(sim, machine, PROCESSES);
+      expect(await sim.unavailableMs(10_000)).toBeLessThan(1000);
+    }
+    expect(sim.oracle.violations).toEqual([]);
+  },
+);
+
+test("a single Redis replica accepts writes although all other processes are killed", async () => {
+  using sim = new FailoverSimulation(8, { size: [3, 1] });
+  await sim.start();
+  killProcesses(sim, sim.primary as Machine, PROCESSES);
+  expect(await sim.unavailableMs(OUTAGE_MS)).toBe(0);
+});
+
 /** Each lets a quorum replace a primary whose watchdog keeps asking for a lease. */
 const TAKEOVERS: Record<string, (sim: FailoverSimulation, replica: Machine) => Promise<unknown>> = {
   async "a replica's agent returns first"(sim, replica) {
@@ -102,6 +146,20 @@ const TAKEOVERS: Record<string, (sim: FailoverSimulation, replica: Machine) => P
   },
   async "grants arrive late"(sim, replica) {
     sim.world.datagramDelayChance = 1;
+    await sim.unavailableMs(5000);
+    sim.startAgent(replica);
+  },
+  async "the replica's watchdog misses the failover, and restarts without its agent"(sim, replica) {
+    replica.killWatchdog();
+    sim.startAgent(replica);
+    await sim.world.schedule.run(OUTAGE_MS, () => {
+      replica.onWatchdogExit = () => {};
+      replica.killWatchdog();
+      return replica.engine?.isWritable === true;
+    });
+    sim.killAgent(replica);
+    sim.world.hasSystemd = true;
+    killProcesses(sim, replica, ["watchdog"]);
     await sim.unavailableMs(5000);
     sim.startAgent(replica);
   },

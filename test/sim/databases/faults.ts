@@ -1,6 +1,7 @@
 import { POSITION_FILE } from "#agent/databases/engines/redis/replication-position-file.ts";
 import { SET } from "#test/support/fleet/replica-set-builder.ts";
 import { TICK_MS, WORK_DIR, type Machine } from "./models/machine.ts";
+import { crashWatchdog } from "./models/watchdog.ts";
 import type { FailoverSimulation } from "./simulation.ts";
 
 const LAG_MS_MAX = 3000;
@@ -179,7 +180,22 @@ export const CONTROL_PLANE_FAULTS = {
     return () => void (world.datagramDelayChance = 0);
   },
 
-  "watchdog crash": (_sim, machine) => machine.killWatchdog(),
+  "watchdog crash": (_sim, machine) => crashWatchdog(machine),
+
+  "processes killed"(sim, machine) {
+    const { prng, machines, partitions } = sim.world;
+    const names = PROCESSES.filter(() => prng.chance(0.7));
+    const victims = prng.chance(0.2) ? machines : [machine];
+    const side = new Set([machine]);
+    if (prng.chance(0.3)) partitions.add(side);
+    sim.world.record(`killed: ${names.join(" ")} on ${victims.map(({ name }) => name).join(" ")}`);
+    for (const one of victims) killProcesses(sim, one, names);
+    return () => {
+      partitions.delete(side);
+      if (names.includes("agent")) for (const one of victims) sim.startAgent(one);
+    };
+  },
+
   "watchdog pause": (_sim, machine) => pause(machine.watchdog),
 } satisfies Record<string, Fault>;
 
@@ -194,6 +210,19 @@ export const PORT_FAULTS = {
 function block({ world }: FailoverSimulation, drops: (from: Machine, to: Machine) => boolean): () => void {
   world.firewalls.add(drops);
   return () => void world.firewalls.delete(drops);
+}
+
+/** The processes that keep a lease. A proxy keeps none, and the model's clients bypass it. */
+export const PROCESSES = ["agent", "watchdog", "guard"] as const;
+
+export function killProcesses(
+  sim: FailoverSimulation,
+  machine: Machine,
+  names: readonly (typeof PROCESSES)[number][],
+): void {
+  if (names.includes("agent")) sim.killAgent(machine);
+  if (names.includes("watchdog")) crashWatchdog(machine);
+  if (names.includes("guard")) machine.engine?.killGuard?.();
 }
 
 /** The agents return one by one. */

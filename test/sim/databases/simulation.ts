@@ -68,6 +68,7 @@ export class FailoverSimulation implements Disposable {
         [5, 5],
       ] as const);
     this.world = world;
+    world.hasSystemd = seed % 8 >= 4;
     this.databases = Array.from({ length: hosts }, () => world.addMachine()).slice(0, replicas);
     this.members = this.databases.slice(
       0,
@@ -225,7 +226,10 @@ export class FailoverSimulation implements Disposable {
     const { prng } = world;
     const kinds: [string, Fault][] = prng.shuffle(Object.entries(FAULTS)).slice(0, 2 + prng.below(4));
     if (this.#failsControlPlane)
-      kinds.push(...prng.shuffle(Object.entries(CONTROL_PLANE_FAULTS)).slice(0, 4));
+      kinds.push(...prng.shuffle(Object.entries(CONTROL_PLANE_FAULTS)).slice(0, 4), [
+        "processes killed",
+        CONTROL_PLANE_FAULTS["processes killed"],
+      ]);
     if (this.#blocksPorts)
       kinds.push(...Object.entries(PORT_FAULTS), ["blocked port", PORT_FAULTS["blocked port"]]);
     for (let left = 1 + prng.below(FAULTS_MAX); left > 0; left -= 1) {

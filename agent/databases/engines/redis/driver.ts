@@ -197,6 +197,7 @@ export class RedisEngine implements Engine {
       const warnings = [
         this.#appendOnlyFile.problem,
         ...this.#warnings,
+        this.#watchdog.warning ?? null,
         pending.length === 0
           ? null
           : `${pending.join(", ")} takes effect after a restart; run \`muster databases upgrade NAME\``,

@@ -11,9 +11,11 @@ import {
   REPLICAS_NEEDED,
   type Command,
 } from "#agent/databases/engines/redis/fence-commands.ts";
+import { LeaseGuard } from "#agent/databases/engines/redis/lease-guard.ts";
 import { parseInfo } from "#agent/databases/engines/redis/parse-info.ts";
 import { PipelineConnection } from "#agent/lib/redis-pipeline-connection.ts";
 import { EXTRA_CONNECTIONS } from "#agent/databases/engines/redis/raise-maxclients.ts";
+import type { ProcessIdentity } from "#agent/host/supervision/process-identity.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import type { Reply } from "#shared/databases/discovery/resp-decoder.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
@@ -35,27 +37,39 @@ type State =
 
 type Leased = Extract<State, { type: "leased" }>;
 
+interface Deps {
+  readonly log: (message: string) => void;
+  /** Whether no replica can replace the primary, which may then outlive its watchdog. */
+  readonly isAlone: () => boolean;
+  /** Called when the state or the guards may have changed. */
+  readonly onChange: () => void;
+}
+
 class OtherProcess extends Error {}
 
 /**
- * Stops one Redis's writes when its lease expires, in two independent ways:
+ * Stops one Redis's writes when its lease expires, in three independent ways:
  *
  * 1. At expiry the fence goes out on a connection that is already open, followed by `CLIENT KILL`. Redis reads all
  *    ready connections before it replies on any, so a stalled Redis that resumes acknowledges no queued write.
  * 2. In case this process stalls too, the same commands wait inside Redis, behind a read that blocks until the expiry.
  *    This timer counts in `blocked_clients`, so it is armed only while a renewal is overdue or clients make writes that
  *    no replica confirms.
+ * 3. In case this process dies, a `LeaseGuard` holds the same commands.
  *
  * The agent is disconnected too, so that a stalled agent's late command cannot lift the fence. Requests on the open
  * connection have no timeout, since the fence must stay queued for as long as Redis stalls.
  */
 export class LeaseEnforcer {
   target: Target;
-  readonly #log: (message: string) => void;
+  readonly guard: LeaseGuard;
+  readonly #deps: Deps;
   #state: State = { type: "idle" };
   #control: PipelineConnection | null = null;
   #connecting: Promise<PipelineConnection> | null = null;
   #armed: PipelineConnection | null = null;
+  /** The connection on which a fence is waiting for its replies. */
+  #fencing: PipelineConnection | null = null;
   #timer: NodeJS.Timeout | undefined;
   #isWorking = false;
   #isLimitRaised = false;
@@ -64,9 +78,29 @@ export class LeaseEnforcer {
   #reopening: Promise<unknown> | null = null;
   #writes: { readonly count: string | undefined; readonly atMs: number } | null = null;
 
-  constructor(target: Target, log: (message: string) => void) {
+  constructor(deps: Deps, target: Target) {
+    this.#deps = deps;
     this.target = target;
-    this.#log = log;
+    this.guard = new LeaseGuard({
+      target: () => this.target,
+      fence: () => [...this.#fenceCommands(), ...DISCONNECT_CLIENTS],
+      logIn: (connection) => this.#logInGuard(connection),
+      onChange: () => this.#tick(),
+    });
+  }
+
+  /** Whether Redis can be fenced, also if this process dies. */
+  get isReady(): boolean {
+    return this.isConnected && (!this.#needsGuard || this.guard.isSettled);
+  }
+
+  /** Whether Redis has or had a lease that is not released. */
+  get isEnforcing(): boolean {
+    return this.#state.type !== "idle";
+  }
+
+  get warning(): string | null {
+    return this.#needsGuard ? this.guard.problem : null;
   }
 
   get isConnected(): boolean {
@@ -80,6 +114,15 @@ export class LeaseEnforcer {
     return state.type === "idle" || state.type === "fenced" ? Infinity : 0;
   }
 
+  get #needsGuard(): boolean {
+    return this.#state.type === "leased" && !this.#deps.isAlone();
+  }
+
+  inheritGuards(processes: readonly ProcessIdentity[]): void {
+    this.guard.inherit(processes);
+    this.#tick();
+  }
+
   /** Fences Redis if it turns out to accept writes without a lease. */
   watch(): void {
     if (this.#state.type === "idle") this.#enter({ type: "unknown" });
@@ -91,6 +134,7 @@ export class LeaseEnforcer {
     if (this.safeForMs < ENGINE_FENCE_MS) previous?.socket.destroy();
     else if (previous !== null) setTimeout(() => previous.socket.destroy(), WATCHDOG_RETRY_MS);
     this.#armed = null;
+    this.guard.renew(untilMs);
     this.#enter({ type: "leased", untilMs, reopens });
   }
 
@@ -111,9 +155,13 @@ export class LeaseEnforcer {
     await this.#reopening?.catch(() => {});
   }
 
-  /** Resolves once Redis has executed everything sent so far, so that no earlier fence can take effect later. */
+  /**
+   * Resolves once Redis has executed everything sent so far, so that no earlier fence can take effect later, and a
+   * guard holds the next.
+   */
   async confirm(): Promise<void> {
     await this.#send([["CLIENT", "ID"]]);
+    if (this.#needsGuard) await this.guard.ensure();
   }
 
   /** Forgets the lease of a Redis that is no longer a replica set's primary. */
@@ -156,8 +204,10 @@ export class LeaseEnforcer {
   #tick(): void {
     clearTimeout(this.#timer);
     const state = this.#state;
-    if (state.type === "idle") return;
     const leftMs = state.type === "leased" ? this.safeForMs : Infinity;
+    if (leftMs > 0) this.#maintainGuard();
+    this.#deps.onChange();
+    if (state.type === "idle") return;
     if (leftMs <= 0) {
       // The fence must not wait for the reply to an earlier request.
       this.#isWorking = false;
@@ -167,6 +217,24 @@ export class LeaseEnforcer {
     const pollMs = this.isConnected ? ENGINE_FENCE_MS / 2 : WATCHDOG_RETRY_MS;
     this.#timer = setTimeout(() => setImmediate(() => this.#tick()), Math.min(leftMs, pollMs));
     if (!this.#isWorking) void this.#work(state);
+  }
+
+  /** A Redis that a guard's death has stopped continues only under another guard, or with the fence queued. */
+  #maintainGuard(): void {
+    const { guard } = this;
+    const { type } = this.#state;
+    if (this.#needsGuard) {
+      if (this.isConnected || guard.mayHaveStopped) guard.ensure().catch(() => {});
+      if ((guard.isArmed || guard.problem !== null) && this.safeForMs > ENGINE_FENCE_MS) guard.resume();
+    } else if (type !== "unknown" && type !== "expired") guard.dismiss();
+    else if (this.#fencing === this.#control && this.isConnected) guard.resume();
+  }
+
+  async #logInGuard(connection: PipelineConnection): Promise<number> {
+    // The reply also proves that the port still belongs to this Redis, before the password is sent there.
+    const idleTimeoutS = Number(await this.#option("timeout"));
+    requireSuccess(await connection.send([...this.#login(), ["CLIENT", "ID"]]));
+    return idleTimeoutS * 1000;
   }
 
   async #work(state: State): Promise<void> {
@@ -180,7 +248,7 @@ export class LeaseEnforcer {
       else await this.#inspect(control, state);
     } catch (error) {
       const isGone = error instanceof OtherProcess || errorCode(error) === "ECONNREFUSED";
-      if (!isGone) this.#log(`a request to Redis failed: ${errorMessage(error)}`);
+      if (!isGone) this.#deps.log(`a request to Redis failed: ${errorMessage(error)}`);
       else if (this.#state === state && state.type !== "leased") this.#enter({ type: "idle" });
     } finally {
       this.#isWorking = false;
@@ -209,19 +277,22 @@ export class LeaseEnforcer {
 
   async #fence(control: PipelineConnection, state: State, disconnect: readonly Command[]): Promise<void> {
     while (this.#state === state) {
+      this.#fencing = control;
       const replies = await control.send([...this.#fenceCommands(), ...disconnect]);
+      this.#fencing = null;
       // A long script makes Redis refuse commands. Retry without delay, so that a fence is queued when the script ends.
       if (replies.some((reply) => reply instanceof Error && reply.message.startsWith("BUSY"))) continue;
       if (this.#canPause && replies[0] !== "OK") this.#canPause = false;
       else {
         requireSuccess(replies.slice(0, HOLD_WRITES.length));
-        this.#log("stopped writes, because the primary has no lease");
+        this.#deps.log("stopped writes, because the primary has no lease");
         if (this.#state === state) this.#enter(fencedNow());
       }
     }
   }
 
   async #maintain(state: Leased): Promise<void> {
+    this.#maintainGuard();
     if (state.reopens === true && state.isChecked === undefined) await this.#reopen(state);
     await this.#armIfNeeded(state);
   }
@@ -232,14 +303,14 @@ export class LeaseEnforcer {
     // The fence of Redis 6 also changes users' permissions, which only the agent can restore.
     const isReversible = this.#canPause && (this.target.fenceCommands ?? []).length === 0;
     if (!isPrimary || !isFenced || !isReversible || this.#state !== state) return;
-    await this.#arm(state);
+    await Promise.all([this.#arm(state), this.#needsGuard && this.guard.ensure()]);
     const { promotion, replicaLag } = this.target;
     const isSame = this.#state === state && promotion?.runId === this.#runId && this.isConnected;
     if (!promotion || !isSame || state.reopens !== true || this.safeForMs < ENGINE_FENCE_MS) return;
     const lift = [["CONFIG", "SET", REPLICAS_NEEDED, promotion.replicasNeeded], ...endHold(replicaLag)];
     this.#reopening = this.#control?.send(lift).then(requireSuccess) ?? null;
     await this.#reopening;
-    this.#log("resumed writes, because all replicas have granted a lease");
+    this.#deps.log("resumed writes, because all replicas have granted a lease");
   }
 
   async #armIfNeeded(state: Leased): Promise<void> {

@@ -5,6 +5,7 @@ import { dirname, join } from "node:path";
 import type { Lease } from "#agent/databases/engines/engine-interface.ts";
 import type { HostingDeps } from "#agent/databases/engines/engine-hosting-interface.ts";
 import { WatchdogLink } from "#agent/databases/engines/watchdog/link.ts";
+import { identify } from "#agent/host/supervision/process-identity.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import { ENGINE_FENCE_MS, ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
 import { DEFAULT_ACCESS, withOwnAccess, type Access } from "./connection-credentials.ts";
@@ -22,6 +23,8 @@ const MISSED_RENEWALS_MAX = 5;
 export interface LeaseWatchdog extends AsyncDisposable {
   /** False if the watchdog last reported that it has no connection to Redis. */
   readonly isReady: boolean;
+  /** Why the fence depends on the watchdog. */
+  readonly warning?: string | null;
   /** Passes on the lease's expiry. Rejects if no watchdog takes it before then. */
   send(lease: Lease): Promise<void>;
   /** Whether Redis will stop accepting writes without the agent when this lease expires. */
@@ -43,11 +46,14 @@ interface Options {
   readonly directory: string;
   readonly watchdogDirectory: string;
   readonly localState: RedisStateFile;
+  /** Identifies Redis to the supervisor, if that runs it. */
+  readonly workDir?: string;
 }
 
 /** One database's client of the host's lease watchdog. */
 export class LeaseExpiry implements LeaseWatchdog {
   isReady = false;
+  warning: string | null = null;
   takeover: Promise<unknown> | null = null;
   /** The operator's credentials as last read, so that no renewal waits for the disk. */
   access: Access = DEFAULT_ACCESS;
@@ -70,8 +76,8 @@ export class LeaseExpiry implements LeaseWatchdog {
         void this.#call(this.#standing);
         void this.#call({ type: "confirm" });
       },
-      onResponse: ({ isReady }) => {
-        [this.isReady, this.#missed] = [isReady, 0];
+      onResponse: ({ isReady, warning = this.warning }) => {
+        [this.isReady, this.warning, this.#missed] = [isReady, warning, 0];
         if (isReady) this.takeover ??= this.#takeOver().catch(() => (this.takeover = null));
       },
       onClose: () => (this.isReady = false),
@@ -144,13 +150,16 @@ export class LeaseExpiry implements LeaseWatchdog {
 
   /** Returns the response's `isReady`, or undefined if none arrives in time. Never rejects. */
   async #call(call: Call): Promise<boolean | undefined> {
-    const { host, port, localState } = this.#options;
+    const { host, port, localState, workDir = "" } = this.#options;
     const state = await localState.read().catch(() => null);
     if (!this.#link.isConnected || state === null) return false;
     const { ownRunId: runId, replicaLag, sentToPort: confirmsWrites } = state;
     const access = { ...withOwnAccess(this.access, state), renamed: Object.fromEntries(this.access.renamed) };
     const promotion = state.promotion && { ...state.promotion, replicasNeeded: state.replicasNeeded };
-    const target = { host, port, ...access, runId, replicaLag, confirmsWrites, promotion, ...this.#fence };
+    const pid = this.#deps.supervisor.pidOf(workDir);
+    const process = pid === null ? null : identify(pid);
+    const fence = { replicaLag, ...this.#fence, ...(process && { process }) };
+    const target = { host, port, ...access, runId, confirmsWrites, promotion, ...fence };
     return (await this.#link.call({ ...call, leaseFile: this.leaseFile, target }, ENGINE_FENCE_MS))?.isReady;
   }
 }

@@ -91,7 +91,7 @@ async function hostRedis(
   };
   const watchdog = new driver.LeaseExpiry(
     { clock, supervisor },
-    { ...endpoint, directory, watchdogDirectory, localState },
+    { ...endpoint, directory, watchdogDirectory, localState, workDir },
   );
   const loadAccess = async () => (watchdog.access = await driver.readAccess(files));
   // The watchdog may need the credentials before the first connection, which reports any invalid file.

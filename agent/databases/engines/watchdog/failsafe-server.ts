@@ -33,7 +33,7 @@ interface Replica {
   readonly renewer: FailsafeRenewer;
   readonly request: DelegateRequest;
   readonly receivedMs: number;
-  readonly checkQuorum: () => void;
+  readonly checkQuorum: (() => void) | null;
   timer?: NodeJS.Timeout;
 }
 
@@ -54,13 +54,22 @@ export class FailsafeServer {
     });
   }
 
-  /** @param checkQuorum Asks the agent that sent the request. */
-  delegate(request: DelegateRequest, checkQuorum: () => void): FailsafeLeases {
+  /** Returns the request with which the next watchdog continues for a replica, if any. */
+  resumableOf(node: string): DelegateRequest | null {
+    const { request, renewer } = this.#replicas.get(node) ?? {};
+    const delegation = renewer?.resumable;
+    if (request?.mayResume !== true || !delegation) return null;
+    const { type, recipient, pid, network, mayResume } = request;
+    return { type, node, delegation, recipient, pid, network, mayResume };
+  }
+
+  /** @param checkQuorum Asks the agent that sent the request. Null if the request is resumed. */
+  delegate(request: DelegateRequest, checkQuorum: (() => void) | null): FailsafeLeases {
     const { node, delegation, network } = request;
     const known = this.#replicas.get(node);
     const renewer = known?.renewer ?? new FailsafeRenewer(node, this.#session, this.#inheritedUntilMs);
     clearTimeout(known?.timer);
-    const replica = { renewer, request, checkQuorum, receivedMs: uptimeMs() };
+    const replica = { renewer, request, checkQuorum, receivedMs: checkQuorum ? uptimeMs() : -Infinity };
     this.#replicas.set(node, replica);
     this.#datagrams.configure(network.listen, network.key);
     renewer.delegate(delegation);
@@ -106,7 +115,7 @@ export class FailsafeServer {
   #execute(replica: Replica, effects: readonly RenewerEffect[], reply?: (message: Message) => void): void {
     for (const effect of effects) {
       if (effect.type === "send") for (const to of effect.to) this.#datagrams.send(effect.message, to);
-      else if (effect.type === "checkQuorum") replica.checkQuorum();
+      else if (effect.type === "checkQuorum") replica.checkQuorum?.();
       else if (effect.type === "extend")
         this.#deps.extend(
           replica.request.recipient,

@@ -1,20 +1,12 @@
-import { once } from "node:events";
-// oxlint-disable-next-line no-restricted-imports -- the watchdog's directory is private
-import { open } from "node:fs/promises";
-import { connect, type Socket } from "node:net";
+import type { Socket } from "node:net";
 import { createInterface } from "node:readline";
 
 import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import { excludingCpuWait, raceTimeout } from "#agent/lib/timeouts.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
-import {
-  WATCHDOG_RETRY_MS,
-  WATCHDOG_SOCKET,
-  type Request,
-  type WatchdogRequest,
-  type WatchdogResponse,
-} from "./messages.ts";
+import { connectToWatchdog } from "./control-socket.ts";
+import { WATCHDOG_RETRY_MS, type Request, type WatchdogRequest, type WatchdogResponse } from "./messages.ts";
 import { runWatchdog } from "./process.ts";
 
 interface Options {
@@ -84,11 +76,10 @@ export class WatchdogLink implements AsyncDisposable {
   }
 
   async #runSession(signal: AbortSignal): Promise<void> {
-    // The descriptor keeps the socket's path within the limit of 108 bytes.
-    await using directory = await open(this.#options.directory);
-    const socket = connect(`/proc/self/fd/${directory.fd}/${WATCHDOG_SOCKET}`).on("error", () => {});
+    const socket = await connectToWatchdog(this.#options.directory, signal);
     try {
-      await once(socket, "connect", { signal });
+      // The watchdog may have exited while the directory was being closed.
+      if (socket.destroyed || signal.aborted) return;
       this.#socket = socket;
       this.#options.onConnect();
       for await (const line of createInterface({ input: socket, signal })) {

@@ -1,11 +1,14 @@
 import type { Access } from "#agent/databases/engines/redis/connection-credentials.ts";
 import type { Command } from "#agent/databases/engines/redis/fence-commands.ts";
+import type { ProcessIdentity } from "#agent/host/supervision/process-identity.ts";
 import type { SocketAddress } from "#agent/ports/listen-address.ts";
 import type { Delegation, FailsafeLeases } from "#shared/databases/ha/failsafe-renewer.ts";
 
 // The agent and the lease watchdog exchange lines of JSON. After an upgrade their versions differ, so only add fields.
 
 export const WATCHDOG_SOCKET = "control.sock";
+/** The delegations from which a restarted watchdog resumes. */
+export const DELEGATIONS_FILE = "delegations";
 /** Delay between attempts to connect, and how long `maxclients` stays raised. */
 export const WATCHDOG_RETRY_MS = 100;
 
@@ -16,6 +19,8 @@ export interface Target extends Omit<Access, "renamed"> {
   readonly renamed: Readonly<Record<string, string>>;
   /** The `run_id` of the process that the agent has verified. Any later process starts fenced. */
   readonly runId: string | null;
+  /** The leader of the process group, if the agent runs Redis. If omitted, the previous one applies. */
+  readonly process?: ProcessIdentity;
   /** The value of `min-replicas-max-lag` outside a hold. */
   readonly replicaLag: string;
   /** Extra commands for the fence. If omitted, the previous ones apply. */
@@ -60,6 +65,8 @@ export interface DelegateRequest {
   /** The database's process, or null if the agent does not run it. */
   readonly pid: number | null;
   readonly network: WatchdogNetwork;
+  /** Whether a restarted watchdog may resume the delegation. Agents before 0.6.0 assume that it does not. */
+  readonly mayResume?: true;
 }
 
 export type Request =
@@ -80,6 +87,10 @@ export interface WatchdogResponse {
   readonly isReady: boolean;
   /** The response to `delegate`. Absent from a watchdog before 0.5.0, which grants no leases. */
   readonly leases?: FailsafeLeases;
+  /** The response to a `delegate` with `mayResume` that has not taken effect yet, as on a slow disk. */
+  readonly isPending?: true;
+  /** Why Redis's fence depends on the watchdog. */
+  readonly warning?: string | null;
 }
 
 /** The ID of the watchdog's own question on a connection that has delegated. The reply is `confirmQuorum`, or none. */

@@ -1,42 +1,49 @@
+import { once } from "node:events";
 // oxlint-disable-next-line no-restricted-imports -- writes to the log without blocking
 import { write } from "node:fs";
 // oxlint-disable-next-line no-restricted-imports -- the watchdog's files are private
-import { constants, readFile, rm, stat, writeFile } from "node:fs/promises";
-import { createServer } from "node:net";
+import { rm } from "node:fs/promises";
+import { createServer, type Socket } from "node:net";
 import { getPriority, setPriority } from "node:os";
 import { resolve } from "node:path";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import type { Lease } from "#agent/databases/engines/engine-interface.ts";
-import { LeaseEnforcer } from "#agent/databases/engines/redis/lease-enforcer.ts";
 import { writeLeaseFile } from "#agent/databases/engines/tarantool/lease-file.ts";
 import { LEASE_NICENESS, prioritizeOwnSession } from "#agent/host/supervision/scheduling-priority.ts";
-import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import { isOlder } from "#shared/lib/compare-versions.ts";
-import { ENGINE_FENCE_MS, ENGINE_LEASE_MS, ENGINE_RESTART_GRACE_MS } from "#shared/lib/limits.ts";
+import { ENGINE_FENCE_MS, ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
+import { isListening } from "./control-socket.ts";
 import { FailsafeServer } from "./failsafe-server.ts";
 import {
+  DELEGATIONS_FILE,
   QUORUM_CHECK,
   WATCHDOG_SOCKET,
   type DelegateRequest,
   type LeaseRecipient,
-  type RedisRequest,
   type WatchdogRequest,
   type WatchdogResponse,
 } from "./messages.ts";
-import { STANDBY, Standby } from "./standby.ts";
+import { RedisLeases, type StoredPrimary } from "./redis-leases.ts";
+import { ownerOf, StoredEntries } from "./stored-entries.ts";
 
 // The lease watchdog: one process per host, which outlives the agent. It stops the writes of each Redis whose lease
-// expires, and renews the leases of all databases while their agents cannot. No fence waits for the disk, which may hang.
+// expires, and renews the leases of all databases while their agents cannot. After a restart, it resumes both from the
+// files in its directory. No fence waits for the disk, which may hang.
 
-const isStandby = process.argv[2] === STANDBY;
-const standby = new Standby();
-const failsafe = new FailsafeServer({ extend: (...args) => void extend(...args), log: logger("") });
-const enforcers = new Map<string, Promise<LeaseEnforcer>>();
-/** The newest expiry for each lease file that is being written. */
-const unsaved = new Map<string, number>();
+type Send = (response: WatchdogResponse) => void;
+
+const PENDING = { isReady: false, isPending: true } as const;
+
+const log = logger("");
+const socketPath = resolve(WATCHDOG_SOCKET);
+const failsafe = new FailsafeServer({ extend: (...args) => void extend(...args).catch(ignore), log });
+const delegations = new StoredEntries<DelegateRequest>({ log }, DELEGATIONS_FILE);
+const primaries = new StoredEntries<StoredPrimary>({ log }, "primaries");
+const redis = new RedisLeases({ logger, store: (...entry) => void primaries.set(...entry).catch(ignore) });
+const resumed = Promise.withResolvers<void>();
 let firstAgentVersion: string | undefined;
 
 function ignore(): void {}
@@ -50,79 +57,42 @@ function logger(prefix: string): (message: string) => void {
   };
 }
 
-/** Continues with the lease that the previous watchdog recorded, which may have been a released version's script. */
-async function createEnforcer({ leaseFile, target, type }: RedisRequest): Promise<LeaseEnforcer> {
-  const enforcer = new LeaseEnforcer(target, logger(`port ${target.port}: `));
-  if (type !== "watch") return enforcer;
-  const untilMs = Number(
-    await Promise.race([readFile(leaseFile, "utf8").catch(ignore), sleep(ENGINE_FENCE_MS)]),
-  );
-  // An expiry beyond the longest lease dates from before a reboot.
-  if (untilMs > uptimeMs() && untilMs <= uptimeMs() + ENGINE_RESTART_GRACE_MS) enforcer.renew(untilMs);
-  return enforcer;
+function extend(recipient: LeaseRecipient, lease: Lease, isUnattended: boolean): Promise<void> {
+  return recipient.engine === "tarantool"
+    ? writeLeaseFile(recipient.workDir, lease)
+    : redis.extend(recipient.leaseFile, lease, isUnattended);
 }
 
-/** Overwrites the file in place, because the disk may be full. Expiries that arrive during a write are coalesced. */
-async function saveExpiry(file: string, untilMs: number): Promise<void> {
-  if (isStandby) return;
-  const isSaving = unsaved.has(file);
-  unsaved.set(file, untilMs);
-  if (isSaving) return;
-  const options = { flag: constants.O_WRONLY | constants.O_CREAT, mode: 0o600 };
-  await writeFile(file, `${String(Math.floor(untilMs)).padEnd(20)}\n`, options).catch(ignore);
-  const newest = unsaved.get(file) ?? untilMs;
-  unsaved.delete(file);
-  if (newest !== untilMs) void saveExpiry(file, newest);
-}
-
-/** Returns whether the call succeeded and Redis can be fenced. */
-async function enforce(request: RedisRequest): Promise<boolean> {
-  const { leaseFile } = request;
-  const known = enforcers.get(leaseFile) ?? createEnforcer(request);
-  enforcers.set(leaseFile, known);
-  const enforcer = await known;
-  enforcer.target = { ...enforcer.target, ...request.target };
-  try {
-    if (request.type === "release") void saveExpiry(leaseFile, 0);
-    if (request.type === "renew") {
-      enforcer.renew(request.untilMs);
-      void saveExpiry(leaseFile, request.untilMs);
-    } else await enforcer[request.type]();
-    return enforcer.isConnected;
-  } catch {
-    return false;
-  }
-}
-
-async function extend(recipient: LeaseRecipient, lease: Lease, isUnattended: boolean): Promise<void> {
-  if (recipient.engine === "tarantool") return writeLeaseFile(recipient.workDir, lease).catch(ignore);
-  const { leaseFile } = recipient;
-  const enforcer = await enforcers.get(leaseFile);
-  if (enforcer?.extend(lease, isUnattended) !== true) return;
-  void saveExpiry(leaseFile, lease.untilMs);
-  if (isUnattended)
-    standby.renew({ type: "renew", untilMs: lease.untilMs, leaseFile, target: enforcer.target });
-}
-
-/** Responds only once the watchdog can no longer lift a fence, because the agent may be about to set one. */
-async function delegate(request: DelegateRequest, send: (response: WatchdogResponse) => void) {
+/** Responds only once neither this watchdog nor the next can act on an earlier delegation. */
+async function delegate(request: DelegateRequest, send: Send): Promise<Omit<WatchdogResponse, "id">> {
+  await resumed.promise;
   const leases = failsafe.delegate(request, () => send({ id: QUORUM_CHECK, isReady: true }));
-  if (request.recipient.engine === "tarantool") return leases;
-  const { leaseFile } = request.recipient;
-  const enforcer = await enforcers.get(leaseFile);
-  if (enforcer !== undefined) standby.release({ leaseFile, target: enforcer.target });
-  await enforcer?.stopReopening();
-  return leases;
+  const { node, recipient, delegation } = request;
+  const followed = recipient.engine === "redis" && redis.delegate(recipient.leaseFile, delegation);
+  await Promise.all([followed, delegations.set(node, failsafe.resumableOf(node))]);
+  return { isReady: true, leases };
 }
 
-async function handle(line: string, send: (response: WatchdogResponse) => void): Promise<void> {
+async function respond(request: WatchdogRequest, send: Send): Promise<Omit<WatchdogResponse, "id">> {
+  if (request.type === "confirmQuorum") {
+    failsafe.confirmQuorum(request.node);
+    return { isReady: true };
+  }
+  if (request.type !== "delegate") return redis.call(request);
+  if (request.mayResume !== true) return delegate(request, send);
+  // Without a response, the agent would kill a watchdog that only waits for the disk.
+  return Promise.race([delegate(request, send).catch(() => PENDING), sleep(ENGINE_FENCE_MS / 2, PENDING)]);
+}
+
+async function handle(line: string, send: Send): Promise<void> {
   const request = JSON.parse(line) as WatchdogRequest;
-  let response: WatchdogResponse = { id: request.id, isReady: true };
-  if (request.type === "delegate") response = { ...response, leases: await delegate(request, send) };
-  else if (request.type === "confirmQuorum") failsafe.confirmQuorum(request.node);
-  else response = { ...response, isReady: await enforce(request) };
-  if (isOutdated(request.version)) await exitIfSafeFor(ENGINE_LEASE_MS - 2 * ENGINE_FENCE_MS);
-  send(response);
+  const response = await respond(request, send);
+  if (isOutdated(request.version) && (await redis.safeForMs()) >= ENGINE_LEASE_MS - 2 * ENGINE_FENCE_MS) {
+    // An older watchdog may know nothing of the guards, which would then fence their primaries.
+    if (isOlder(request.version, SOFTWARE_VERSION)) redis.dismissGuards();
+    process.exit(0);
+  }
+  send({ ...response, id: request.id });
 }
 
 /**
@@ -135,8 +105,28 @@ function isOutdated(agentVersion: string): boolean {
   return agentVersion !== firstAgentVersion || isOlder(SOFTWARE_VERSION, agentVersion);
 }
 
-async function exitIfSafeFor(ms: number): Promise<void> {
-  if ((await Promise.all(enforcers.values())).every(({ safeForMs }) => safeForMs >= ms)) process.exit(0);
+function serve(socket: Socket): void {
+  const close = (): void => void socket.destroy();
+  const send: Send = (response) => {
+    // Questions to a hung agent must not pile up.
+    if (socket.writable && (response.id !== QUORUM_CHECK || socket.writableLength === 0))
+      socket.write(`${JSON.stringify(response)}\n`);
+  };
+  createInterface(socket.on("error", close))
+    .on("error", close)
+    .on("line", (line) => void handle(line, send).catch(close));
+}
+
+async function resume(predecessor: string | null, owner: string): Promise<void> {
+  const [requests, leased] = await Promise.all([
+    delegations.load(predecessor, owner),
+    primaries.load(predecessor, owner),
+  ]);
+  for (const { recipient, delegation } of requests)
+    if (recipient.engine === "redis") void redis.delegate(recipient.leaseFile, delegation);
+  await Promise.all(leased.map((primary) => redis.resume(primary)));
+  for (const request of requests) failsafe.delegate(request, null);
+  resumed.resolve();
 }
 
 try {
@@ -146,29 +136,24 @@ try {
   // Raising the priority needs root or RLIMIT_NICE.
 }
 
-if (isStandby) {
-  for await (const line of createInterface(process.stdin)) void enforce(JSON.parse(line) as RedisRequest);
-  for (;;) await exitIfSafeFor(Infinity).then(() => sleep(ENGINE_FENCE_MS));
+// The agent can tell only one watchdog of a new term.
+if (await isListening(".")) {
+  process.stderr.write("another lease watchdog is running in this directory\n");
+  process.exit(1);
 }
 
 process.umask(0o077);
+const predecessor = await ownerOf(socketPath);
 await rm(WATCHDOG_SOCKET, { force: true });
-createServer((socket) => {
-  const close = (): void => void socket.destroy();
-  const send = (response: WatchdogResponse): void => {
-    // Questions to a hung agent must not pile up.
-    if (socket.writable && (response.id !== QUORUM_CHECK || socket.writableLength === 0))
-      socket.write(`${JSON.stringify(response)}\n`);
-  };
-  createInterface(socket.on("error", close))
-    .on("error", close)
-    .on("line", (line) => void handle(line, send).catch(close));
-}).listen(WATCHDOG_SOCKET);
+await once(createServer(serve).listen(WATCHDOG_SOCKET), "listening");
+const owner = (await ownerOf(socketPath)) ?? "";
+await resume(predecessor, owner);
 
 // Once the directory is removed, no agent can reach or stop this process.
-const socketPath = resolve(WATCHDOG_SOCKET);
-const { ino } = await stat(socketPath);
-do await sleep(ENGINE_LEASE_MS);
-while ((await stat(socketPath).catch(() => null))?.ino === ino);
-failsafe.close();
-for (;;) await exitIfSafeFor(Infinity).then(() => sleep(ENGINE_FENCE_MS));
+while ((await ownerOf(socketPath)) === owner) {
+  await Promise.allSettled([delegations.repair(), primaries.repair()]);
+  await sleep(ENGINE_LEASE_MS);
+}
+for (const one of [failsafe, delegations, primaries]) one.close();
+while ((await redis.safeForMs()) < Infinity) await sleep(ENGINE_FENCE_MS);
+process.exit(0);

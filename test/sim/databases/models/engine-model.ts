@@ -28,6 +28,8 @@ export interface EngineProcess {
   write(write: Write, acknowledge: () => void): boolean;
   /** Takes a failsafe lease from the watchdog. `isUnattended`: the agent has been silent for a whole lease. */
   extendLease(lease: Lease, isUnattended: boolean): void;
+  /** Kills the process that guards the lease beside the watchdog, if the engine needs one. */
+  killGuard?(): void;
   option(name: string): string;
   acceptsLogin(login: Login): boolean;
   /** Does the background work of one tick: replication, syncing and timeouts. */

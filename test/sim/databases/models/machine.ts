@@ -1,4 +1,5 @@
 import type { StateStorage } from "#agent/databases/engines/state-file.ts";
+import type { Delegation } from "#shared/databases/ha/failsafe-renewer.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import { ProcessClock, ProcessLifetime, type HostTime } from "#test/sim/cluster/process-lifetime.ts";
 import { Schedule } from "#test/sim/cluster/virtual-time.ts";
@@ -19,6 +20,8 @@ export class World implements Disposable {
   readonly datagramPrng: Prng;
   /** The chance that a datagram is delayed by seconds. */
   datagramDelayChance = 0;
+  /** Whether systemd restarts the watchdogs, and runs the databases as other users, whom no guard can stop. */
+  hasSystemd = false;
   readonly model: EngineModel;
   readonly machines: Machine[] = [];
   /** Each partition separates its machines from all others. */
@@ -114,6 +117,11 @@ export class Machine {
   onWatchdogExit = (): void => {};
   /** Whether a watchdog on this machine has ever granted a lease. */
   hasGranted = false;
+  /** What a restarted watchdog resumes. */
+  storedDelegation: Delegation | null = null;
+  /** Whether the watchdog was last told that no replica can replace this primary. */
+  isAlone = false;
+  #hasKilledWatchdog = false;
   #bootMs = 0;
 
   constructor(world: World, number: number) {
@@ -125,6 +133,11 @@ export class Machine {
   }
 
   readonly uptimeMs = (): number => (this.world.nowMs - this.#bootMs) * this.time.rate;
+
+  /** The first watchdog after a boot starts on demand, and counts as running. */
+  get isWatchdogDown(): boolean {
+    return this.watchdog === null && this.#hasKilledWatchdog;
+  }
 
   newProcess(): ProcessLifetime {
     return new ProcessLifetime({ schedule: this.world.schedule, mayDie: () => false });
@@ -145,6 +158,7 @@ export class Machine {
   killWatchdog(): void {
     this.watchdog?.life.end();
     this.watchdog = null;
+    this.#hasKilledWatchdog = true;
     this.onWatchdogExit();
   }
 
@@ -165,6 +179,7 @@ export class Machine {
   boot(): void {
     this.hasPower = true;
     this.#bootMs = this.world.nowMs;
+    [this.storedDelegation, this.isAlone, this.#hasKilledWatchdog] = [null, false, false];
   }
 }
 

@@ -24,7 +24,7 @@ const CONFIRM_MS_MAX = 5000;
 /** How long after fencing the lease watchdog disconnects clients again. */
 const DISCONNECT_AFTER_MS = 1000;
 
-/** A model of Redis 7, with its lease watchdog and the proxy's confirmation of `safe` writes. */
+/** A model of Redis 7, with its lease watchdog and guard, and the proxy's confirmation of `safe` writes. */
 export class RedisProcess implements EngineProcess {
   readonly machine: Machine;
   readonly life: ProcessLifetime;
@@ -42,6 +42,9 @@ export class RedisProcess implements EngineProcess {
   /** Whether `CLIENT PAUSE WRITE` is in effect. The model's clients give up instead of waiting. */
   #isPaused = false;
   #leaseEndsMs = Infinity;
+  #isGuardKilled = false;
+  /** Whether the kernel has stopped the process because its guard died. */
+  #isStopped = false;
   #disconnectAtMs = Infinity;
   #unconfirmed: { readonly offset: number; readonly untilMs: number; readonly acknowledge: () => void }[] =
     [];
@@ -73,7 +76,7 @@ export class RedisProcess implements EngineProcess {
   get isWritable(): boolean {
     this.enforceLease();
     const rejects = this.option(REPLICAS_NEEDED) === FENCE_REPLICA_COUNT && this.option(REPLICA_LAG) !== "0";
-    return this.replication.source === null && !rejects && !this.#isPaused;
+    return this.replication.source === null && !rejects && !this.#isPaused && !this.#isStopped;
   }
 
   option(name: string): string {
@@ -130,11 +133,32 @@ export class RedisProcess implements EngineProcess {
   setLease(untilMs: number): void {
     this.#leaseEndsMs = untilMs;
     this.#disconnectAtMs = Infinity;
+    this.#isGuardKilled = false;
+    if (this.#isStopped && untilMs > this.machine.uptimeMs() + ENGINE_FENCE_MS) {
+      this.#isStopped = false;
+      this.life.thaw();
+    }
     this.enforceLease();
+  }
+
+  /** A running watchdog replaces the guard at once. */
+  killGuard(): void {
+    const { isWatchdogDown, world } = this.machine;
+    this.enforceLease();
+    if (!isWatchdogDown || !this.#hasGuard) return;
+    this.#isGuardKilled = true;
+    if (world.hasSystemd) return;
+    this.#isStopped = true;
+    this.life.freeze();
+  }
+
+  get #hasGuard(): boolean {
+    return this.#leaseEndsMs < Infinity && !this.#isGuardKilled && !this.machine.isAlone;
   }
 
   /** The watchdog's fence is queued in a stalled Redis, which acknowledges nothing before it takes effect. */
   enforceLease(): void {
+    if (this.#isStopped || (this.machine.isWatchdogDown && !this.#hasGuard)) return;
     const nowMs = this.machine.uptimeMs();
     if (nowMs >= this.#leaseEndsMs) {
       this.#leaseEndsMs = Infinity;
@@ -149,6 +173,8 @@ export class RedisProcess implements EngineProcess {
   }
 
   tick(): void {
+    // The end of another fault's pause does not continue a stopped process.
+    if (this.#isStopped) return this.life.freeze();
     this.enforceLease();
     if (this.isLoading) return;
     this.persistence.tick();

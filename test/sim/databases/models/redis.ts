@@ -3,6 +3,8 @@ import type { Client } from "#agent/databases/engines/redis/connection.ts";
 import { RedisEngine, redisStateFile } from "#agent/databases/engines/redis/driver.ts";
 import { splitPosition } from "#shared/model/replication-positions.ts";
 import { POSITION_FILE } from "#agent/databases/engines/redis/replication-position-file.ts";
+import { WATCHDOG_RETRY_MS } from "#agent/databases/engines/watchdog/messages.ts";
+import { ENGINE_FENCE_MS } from "#shared/lib/limits.ts";
 import { LogFile } from "./disk.ts";
 import type { EngineModel } from "./engine-model.ts";
 import { AGENT_DIR, PORT, TICK_MS, type AgentProcess } from "./machine.ts";
@@ -37,10 +39,14 @@ export const REDIS_MODEL: EngineModel = {
         },
         watchdog: {
           send: async ({ untilMs }) => {
+            while (machine.isWatchdogDown) {
+              if (machine.uptimeMs() >= untilMs - ENGINE_FENCE_MS) throw new Error("no lease watchdog");
+              await clock.sleep(WATCHDOG_RETRY_MS);
+            }
             agent.life.enter(() => redis()?.setLease(untilMs));
             void sendPromotion();
           },
-          isArmed: async (_redis, { untilMs }) => machine.uptimeMs() < untilMs,
+          isArmed: async (_redis, { untilMs }) => !machine.isWatchdogDown && machine.uptimeMs() < untilMs,
           raiseClientLimit: () => false,
           setFenceCommands: () => {},
           isReady: true,

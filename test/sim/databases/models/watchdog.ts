@@ -1,16 +1,20 @@
+import { QUORUM_CHECK, type Request } from "#agent/databases/engines/watchdog/messages.ts";
 import type { FailsafeChannel } from "#agent/databases/ha/failsafe-delegate.ts";
 import {
+  WatchdogFailsafeChannel,
+  type WatchdogAccess,
+} from "#agent/databases/ha/watchdog-failsafe-channel.ts";
+import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
+import {
   FailsafeRenewer,
-  type Delegation,
-  type FailsafeLeases,
   type LeaseMessage,
   type RenewerEffect,
 } from "#shared/databases/ha/failsafe-renewer.ts";
-import { ACTION_MS } from "#shared/databases/ha/timing.ts";
-import { ENGINE_LEASE_MS, FAILSAFE_LEASE_MS } from "#shared/lib/limits.ts";
+import { ENGINE_FENCE_MS, ENGINE_LEASE_MS, FAILSAFE_LEASE_MS } from "#shared/lib/limits.ts";
 import type { ProcessLifetime } from "#test/sim/cluster/process-lifetime.ts";
 import type { AgentProcess, Machine } from "./machine.ts";
 
+/** How long the agent takes to restart the watchdog, or to connect to one that systemd has restarted. */
 const RESTART_MS = 300;
 const LOSS_CHANCE = 0.02;
 
@@ -20,24 +24,29 @@ export class WatchdogProcess {
   readonly #machine: Machine;
   readonly #renewer: FailsafeRenewer;
   #checkQuorum = (): void => {};
-  #delegatedMs = 0;
+  #delegatedMs = -Infinity;
   #timers = 0;
 
   constructor(machine: Machine) {
     this.#machine = machine;
     this.life = machine.newProcess();
-    const inheritedMs = machine.hasGranted ? machine.uptimeMs() + FAILSAFE_LEASE_MS : 0;
-    this.#renewer = new FailsafeRenewer(machine.name, `${machine.world.nowMs}`, inheritedMs);
+    this.#renewer = new FailsafeRenewer(machine.name, `${machine.world.nowMs}`, inheritedGrantMs(machine));
+    this.#renewer.delegate(machine.storedDelegation);
+    this.#schedule();
   }
 
-  delegate(delegation: Delegation | null, hasQuorum: () => Promise<boolean>): FailsafeLeases {
-    const renewer = this.#renewer;
-    this.#checkQuorum = () =>
-      void hasQuorum().then((has) => has && this.life.enter(() => renewer.confirmQuorum()));
-    this.#delegatedMs = this.#machine.uptimeMs();
-    renewer.delegate(delegation);
+  /** Handles an agent's request. */
+  respond(request: Request, checkQuorum: () => void) {
+    const [machine, renewer] = [this.#machine, this.#renewer];
+    if (request.type === "confirmQuorum") renewer.confirmQuorum();
+    if (request.type !== "delegate") return {};
+    this.#checkQuorum = checkQuorum;
+    this.#delegatedMs = machine.uptimeMs();
+    renewer.delegate(request.delegation);
+    machine.isAlone = request.delegation?.primary?.grantors.length === 0;
+    machine.storedDelegation = machine.disk.isFull ? null : renewer.resumable;
     this.#schedule();
-    return { grantedUntilMs: renewer.grantedUntilMs, heldUntilMs: renewer.heldUntilMs };
+    return { leases: { grantedUntilMs: renewer.grantedUntilMs, heldUntilMs: renewer.heldUntilMs } };
   }
 
   #schedule(): void {
@@ -81,42 +90,77 @@ export class WatchdogProcess {
   }
 }
 
-/** The agent's channel to the watchdog, which it restarts, and kills if it hangs. */
-export function failsafeChannel(agent: AgentProcess, hasQuorum: () => Promise<boolean>): FailsafeChannel {
+function inheritedGrantMs(machine: Machine): number {
+  return machine.hasGranted ? machine.uptimeMs() + FAILSAFE_LEASE_MS : 0;
+}
+
+/** The agent's connection to the watchdog, which it restarts. */
+function openLink(agent: AgentProcess, { onConnect, onResponse }: Parameters<WatchdogAccess["openLink"]>[0]) {
   const { machine, life } = agent;
-  let latest: Delegation | null = null;
-  let isChecking = false;
-  const checkQuorum = (): Promise<boolean> =>
-    new Promise((resolve) =>
-      life.enter(() => {
-        if (isChecking) return resolve(false);
-        isChecking = true;
-        void hasQuorum()
-          .then(resolve)
-          .finally(() => (isChecking = false));
-      }),
-    );
-  const send = (): Promise<FailsafeLeases> => {
+  let connected: WatchdogProcess | null = null;
+  let isStarted = false;
+  const connect = (): void => {
     const watchdog = (machine.watchdog ??= new WatchdogProcess(machine));
-    const delegation = latest;
-    return agent.call(watchdog.life, () => watchdog.delegate(delegation, checkQuorum));
+    if (connected === watchdog) return;
+    connected = watchdog;
+    onConnect();
   };
-  machine.onWatchdogExit = () => life.after(RESTART_MS, () => void send());
+  const checkQuorum = () => life.enter(() => onResponse({ id: QUORUM_CHECK, isReady: true }));
+  machine.onWatchdogExit = () => life.after(RESTART_MS, connect);
+  if (machine.isWatchdogDown) machine.onWatchdogExit();
   return {
-    delegate(delegation) {
-      latest = delegation;
-      const { promise, resolve } = Promise.withResolvers<FailsafeLeases>();
-      let isPending = true;
-      void send()
-        .then(resolve)
-        .finally(() => (isPending = false));
-      life.after(ACTION_MS, () => {
-        if (!isPending) return;
-        machine.killWatchdog();
-        resolve({ grantedUntilMs: machine.uptimeMs() + FAILSAFE_LEASE_MS, heldUntilMs: 0 });
-      });
-      return promise;
+    isOpen: true,
+    start() {
+      if (!isStarted && !machine.isWatchdogDown) connect();
+      isStarted = true;
+    },
+    async call(request: Request, timeoutMs: number) {
+      const watchdog = connected;
+      if (watchdog?.life.alive !== true) return undefined;
+      const respond = () => ({ id: 1, isReady: true, ...watchdog.respond(request, checkQuorum) });
+      const response = agent.call(watchdog.life, respond);
+      if (!watchdog.life.frozen && !life.frozen) return response;
+      return Promise.race([response, agent.clock.sleep(timeoutMs).then(() => undefined)]);
     },
     [Symbol.asyncDispose]: async () => {},
   };
+}
+
+/** The agent's real channel to the model of the watchdog. */
+export function failsafeChannel(agent: AgentProcess, hasQuorum: () => Promise<boolean>): FailsafeChannel {
+  const { machine, clock } = agent;
+  const supervisor: Partial<Supervisor> = {
+    pidOf: () => null,
+    hasEnded: async () => machine.isWatchdogDown,
+    kill: async () => machine.killWatchdog(),
+  };
+  const access: WatchdogAccess = {
+    openLink: (options) => openLink(agent, options),
+    inheritedGrantMs: () => inheritedGrantMs(machine),
+    async revokeDelegations() {
+      if (machine.isWatchdogDown) machine.storedDelegation = null;
+      return machine.isWatchdogDown;
+    },
+  };
+  const datagramKey = { current: () => null, onChange: () => new DisposableStack() };
+  return new WatchdogFailsafeChannel(
+    { clock, supervisor: supervisor as Supervisor, datagramKey, hasQuorum, access },
+    {
+      directory: "",
+      listen: [],
+      node: machine.name,
+      workDir: "",
+      recipient: { engine: "redis", leaseFile: "" },
+    },
+  );
+}
+
+/** Kills the watchdog. systemd, if the hosts have it, restarts it within the time that a lease leaves for the fence. */
+export function crashWatchdog(machine: Machine): void {
+  const { schedule, datagramPrng, hasSystemd } = machine.world;
+  machine.killWatchdog();
+  if (!hasSystemd) return;
+  schedule.after(100 + datagramPrng.below(ENGINE_FENCE_MS - 100), () => {
+    if (machine.hasPower && machine.isWatchdogDown) machine.watchdog = new WatchdogProcess(machine);
+  });
 }

@@ -151,6 +151,10 @@ test.each(["watchdog", "proxy"] as const)(
   },
 );
 
+test("the lease guards outlive the watchdog", () => {
+  expect(serviceOf("watchdog")).toMatchObject({ KillMode: "process" });
+});
+
 test.each(["", "root", "0"])("no command of the agent's runs if muster.service has the user %j", (User) => {
   expect(() => serviceOf("proxy", { ...AGENT_UNIT, User })).toThrow("unprivileged user");
 });
