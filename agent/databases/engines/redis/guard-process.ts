@@ -117,5 +117,5 @@ export class GuardProcess {
   }
 }
 
-/** Ends the guard's fence. The closed connection tells the guard that Redis has executed it. */
+/** Ends the guard's fence. The closed connection shows the guard that Redis has executed it. */
 const CLOSE_ALL: Command = ["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "no"];

@@ -74,5 +74,5 @@ while (1) {
 }
 syswrite $redis, $fence;
 1 while wait_for_input($POLL_S) || $has_watchdog;
-# Redis has not executed the fence, as during a long script, and nobody is left to repeat it. The exit stops Redis.
+# Redis has not executed the fence, as during a long script, and no watchdog is left to repeat it. The exit stops Redis.
 exit 1;

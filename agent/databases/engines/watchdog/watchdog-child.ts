@@ -136,7 +136,7 @@ try {
   // Raising the priority needs root or RLIMIT_NICE.
 }
 
-// The agent can tell only one watchdog of a new term.
+// The agent sends a new term to only one watchdog.
 if (await isListening(".")) {
   process.stderr.write("another lease watchdog is running in this directory\n");
   process.exit(1);

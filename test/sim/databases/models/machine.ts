@@ -119,7 +119,7 @@ export class Machine {
   hasGranted = false;
   /** What a restarted watchdog resumes. */
   storedDelegation: Delegation | null = null;
-  /** Whether the watchdog was last told that no replica can replace this primary. */
+  /** Whether the last delegation was for a primary that no replica can replace. */
   isAlone = false;
   #hasKilledWatchdog = false;
   #bootMs = 0;
@@ -134,7 +134,7 @@ export class Machine {
 
   readonly uptimeMs = (): number => (this.world.nowMs - this.#bootMs) * this.time.rate;
 
-  /** The first watchdog after a boot starts on demand, and counts as running. */
+  /** The first watchdog after a boot starts at its first use, and counts as running. */
   get isWatchdogDown(): boolean {
     return this.watchdog === null && this.#hasKilledWatchdog;
   }
