@@ -141,6 +141,23 @@ describe.skipIf(deb === "")("a database under systemd", () => {
     await expect.poll(() => hosts.run("h1", "systemctl is-active muster-proxy || true")).toBe("inactive\n");
   });
 
+  test("has its lease renewed by a restarted watchdog, and enforced without one", async () => {
+    const primary = (await replicaHost("redis")) === "h1" ? 2 : 1;
+    const write = `timeout 3 redis-cli -e -h 10.88.0.${primary} --user shop --pass a-long-secret --no-auth-warning set thing 2`;
+    for (const host of HOSTS)
+      await hosts.run(host, "systemctl kill --signal=KILL muster; systemctl stop muster");
+    for (const host of HOSTS) await hosts.run(host, "systemctl kill --signal=KILL muster-watchdog");
+    await hosts.run(
+      `h${primary}`,
+      `sleep 5 # Longer than the lease from before the restarts.
+       until ${write}; do [ $SECONDS -lt 60 ]; sleep 0.1; done
+       systemctl stop muster-watchdog
+       while ${write}; do [ $SECONDS -lt 90 ]; sleep 0.1; done`,
+    );
+    for (const host of HOSTS) await hosts.run(host, "systemctl start muster");
+    await hosts.run("h1", ONLINE);
+  });
+
   test("has its journal shown by `muster logs`, and its host passes `muster doctor`", async () => {
     expect(await hosts.run("h1", "muster logs redis -n 1000")).toContain("Ready to accept connections");
     expect(await hosts.run("h1", "muster doctor || true")).toMatch(/^ok +disk [^]*^ok +settings /m);

@@ -149,20 +149,6 @@ const TAKEOVERS: Record<string, (sim: FailoverSimulation, replica: Machine) => P
     await sim.unavailableMs(5000);
     sim.startAgent(replica);
   },
-  async "the replica's watchdog misses the failover, and restarts without its agent"(sim, replica) {
-    replica.killWatchdog();
-    sim.startAgent(replica);
-    await sim.world.schedule.run(OUTAGE_MS, () => {
-      replica.onWatchdogExit = () => {};
-      replica.killWatchdog();
-      return replica.engine?.isWritable === true;
-    });
-    sim.killAgent(replica);
-    sim.world.hasSystemd = true;
-    killProcesses(sim, replica, ["watchdog"]);
-    await sim.unavailableMs(5000);
-    sim.startAgent(replica);
-  },
   async "the agents fail again after the failover"(sim, replica) {
     sim.startAgent(replica);
     await sim.unavailableMs(10_000);
@@ -183,6 +169,25 @@ test.each(Object.entries(TAKEOVERS))("there is never a second writer if %s", asy
     expect(sim.oracle.violations, `seed ${seed}`).toEqual([]);
     expect(sim.oracle.observe(), `seed ${seed}`).toBe(replica);
   }
+});
+
+// A Tarantool can be promoted without a watchdog.
+test("a watchdog that missed a failover grants the former primary no lease after its restart", async () => {
+  using sim = new FailoverSimulation(1, { size: [5, 2] });
+  await sim.start();
+  const replica = sim.members.find((one) => one !== sim.primary) as Machine;
+  killAgents(sim, sim.members);
+  await sim.unavailableMs(5000);
+  replica.agentRestartsWatchdog = false;
+  replica.killWatchdog();
+  sim.startAgent(replica);
+  await sim.unavailableMs(10_000);
+  expect(sim.oracle.observe()).toBe(replica);
+  sim.killAgent(replica);
+  sim.world.hasSystemd = true;
+  killProcesses(sim, replica, ["watchdog"]);
+  await sim.unavailableMs(5000);
+  expect(sim.oracle.violations).toEqual([]);
 });
 
 test.each(["power cut", "agent crash", "agent pause", "host pause", "database crash"] as const)(

@@ -115,6 +115,7 @@ export class Machine {
   onEngineExit = (): void => {};
   watchdog: WatchdogProcess | null = null;
   onWatchdogExit = (): void => {};
+  agentRestartsWatchdog = true;
   /** Whether a watchdog on this machine has ever granted a lease. */
   hasGranted = false;
   /** What a restarted watchdog resumes. */

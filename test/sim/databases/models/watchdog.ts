@@ -100,6 +100,7 @@ function openLink(agent: AgentProcess, { onConnect, onResponse }: Parameters<Wat
   let connected: WatchdogProcess | null = null;
   let isStarted = false;
   const connect = (): void => {
+    if (machine.isWatchdogDown && !machine.agentRestartsWatchdog) return;
     const watchdog = (machine.watchdog ??= new WatchdogProcess(machine));
     if (connected === watchdog) return;
     connected = watchdog;
