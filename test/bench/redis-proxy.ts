@@ -14,9 +14,14 @@ const SET_AND_WAIT = { sent: SET.sent + bulk("WAIT", String(REPLICAS), "0"), res
 export async function benchRedisProxy(report: Report, runs: number, seconds: number): Promise<void> {
   await using fixture = await ProxyFixture.open();
   await measureRequests(report, fixture, runs, seconds);
+  reportMemory(report, fixture, "memory afterwards");
   await measureTrafficShapes(report, fixture, runs);
   await measureNeighbors(report, fixture, runs, seconds);
-  report.chapter("memory afterwards");
+  reportMemory(report, fixture, "memory after that heavy traffic");
+}
+
+function reportMemory(report: Report, fixture: ProxyFixture, title: string): void {
+  report.chapter(title);
   for (const [name, { pid = 0 }] of [
     ["muster's proxy", fixture.proxy],
     ["HAProxy", fixture.haproxy],
