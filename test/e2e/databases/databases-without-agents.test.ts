@@ -112,7 +112,15 @@ describe.each(["redis", "tarantool"])("%s", (engine) => {
     const former = await settled(agents[0]);
     await former.stop("SIGKILL");
     primary = await settled(othersThan(former)[0]);
-    for (const agent of othersThan(former)) await agent.stop("SIGKILL");
+    await primary.stop("SIGKILL");
+    const last = agents.find(({ running }) => running) as AgentProcess;
+    await vi.waitFor(async () => {
+      const issues = JSON.stringify((await last.get("/muster/v1/issues")).json);
+      expect(issues).toContain("majority_lost");
+      expect(issues).toContain(`Host ${primary.name} is unreachable`);
+      expect(issues, "status knows that the primary still writes").not.toContain("Database shop has no");
+    }, LONG);
+    await last.stop("SIGKILL");
     await keepWriting("shop", "cache");
   });
 

@@ -14,6 +14,7 @@ import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import type { Engine, DesiredEngineState } from "#agent/databases/engines/engine-interface.ts";
 import type { HostedEngine } from "#agent/databases/engines/engine-hosting-interface.ts";
 import { DRIVERS } from "#agent/databases/engines/supported-engines.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 import { issueTestCertificate } from "#test/support/certificates.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
@@ -194,7 +195,7 @@ describe("adopting an unmanaged Redis", () => {
   });
 
   test.each([
-    ...["CONFIG", "INFO", "ACL", "MULTI", "EXEC", "REPLICAOF"].flatMap((name) => [
+    ...["CONFIG", "INFO", "ACL", "CLIENT", "MULTI", "EXEC", "REPLICAOF", "XREAD"].flatMap((name) => [
       [`rename-command ${name} ""`, `command ${name} is disabled or renamed`],
       [`user default on nopass ~* &* +@all -${name}`, `ACL denies ${name}`],
     ]),
@@ -207,13 +208,15 @@ describe("adopting an unmanaged Redis", () => {
     const own = { uuid: "old", address: `127.0.0.1:${old.port}` };
     const configureFor = (master: typeof own) =>
       engine.configure({ user: null, replUser: null, cfg: {}, replicaSet: { uuid: "s", master, peers: [] } });
-    const serveAndFollow = async (): Promise<void> => {
+    const serveAndFollow = async () => {
       await configureFor(own);
       hosted.startWatchdog();
       await engine.promote({ after: null, timeoutMs: 0, lease: { term: 1, untilMs: uptimeMs() + 10_000 } });
       await configureFor({ ...own, uuid: "other" });
+      return (await engine.report()).warning;
     };
-    await expect(serveAndFollow()).rejects.toThrow(message);
+    // Without XREAD, only the timer inside Redis is lost.
+    expect(await serveAndFollow().catch(errorMessage)).toContain(message);
   });
 
   test("reports a server that is not Redis", async () => {

@@ -279,7 +279,8 @@ export class RedisEngine implements Engine {
       const others = { names: this.#otherWriters, agent: login };
       const bypass =
         effective === desired ? await redirectOtherWriters(database, effective, others) : NOT_SAFE_OVER_TLS;
-      this.#warnings = [await missingLoginWarning(database, effective, options), bypass, included];
+      const hindrance = replicaSet && (await this.#whyWatchdogIsHindered(database));
+      this.#warnings = [await missingLoginWarning(database, effective, options), bypass, included, hindrance];
       this.#peers = replicaSet === null ? [] : [replicaSet.master, ...replicaSet.peers];
       await this.#save(database);
       changed.push(...(await this.#reconcileAof(database, await database.redis.info())));
@@ -415,8 +416,16 @@ export class RedisEngine implements Engine {
       this.#watchdog.send(lease).then(() => this.#watchdog.isArmed(database.redis, lease)),
       database.localState.change({ promotion, ...WRITABLE_STATE }),
     ]);
-    if (!isArmed)
-      throw new EngineUnreachable("the expiry time of the primary lease could not be set for this Redis");
+    if (isArmed) return;
+    const cause = await this.#whyWatchdogIsHindered(database);
+    throw new EngineUnreachable(
+      cause ?? "the expiry time of the primary lease could not be set for this Redis",
+    );
+  }
+
+  /** A Redis that muster starts with its own command has all commands. */
+  async #whyWatchdogIsHindered({ redis }: RedisContext): Promise<string | null> {
+    return this.#options.ownsCommand === true ? null : redis.whyWatchdogIsHindered();
   }
 
   /** Fences Redis if the watchdog is unreachable, because nothing would stop writes if the agent died. */

@@ -169,6 +169,20 @@ export class RedisCommands {
     return this.#send(pauseWrites(0)).then(() => true, falseIfRefused);
   }
 
+  /** Tries the commands that only the lease watchdog sends. Returns why one is unavailable, or null. */
+  async whyWatchdogIsHindered(): Promise<string | null> {
+    try {
+      await this.#sendAll([
+        ["CLIENT", "ID"],
+        ["XREAD", "STREAMS", "muster:probe", "$"],
+      ]);
+    } catch (error) {
+      if (error instanceof CommandUnavailable) return error.message;
+      falseIfRefused(error);
+    }
+    return null;
+  }
+
   /** Fences Redis so that writes wait. See fence-commands.ts. */
   async holdWrites(): Promise<void> {
     await Promise.all(HOLD_WRITES.map((command) => this.#change(command)));

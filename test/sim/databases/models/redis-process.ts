@@ -201,6 +201,8 @@ export class RedisProcess implements EngineProcess {
       case "INFO":
         return this.#info();
       case "AUTH":
+      case "CLIENT ID":
+      case "XREAD":
         return "OK";
       case "BGSAVE":
         return persistence.save(replication.id, replication.offset);
