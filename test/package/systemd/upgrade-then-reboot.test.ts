@@ -2,7 +2,7 @@ import { mkdtempDisposable } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
 
-import { test } from "vitest";
+import { onTestFinished, test } from "vitest";
 
 import { SystemdHosts } from "./hosts.ts";
 import { rebootUnderLoad } from "./maintenance-checks.ts";
@@ -17,19 +17,18 @@ test.skipIf(deb === "")(
   "a host with workloads and peers from 0.5.0 reboots without failing a request",
   async () => {
     await using directory = await mkdtempDisposable(join(tmpdir(), "muster-old-"));
-    await using hosts = await SystemdHosts.boot(NAMES.length);
+    const hosts = await SystemdHosts.boot(NAMES.length);
     const cluster = new MaintenanceCluster(hosts);
-    try {
-      await cluster.install(await packReleased(directory.path, "0.5.0"));
-      await hosts.put("h2", deb, "/srv");
-      await hosts.run("h2", `apt-get install -y -o Dpkg::Options::=--force-confold /srv/${basename(deb)}`);
-      await cluster.untilRecovered();
-      await cluster.moveRoles("h2", { shop: "h2", ledger: "h2" });
-      // A leader with 0.5.0 does not wait for a reboot.
-      await rebootUnderLoad(cluster, "h2", { mayReplace: true });
-    } catch (error) {
-      await cluster.printJournals();
-      throw error;
-    }
+    onTestFinished(async ({ task }) => {
+      if (task.result?.state === "fail") await cluster.printJournals();
+      await hosts[Symbol.asyncDispose]();
+    });
+    await cluster.install(await packReleased(directory.path, "0.5.0"));
+    await hosts.put("h2", deb, "/srv");
+    await hosts.run("h2", `apt-get install -y -o Dpkg::Options::=--force-confold /srv/${basename(deb)}`);
+    await cluster.untilRecovered();
+    await cluster.moveRoles("h2", { shop: "h2", ledger: "h2" });
+    // A leader with 0.5.0 does not wait for a reboot.
+    await rebootUnderLoad(cluster, "h2", { mayReplace: true });
   },
 );
