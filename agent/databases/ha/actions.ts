@@ -143,7 +143,10 @@ export class DatabaseActions implements Executors {
     } catch (error) {
       if (!(error instanceof EngineUnreachable)) throw error;
     }
-    if (setting.managed) await supervisor.kill(setting.workDir, { timeoutMs: ACTION_MS });
+    // A database that is busy or short of CPU is left to its lease's expiry.
+    const isAtWork = async () => (await supervisor.activityOf(setting.workDir))?.isRunnable === true;
+    if (setting.managed && (isHung || !(await isAtWork())))
+      await supervisor.kill(setting.workDir, { timeoutMs: ACTION_MS });
     else {
       const endsMs = Math.max(this.#inheritedLeaseEndsMs, leaseEndsMs + ENGINE_FENCE_MS);
       await clock.sleep(Math.max(ENGINE_LEASE_MS, endsMs - uptimeMs()));

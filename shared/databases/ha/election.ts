@@ -39,7 +39,8 @@ export function electPrimary(view: SetView): PrimaryStep {
     return queryUnreported;
   if (!view.failover && waitsForFormer(view, master)) return queryUnreported;
   // A primary behind a blocked port is better than none.
-  const blocked = (view.failover && view.reportOf(master.former ?? "")?.blockedPorts) || [];
+  const mayMove = view.failover && view.quorum !== null;
+  const blocked = (mayMove && view.reportOf(master.former ?? "")?.blockedPorts) || [];
   const mayBeBlocked = blocked.length > 0 && view.vacantMs >= ACTION_MS;
   return (
     electSuccessor(view, master, unreported, blocked) ??

@@ -13,7 +13,8 @@ import { majorityOf, quorumOf, supportsWriteQuorum } from "./write-quorum.ts";
 
 // Leases travel between agents, so they say nothing about the database's own port. When replication to most replicas
 // stops, the primary's agent has the other hosts connect to each replica's port. It gives up the role only if they
-// cannot reach its own, and the election would choose a replica that they can reach.
+// cannot reach its own, and the election would choose a replica that they can reach. A primary without a write quorum
+// stays, because it keeps acknowledging writes that no successor has.
 
 /** The first rules level at which every leader knows `blockedPorts`. */
 const BLOCKED_PORTS_LEVEL = 6;
@@ -39,7 +40,8 @@ export function watchDataPath(now: Step, record: Primary, tenure: Tenure, own: E
     tenure.dataPath = null;
     return;
   }
-  const path = tenure.dataPath ?? { ...UNPROBED, probeAtMs: nowMs + POLL_MS };
+  const quorum = registry.cluster?.settings.automaticFailover === false ? null : writeQuorumOf(now, record);
+  const path = tenure.dataPath ?? { ...UNPROBED, isPending: quorum !== null, probeAtMs: nowMs + POLL_MS };
   tenure.dataPath = path;
   if (now.isDue(path.probeAtMs))
     start({ type: "probePorts", replicaset: record.replicaset, hosts: witnessesOf(now, record) });
@@ -47,7 +49,8 @@ export function watchDataPath(now: Step, record: Primary, tenure: Tenure, own: E
   tenure.error = `${PORT_BLOCKED}; check the firewalls`;
   // The election may return to this primary, so attempts are spaced. Old findings justify none.
   const mayRelease = nowMs - state.blockedReleaseMs >= STABLE_MS && nowMs - path.probedMs <= REPORT_MS;
-  if (!mayRelease || !hasSuccessor(now, record, { ...own, blockedPorts: [...path.blockedPorts] }))
+  const report = { ...own, blockedPorts: [...path.blockedPorts] };
+  if (quorum === null || !mayRelease || !hasSuccessor(now, record, report, quorum))
     tenure.dataPath = { ...path, isPending: false };
   else if (now.role.type === "holds")
     start({ type: "submit", command: switchoverCommand(registry, now.role, null, PORT_BLOCKED) });
@@ -119,12 +122,21 @@ function witnessesOf({ registry }: Step, { replicaset }: Primary): MemberId[] {
   return [...new Set([...hosts, ...spares.map(({ peer }) => peer)])];
 }
 
-/** Whether the leader would elect another replica, given the latest reports. */
-function hasSuccessor({ registry, state, local, engine }: Step, record: Primary, own: EngineReport): boolean {
+/** Returns how many replicas have each acknowledged write, or null if only the primary does. */
+function writeQuorumOf({ registry, local, engine }: Step, record: Primary): number | null {
   const [applied, set] = [appliedConfiguration(registry), appliedSetOf(registry, local.uuid)];
-  if (applied === null || set === undefined) return false;
+  return applied && set && supportsWriteQuorum(engine, set) ? quorumOf(applied, set, record) : null;
+}
+
+/** Whether the leader would elect another replica, given the latest reports. */
+function hasSuccessor(
+  { registry, state, local }: Step,
+  record: Primary,
+  own: EngineReport,
+  quorum: number,
+): boolean {
   const { replicaset } = record;
-  const { version } = applied;
+  const version = appliedConfiguration(registry)?.version ?? 0;
   const { uuid, generation } = local;
   const step = electPrimary({
     ...appliedSetMembers(registry, replicaset),
@@ -137,8 +149,8 @@ function hasSuccessor({ registry, state, local, engine }: Step, record: Primary,
     isLeaseExpired: true,
     isUp: () => true,
     isDown: () => false,
-    quorum: supportsWriteQuorum(engine, set) ? quorumOf(applied, set, record) : null,
-    failover: registry.cluster?.settings.automaticFailover ?? true,
+    quorum,
+    failover: true,
     reportOf: (node) =>
       node === uuid ? { ...own, ...(generation && { generation }) } : (state.peers[node]?.report ?? null),
     predatesRestore: () => false,

@@ -5,7 +5,7 @@ import { PORT_FAULTS } from "./faults.ts";
 import type { Machine } from "./models/machine.ts";
 import { FailoverSimulation } from "./simulation.ts";
 
-// Goal: a primary whose port is blocked is replaced, but only if that helps.
+// Goal: a `safe` primary whose port is blocked is replaced, but only if that helps.
 // Method: as in failover.test.ts. Times are virtual.
 
 const FAILOVER_MS_MAX = 15_000;
@@ -28,10 +28,8 @@ async function started(seed: number, size: readonly [number, number], level = 6)
 }
 
 describe.each([
-  ["Tarantool, fast", 1],
   ["Redis, safe", 2],
   ["Tarantool, safe", 3],
-  ["Redis, fast", 4],
 ])("%s", (_name, seed) => {
   test.each([
     ["blocked port", 3, 2],
@@ -90,16 +88,30 @@ describe.each([
   });
 });
 
-test("a blocked primary stays while automatic failover is off", async () => {
-  using set = await started(4, [3, 3]);
+test.each([
+  ["Tarantool", 1],
+  ["Redis", 4],
+])("a blocked `fast` %s stays, and its status says why", async (_name, seed) => {
+  using set = await started(seed, [3, 3]);
+  PORT_FAULTS["blocked port"](set.sim, set.primary);
+  await set.expectNoFailover();
+  const statuses = set.sim.cluster.agents.get(set.primary)?.statuses();
+  await set.sim.unavailableMs(100);
+  expect(await statuses).toMatchObject([{ error: expect.stringContaining("cannot connect") as string }]);
+});
+
+test.each([2, 3])("an idle blocked primary stays while automatic failover is off (seed %i)", async (seed) => {
+  using set = await started(seed, [3, 3]);
   const { cluster } = set.sim;
   expect(cluster.operate({ type: "cluster.configure", automatic_failover: false })).toBe(true);
+  set.sim.idle();
+  await set.sim.unavailableMs(1000);
   PORT_FAULTS["blocked port"](set.sim, set.primary);
   await set.expectNoFailover();
 });
 
 test("a blocked primary stays while an older leader could elect it again", async () => {
-  using set = await started(4, [3, 3], 5);
+  using set = await started(2, [3, 3], 5);
   PORT_FAULTS["blocked port"](set.sim, set.primary);
   await set.expectNoFailover();
 });
