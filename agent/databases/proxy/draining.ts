@@ -14,8 +14,11 @@ export const DRAIN_SOCKET = "drain.sock";
 const DRAIN_MS_MAX = 24 * 3_600_000;
 /** Beyond this many replaced proxies, the oldest closes its connections. */
 export const DRAINING_PROXIES_MAX = 4;
-/** Time for closed connections to deliver what the proxy has already received. */
-const FLUSH_MS = 5000;
+/**
+ * Time for closed connections to deliver what the proxy has already received. It is short, because systemd restarts a
+ * successor that has crashed only after its parent has exited.
+ */
+const FLUSH = { msMax: 1000, checkEveryMs: 20 };
 const IDLE_CHECK_MS = 1000;
 const NO_ROUTES: Routing = { routes: [] };
 
@@ -35,7 +38,9 @@ export function drain(ports: ProxyPorts): void {
     if (isEnding) return;
     ports.route(routing);
     isEnding = routing.routes.length === 0;
-    if (isEnding) setTimeout(() => process.exit(0), FLUSH_MS);
+    if (!isEnding) return;
+    setInterval(() => ports.isIdle && process.exit(0), FLUSH.checkEveryMs);
+    setTimeout(() => process.exit(0), FLUSH.msMax);
   };
   const report = (): void => {
     if (!link.writableNeedDrain)

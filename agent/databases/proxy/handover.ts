@@ -21,11 +21,17 @@ type Offer =
 
 type Reply = { readonly type: "started"; readonly build: string } | { readonly type: "serving" };
 
-/** Resolves once the successor serves all ports. After a rejection it is gone, and this process is the main one. */
+/** Calls `send` with the state now, and after every change until it is disposed. */
+type WatchState = (send: (state: ProxyState) => void) => Disposable;
+
+/**
+ * Resolves once the successor serves all ports, and was sent the latest state. After a rejection it is gone, and this
+ * process is the main one.
+ */
 export async function handOver(
   { command, build }: Successor,
   ports: ProxyPorts,
-  state: () => ProxyState,
+  watchState: WatchState,
 ): Promise<void> {
   const [program, ...args] = command;
   const { NOTIFY_SOCKET } = process.env;
@@ -50,11 +56,17 @@ export async function handOver(
     if (started.type !== "started" || started.build !== build)
       throw new Error("the installed files have changed since the agent started; restart the agent");
     await nameMainProcess(".", child.pid ?? 0);
-    child.send({ type: "state", state: state() } satisfies Offer);
+    const unsent = new Set<Promise<unknown>>();
+    using _watch = watchState((state) => {
+      const sent = new Promise((resolve) => child.send({ type: "state", state } satisfies Offer, resolve));
+      unsent.add(sent);
+      void sent.then(() => unsent.delete(sent));
+    });
     for (const { server, ...listener } of ports.listeners)
       child.send({ type: "listener", ...listener } satisfies Offer, server);
     child.send({ type: "end" } satisfies Offer);
     await nextReply(child, failure.signal);
+    while (unsent.size > 0) await Promise.race([...unsent, once(child, "exit", { signal: failure.signal })]);
   } catch (error) {
     await nameMainProcess(".", process.pid).catch(() => undefined);
     child.kill("SIGKILL");
@@ -76,7 +88,7 @@ export const isSuccessor = (): boolean => process.send !== undefined;
 interface SuccessorDeps {
   /** Takes the adopted sockets. */
   readonly ports: ProxyPorts;
-  /** Sets the routes, before any socket arrives. */
+  /** Sets the routes: before any socket arrives, and again if they change during the handover. */
   readonly restore: (state: ProxyState) => void;
   readonly serve: () => Promise<void>;
 }

@@ -40,6 +40,7 @@ export class ServingProxy {
   #isReportDue = false;
   #isHandingOver = false;
   #handoverFailure: string | null = null;
+  #sendToSuccessor: ((state: ProxyState) => void) | null = null;
 
   constructor(ports: ProxyPorts, build: string) {
     this.#ports = ports;
@@ -50,8 +51,9 @@ export class ServingProxy {
     return { config: this.#config, primaries: this.#known.primaries };
   }
 
-  /** Continues from an earlier proxy's state. The ports do not listen yet. */
+  /** Continues from an earlier proxy's state, unless an agent has connected. New ports do not listen yet. */
   restore({ config, primaries }: ProxyState): void {
+    if (this.#agent !== null) return;
     this.#config = config;
     this.#known = new KnownPrimaries(config.routes, primaries, performance.now());
     this.#route();
@@ -101,14 +103,16 @@ export class ServingProxy {
     if ("successor" in request) return void this.#handOver(request.successor);
     this.#config = request;
     this.#known.configure(request, performance.now());
-    this.#store.save(this.#state);
-    this.#route();
-    this.#listen();
+    this.#applyChange();
   }
 
   #locate(node: string, term: number): void {
-    if (!this.#known.locate(node, term, performance.now())) return;
+    if (this.#known.locate(node, term, performance.now())) this.#applyChange();
+  }
+
+  #applyChange(): void {
     this.#store.save(this.#state);
+    this.#sendToSuccessor?.(this.#state);
     this.#route();
     this.#listen();
   }
@@ -160,7 +164,10 @@ export class ServingProxy {
     if (this.#isHandingOver) return;
     this.#isHandingOver = true;
     try {
-      await handOver(successor, this.#ports, () => this.#state);
+      await handOver(successor, this.#ports, (send) => {
+        (this.#sendToSuccessor = send)(this.#state);
+        return { [Symbol.dispose]: () => (this.#sendToSuccessor = null) };
+      });
     } catch (error) {
       // The next periodic report has the agent ask again.
       this.#handoverFailure = errorMessage(error);

@@ -140,6 +140,26 @@ test("a handover closes and refuses no connection, and the old proxy exits after
   expect(await text((await open({ port })).end("PING\r\n"))).toBe("abye");
 });
 
+test("a failover during a handover reaches the successor", async () => {
+  const old = startProxy();
+  await routeTo("a");
+  const kept = await lastingClient();
+  const { socket, send } = await connectAgent();
+  const stall = `data:text/javascript,process.once("message", () => process.kill(process.pid, "SIGSTOP"))`;
+  send({ successor: { ...SUCCESSOR, command: [process.execPath, "--import", stall, SCRIPT] } });
+  const successor = await vi.waitFor(async () => {
+    const { pid = old } = (await readPidFile(directory)) ?? {};
+    expect(await readFile(`/proc/${pid}/stat`, "utf8")).toContain(") T ");
+    return pid;
+  }, LONG);
+  const routes = [{ replicaset: "set", port, target: await database("b"), term: 2, safe: null }];
+  send({ listen: [HOST], routes });
+  await once(kept.resume(), "end");
+  process.kill(successor, "SIGCONT");
+  await once(socket, "close");
+  expect(await askOnce()).toBe("b");
+});
+
 test("only the oldest of too many replaced proxies ends, and the others follow a failover", async () => {
   const oldest = startProxy();
   await routeTo("a");
