@@ -232,6 +232,7 @@ export async function bundle(
     "pin.sh",
     "idmap.pl",
     "exec.pl",
+    "signal-pipes.pl",
   ])
     await copyFile(join(ROOT, "agent/privileged", name), join(out, name));
   await cp(join(ROOT, "agent/cli/dev/example"), join(out, "example"), { recursive: true });

@@ -2,6 +2,9 @@
 export const IMAGE_MOUNT_POINT = "/run/image";
 export const SECRETS_MOUNT_POINT = "/run/secrets";
 
+/** The directory with a unit's pipes `STOP` and `CONT`. Closing the last write end of one sends the unit that signal. */
+export const signalPipesOf = (unit: string): string => `/run/muster-signals/${unit}`;
+
 /** The exit status of a unit that was restarted through systemd, whatever its program's exit code. */
 export const UNIT_RESTARTED = "its systemd unit was restarted";
 
@@ -98,6 +101,8 @@ export interface StartUnitRequest {
   readonly room?: number;
   /** Whether the unit may listen on ports below 1024. */
   readonly lowPorts?: boolean;
+  /** Whether the unit gets signal pipes; see `signalPipesOf`. Not for containers. */
+  readonly hasSignalPipes?: boolean;
   /** Whether the unit may use KVM and its own tap devices. */
   readonly isMachine?: boolean;
   /** Block devices of a VM's own volumes, which the unit may open. */

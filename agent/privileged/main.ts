@@ -27,6 +27,7 @@ import {
 } from "./directory-ownership.ts";
 import { setOwnService } from "./own-services.ts";
 import { serveConnection } from "./connection.ts";
+import { createSignalPipes, removeSignalPipes } from "./signal-pipes.ts";
 import { createStage, stageSecrets } from "./unit-bind-mount-staging.ts";
 import { exitCauseOf, exitTimeOf, isActive, stateOf, wasRestarted } from "./unit-state.ts";
 import { tapCommands } from "./tap-devices.ts";
@@ -122,11 +123,17 @@ async function handleRequest(request: PrivilegedRequest): Promise<PrivilegedResp
       using stage = await createStage(unitCommandOf(request).variables, checked);
       if (request.container === undefined) stageSecrets(stage.path, secretFiles, program.uid);
       const machine = request.isMachine === true && { host: await machineHost() };
+      // A unit that is running keeps its pipes, and systemd refuses the start.
+      const hasSignalPipes =
+        request.hasSignalPipes === true &&
+        !isRunning &&
+        (await createSignalPipes(request.unit, uid, program.gid));
       await run(
         "systemd-run",
         startArguments(request, {
           stage: stage.path,
           closed: inaccessibleAncestors(request.folders),
+          hasSignalPipes,
           ...machine,
         }),
       );
@@ -153,6 +160,7 @@ async function handleRequest(request: PrivilegedRequest): Promise<PrivilegedResp
       // The unit may still be running if the agent died before recording its start.
       if (isRunning) return { pid: Number(state["MainPID"]) };
       for (const directory of request.folders) reclaimDirectory(directory, agent, program);
+      removeSignalPipes(request.unit);
       if (request.forget === true && state["ActiveState"] === "failed")
         await run("systemctl", ["reset-failed", service]);
       return {};

@@ -121,6 +121,10 @@ export function parseHelperRequest(text: string): PrivilegedRequest | InstallOsR
       "bad environment variable name",
     );
     checkProvisions(request);
+    check(
+      request["hasSignalPipes"] !== true || request["container"] === undefined,
+      "a container cannot have signal pipes",
+    );
     if (request["container"] !== undefined)
       checkContainer(request["container"] as UntrustedFields, directories as StartUnitRequest["folders"]);
   }

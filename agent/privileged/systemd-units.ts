@@ -6,6 +6,7 @@ import { fileURLToPath } from "node:url";
 import {
   IMAGE_MOUNT_POINT,
   SECRETS_MOUNT_POINT,
+  signalPipesOf,
   type OwnService,
   type OwnServiceRequest,
   type StartUnitRequest,
@@ -13,6 +14,7 @@ import {
 } from "#agent/ports/privileged.ts";
 import { containerLaunchCommand } from "./container-config.ts";
 import type { Installation } from "./os-definitions.ts";
+import { SIGNAL_PIPES_LAUNCHER, SIGNAL_PIPES_MOUNT_POINT } from "./signal-pipes.ts";
 
 // The transient units that the helper starts, as arguments of systemd-run(1).
 
@@ -175,12 +177,14 @@ interface StartContext {
   /** Ancestors of the unit's directories that its user cannot enter. */
   readonly closed?: readonly string[];
   readonly host?: MachineHost;
+  /** Whether the unit's signal pipes exist. */
+  readonly hasSignalPipes?: boolean;
 }
 
 /** The arguments of systemd-run(1) for a workload. No shell reads them. */
 export function startArguments(request: StartUnitRequest, context: StartContext): readonly string[] {
   const { unit, command, limits, container } = request;
-  const { stage, host = { kvmGroup: null, resolver: "" } } = context;
+  const { stage, host = { kvmGroup: null, resolver: "" }, hasSignalPipes = false } = context;
   const [program = ""] = command;
   const properties = [
     ...COMMON_PROPERTIES,
@@ -189,17 +193,17 @@ export function startArguments(request: StartUnitRequest, context: StartContext)
     ...(isSandbox(unit) ? SANDBOX_PROPERTIES : []),
     ...oomProperties(unit),
     ...mountsOf(request, context),
+    ...(hasSignalPipes ? [`BindReadOnlyPaths=${signalPipesOf(unit)}:${SIGNAL_PIPES_MOUNT_POINT}`] : []),
     `SyslogIdentifier=${basename(program).replaceAll(/[^\w.+-]/g, "_")}`,
     // Pass variables in a file: they may be secret, and arguments are visible to other users.
     `EnvironmentFile=${variablesFile(stage)}`,
     ...(limits === undefined ? [] : [...limitsOf(limits), "IOAccounting=yes", "IPAccounting=yes"]),
   ];
   const description = `--description=${unit.replace("-", " ")}, run by muster`;
-  return runArguments(
-    ["--service-type=exec", `--unit=${serviceOf(unit)}`, description],
-    properties,
-    unitCommandOf(request).command,
-  );
+  return runArguments(["--service-type=exec", `--unit=${serviceOf(unit)}`, description], properties, [
+    ...(hasSignalPipes ? SIGNAL_PIPES_LAUNCHER : []),
+    ...unitCommandOf(request).command,
+  ]);
 }
 
 /** A container's launcher runs as root, so paths from the agent must not determine its unit's mount points. */

@@ -22,6 +22,8 @@ interface Options {
   readonly shared?: readonly SharedDirectory[];
   /** Socket address that is probed to check that a custom database command works in isolation. See `IsolationTrial`. */
   readonly endpoint: NetConnectOpts;
+  /** Whether a lease guard must be able to stop the process. */
+  readonly hasSignalPipes?: boolean;
   readonly obstacle?: () => Promise<string | null>;
 }
 
@@ -29,12 +31,13 @@ interface Options {
 export function isolationOf(
   deps: { readonly clock: Clock },
   { name, workDir, listen, command, isolated }: EngineSetting,
-  { directory, shared = [], endpoint, obstacle = async () => null }: Options,
+  { directory, shared = [], endpoint, hasSignalPipes = false, obstacle = async () => null }: Options,
 ): Pick<Command, "isolated" | "exempt" | "trial"> {
   const unitSpec = {
     unit: `database-${name}`,
     folders: [{ path: workDir }, ...shared],
     lowPorts: listen.port < FIRST_UNPRIVILEGED_PORT,
+    ...(hasSignalPipes && { hasSignalPipes }),
   };
   if (isolated === false)
     return { isolated: unitSpec, exempt: "`isolated` is false in the database's settings" };

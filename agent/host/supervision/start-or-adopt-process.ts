@@ -1,5 +1,5 @@
 import { spawn } from "node:child_process";
-import { mkdir, readFile, stat, utimes } from "node:fs/promises";
+import { mkdir, stat, utimes } from "node:fs/promises";
 
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
 import type { Clock } from "#agent/ports/clock.ts";
@@ -10,6 +10,7 @@ import {
   type StartUnitRequest,
 } from "#agent/ports/privileged.ts";
 import { childEnvironment } from "#agent/lib/child-environment.ts";
+import { ownServiceName } from "#agent/lib/own-service-name.ts";
 import { identify, isAlive, type ProcessIdentity } from "./process-identity.ts";
 import { whyNotShareable, type IsolationTrial } from "./unit-isolation-fallback.ts";
 import { rotateOutput, openOutput, outputLogPath } from "./output-log.ts";
@@ -25,7 +26,7 @@ export interface Command {
   /** Called before each start of the supervised program. Returns extra command-line arguments. */
   readonly prepare?: () => Promise<readonly string[]>;
   /** Runs the program as this systemd unit, confined to these directories, if the host supports isolation. */
-  readonly isolated?: Pick<StartUnitRequest, "unit" | "folders" | "lowPorts">;
+  readonly isolated?: Pick<StartUnitRequest, "unit" | "folders" | "lowPorts" | "hasSignalPipes">;
   /** Runs one of the agent's own programs as this unit, which systemd restarts, if the agent is muster.service. */
   readonly service?: OwnService;
   /** Reason to run as the agent's user even though isolation is configured. */
@@ -36,8 +37,8 @@ export interface Command {
 
 export interface RunningProcess {
   readonly pid: number;
-  /** Whether the process runs in its own systemd unit. */
-  readonly isIsolated: boolean;
+  /** The process's own systemd unit, if it has one. */
+  readonly unit: string | null;
   /** Resolves when the process exits, with a human-readable reason. */
   readonly ended: Promise<string>;
 }
@@ -66,8 +67,8 @@ export async function adopt(
   } catch {
     // On a full disk the pid file keeps naming the previous agent, which is gone.
   }
-  const isIsolated = identity.unit !== undefined;
-  return { pid: identity.pid, isIsolated, ended: waitForExit(directory, identity, deps, signal) };
+  const { pid, unit = null } = identity;
+  return { pid, unit, ended: waitForExit(directory, identity, deps, signal) };
 }
 
 async function waitForExit(
@@ -115,7 +116,7 @@ export async function start(
   const { workDir, isolated, service } = command;
   const { privileged } = deps;
   await mkdir(workDir, { recursive: true, mode: 0o700 });
-  if (privileged !== null && service !== undefined && (await isPackagedService()))
+  if (privileged !== null && service !== undefined && isPackagedService())
     return startOwnService({ ...command, service }, { ...deps, privileged }, signal);
   if (privileged === null || isolated === undefined) return startAsAgentUser(command, signal);
   if (mayIsolate) return startIsolated({ ...command, ...isolated }, { ...deps, privileged }, signal);
@@ -128,8 +129,8 @@ export async function start(
 }
 
 /** The agent's own services get the permissions of muster.service, which fit no agent that runs otherwise. */
-async function isPackagedService(): Promise<boolean> {
-  return /\/muster\.service(?:\/|$)/m.test(await readFile("/proc/self/cgroup", "utf8"));
+function isPackagedService(): boolean {
+  return ownServiceName() === "muster.service";
 }
 
 async function startOwnService(
@@ -149,6 +150,7 @@ async function startIsolated(
     unit,
     folders: directories,
     lowPorts = false,
+    hasSignalPipes = false,
     prepare = async () => [],
   }: Command & NonNullable<Command["isolated"]>,
   deps: Deps & { readonly privileged: Privileged },
@@ -165,6 +167,7 @@ async function startIsolated(
       workDir,
       folders: directories,
       lowPorts,
+      ...(hasSignalPipes && { hasSignalPipes }),
     } as const;
     return privileged({ ...request, variables: childEnvironment("hosted", { HOME: workDir }) });
   };
@@ -184,7 +187,7 @@ async function followUnit(
   if (identity === null) throw new Error(await collectUnitExit(workDir, { unit, pid }, deps.privileged));
   const known = { ...identity, unit };
   writePidFile(workDir, known);
-  return { pid, isIsolated: true, ended: waitForExit(workDir, known, deps, signal) };
+  return { pid, unit, ended: waitForExit(workDir, known, deps, signal) };
 }
 
 async function startAsAgentUser(
@@ -217,5 +220,5 @@ async function startAsAgentUser(
     child.kill("SIGKILL"); // Without a pid file the process would be orphaned.
     throw error;
   }
-  return { pid, isIsolated: false, ended };
+  return { pid, unit: null, ended };
 }

@@ -63,6 +63,11 @@ export class Supervisor implements AsyncDisposable {
     return this.#processes.get(workDir)?.pid ?? null;
   }
 
+  /** Returns the systemd unit of a running process that has its own. */
+  unitOf(workDir: string): string | null {
+    return this.#processes.get(workDir)?.unit ?? null;
+  }
+
   /** Returns whether the process runs as the agent's user because an agent without isolation started it. */
   isLegacyUnisolated(workDir: string): boolean {
     return this.#processes.get(workDir)?.isLegacyUnisolated ?? false;
@@ -147,6 +152,7 @@ export class Supervisor implements AsyncDisposable {
 class SupervisedProcess implements AsyncDisposable {
   command: Command;
   pid: number | null = null;
+  unit: string | null = null;
   isLegacyUnisolated = false;
   whyNotIsolated: string | null = null;
   #isRestartedBySystemd = false;
@@ -178,7 +184,7 @@ class SupervisedProcess implements AsyncDisposable {
     while (!detached.aborted) {
       const fromMs = this.#deps.clock.monotonicMs();
       const reason = await this.#runOnce(detached);
-      this.pid = null;
+      [this.pid, this.unit] = [null, null];
       if (detached.aborted) return;
       this.command.trial?.ended(reason, { wasIsolated: this.whyNotIsolated === null });
       this.#watcher.ended?.(reason);
@@ -196,20 +202,17 @@ class SupervisedProcess implements AsyncDisposable {
     try {
       const found = await adopt(this.command.workDir, this.#deps, detached);
       const { isolated, trial } = this.command;
-      const obstacle = found?.isIsolated === true ? null : await isolationObstacle(this.command, this.#deps);
+      const obstacle = found?.unit ? null : await isolationObstacle(this.command, this.#deps);
       const couldBeIsolated =
-        found?.isIsolated === false &&
-        this.#deps.privileged !== null &&
-        isolated !== undefined &&
-        obstacle === null;
+        found?.unit === null && this.#deps.privileged !== null && isolated !== undefined && obstacle === null;
       // An operator's running command is not restarted just for an isolation trial, since the trial may fail.
       this.isLegacyUnisolated = couldBeIsolated && trial === undefined;
       this.whyNotIsolated = couldBeIsolated && trial !== undefined ? NOT_YET_TRIED : obstacle;
       const running =
         found ?? (await start(this.command, this.#deps, { mayIsolate: obstacle === null, signal: detached }));
-      this.pid = running.pid;
-      this.#isRestartedBySystemd = running.isIsolated && this.command.service !== undefined;
-      if (running.isIsolated) void this.#watchTrial(over.signal);
+      [this.pid, this.unit] = [running.pid, running.unit];
+      this.#isRestartedBySystemd = running.unit !== null && this.command.service !== undefined;
+      if (running.unit !== null) void this.#watchTrial(over.signal);
       this.#log.info(
         { pid: running.pid },
         found === null ? "started a process" : "adopted a running process",

@@ -1,5 +1,4 @@
-import { readFile } from "node:fs/promises";
-
+import { ownServiceName } from "#agent/lib/own-service-name.ts";
 import { runTool } from "#agent/lib/run-tool.ts";
 
 /** Long enough for an overloaded host. The agent keeps working meanwhile. */
@@ -11,11 +10,6 @@ const REBOOT_TARGETS = ["reboot.target", "soft-reboot.target", "kexec.target"];
 export type StopCause = "restart" | "stop" | "reboot" | "poweroff";
 
 export const isHostShutdown = (cause: StopCause): boolean => cause === "reboot" || cause === "poweroff";
-
-/** Extracts the service name from `/proc/self/cgroup` content such as `0::/system.slice/muster.service`. */
-export function unitFromCgroups(cgroups: string): string | null {
-  return /\/([^/\n]+\.service)(?:\/|$)/m.exec(cgroups)?.[1] ?? null;
-}
 
 /** Reads the output of `systemctl list-jobs`, whose lines are like `1234 muster.service restart running`. */
 export function stopCauseOf(jobs: string, unit: string): StopCause {
@@ -33,7 +27,7 @@ export function stopCauseOf(jobs: string, unit: string): StopCause {
 /** Asks systemd why this service stops. Without a response, as outside systemd, it is a plain stop. */
 export async function queryStopCause(): Promise<StopCause> {
   try {
-    const unit = unitFromCgroups(await readFile("/proc/self/cgroup", "utf8"));
+    const unit = ownServiceName();
     if (unit === null) return "stop";
     const command = ["systemctl", "list-jobs", "--plain", "--no-legend", "--no-pager"] as const;
     const { stdout } = await runTool(command, { timeout: STOP_CAUSE_TIMEOUT_MS });

@@ -158,6 +158,28 @@ describe.skipIf(deb === "")("a database under systemd", () => {
     await hosts.run("h1", ONLINE);
   });
 
+  test("is stopped by the kernel when no process of muster's is left, and continues under a new lease", async () => {
+    const primary = (await replicaHost("redis")) === "h1" ? 2 : 1;
+    const write = `timeout 3 redis-cli -e -h 10.88.0.${primary} --user shop --pass a-long-secret --no-auth-warning set thing 3`;
+    for (const host of HOSTS)
+      await hosts.run(host, "systemctl kill --signal=KILL muster; systemctl stop muster");
+    const output = await hosts.run(
+      `h${primary}`,
+      `state() { ps -o state= -p "$(systemctl show --value --property=MainPID muster-database-redis)"; }
+       until ${write} >&2; do [ $SECONDS -lt 60 ]; sleep 0.1; done
+       signal() { setpriv --reuid=nobody --clear-groups sh -c ': > /run/muster-signals/database-redis/STOP'; }
+       (signal || true) 2>&1 | grep -o 'Permission denied'
+       systemctl stop muster-watchdog; pkill -KILL -u muster
+       while pgrep -u muster >&2; do sleep 0.1; done
+       ${write} || state
+       systemctl start muster
+       while [ "$(state)" = T ]; do [ $SECONDS -lt 120 ]; sleep 0.1; done`,
+    );
+    expect(output).toBe("Permission denied\nT\n");
+    await hosts.run(`h${3 - primary}`, "systemctl start muster");
+    await hosts.run("h1", ONLINE);
+  });
+
   test("has its journal shown by `muster logs`, and its host passes `muster doctor`", async () => {
     expect(await hosts.run("h1", "muster logs redis -n 1000")).toContain("Ready to accept connections");
     expect(await hosts.run("h1", "muster doctor || true")).toMatch(/^ok +disk [^]*^ok +settings /m);

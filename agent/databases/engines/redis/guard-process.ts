@@ -26,7 +26,7 @@ export class GuardProcess {
   /** Whether the kernel will stop Redis if the guard is killed. */
   isArmed = false;
   readonly #socket: Socket;
-  readonly #group: number;
+  readonly #arguments: readonly string[];
   readonly #ended = Promise.withResolvers<never>();
   #child: ChildProcess | null = null;
   #untilMs = 0;
@@ -36,7 +36,7 @@ export class GuardProcess {
 
   /** @param group The process group that the kernel stops, or 0. */
   constructor(target: Target, group: number) {
-    this.#group = group;
+    this.#arguments = [String(group), ...(group > 0 && target.signalPipes ? [target.signalPipes] : [])];
     this.#ended.promise.catch(() => {});
     const socket = target.tls ? connect(target.port, target.host).setNoDelay() : null;
     this.connection = new PipelineConnection({ ...target, ...(socket && { transport: this.#tap(socket) }) });
@@ -52,7 +52,7 @@ export class GuardProcess {
   async start(onKilled: () => void): Promise<void> {
     await once(this.#socket, "connect");
     if (this.#isDismissed) return;
-    const child = (this.#child = spawn("perl", [SCRIPT, String(this.#group)], {
+    const child = (this.#child = spawn("perl", [SCRIPT, ...this.#arguments], {
       cwd: "/",
       env: childEnvironment("tool"),
       stdio: ["pipe", "pipe", "inherit", this.#socket],

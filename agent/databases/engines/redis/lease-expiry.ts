@@ -7,6 +7,7 @@ import type { HostingDeps } from "#agent/databases/engines/engine-hosting-interf
 import { WatchdogLink } from "#agent/databases/engines/watchdog/link.ts";
 import { identify } from "#agent/host/supervision/process-identity.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
+import { signalPipesOf } from "#agent/ports/privileged.ts";
 import { ENGINE_FENCE_MS, ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
 import { DEFAULT_ACCESS, withOwnAccess, type Access } from "./connection-credentials.ts";
 import type { Command } from "./fence-commands.ts";
@@ -158,7 +159,9 @@ export class LeaseExpiry implements LeaseWatchdog {
     const promotion = state.promotion && { ...state.promotion, replicasNeeded: state.replicasNeeded };
     const pid = this.#deps.supervisor.pidOf(workDir);
     const process = pid === null ? null : identify(pid);
-    const fence = { replicaLag, ...this.#fence, ...(process && { process }) };
+    const unit = this.#deps.supervisor.unitOf(workDir);
+    const signals = process && { process, signalPipes: unit && signalPipesOf(unit) };
+    const fence = { replicaLag, ...this.#fence, ...signals };
     const target = { host, port, ...access, runId, confirmsWrites, promotion, ...fence };
     return (await this.#link.call({ ...call, leaseFile: this.leaseFile, target }, ENGINE_FENCE_MS))?.isReady;
   }

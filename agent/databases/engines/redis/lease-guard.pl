@@ -2,22 +2,31 @@
 # Fences one Redis primary when its lease expires, in case the lease watchdog has died or stalled. If this process is
 # killed, the kernel stops Redis. It stays resident, which Node is too large for, and Node has no fcntl.
 #
-#   lease-guard.pl GROUP     GROUP is Redis's process group, or 0. Descriptor 3 is a connection to Redis.
+#   lease-guard.pl GROUP [PIPES]
+#
+# GROUP is Redis's process group, or 0. PIPES is the directory of its unit's signal pipes; see signal-pipes.pl.
+# Descriptor 3 is a connection to Redis.
 #
 # The input has lines of `until MS`, in time since boot, and `fence HEX`, the bytes that fence Redis and make it close the
 # connection. SIGUSR1 dismisses the guard. After an upgrade, an older watchdog starts this script, so only add to these.
 use strict;
 use warnings;
-use Fcntl qw(F_SETFL F_SETOWN F_SETSIG O_ASYNC);
+use Fcntl qw(F_SETFL F_SETOWN F_SETSIG O_ASYNC O_NONBLOCK O_WRONLY);
 
-my ($group) = @ARGV;
+my ($group, $pipes) = @ARGV;
 my $SIGSTOP = 19;
 my $POLL_S = 0.2;
 
 pipe(my $reader, my $writer) or die "muster: pipe: $!\n";
 
+my $stop;
+
 sub dismiss {
     fcntl($_, F_SETFL, 0) for $reader, $writer;
+    # The last guard cannot let go of a unit without stopping it, so it continues it at once.
+    if ($stop && close $stop) {
+        sysopen(my $continue, "$pipes/CONT", O_WRONLY | O_NONBLOCK);
+    }
     exit 0;
 }
 
@@ -33,6 +42,8 @@ for my $end ($group > 1 ? ($reader, $writer) : ()) {
     fcntl($end, F_SETOWN, -$group) && fcntl($end, F_SETSIG, $SIGSTOP) && fcntl($end, F_SETFL, O_ASYNC)
         or die "muster: fcntl: $!\n";
 }
+# This fails for a unit that was started without pipes.
+sysopen($stop, "$pipes/STOP", O_WRONLY | O_NONBLOCK) if $pipes;
 syswrite STDOUT, "armed\n";
 
 sub uptime_ms {

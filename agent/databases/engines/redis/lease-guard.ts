@@ -1,3 +1,6 @@
+// oxlint-disable-next-line no-restricted-imports -- the signal pipes are in a directory of root's
+import { closeSync, constants, openSync } from "node:fs";
+
 import type { Target } from "#agent/databases/engines/watchdog/messages.ts";
 import { isAlive, type ProcessIdentity } from "#agent/host/supervision/process-identity.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
@@ -91,7 +94,8 @@ export class LeaseGuard {
 
   /** Continues a Redis that a guard's death has stopped. */
   resume(): void {
-    const { process: redis } = this.#deps.target();
+    const { process: redis, signalPipes } = this.#deps.target();
+    if (this.mayHaveStopped && signalPipes) signalUnit(`${signalPipes}/CONT`);
     if (this.mayHaveStopped && redis) signal(redis, "SIGCONT", -redis.pid);
     this.mayHaveStopped = false;
   }
@@ -154,6 +158,14 @@ export class LeaseGuard {
     const obsolete = this.#attempts.filter(isObsolete);
     this.#attempts = this.#attempts.filter((one) => !obsolete.includes(one));
     for (const { guard } of obsolete) guard.dismiss();
+  }
+}
+
+function signalUnit(pipe: string): void {
+  try {
+    closeSync(openSync(pipe, constants.O_WRONLY | constants.O_NONBLOCK));
+  } catch {
+    // The unit has exited, or was started without pipes.
   }
 }
 

@@ -80,6 +80,7 @@ async function hostRedis(
     directory,
     shared: isOwn ? [{ path: directory, names: ["redis.conf"] }] : [],
     endpoint,
+    hasSignalPipes: true,
     obstacle: () => driver.whyNotIsolable({ ...setting, locate }, program),
   });
   const launched = { command: program, workDir, prepare, ...isolation };

@@ -21,6 +21,8 @@ export interface Target extends Omit<Access, "renamed"> {
   readonly runId: string | null;
   /** The leader of the process group, if the agent runs Redis. If omitted, the previous one applies. */
   readonly process?: ProcessIdentity;
+  /** The directory of the signal pipes of that process's unit. Null if it runs as the agent's user. */
+  readonly signalPipes?: string | null;
   /** The value of `min-replicas-max-lag` outside a hold. */
   readonly replicaLag: string;
   /** Extra commands for the fence. If omitted, the previous ones apply. */

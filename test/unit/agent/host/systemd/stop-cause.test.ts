@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
 
-import { stopCauseOf, unitFromCgroups } from "#agent/host/systemd/stop-cause.ts";
+import { unitFromCgroups } from "#agent/lib/own-service-name.ts";
+import { stopCauseOf } from "#agent/host/systemd/stop-cause.ts";
 
 test.each([
   ["0::/system.slice/muster.service\n", "muster.service"],
