@@ -46,13 +46,14 @@ interface Deps {
 }
 
 /** Starts reading a socket while `isReady`, and returns a function that checks that again. */
-type Pace = (from: Socket, isReady: () => boolean) => () => void;
+type Pace = (from: Socket, isReady: () => boolean, deliver: (bytes: Buffer) => void) => () => void;
 
 /** A client connection paired with its database connection. */
 export class ProxyConnection {
   readonly #client: Socket;
   readonly #deps: Deps;
   readonly #deadline: NodeJS.Timeout;
+  readonly #noteRequestData: (bytes: Buffer) => void;
   #early: Buffer[] = [];
   #earlyBytes = 0;
   #upstream: Upstream | null = null;
@@ -70,7 +71,7 @@ export class ProxyConnection {
     client.setKeepAlive(true, KEEP_ALIVE_MS);
     client.on("error", () => client.destroy());
     client.once("close", () => this.#end());
-    limitFirstRequest(client);
+    this.#noteRequestData = limitFirstRequest(client);
     client.on("data", this.#bufferEarlyData);
     client.once("end", this.#handleEarlyEnd);
     this.setUpstream(upstream);
@@ -96,6 +97,7 @@ export class ProxyConnection {
   }
 
   readonly #bufferEarlyData = (bytes: Buffer): void => {
+    this.#noteRequestData(bytes);
     this.#early.push(bytes);
     this.#earlyBytes += bytes.length;
     if (this.#earlyBytes > HELD_BYTES_MAX) this.#client.pause();
@@ -159,11 +161,12 @@ export class ProxyConnection {
     const early = this.#early;
     this.#early = [];
     const { scheduler, source } = this.#deps;
-    const pace: Pace = (from, isReady) => {
+    const pace: Pace = (from, isReady, deliver) => {
       const isParsed = from === client && (confirmer !== null || filter !== null);
       return scheduler.pace(from, {
         source,
         isReady,
+        deliver,
         bytesMax: STEP_BYTES_MAX[isParsed ? "parsed" : "copied"],
       });
     };
@@ -174,7 +177,10 @@ export class ProxyConnection {
       relayAfterConfirmation(server, client, pace, held, confirmer);
     }
     const send = requestWriter(server, filter?.() ?? null, held);
-    relay(client, server, pace, send);
+    relay(client, server, pace, (bytes) => {
+      this.#noteRequestData(bytes);
+      send(bytes);
+    });
     for (const bytes of early) send(bytes);
     if (client.readableEnded) server.end();
   }
@@ -190,18 +196,20 @@ export class ProxyConnection {
   }
 }
 
-function limitFirstRequest(client: Socket): void {
-  const request = new FirstRequest();
+/** Returns the function that must see the client's data. */
+function limitFirstRequest(client: Socket): (bytes: Buffer) => void {
+  let request: FirstRequest | null = new FirstRequest();
   let deadline: NodeJS.Timeout | undefined;
   const stop = (): void => {
     clearTimeout(deadline);
-    client.off("data", read).off("close", stop);
+    request = null;
   };
-  const read = (bytes: Buffer): void => {
+  client.once("close", stop);
+  return (bytes) => {
+    if (request === null) return;
     if (request.isCompleteAfter(bytes)) stop();
     else deadline ??= setTimeout(() => client.destroy(), FIRST_REQUEST_MS_MAX);
   };
-  client.on("data", read).on("close", stop);
 }
 
 function relay(
@@ -212,9 +220,8 @@ function relay(
 ): void {
   to.on(
     "drain",
-    pace(from, () => !to.writableNeedDrain),
+    pace(from, () => !to.writableNeedDrain, send),
   );
-  from.on("data", send);
   from.once("end", () => end(to));
 }
 
@@ -226,7 +233,6 @@ function relayAfterConfirmation(
   held: ReplyBuffer,
   confirmer: NonNullable<Upstream["confirmer"]>,
 ): void {
-  const resume = pace(server, () => !client.writableNeedDrain && held.bytes <= HELD_BYTES_MAX);
   const flush = (): void => {
     if (!client.writable) return;
     const { pieces, ends } = held.take();
@@ -236,7 +242,8 @@ function relayAfterConfirmation(
     else if (held.bytes === 0 && server.readableEnded) end(client);
     else resume();
   };
-  server.on("data", (bytes: Buffer) => {
+  const isReady = (): boolean => !client.writableNeedDrain && held.bytes <= HELD_BYTES_MAX;
+  const resume = pace(server, isReady, (bytes) => {
     const gate = held.onReplyData(bytes);
     if (gate !== null) confirmer.confirm(gate, flush);
     flush();

@@ -6,12 +6,13 @@ import { expect, test } from "vitest";
 
 import { PortScheduler } from "#agent/databases/proxy/port-scheduler.ts";
 
-const FLOW = { source: "client", isReady: () => true, bytesMax: 1 };
+const FLOW = { source: "client", isReady: () => true, bytesMax: 2000 };
+const BACKLOG = Array.from({ length: 10 }, (_, digit) => String(digit).repeat(FLOW.bytesMax));
 
 /** A stream that has already received all of its data. */
-function streamOf(text: string): Readable {
+function streamOf(...chunks: readonly string[]): Readable {
   const stream = new Readable({ read() {} });
-  stream.push(text);
+  for (const chunk of chunks) stream.push(chunk);
   stream.push(null);
   return stream;
 }
@@ -23,25 +24,41 @@ function useUpSlice(): void {
 
 test("a quiet port's data does not wait for a busy port's backlog, which arrives whole and in order", async () => {
   const seen: string[] = [];
-  const [busy, quiet] = [streamOf("0123456789"), streamOf("q")];
-  new PortScheduler().pace(busy, FLOW);
-  busy.on("data", (bytes) => {
+  const [busy, quiet] = [streamOf(BACKLOG.join("")), streamOf("q")];
+  const deliver = (bytes: Buffer): void => {
     seen.push(String(bytes));
     useUpSlice();
-  });
+  };
+  new PortScheduler().pace(busy, { ...FLOW, deliver });
   await nextTurn();
-  new PortScheduler().pace(quiet, FLOW);
-  quiet.on("data", (bytes) => seen.push(String(bytes)));
+  new PortScheduler().pace(quiet, { ...FLOW, deliver });
   await once(busy, "end");
   expect(seen.indexOf("q")).toBeLessThan(4);
-  expect(seen.join("").replace("q", "")).toBe("0123456789");
+  expect(seen.filter((text) => text !== "q")).toEqual(BACKLOG);
+});
+
+test("many clients' small requests are spread over several turns, and keep their order", async () => {
+  const scheduler = new PortScheduler();
+  const clients = Array.from({ length: 110 }, () => ({ stream: streamOf("a", "b", "c"), seen: "" }));
+  for (const client of clients) {
+    const deliver = (bytes: Buffer): void => {
+      client.seen += String(bytes);
+      useUpSlice();
+    };
+    scheduler.pace(client.stream, { ...FLOW, deliver });
+  }
+  const ended = Promise.all(clients.map(({ stream }) => once(stream, "end")));
+  await nextTurn();
+  expect(clients.at(-1)?.seen).toBe("");
+  await ended;
+  expect(new Set(clients.map(({ seen }) => seen))).toEqual(new Set(["abc"]));
 });
 
 test("a stream is not read, and does not end, until its receiver is ready", async () => {
   let [isReady, seen] = [false, ""];
   const stream = streamOf("ab");
-  const resume = new PortScheduler().pace(stream, { ...FLOW, isReady: () => isReady });
-  stream.on("data", (bytes) => (seen += String(bytes)));
+  const deliver = (bytes: Buffer): void => void (seen += String(bytes));
+  const resume = new PortScheduler().pace(stream, { ...FLOW, isReady: () => isReady, deliver });
   await nextTurn();
   expect([seen, stream.readableEnded]).toEqual(["", false]);
   isReady = true;
