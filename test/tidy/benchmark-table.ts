@@ -135,24 +135,6 @@ const ROWS: readonly Row[] = [
   ["agent with 2 databases on an overloaded host", "busy", ["largest agent", "MB of memory (peak RSS)"]],
   ["applying one of 300 replica sets", "configuration", ["300 databases", "ms to apply one"]],
   [
-    "GET throughput at a database's proxy port, 50 clients",
-    "forwarding",
-    ["GET, through muster", "req/s", "redis-benchmark"],
-    ["HAProxy", ["GET, through HAProxy (TCP)", "req/s", "redis-benchmark"]],
-  ],
-  [
-    "the proxy after load",
-    "forwarding",
-    ["muster's proxy", "MB of memory (RSS)"],
-    ["HAProxy", ["HAProxy", "MB of memory (RSS)"]],
-  ],
-  [
-    "SET throughput with durability `safe`, 50 clients",
-    "forwarding",
-    ["SET, through muster, safe", "req/s", MANY],
-    ["directly, with WAIT", ["SET and WAIT, directly", "req/s", MANY]],
-  ],
-  [
     "migration of a 128 MiB VM with a 64 MiB disk",
     "machines",
     ["migration time, n = 20, p50", "ms", "(file)"],
@@ -165,8 +147,36 @@ const ROWS: readonly Row[] = [
   ],
 ];
 
+const PROXY: readonly Row[] = [
+  [
+    "GET throughput, 50 clients",
+    "forwarding",
+    ["GET, through muster", "req/s", "redis-benchmark"],
+    ["HAProxy", ["GET, through HAProxy (TCP)", "req/s", "redis-benchmark"]],
+  ],
+  [
+    "memory after load",
+    "forwarding",
+    ["muster's proxy", "MB of memory (RSS)"],
+    ["HAProxy", ["HAProxy", "MB of memory (RSS)"]],
+  ],
+  [
+    "SET throughput with durability `safe`, 50 clients",
+    "forwarding",
+    ["SET, through muster, safe", "req/s", MANY],
+    ["directly, with WAIT", ["SET and WAIT, directly", "req/s", MANY]],
+  ],
+  [
+    "p99 of a quiet database, beside four readers of 1 MB values from another",
+    "forwarding",
+    ["beside 4 readers of 1 MB values, through muster, p99", "ms"],
+    ["HAProxy", ["beside 4 readers of 1 MB values, through HAProxy, p99", "ms"]],
+  ],
+];
+
 export const waitRows = (): readonly (readonly string[])[] => cellsOf(WAITS);
 export const measuredRows = (): readonly (readonly string[])[] => cellsOf(ROWS);
+export const proxyRows = (): readonly (readonly string[])[] => cellsOf(PROXY);
 
 /** Figures from different machines cannot be compared, so all in a table must come from one kind of processor. */
 function cellsOf(rows: readonly Row[]): readonly (readonly string[])[] {

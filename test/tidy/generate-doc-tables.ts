@@ -3,7 +3,7 @@ import { join } from "node:path";
 
 import { read, ROOT } from "#test/tidy/repository-files.ts";
 import { DOCUMENTED_LIMITS } from "#test/support/manual/documented-limits.ts";
-import { measuredRows, waitRows, writeRows } from "#test/tidy/benchmark-table.ts";
+import { measuredRows, proxyRows, waitRows, writeRows } from "#test/tidy/benchmark-table.ts";
 
 // `node test/tidy/generate-doc-tables.ts` regenerates the documentation tables derived from code and benchmark results.
 
@@ -30,6 +30,7 @@ export const TABLES: readonly (readonly [page: string, head: string, rowsOf: () 
     "| Measurement | Result | Comparison | Benchmark |\n|---|---|---|---|\n",
     measuredRows,
   ],
+  ["docs/reference/MEASURED.md", "| Traffic | Result | Comparison | Benchmark |\n|---|---|---|---|\n", proxyRows],
   [
     "docs/reference/MEASURED.md",
     "| Three voters | One client, ms | 64 clients, writes/s | Leader CPU, cold, µs | Warm, µs |\n|---|---|---|---|---|\n",
