@@ -1,8 +1,10 @@
-import { spawn } from "node:child_process";
+import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { fileURLToPath } from "node:url";
+import { promisify } from "node:util";
 
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
@@ -19,6 +21,7 @@ import { UnsupervisedWatchdog } from "./watchdog-process-fixture.ts";
 // Tests that an idle Redis primary is fenced although the processes that enforce its lease are killed.
 
 const LONG = { timeout: 30_000 };
+const LAUNCHER = fileURLToPath(import.meta.resolve("#agent/privileged/signal-pipes.pl"));
 const LOGIN = { name: "default", password: "secret" };
 const NODE = {
   type: "delegate",
@@ -45,12 +48,17 @@ function restartWatchdog(env = process.env): void {
   watchdog = stack.use(new UnsupervisedWatchdog(directory, env));
 }
 
-async function startRedis(lines: readonly string[] = [], access: Partial<Target> = {}): Promise<void> {
+async function startRedis(
+  lines: readonly string[] = [],
+  access: Partial<Target> = {},
+  launcher: readonly string[] = [],
+): Promise<void> {
   const port = await freePort();
   const ports = access.tls ? ["port 0", `tls-port ${port}`] : [`port ${port}`];
   const config = [...ports, "bind 127.0.0.1", `requirepass ${LOGIN.password}`, ...lines];
   await writeFile(join(directory, "redis.conf"), config.join("\n"));
-  const redis = spawn("redis-server", ["redis.conf"], { cwd: directory, detached: true, stdio: "ignore" });
+  const [program, ...args] = [...launcher, "redis-server", "redis.conf"];
+  const redis = spawn(program, args, { cwd: directory, detached: true, stdio: "ignore" });
   const exited = once(redis, "exit");
   stack.defer(async () => {
     redis.kill("SIGKILL");
@@ -75,7 +83,8 @@ const call = (request: Call) => watchdog.call({ ...request, leaseFile: leaseFile
 const isFenced = async () =>
   String(await send("CONFIG", "GET", REPLICAS_NEEDED)).endsWith(FENCE_REPLICA_COUNT);
 const untilFenced = () => vi.waitFor(async () => expect(await isFenced()).toBe(true), LONG);
-const isStopped = async () => (await readFile(`/proc/${target.process.pid}/stat`, "utf8")).includes(") T ");
+const isStopped = async ({ pid } = target.process) =>
+  (await readFile(`/proc/${pid}/stat`, "utf8")).includes(") T ");
 const untilGone = (guard: ProcessIdentity) => vi.waitUntil(() => !isAlive(guard), LONG);
 
 async function storedGuards(): Promise<readonly ProcessIdentity[]> {
@@ -143,6 +152,30 @@ test.each(["guard", "watchdog"])(
     expect(await send("INCR", "a")).toBe(2);
   },
 );
+
+test("a primary that the guard cannot signal is stopped and continued through its signal pipes", async () => {
+  await promisify(execFile)("mkfifo", ["STOP", "CONT"], { cwd: directory });
+  await startRedis([], { signalPipes: directory }, ["perl", LAUNCHER, directory]);
+  const redis = target.process;
+  // The guard's own signals go to another process group, as if Redis had another user.
+  const other = spawn("sleep", ["600"], { detached: true, stdio: "ignore" });
+  stack.defer(() => void other.kill("SIGKILL"));
+  target = { ...target, process: identify(other.pid ?? 0) as ProcessIdentity };
+
+  const { guard } = await lease(60_000);
+  watchdog.process.kill("SIGSTOP");
+  process.kill(guard.pid, "SIGKILL");
+  await watchdog.kill();
+  await vi.waitUntil(() => isStopped(redis), LONG);
+  restartWatchdog();
+  await call({ type: "renew", untilMs: uptimeMs() + 60_000 });
+  expect(await send("INCR", "a")).toBe(1);
+
+  const last = await currentGuard(guard);
+  await call({ type: "release" });
+  await untilGone(last);
+  expect(await send("INCR", "a")).toBe(2);
+});
 
 test("a primary that runs an endless script is stopped once only its guard is left", async () => {
   await startRedis(["lua-time-limit 10"]);

@@ -52,6 +52,18 @@ test("a primary's starting position is retained until the next primary is named"
   expect(primary(log).began).toBeUndefined();
 });
 
+test("a former write quorum outlasts a failover, until a primary reports without it", () => {
+  const log = serving({ level: 6 });
+  const reportSynced = (more: object) =>
+    log.must({ type: "master.synced", ...currentTerm(log), nodes: [], among: [], ...more });
+  reportSynced({ former_quorum: 2 });
+  log.must({ type: "master.released", ...currentTerm(log), position: null });
+  log.must({ type: "master.grant", ...currentTerm(log), node: "c", position: null, version: 1 });
+  expect(primary(log).formerQuorum).toBe(2);
+  reportSynced({});
+  expect(primary(log)).not.toHaveProperty("formerQuorum");
+});
+
 test("a voluntary release leaves the set without a primary until the next grant", () => {
   const log = serving();
   log.must({ type: "master.released", ...currentTerm(log), position: null });
