@@ -351,3 +351,11 @@ describe.each([
     },
   );
 });
+
+test("commands that a request filter has parsed decide which replies wait", () => {
+  const buffer = new ReplyBuffer((name) => name === "set");
+  const commands = new CommandReader().push(Buffer.from("GET a\r\nSET a 1\r\n"));
+  buffer.onRequestData(Buffer.from("not parsed again"), commands);
+  expect(buffer.onReplyData(Buffer.from("$-1\r\n"))).toBeNull();
+  expect(buffer.onReplyData(Buffer.from("+OK\r\n"))).toEqual({ state: "waits" });
+});
