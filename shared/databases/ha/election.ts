@@ -103,7 +103,7 @@ function electSuccessor(
   const hasAll = (one: Candidate): boolean =>
     one.isCaughtUp ||
     // An outage can interrupt the full syncs of all replicas, which leaves the primary's disk as the only copy.
-    (one.isSource && mayHaveData.every(({ node }) => node === one.node)) ||
+    (isLastWriter(one, primary) && mayHaveData.every(({ node }) => node === one.node)) ||
     (hasAllOf(one, primary.readiness?.quorum) &&
       (primary.formerQuorum === undefined || hasAllOf(one, primary.formerQuorum)));
   const reports = view.setMembers.map(({ node }) => ({ report: view.reportOf(node) }));
@@ -120,6 +120,12 @@ function electSuccessor(
     return elect(highest, "it can catch up from a replica with every acknowledged write", holder);
   const named = eligible.find(({ node }) => isNamedByOperator(view, primary, node));
   return named === undefined ? null : elect(named, "an operator forced its promotion");
+}
+
+/** Whether a replica was the last primary to acknowledge writes, and still has that term's data. */
+function isLastWriter({ node, engine, term, isSource }: Candidate, { writer }: Primary): boolean {
+  if (!ENGINES[engine].comparator.survivesCrash) return isSource;
+  return node === writer?.node && term >= writer.term;
 }
 
 /** Whether the set has none of the members that its last primary knew. None of them can then extend its lease. */

@@ -20,6 +20,7 @@ const RARE_SEEDS = [
   1235, // A lone Tarantool crashes with an unconfirmed write, before its new replicas have any data.
   2531, // A primary is lost just after its write quorum has risen, with writes that only it has.
   3400, // A primary returns empty, and only a replica that was never recorded as in sync has data.
+  4439, // A Tarantool primary restarts while both of its replicas are empty for a resync.
   8087, // An outage follows the first sync of new Tarantools, before their agents have recorded it.
   10_088, // A Redis primary has replicated a write that its full disk refused.
   11_928, // Replicas that have lost their positions must wait for the former primary to load.
