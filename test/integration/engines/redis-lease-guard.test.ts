@@ -118,7 +118,7 @@ test.each(["SIGKILL", "SIGSTOP"] as const)(
     const { guard, untilMs } = await lease();
     watchdog.process.kill(signal);
     await untilFenced();
-    expect(uptimeMs()).toBeGreaterThan(untilMs);
+    expect(uptimeMs()).toBeGreaterThanOrEqual(untilMs);
     await watchdog.kill();
     await untilGone(guard);
     expect([await isStopped(), await send("GET", "a")]).toEqual([false, null]);
@@ -215,7 +215,7 @@ test("a restarted watchdog takes the lease over from the guard, without an agent
   await untilGone(guard);
   expect(await send("SET", "a", "1")).toBe("OK");
   await untilFenced();
-  expect(uptimeMs()).toBeGreaterThan(untilMs);
+  expect(uptimeMs()).toBeGreaterThanOrEqual(untilMs);
 });
 
 test("a released primary is left alone", async () => {

@@ -494,10 +494,13 @@ describe("the read-only fence", () => {
     const { position } = await a.engine.report();
     const [[member, lsn] = ["", 0]] = Object.entries(JSON.parse(position) as Record<string, number>);
     const promotion = b.engine.promote({ after: JSON.stringify({ [member]: lsn + 1 }), timeoutMs: LONG_MS });
-    const refused = expect(promotion).rejects.toMatchObject({ name: "NotCaughtUp" });
-    await b.openSecondDriver().fenceWrites();
+    const errors: unknown[] = [];
+    promotion.catch((error: unknown) => errors.push(error));
+    // The fence uses another connection, so it may arrive before the promotion.
+    const second = b.openSecondDriver();
+    while (errors.length === 0) await second.fenceWrites();
+    expect(errors).toMatchObject([{ name: "NotCaughtUp", message: expect.stringContaining("canceled") }]);
     await a.write("more", "yes");
-    await refused;
     expect(await b.engine.report()).toMatchObject({ takesWrites: false });
   });
 });
