@@ -114,8 +114,9 @@ export class PrimaryController implements Controller {
     const nextMs = isVacant ? freeFromMs : lapsesMs;
     if (nextMs > nowMs && nextMs < Infinity) view.runAgain(nextMs - nowMs);
 
-    // Database reports from before the current primary was named are stale.
-    const reportsValidFromMs = isVacant ? freeFromMs : Math.max(tracker.sinceMs, nowMs - REPORT_TTL_MS);
+    // Database reports are stale if they precede the current primary, or the end of its long lease.
+    const changedMs = isLapsed && master?.leaseMs !== undefined ? lapsesMs : tracker.sinceMs;
+    const reportsValidFromMs = isVacant ? freeFromMs : Math.max(changedMs, nowMs - REPORT_TTL_MS);
     const polled = (node: string) => this.#poller.reportOf(peers.get(node) ?? "", node, reportsValidFromMs);
     const reportOf = (node: string): EngineReport | null => currentGenerationReport(master, polled(node));
     const pollNodes = (nodes: Iterable<string>, everyMs = RETRY_MS): void => {

@@ -150,7 +150,10 @@ export class Database implements AsyncDisposable {
       deps.localState.current.consented === null ? undefined : this.#uptimeMs() + FAILSAFE_LEASE_MS,
     );
     this.#failsafeChannel = deps.openFailsafeChannel(hosted.leaseRecipient, async () => {
-      if (!mayReplacePrimary(deps.registry.state, uuid)) return false;
+      if (!mayReplacePrimary(deps.registry.state, uuid)) {
+        this.#failsafe.refresh();
+        return false;
+      }
       return deps.leaseManager.renew().then(
         () => true,
         () => false,

@@ -51,6 +51,11 @@ export class FailsafeDelegate {
     this.#send().catch(() => {});
   }
 
+  /** Fetches the watchdog's latest grant in the background. */
+  refresh(): void {
+    this.#send().catch(() => {});
+  }
+
   /** Resolves once the watchdog follows the latest delegation. */
   async flush(): Promise<void> {
     await (this.#isDue ? this.#send() : this.#sending);

@@ -61,9 +61,12 @@ export function watchedNodeOf(
   return { node, addresses: addresses.slice(0, ADDRESSES_MAX) };
 }
 
-/** Whether a quorum would replace a primary whose agent is down with this replica. */
+/**
+ * Whether a quorum would replace a primary whose agent is down with this replica. It waits for an agent that has
+ * announced a long lease, because that one is restarting or slow.
+ */
 export function mayReplacePrimary(registry: Readonly<RegistryState>, node: string): boolean {
-  const isInSync =
-    registry.masters.get(appliedSetOf(registry, node)?.uuid ?? "")?.synced?.includes(node) !== false;
-  return isInSync && registry.cluster?.settings.automaticFailover !== false;
+  const { synced, leaseMs } = registry.masters.get(appliedSetOf(registry, node)?.uuid ?? "") ?? {};
+  const isInSync = synced?.includes(node) !== false;
+  return isInSync && leaseMs === undefined && registry.cluster?.settings.automaticFailover !== false;
 }

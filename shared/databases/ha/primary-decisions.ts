@@ -40,7 +40,8 @@ function reviewPrimary(view: SetView, master: Primary, node: string): PrimarySte
   // An agent that stopped deliberately does not count as dead. Its extended lease sets the grace period.
   const isLost = member.peer === null || (master.leaseMs === undefined && view.isDown(member.peer));
   // A configuration version that names this primary is fulfilled. One that names another node stays pending.
-  const isLapsed = view.isLeaseExpired && hasLiveCandidate(view, master);
+  const isExtended = view.isLeaseExpired && mayHaveFailsafeLease(view, master);
+  const isLapsed = view.isLeaseExpired && !isExtended && hasLiveCandidate(view, master);
   // Without another live replica, a release would only cut clients off from a primary whose agent alone is down.
   const isReplaceable =
     member.peer === null || view.setMembers.some((one) => one !== member && isUp(view, one));
@@ -65,8 +66,25 @@ function reviewPrimary(view: SetView, master: Primary, node: string): PrimarySte
       ? release(master, configuredPrimary, view.version, "the topology names another primary")
       : { type: "ask", nodes: [...new Set([configuredPrimary, node, ...others.map((one) => one.node)])] };
   }
+  if (isExtended) return { type: "ask", nodes: master.among ?? [] };
   const isOutOfService = isUp(view, member) && !canBecomePrimary(view, member);
   return isOutOfService && view.recordAgeMs >= STABLE_MS ? drain(view, master, node) : null;
+}
+
+/**
+ * Whether the replicas may be renewing the long lease of a primary whose agent is slow to return. `isStuck` ends the
+ * wait for that agent.
+ */
+function mayHaveFailsafeLease(view: SetView, { leaseMs, among = [] }: Primary): boolean {
+  const mayGrant = (node: string): boolean => {
+    const member = setMemberOf(view, node);
+    return (
+      member !== undefined &&
+      isUp(view, member) &&
+      (view.isPending(node) || view.reportOf(node)?.agreed === true)
+    );
+  };
+  return leaseMs !== undefined && among.length > 0 && among.every(mayGrant);
 }
 
 /** Moves the primary off a host that is out of service. */

@@ -2,7 +2,7 @@ import { basename } from "node:path";
 
 import { afterAll, beforeAll, beforeEach, describe, expect, onTestFailed, test } from "vitest";
 
-import { INSTANCE_LEASE_MS } from "#shared/lib/limits.ts";
+import { ENGINE_RESTART_GRACE_MS, INSTANCE_LEASE_MS } from "#shared/lib/limits.ts";
 
 import { SystemdHosts } from "./hosts.ts";
 import { expectOneWriter, rebootUnderLoad, reviewShutdown } from "./maintenance-checks.ts";
@@ -38,7 +38,19 @@ describe.skipIf(deb === "")("under load", () => {
     await cluster.untilRecovered();
   });
 
+  /** Delays each start of a host's agent, from systemd's next reload on. */
+  async function delayStart(host: string, ms: number): Promise<AsyncDisposable> {
+    const dropIn = "/etc/systemd/system/muster.service.d";
+    const delay = `[Service]\\nExecStartPre=sleep ${ms / 1000}\\n`;
+    await hosts.run(host, `mkdir -p ${dropIn}; printf '${delay}' >${dropIn}/late.conf`);
+    const remove = `rm ${dropIn}/late.conf; systemctl daemon-reload`;
+    return { [Symbol.asyncDispose]: async () => void (await hosts.run(host, remove)) };
+  }
+
   test("an upgrade between two builds fails no request, closes no connection and moves no primary", async () => {
+    // One primary's agent stays away for longer than its own lease lasts.
+    await cluster.moveRoles("h1", { shop: "h1", ledger: "h2" });
+    await using _delay = await delayStart("h2", ENGINE_RESTART_GRACE_MS + 1000);
     const state = async () => [await cluster.placement(), await cluster.primaries()];
     const before = await state();
     const result = await underLoad(hosts, { from: NAMES, databases: cluster.databases }, async () => {
@@ -91,14 +103,8 @@ describe.skipIf(deb === "")("under load", () => {
 
   test("a reboot of a slow host does the same, although it is away for longer than a lease", async () => {
     await cluster.moveRoles("h2", { shop: "h2", ledger: "h2" });
-    const dropIn = "/etc/systemd/system/muster.service.d";
-    const delay = `[Service]\\nExecStartPre=sleep ${INSTANCE_LEASE_MS / 1000 + 15}\\n`;
-    await hosts.run("h2", `mkdir -p ${dropIn}; printf '${delay}' >${dropIn}/late.conf`);
-    try {
-      await rebootUnderLoad(cluster, "h2", { isSlow: true });
-    } finally {
-      await hosts.run("h2", `rm ${dropIn}/late.conf; systemctl daemon-reload`);
-    }
+    await using _delay = await delayStart("h2", INSTANCE_LEASE_MS + 15_000);
+    await rebootUnderLoad(cluster, "h2", { isSlow: true });
   });
 
   test("a reboot of all hosts at once, or without quorum, waits out no time limit", async () => {

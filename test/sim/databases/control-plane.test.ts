@@ -216,3 +216,41 @@ test.each(
   using sim = new FailoverSimulation(seed);
   expect(await sim.run(), sim.world.trace.slice(-TRACE_LINES).join("\n")).toEqual([]);
 });
+
+/** Stops the primary's agent as for an upgrade, and does not start it again. */
+async function beginRestart(seed: number) {
+  const sim = new FailoverSimulation(seed, { size: [3, 3] });
+  await sim.start();
+  const primary = sim.primary as Machine;
+  const agent = sim.cluster.agents.get(primary);
+  const database = agent?.database;
+  if (!agent || !database) throw new Error("the primary has no agent");
+  [agent.willRestart, agent.database] = [true, null];
+  void database[Symbol.asyncDispose]().finally(() => sim.killAgent(primary));
+  return { sim, primary, [Symbol.dispose]: () => sim[Symbol.dispose]() };
+}
+
+test.each([1, 2, 3, 4])("no write is refused while an agent restarts slowly (seed %i)", async (seed) => {
+  using restart = await beginRestart(seed);
+  const { sim, primary } = restart;
+  const { term } = sim.cluster.committed.masters.get(SET) ?? {};
+  const awayMs = await sim.unavailableMs(OUTAGE_MS);
+  sim.startAgent(primary);
+  expect([awayMs, await sim.unavailableMs(OUTAGE_MS)], sim.world.trace.join("\n")).toEqual([0, 0]);
+  expect([sim.cluster.committed.masters.get(SET)?.term, sim.oracle.violations]).toEqual([term, []]);
+});
+
+test.each([
+  ["never returns", 65_000, () => {}],
+  ["loses its database", 6000, (primary: Machine) => primary.killEngine()],
+])("a primary is replaced if its restarting agent %s", async (_name, withinMs, inject) => {
+  for (const seed of [1, 2, 3, 4]) {
+    using restart = await beginRestart(seed);
+    const { sim, primary } = restart;
+    await sim.unavailableMs(15_000);
+    inject(primary);
+    await sim.unavailableMs(withinMs);
+    expect(sim.oracle.observe()?.name ?? primary.name, sim.world.trace.join("\n")).not.toBe(primary.name);
+    expect(sim.oracle.violations).toEqual([]);
+  }
+});
