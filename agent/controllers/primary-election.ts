@@ -128,8 +128,11 @@ export class PrimaryController implements Controller {
       }
     };
     if (!isVacant) {
-      if (reportOf(master.node)?.takesWrites === true) tracker.provenMs = nowMs;
-      if (host !== null && alive.has(host)) this.#poller.poll(host, nowMs, PRIMARY_POLL_INTERVAL_MS);
+      const takesWrites = reportOf(master.node)?.takesWrites === true;
+      if (takesWrites) tracker.provenMs = nowMs;
+      // An agent that has just returned reports no writes yet, and must be asked again before it counts as stalled.
+      const everyMs = takesWrites || master.leaseMs === undefined ? PRIMARY_POLL_INTERVAL_MS : POLL_MS;
+      if (host !== null && alive.has(host)) this.#poller.poll(host, nowMs, everyMs);
     }
 
     const step = nextStep({

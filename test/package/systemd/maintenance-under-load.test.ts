@@ -44,7 +44,7 @@ describe.skipIf(deb === "")("under load", () => {
     const delay = `[Service]\\nExecStartPre=sleep ${ms / 1000}\\n`;
     await hosts.run(host, `mkdir -p ${dropIn}; printf '${delay}' >${dropIn}/late.conf`);
     const remove = `rm ${dropIn}/late.conf; systemctl daemon-reload`;
-    return { [Symbol.asyncDispose]: async () => void (await hosts.run(host, remove)) };
+    return { [Symbol.asyncDispose]: () => hosts.run(host, remove).then(() => {}) };
   }
 
   test("an upgrade between two builds fails no request, closes no connection and moves no primary", async () => {
