@@ -30,7 +30,11 @@ export const TABLES: readonly (readonly [page: string, head: string, rowsOf: () 
     "| Measurement | Result | Comparison | Benchmark |\n|---|---|---|---|\n",
     measuredRows,
   ],
-  ["docs/reference/MEASURED.md", "| Traffic | Result | Comparison | Benchmark |\n|---|---|---|---|\n", proxyRows],
+  [
+    "docs/reference/MEASURED.md",
+    "| Traffic | Result | Comparison | Benchmark |\n|---|---|---|---|\n",
+    proxyRows,
+  ],
   [
     "docs/reference/MEASURED.md",
     "| Three voters | One client, ms | 64 clients, writes/s | Leader CPU, cold, µs | Warm, µs |\n|---|---|---|---|---|\n",

@@ -44,7 +44,11 @@ describe.skipIf(deb === "")("under load", () => {
     const delay = `[Service]\\nExecStartPre=sleep ${ms / 1000}\\n`;
     await hosts.run(host, `mkdir -p ${dropIn}; printf '${delay}' >${dropIn}/late.conf`);
     const remove = `rm ${dropIn}/late.conf; systemctl daemon-reload`;
-    return { [Symbol.asyncDispose]: () => hosts.run(host, remove).then(() => {}) };
+    return {
+      async [Symbol.asyncDispose]() {
+        await hosts.run(host, remove);
+      },
+    };
   }
 
   test("an upgrade between two builds fails no request, closes no connection and moves no primary", async () => {

@@ -470,3 +470,22 @@ test("after a restore, never promotes a node with older data, even on request", 
   await run(1500);
   expect(primary()?.node).toBe("b");
 });
+
+test("a primary whose agent returns just before it would count as stalled is asked again", async () => {
+  await electFirstPrimary();
+  const serve = (leaseMs: number | null) =>
+    log.must({ type: "master.serve", replicaset: SET, term: primary()?.term ?? 0, lease_ms: leaseMs });
+  const [before, writing] = [primary()?.term, report];
+  serve(10_000);
+  alive.delete("peer-1");
+  await run(40_000);
+  // The agent responds before it has connected to its database.
+  report = () => null;
+  alive.add("peer-1");
+  await run();
+  report = writing;
+  await run(REPORT_MS);
+  serve(null);
+  await run(REPORT_MS);
+  expect(primary()).toMatchObject({ node: "a", term: before });
+});
