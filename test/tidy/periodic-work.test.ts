@@ -20,7 +20,7 @@ const PLAIN_INTERVALS: Readonly<Record<string, number>> = {
   "agent/cluster/registry/consensus-participant.ts": 1,
   "agent/cluster/registry/health/disk-monitor.ts": 1,
   "agent/cluster/registry/log/raft-ticker.ts": 1,
-  "agent/databases/proxy/draining.ts": 2,
+  "agent/databases/proxy/draining.ts": 3,
   "agent/databases/proxy/serving-proxy.ts": 3,
   "agent/instances/console-relay.ts": 1,
   "agent/instances/transfer/disk-transfers.ts": 1,
