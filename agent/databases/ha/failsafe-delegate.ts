@@ -48,10 +48,10 @@ export class FailsafeDelegate {
   set(delegation: Delegation | null): void {
     if (isDeepStrictEqual(delegation, this.#desired) && !this.#isDue) return;
     this.#desired = delegation;
-    this.#send().catch(() => {});
+    this.refresh();
   }
 
-  /** Fetches the watchdog's latest grant in the background. */
+  /** Sends the delegation and fetches the watchdog's latest grant, in the background. */
   refresh(): void {
     this.#send().catch(() => {});
   }

@@ -9,6 +9,8 @@ import type { Observation, State } from "./step-types.ts";
 
 /** An older agent would promote its replica regardless of the grants of its host's watchdog. */
 export const DELEGATION_SINCE = 5;
+/** An older leader replaces a primary when its long lease ends, so renewing that would only delay the failover. */
+const LONG_LEASE_RENEWAL_SINCE = 6;
 const ADDRESSES_MAX = 4;
 
 /** By a tenure's list of announced replicas, which is replaced whenever it changes. */
@@ -68,5 +70,6 @@ export function watchedNodeOf(
 export function mayReplacePrimary(registry: Readonly<RegistryState>, node: string): boolean {
   const { synced, leaseMs } = registry.masters.get(appliedSetOf(registry, node)?.uuid ?? "") ?? {};
   const isInSync = synced?.includes(node) !== false;
-  return isInSync && leaseMs === undefined && registry.cluster?.settings.automaticFailover !== false;
+  const isAwaited = leaseMs !== undefined && registry.level >= LONG_LEASE_RENEWAL_SINCE;
+  return isInSync && !isAwaited && registry.cluster?.settings.automaticFailover !== false;
 }

@@ -218,8 +218,8 @@ test.each(
 });
 
 /** Stops the primary's agent as for an upgrade, and does not start it again. */
-async function beginRestart(seed: number) {
-  const sim = new FailoverSimulation(seed, { size: [3, 3] });
+async function beginRestart(seed: number, level = 6) {
+  const sim = new FailoverSimulation(seed, { size: [3, 3], level });
   await sim.start();
   const primary = sim.primary as Machine;
   const agent = sim.cluster.agents.get(primary);
@@ -253,4 +253,12 @@ test.each([
     expect(sim.oracle.observe()?.name ?? primary.name, sim.world.trace.join("\n")).not.toBe(primary.name);
     expect(sim.oracle.violations).toEqual([]);
   }
+});
+
+test.each([1, 2, 3, 4])("beside a 0.5.0 agent, a restart gets only its lease (seed %i)", async (seed) => {
+  using restart = await beginRestart(seed, 5);
+  const { sim, primary } = restart;
+  await sim.unavailableMs(15_000);
+  expect(sim.oracle.observe()?.name ?? primary.name, sim.world.trace.join("\n")).not.toBe(primary.name);
+  expect(sim.oracle.violations).toEqual([]);
 });
