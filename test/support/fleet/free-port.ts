@@ -1,10 +1,12 @@
 import { createServer } from "node:net";
 
+import { ADDRESS_PORTS } from "#shared/registry/records/address.ts";
+
 /**
  * Test ports lie below Linux's ephemeral range (32768 and up), where an outgoing connection could take the port of a
- * temporarily stopped program.
+ * temporarily stopped program. They also avoid the ports that agents give to replicas and addresses.
  */
-const [FROM, TO] = [20_000, 32_000];
+const [FROM, TO] = [21_000, ADDRESS_PORTS.first - 100];
 
 /** Returns a loopback port that is currently unused. */
 export function freePort(): Promise<number> {
