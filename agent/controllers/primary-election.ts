@@ -114,8 +114,8 @@ export class PrimaryController implements Controller {
     const nextMs = isVacant ? freeFromMs : lapsesMs;
     if (nextMs > nowMs && nextMs < Infinity) view.runAgain(nextMs - nowMs);
 
-    // Database reports are stale if they precede the current primary, or the end of its long lease.
-    const changedMs = isLapsed && master?.leaseMs !== undefined ? lapsesMs : tracker.sinceMs;
+    // Database reports are stale if they precede the current primary, or the end of its lease for a restart.
+    const changedMs = isLapsed && master?.isRestarting === true ? lapsesMs : tracker.sinceMs;
     const reportsValidFromMs = isVacant ? freeFromMs : Math.max(changedMs, nowMs - REPORT_TTL_MS);
     const polled = (node: string) => this.#poller.reportOf(peers.get(node) ?? "", node, reportsValidFromMs);
     const reportOf = (node: string): EngineReport | null => currentGenerationReport(master, polled(node));

@@ -11,6 +11,7 @@ import type { Action, Event, Failure, Observation, Result } from "#shared/databa
 import { INITIAL_STATE, step } from "#shared/databases/ha/step.ts";
 import { POLL_MS, REPORT_MS } from "#shared/databases/ha/timing.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
+import { RESTART_NOTICE_SINCE } from "#shared/registry/records/replica-set-primary.ts";
 import { ENGINE_RESTART_GRACE_MS } from "#shared/lib/limits.ts";
 import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
 import { DatabaseActions, type ActionDeps } from "./actions.ts";
@@ -198,8 +199,9 @@ export class DatabaseLoop implements AsyncDisposable {
 
   /** Switches over before the agent exits, or else takes one long lease that lasts until the agent is back. */
   async #prepareShutdown(signal: AbortSignal): Promise<void> {
-    const { willRestart, leaseManager, engine, localState } = this.#deps;
-    if (this.#role.type === "holds" && !(await willRestart()))
+    const { willRestart, leaseManager, engine, localState, registry } = this.#deps;
+    const restarts = this.#role.type === "holds" && (await willRestart());
+    if (this.#role.type === "holds" && !restarts)
       await this.#actions
         .handOver({ reason: "the primary's agent is stopping" }, signal, POLL_MS)
         .catch(() => {});
@@ -214,7 +216,13 @@ export class DatabaseLoop implements AsyncDisposable {
     const isHeld = (role = this.#role): boolean => role.type === "holds" && role.term === promoted?.term;
     if (promoted === null || !isHeld() || this.state.demotion !== null || signal.aborted) return;
     // Record the long lease first, so that no failover starts before it expires.
-    const command = { type: "master.serve", ...promoted, lease_ms: ENGINE_RESTART_GRACE_MS } as const;
+    const notice = restarts && registry.state.level >= RESTART_NOTICE_SINCE && { restarts };
+    const command = {
+      type: "master.serve",
+      ...promoted,
+      ...notice,
+      lease_ms: ENGINE_RESTART_GRACE_MS,
+    } as const;
     await this.#actions.submit({ command }, signal);
     const untilMs = await leaseManager.renew(ENGINE_RESTART_GRACE_MS);
     if (!signal.aborted && isHeld()) await engine.renewLease({ term: promoted.term, untilMs });

@@ -9,8 +9,6 @@ import type { Observation, State } from "./step-types.ts";
 
 /** An older agent would promote its replica regardless of the grants of its host's watchdog. */
 export const DELEGATION_SINCE = 5;
-/** An older leader replaces a primary when its long lease ends, so renewing that would only delay the failover. */
-const LONG_LEASE_RENEWAL_SINCE = 6;
 const ADDRESSES_MAX = 4;
 
 /** By a tenure's list of announced replicas, which is replaced whenever it changes. */
@@ -65,11 +63,10 @@ export function watchedNodeOf(
 
 /**
  * Whether a quorum would replace a primary whose agent is down with this replica. It waits for an agent that has
- * announced a long lease, because that one is restarting or slow.
+ * announced its restart.
  */
 export function mayReplacePrimary(registry: Readonly<RegistryState>, node: string): boolean {
-  const { synced, leaseMs } = registry.masters.get(appliedSetOf(registry, node)?.uuid ?? "") ?? {};
+  const { synced, isRestarting } = registry.masters.get(appliedSetOf(registry, node)?.uuid ?? "") ?? {};
   const isInSync = synced?.includes(node) !== false;
-  const isAwaited = leaseMs !== undefined && registry.level >= LONG_LEASE_RENEWAL_SINCE;
-  return isInSync && !isAwaited && registry.cluster?.settings.automaticFailover !== false;
+  return isInSync && isRestarting !== true && registry.cluster?.settings.automaticFailover !== false;
 }

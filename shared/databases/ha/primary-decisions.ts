@@ -75,7 +75,7 @@ function reviewPrimary(view: SetView, master: Primary, node: string): PrimarySte
  * Whether the replicas may be renewing the long lease of a primary whose agent is slow to return. `isStuck` ends the
  * wait for that agent.
  */
-function mayHaveFailsafeLease(view: SetView, { leaseMs, among = [] }: Primary): boolean {
+function mayHaveFailsafeLease(view: SetView, { isRestarting, among = [] }: Primary): boolean {
   const mayGrant = (node: string): boolean => {
     const member = setMemberOf(view, node);
     return (
@@ -84,7 +84,7 @@ function mayHaveFailsafeLease(view: SetView, { leaseMs, among = [] }: Primary): 
       (view.isPending(node) || view.reportOf(node)?.agreed === true)
     );
   };
-  return leaseMs !== undefined && among.length > 0 && among.every(mayGrant);
+  return isRestarting === true && among.length > 0 && among.every(mayGrant);
 }
 
 /** Moves the primary off a host that is out of service. */

@@ -93,7 +93,12 @@ export const Primary = Type.Object({
   writer: Type.Optional(Type.Object({ node: Id, term: Count })),
   /** Maximum primary lease during planned agent downtime; absent means the default. */
   leaseMs: Type.Optional(Count),
+  /** Set with `leaseMs` if the primary's agent is restarting. The replicas then renew that lease for it. */
+  isRestarting: Type.Optional(Type.Literal(true)),
   /** The latest changes of the primary, oldest first. */
   history: Type.Optional(Type.Array(RoleChange)),
 });
 export type Primary = Readonly<Static<typeof Primary>>;
+
+/** The rules level of a primary's `isRestarting`. */
+export const RESTART_NOTICE_SINCE = 6;

@@ -15,6 +15,7 @@ import {
   Readiness,
   type Primary,
   type RoleChange,
+  RESTART_NOTICE_SINCE,
 } from "#shared/registry/records/replica-set-primary.ts";
 import { done, refuse, recordSet, type Refused, type Touched } from "./result-types.ts";
 import { ruleSince } from "./define-command.ts";
@@ -129,11 +130,15 @@ const grant = ruleSince(
  */
 const serve = ruleSince(
   2,
-  { ...SetTerm, lease_ms: Nullable(LeaseMs) },
-  (state, { replicaset, term, lease_ms: leaseMs }) => {
+  {
+    ...SetTerm,
+    lease_ms: Nullable(LeaseMs),
+    restarts: newSince(RESTART_NOTICE_SINCE, Type.Optional(Type.Literal(true))),
+  },
+  (state, { replicaset, term, lease_ms: leaseMs, restarts }) => {
     const existing = state.masters.get(replicaset);
     if (existing?.term !== term || existing.node === null) return staleTerm(replicaset);
-    const lease = leaseMs === null ? {} : { leaseMs };
+    const lease = leaseMs === null ? {} : { leaseMs, ...(restarts && { isRestarting: restarts }) };
     return done([put(state, { ...withoutLease(existing), begun: true, ...lease })]);
   },
 );
@@ -240,7 +245,7 @@ function inheritSyncState(
   return { synced: others(synced), among: others(among) };
 }
 
-function withoutLease({ leaseMs: _ended, ...primary }: Primary): Primary {
+function withoutLease({ leaseMs: _ended, isRestarting: _back, ...primary }: Primary): Primary {
   return primary;
 }
 

@@ -1,5 +1,6 @@
 import { expect, test } from "vitest";
 
+import { ENGINE_RESTART_GRACE_MS } from "#shared/lib/limits.ts";
 import { selectSeeds } from "#test/sim/seeds.ts";
 import { SET } from "#test/support/fleet/replica-set-builder.ts";
 import { FAULTS, killProcesses, PROCESSES } from "./faults.ts";
@@ -262,3 +263,24 @@ test.each([1, 2, 3, 4])("beside a 0.5.0 agent, a restart gets only its lease (se
   expect(sim.oracle.observe()?.name ?? primary.name, sim.world.trace.join("\n")).not.toBe(primary.name);
   expect(sim.oracle.violations).toEqual([]);
 });
+
+test.each([1, 2, 3, 4])(
+  "a long lease for a slow host does not outlast its killed agent (seed %i)",
+  async (seed) => {
+    using sim = new FailoverSimulation(seed, { size: [3, 3] });
+    await sim.start();
+    const primary = sim.primary as Machine;
+    const { term = 0 } = sim.cluster.committed.masters.get(SET) ?? {};
+    const command = {
+      type: "master.serve",
+      replicaset: SET,
+      term,
+      lease_ms: ENGINE_RESTART_GRACE_MS,
+    } as const;
+    expect(sim.cluster.operate(command)).toBe(true);
+    sim.killAgent(primary);
+    await sim.unavailableMs(15_000);
+    expect(sim.oracle.observe()?.name ?? primary.name, sim.world.trace.join("\n")).not.toBe(primary.name);
+    expect(sim.oracle.violations).toEqual([]);
+  },
+);
