@@ -72,6 +72,7 @@ export const WALLS: Walls = {
   "shared/manifest": ["#shared/**"],
   "shared/errors": [OWN, "#shared/lib/**"],
   "shared/lib": [],
+  "shared/lib/ip-address.ts": ["ipaddr.js"],
   "shared/lib/lazy-validator.ts": TYPEBOX,
   "shared/lib/lenient-json.ts": ["jsonc-parser"],
   "shared/cluster/consensus": [OWN, "#shared/cluster/membership/**", "#shared/lib/**", ...TYPEBOX],

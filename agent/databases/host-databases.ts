@@ -56,7 +56,9 @@ import { waitForRegistry } from "#agent/databases/tasks/wait-for-registry.ts";
 import { openLocalState, type AdoptableStateStore } from "./local-state.ts";
 import { collectOptionErrors } from "./validate-options.ts";
 import { DUPLICATE_UUID_HINT, PeerDatabases } from "#agent/databases/ha/peer-status.ts";
-import { handOverForShutdown } from "#agent/databases/ha/shutdown-handover.ts";
+import { raceTimeout } from "#agent/lib/timeouts.ts";
+import { handOverForShutdown, type HandoverDeps } from "#agent/databases/ha/shutdown-handover.ts";
+import { ReplicaMover } from "./replica-mover.ts";
 import { ProvisionedDatabases } from "./provisioned-databases.ts";
 import type { MeshEngineReports } from "./status-rpc.ts";
 import { OrphanCleaner } from "#agent/databases/data/orphan-cleanup.ts";
@@ -113,7 +115,7 @@ const DEFAULT_BUSY_TIMEOUT_MS = 30_000;
 
 /** A local database, whether declared in the settings or provisioned by the cluster. */
 interface DatabaseEntry {
-  readonly setting: EngineSetting;
+  setting: EngineSetting;
   readonly localState: AdoptableStateStore;
   readonly directory: string;
 }
@@ -131,6 +133,10 @@ export class Databases implements AsyncDisposable {
   readonly installed: InstalledEngines;
   #supervisor: Supervisor | null = null;
   #isServing = false;
+  /** Set while databases restart at another address. */
+  #restarting: Promise<void> | null = null;
+  /** The number of running `#use` calls. */
+  #users = 0;
   readonly #stack = new AsyncDisposableStack();
 
   readonly #hasInherited = Promise.withResolvers<void>();
@@ -207,7 +213,7 @@ export class Databases implements AsyncDisposable {
     return this.#entries.find(({ localState }) => localState.current.uuid === uuid)?.setting;
   }
 
-  readonly taskHandlers: readonly TaskHandler[] = [
+  readonly #handlers: readonly TaskHandler[] = [
     { name: REINITIALIZE_TASK, execute: (task) => this.#resync(task) },
     { name: BACKUP_TASK, execute: async (task) => this.#backups.take(this.#databaseFor(task), task) },
     { name: EXPORT_TASK, execute: async (task) => this.#backups.export(this.#databaseFor(task), task) },
@@ -229,6 +235,11 @@ export class Databases implements AsyncDisposable {
     { name: DROP_TASK, execute: (task) => this.#dropFor(task) },
   ];
 
+  readonly taskHandlers = this.#handlers.map((handler): TaskHandler => ({
+    ...handler,
+    execute: (task) => this.#use(() => handler.execute(task)),
+  }));
+
   async start(): Promise<void> {
     this.#backups.serve(() => this.#entries.length > 0);
     if (this.#entries.length === 0) return;
@@ -243,8 +254,17 @@ export class Databases implements AsyncDisposable {
 
   /** Switches this host's primaries over to hosts that stay. See `handOverForShutdown`. */
   async handOverPrimaries(isStaying: (peer: MemberId) => boolean, signal: AbortSignal): Promise<void> {
-    const deps = { ...this.#deps, isStaying, reportOf: (uuid: string) => this.#neighbours.reportOf(uuid) };
-    await Promise.all(this.#running.map(({ uuid }) => handOverForShutdown(deps, uuid, signal)));
+    const why = { isStaying, reason: "the primary's host is shutting down" };
+    await Promise.all(this.#running.map(({ uuid }) => this.#handOver(uuid, why, signal)));
+  }
+
+  #handOver(
+    uuid: string,
+    why: Pick<HandoverDeps, "isStaying" | "reason">,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const reportOf = (node: string) => this.#neighbours.reportOf(node);
+    return handOverForShutdown({ ...this.#deps, ...why, reportOf }, uuid, signal);
   }
 
   /** Invokes the callback once, as soon as this host has a database. */
@@ -341,15 +361,71 @@ export class Databases implements AsyncDisposable {
       for (const database of running) database.wake();
     };
     this.#stack.use(registry.watch(["configVersions", "masters"], wake));
-    const host = { listProvisioned: () => this.#listProvisioned(), drop: this.#drop.bind(this) };
+    const drop = (uuid: string, how: { readonly keeps: boolean }) => this.#use(() => this.#drop(uuid, how));
+    const host = { listProvisioned: () => this.#listProvisioned(), drop };
     this.#stack.use(new OrphanCleaner({ registry, clock, log }, host)).start();
-    const inherit = (): void => void this.#inherit();
+    const restartAt = this.#restartAt.bind(this);
+    const mover = this.#stack.use(
+      new ReplicaMover({ ...this.#deps, provisioned: this.#provisioned, restartAt }),
+    );
+    this.#stack.use(registry.watch(["configVersions"], () => mover.wake()));
+    const followMember = (): void => {
+      void this.#inherit();
+      mover.wake();
+    };
     this.#stack.use(
       registry.watch(["members"], (changes) => {
-        if (changes?.some(({ id }) => id === self) !== false) inherit();
+        if (changes?.some(({ id }) => id === self) !== false) followMember();
       }),
     );
-    inherit();
+    followMember();
+  }
+
+  /** Restarts provisioned databases at another address. Rejects while a task or a removal is under way. */
+  async #restartAt(address: string, uuids: readonly string[], handoverMs: number): Promise<void> {
+    if (this.#users > 0) throw new Error("a job is working on this host's databases");
+    const restarted = Promise.withResolvers<void>();
+    this.#restarting = restarted.promise;
+    const restart = async (uuid: string): Promise<void> => {
+      const entry = this.#entries.find(({ setting }) => setting.uuid === uuid);
+      if (entry === undefined) return;
+      const { clock, self } = this.#deps;
+      const why = {
+        isStaying: (peer: MemberId) => peer !== self,
+        reason: "the primary's host has a new address",
+      };
+      await raceTimeout(clock, handoverMs, (signal) => this.#handOver(uuid, why, signal)).catch(() => {});
+      try {
+        await this.#release(uuid);
+        await this.#stopProcesses(entry);
+        entry.setting = await this.#provisioned.move(entry.setting, address);
+      } finally {
+        await this.#startDatabase(entry);
+      }
+    };
+    const results = await Promise.allSettled(uuids.map(restart));
+    this.#restarting = null;
+    restarted.resolve();
+    for (const result of results) if (result.status === "rejected") throw result.reason;
+  }
+
+  /** Runs work that holds on to a database, or adds or removes one. No database is restarted meanwhile. */
+  async #use<T>(work: () => Promise<T>): Promise<T> {
+    while (this.#restarting !== null) await this.#restarting;
+    this.#users += 1;
+    try {
+      return await work();
+    } finally {
+      this.#users -= 1;
+    }
+  }
+
+  /** Ends the loops of a database. Its process keeps running. */
+  async #release(uuid: string): Promise<void> {
+    const database = this.#running.find((one) => one.uuid === uuid);
+    if (database === undefined) return;
+    this.#running.splice(this.#running.indexOf(database), 1);
+    await database[Symbol.asyncDispose]();
   }
 
   /** Provisions and starts a database on this host. Resolves once the member record lists it. */
@@ -423,9 +499,7 @@ export class Databases implements AsyncDisposable {
 
   /** Stops and removes a provisioned database. Returns the path of its retained data, if any. */
   async #drop(uuid: string, { keeps }: { readonly keeps: boolean }): Promise<string | null> {
-    const at = this.#running.findIndex((one) => one.uuid === uuid);
-    const [database] = at === -1 ? [] : this.#running.splice(at, 1);
-    await database?.[Symbol.asyncDispose]();
+    await this.#release(uuid);
     const entryIndex = this.#entries.findIndex(({ localState }) => localState.current.uuid === uuid);
     const [former] = entryIndex === -1 ? [] : this.#entries.splice(entryIndex, 1);
     if (former !== undefined) {

@@ -66,6 +66,14 @@ export class ProvisionedDatabases {
     return setting;
   }
 
+  /** Changes the address on which a stopped database listens. */
+  async move(setting: EngineSetting, address: string): Promise<EngineSetting> {
+    await this.#file.change(({ databases }) => ({
+      databases: databases.map((one) => (one.uuid === setting.uuid ? { ...one, address } : one)),
+    }));
+    return { ...setting, listen: { ...setting.listen, address } };
+  }
+
   /**
    * Removes a stopped database. With `keeps`, its data moves to NAME.former, which is returned; data retained earlier
    * moves to NAME.former~N.

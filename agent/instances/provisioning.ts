@@ -1,8 +1,13 @@
 import { IMAGES_OPT_IN_FILE } from "#shared/model/images.ts";
 import { findCredentialsInArguments } from "#shared/lib/find-credentials.ts";
-import { hasUnprefixedVariables, literalSecretsIn } from "#shared/model/instance-environment.ts";
+import {
+  addressesIn,
+  databasesIn,
+  hasUnprefixedVariables,
+  literalSecretsIn,
+} from "#shared/model/instance-environment.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { OutdatedSecrets } from "#shared/model/instance-reports.ts";
+import { INSTANCE_KINDS, type OutdatedSecrets } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Provide, Provisions, Runner, RunningStatus } from "./drivers/driver-interface.ts";
 import { referencesIn, type EnvironmentResolver } from "./environment-resolver.ts";
@@ -29,6 +34,8 @@ export interface Provisioning {
   /** Masks an instance's secrets in its output, also those that are written in its variables and its command. */
   readonly redact: (instance: Partial<Instance>, output: string) => string;
   readonly exposureOf: HostDrivers["exposureOf"];
+  /** Whether a running instance was given an address that its host has left. A VM is never restarted for that. */
+  readonly usesFormerAddress: (instance: Instance, status: RunningStatus) => boolean;
   /** Returns which of a running instance's secrets are known to be outdated. Never rejects. */
   readonly outdatedIn: (instance: Instance, status: RunningStatus) => Promise<OutdatedSecrets | null>;
 }
@@ -64,6 +71,11 @@ export function provisioningOf({ registry, images, environment }: Deps, host: Ho
       };
     },
     exposureOf: host.exposureOf,
+    usesFormerAddress({ host, kind, env }, { delivery }) {
+      const { addrIndex = 0 } = registry.state.members.get(host ?? "") ?? {};
+      if ((delivery?.index ?? Infinity) >= addrIndex || INSTANCE_KINDS[kind].isVm) return false;
+      return addressesIn(env).length > 0 || databasesIn(env).length > 0;
+    },
     async outdatedIn(instance, { run, delivery }) {
       const [{ uuid }, env] = [instance, withSecretFiles(instance)];
       if (environment === undefined || referencesIn(env).length === 0) return null;

@@ -233,10 +233,12 @@ export class ReconcileSteps {
     if (oneOffOwnerOf(instance) !== undefined) return this.#runOnce(instance, driver, status, signal);
     const requestedRun = Math.max(instance.started, instance.restarted);
     if (status.state === "up") {
-      if (status.run >= instance.restarted) return this.#reconcileRunning(instance, driver, status);
+      const isCurrent =
+        status.run >= instance.restarted && !this.#deps.provisioning?.usesFormerAddress(instance, status);
+      if (isCurrent) return this.#reconcileRunning(instance, driver, status);
       if (!(await this.#tryStop(instance, driver))) return STOPPING;
     }
-    if (status.state === "ended" && status.run >= requestedRun) {
+    if (status.state === "ended" && status.run >= requestedRun && this.#stoppingSinceMs === null) {
       await driver.kill(this.#uuid); // Kill any leftover processes of the instance.
       const nowMs = this.#deps.clock.monotonicMs();
       if (this.#retryMs === null) this.lastExit = this.#toExitReport(status);

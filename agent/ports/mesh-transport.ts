@@ -131,6 +131,8 @@ export interface NonMemberChannel extends AsyncDisposable {
   readonly remote: MemberId;
   /** Remote address used for rate limits, since peer ids are free to create. See `rateLimitKeyOf`. */
   readonly source: string;
+  /** The other side's IP address. Absent on a simulated network. */
+  readonly remoteAddress?: string | undefined;
   /** Sends a join protocol message. Rejects with `peer_unreachable` when the channel is closed. */
   send(body: Wire): Promise<void>;
   /** Receives the next join protocol message. Rejects with `peer_timeout` or `peer_unreachable`. */
@@ -145,4 +147,6 @@ export interface JoinTransport {
   onJoin(handler: (channel: NonMemberChannel) => Promise<void>): void;
   /** Addresses under which this agent's mesh listens now, wildcard resolved to the host's real addresses. */
   listenAddrs(): readonly string[];
+  /** Returns this host's IP address on the route to another, or null if there is none. Absent on a simulated network. */
+  sourceAddressFor?(destination: string): Promise<string | null>;
 }

@@ -323,12 +323,15 @@ export function publishHostState(
   const updater = stack.use(
     new MemberRecordUpdater({
       registry: replica,
+      transport: deps.transport,
       clock,
       log,
-      own: () =>
-        bootstrap.state.name === "completed"
-          ? { ...self, ...sizesOf(inventory.current()), ...sockets, engines: declared() }
-          : null,
+      own: () => {
+        if (bootstrap.state.name !== "completed") return null;
+        const facts = inventory.current();
+        const { addresses } = facts.static;
+        return { ...self, ...sizesOf(facts), ...sockets, addresses, engines: declared() };
+      },
     }),
   );
   updater.start();

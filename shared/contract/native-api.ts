@@ -82,8 +82,11 @@ export type MemberList = Static<typeof MemberList>;
 
 /** Body of PATCH members/{name}. `group` is the target node group's name or UUID; null for none. */
 export const MemberPatch = Type.Object(
-  { group: Nullable(Type.String({ minLength: 1, maxLength: 128 })) },
-  { additionalProperties: false },
+  {
+    group: Type.Optional(Nullable(Type.String({ minLength: 1, maxLength: 128 }))),
+    addr: Type.Optional(Type.String({ minLength: 1, maxLength: 64 })),
+  },
+  { additionalProperties: false, minProperties: 1 },
 );
 
 const AllocPolicy = Type.Enum(["preferred", "last_resort", "unallocable"]);

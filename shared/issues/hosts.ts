@@ -11,6 +11,7 @@ import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
 import { START_AGENT } from "./cluster.ts";
+import { wrongAddressIssues } from "./host-addresses.ts";
 import { FULL, IN_STORE } from "./local-detection.ts";
 import {
   isAliveOrSuspect,
@@ -28,6 +29,7 @@ export function hostIssues(context: IssueContext): DetectedIssue[] {
   const members = membersByUid(context.registry);
   return [
     ...hostDownIssues(context, members),
+    ...wrongAddressIssues(context, members),
     ...members.flatMap(outOfService),
     ...members.flatMap((member) =>
       hostIssuesAt(context, member.peer).flatMap((hostIssue) => {

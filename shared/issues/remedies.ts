@@ -52,6 +52,19 @@ export function undrain(host: Named): Remedy {
   );
 }
 
+export function changeAddress(host: Named, addr: string): Remedy {
+  return remedy(
+    `address ${cliName(host)} ${shellQuote(addr)}`,
+    {
+      label: `Use ${addr}`,
+      done: `${host.name} has the address ${addr}`,
+      role: "admin",
+      warning: `The database replicas on ${host.name} restart, and so do its instances that use a database or an address.`,
+    },
+    { method: "PATCH", path: `${NATIVE}/members/${encodeURIComponent(host.uuid)}`, body: { addr } },
+  );
+}
+
 export function allowFailover(): Remedy {
   return remedy(
     "cluster set --automatic-failover on",

@@ -33,6 +33,7 @@ export const ISSUE_KINDS = {
   instance_failing: "critical",
   certificate_expired: "critical",
   logins_unreadable: "critical",
+  address_wrong: "warning",
   disk_filling: "warning",
   database_down: "warning",
   database_adrift: "warning",

@@ -9,6 +9,7 @@ import type { Replica } from "#shared/registry/records/instance.ts";
 import { ownsMemberSlot, membersByUid } from "#shared/registry/queries/members.ts";
 import { tokensById } from "#shared/registry/queries/join-tokens.ts";
 import {
+  addressChangeOf,
   inheritedMemberFields,
   pickMemberFields,
   type Member,
@@ -121,6 +122,7 @@ function ownRecord(
     failedAt: null,
     ...(tookOverAt === undefined ? {} : { tookOverAt }),
     ...inheritedMemberFields(slot, state.level),
+    ...addressChangeOf(slot, member.addr, state),
   };
   return { slot, record };
 }

@@ -16,6 +16,7 @@ const FORBIDDEN_IMPORTS: readonly (readonly [file: string, imported: string])[] 
   ["shared/lib/b.ts", "node:crypto"],
   ["shared/lib/c.ts", "typebox"],
   ["shared/lib/lazy-validator.ts", "ajv"],
+  ["shared/lib/ip-address.ts", "node:net"],
   ["shared/lib/lenient-json.ts", "node:fs"],
   ["shared/errors/a.ts", "#shared/model/host-facts.ts"],
   ["shared/cluster/consensus/a.ts", "#shared/model/host-facts.ts"],

@@ -4,10 +4,15 @@ import type { Queries } from "#agent/api/ports.ts";
 import { entityTag } from "#agent/api/http/conditional-requests.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
 import type { Member } from "#shared/contract/native-api.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { canonicalAddress } from "#shared/lib/ip-address.ts";
+import { parseMeshAddress } from "#shared/lib/mesh-address.ts";
+import { findAddressConflict } from "#shared/registry/queries/host-addresses.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { MemberRole } from "#shared/cluster/voters/roles.ts";
 import { groupOf } from "#shared/registry/queries/host-groups.ts";
-import type { Member as MemberRecord } from "#shared/registry/records/member.ts";
+import { ADDRESS_CHANGES_SINCE, type Member as MemberRecord } from "#shared/registry/records/member.ts";
+import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
 
 import { READ_MEMBERS, WRITE, WRITE_CLUSTER, defineRoutes } from "./route-access.ts";
@@ -27,11 +32,17 @@ export const memberRoutes = defineRoutes("Hosts", (route, { commands, queries },
 
   /** `:name` is a member's name, peer id, UUID or uid. */
   route("PATCH /members/:name", WRITE)
-    .describe("changeMember", "Assign a host to a host group; null removes it from its group")
+    .describe("changeMember", "Change a host's group or cluster address")
+    .about(
+      "A null `group` removes the host from its group. A new `addr` restarts the host's database replicas, and its instances that use a database or an address.",
+    )
     .handle(async (request) => {
-      const { peer } = requireMember(queries, request.params.name);
-      const { group } = request.body;
-      const command = { group: group === null ? "" : requireGroup(queries, group).uuid };
+      const member = requireMember(queries, request.params.name);
+      const [{ peer }, { group, addr }] = [member, request.body];
+      const command = {
+        ...(group !== undefined && { group: group === null ? "" : requireGroup(queries, group).uuid }),
+        ...(addr !== undefined && { addr: requireUsableAddress(queries, member, addr) }),
+      };
       const context = writeContext(request, { topic: "members", id: peer });
       await commands.submit({ type: "member.configure", peer, ...command }, context);
       return toMember(queries, app.history, requireMember(queries, peer), currentMemberRoles(queries));
@@ -55,6 +66,24 @@ export const memberRoutes = defineRoutes("Hosts", (route, { commands, queries },
       return reply.code(204).send();
     });
 });
+
+/** Returns the address in canonical form. The host must have it, and no other member. */
+function requireUsableAddress(queries: Queries, { peer, name }: MemberRecord, text: string): string {
+  requireRulesLevel(queries.registry, ADDRESS_CHANGES_SINCE, "changing a host's address");
+  const refusal = (rule: string): AppError => new AppError("bad_request", { field: "addr", rule });
+  const addr = canonicalAddress(text);
+  if (addr === null) throw refusal(`${text} is not an IP address`);
+  const { report } = hostViewOf(queries, peer);
+  if (report === null) throw refusal(`the addresses of ${name} are unknown until its agent runs`);
+  const own = new Set([
+    ...report.facts.static.addresses.map(({ address }) => address),
+    ...report.meshAddrs.flatMap((one) => parseMeshAddress(one)?.address ?? []),
+  ]);
+  if (!own.has(addr)) throw refusal(`${name} does not have ${addr}; use one of ${[...own].join(", ")}`);
+  const holder = findAddressConflict(queries.registry, { peer, addr });
+  if (holder !== undefined) throw refusal(`${addr} is the address of ${holder.name}`);
+  return addr;
+}
 
 export function toMember(
   queries: Queries,

@@ -75,6 +75,7 @@ muster host host2
 muster drain host2
 muster undrain host2
 muster role host2 offline
+muster address host2 10.0.0.2
 muster leader --to host2
 muster remove host3 --dry-run
 muster leave --dry-run

@@ -67,6 +67,16 @@ export function hostCommands(program: Command): void {
       print(options, { in_service: host.name }, () => `${escapeControls(host.name)} is in service`);
     });
 
+  clientCommand(program, "address", "change a host's cluster address, which restarts its database replicas")
+    .argument("<host>", HOST_HELP)
+    .argument("<address>", "an IP address of that host, which all other hosts can reach")
+    .action(async (text: string, addr: string, options: ConnectionOptions) => {
+      const target = await targetOf(options);
+      const name = pathName(await readHost(target, text));
+      const member = await callApi(target, "PATCH /members/:name", { name, body: { addr } });
+      print(options, member, () => escapeControls(`${member.name} has the address ${member.addr}`));
+    });
+
   clientCommand(program, "role", "set whether a host may vote, or mark it offline")
     .argument("<host>", HOST_HELP)
     .addArgument(
@@ -136,6 +146,7 @@ function hostText({ name, member, facts, rtt_ms: rtt, last_seen_ms_ago: seen }: 
     ["host", `${name}, uid ${member?.uid ?? "-"}, muster ${row.software_version}`],
     ["state", formatHostState(row) + lastSeenText],
     ["role", row.role],
+    ["address", member?.addr ?? "-"],
     ["rack", member?.rack_id ?? "-"],
     ["group", member?.group ?? "-"],
     ["API", member?.api_urls.join(" ") ?? "-"],

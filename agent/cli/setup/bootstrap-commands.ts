@@ -1,4 +1,4 @@
-import type { Command } from "commander";
+import { Option, type Command } from "commander";
 
 import { CliError, type Credentials, type Target } from "#agent/cli/client/api-client.ts";
 import {
@@ -46,6 +46,7 @@ export interface AdminOptions {
 type BootstrapAuth = Credentials | { readonly token: string };
 
 interface BootstrapOptions extends ConnectionOptions, AdminOptions {
+  readonly address?: string;
   readonly uid?: number;
   readonly rackId?: string;
   readonly overrideRackId?: true;
@@ -56,6 +57,7 @@ const UID_MAX = 2 ** 31 - 1;
 export function bootstrapCommands(program: Command): void {
   withAdminOptions(clientCommand(program, "create", "create a new cluster on this host"))
     .argument("<name>", "the cluster's name, such as my.cluster")
+    .addOption(addressOption())
     .option("--rack-id <rack>", "the rack or zone that this host is in")
     .option("--rack-aware", "require every host in the cluster to specify its rack")
     .action(async (name: string, options: BootstrapOptions & { rackAware?: true }) => {
@@ -72,6 +74,7 @@ export function bootstrapCommands(program: Command): void {
     withAllowImagesOption(withAdminOptions(clientCommand(program, "join", "join this host to a cluster"))),
   )
     .argument("[token or host...]", "a join token, or cluster members to contact as HOST or HOST:PORT")
+    .addOption(addressOption())
     .option("--token-file <file>", "file with a join token; - reads from stdin")
     .option("--uid <n>", "replace the failed host that has this uid", wholeNumber(1, UID_MAX))
     .option("--rack-id <rack>", "the rack or zone that this host is in")
@@ -112,6 +115,7 @@ export function bootstrapCommands(program: Command): void {
       "--file <file>",
       "registry backup on the agent's host: an absolute path, or one relative to `persistent_path`",
     )
+    .addOption(addressOption())
     .option("--cluster <name>", "the cluster's name, if the backup store holds several")
     .option("--uid <n>", "uid of the former member that this host replaces", wholeNumber(1, UID_MAX))
     .option("--rack-id <rack>", "the rack or zone that this host is in")
@@ -170,6 +174,10 @@ async function tokenOf(args: readonly string[], file: string | undefined): Promi
   return tokens[0] ?? null;
 }
 
+export function addressOption(): Option {
+  return new Option("--address <ip>", "this host's address on the network that all hosts share");
+}
+
 export function withAdminOptions(command: Command): Command {
   return command
     .option("--admin <name>", "an administrator of the cluster")
@@ -180,8 +188,8 @@ export async function credentialsOf({ admin, adminPasswordFile }: AdminOptions):
   return readCredentials(admin, adminPasswordFile, "--admin and --admin-password-file");
 }
 
-function nodeOf({ uid, rackId, overrideRackId }: BootstrapOptions): object {
-  return { identity: { uid, rack_id: rackId, override_rack_id: overrideRackId } };
+export function nodeOf({ address, uid, rackId, overrideRackId }: BootstrapOptions): object {
+  return { identity: { addr: address, uid, rack_id: rackId, override_rack_id: overrideRackId } };
 }
 
 function withAuth(body: object, auth: BootstrapAuth | null): object {

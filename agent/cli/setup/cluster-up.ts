@@ -3,7 +3,7 @@ import { hostname } from "node:os";
 
 import type { Command } from "commander";
 
-import { CliError, type Credentials, type Target } from "#agent/cli/client/api-client.ts";
+import { callApi, CliError, type Credentials, type Target } from "#agent/cli/client/api-client.ts";
 import {
   print,
   targetOf,
@@ -13,10 +13,13 @@ import {
 } from "#agent/cli/command/connection-options.ts";
 import { allowImages, withAllowImagesOption, type AllowImages } from "#agent/cli/images/allow-images.ts";
 import { readStatus } from "#agent/cli/status/agent-status.ts";
+import { canonicalAddress } from "#shared/lib/ip-address.ts";
 import { areEquivalentNames } from "#shared/lib/name-matching.ts";
 
 import { failureOf, readBootstrap } from "./bootstrap-client.ts";
 import {
+  addressOption,
+  nodeOf,
   withAdminOptions,
   credentialsOf,
   runBootstrapWithProgress,
@@ -35,10 +38,11 @@ export function upCommand(program: Command): void {
   )
     .argument("[name]", "the cluster's name, such as my.cluster (default: the hostname)")
     .option("--hosts <n>", "planned number of hosts, including this one", wholeNumber(1, HOSTS_MAX), 3)
+    .addOption(addressOption())
     .action(
       async (
         name: string | undefined,
-        options: ConnectionOptions & AdminOptions & AllowImages & { hosts: number },
+        options: ConnectionOptions & AdminOptions & AllowImages & { hosts: number; address?: string },
       ) => {
         const target = await targetOf(options);
         const given = await credentialsOf(options);
@@ -47,12 +51,13 @@ export function upCommand(program: Command): void {
         if (options.allowImages) await allowImages(target);
         const isNew = progress !== null && progress.bootstrap_status.state !== "completed";
         if (isNew) {
-          const body = { cluster: { name: name ?? defaultClusterName() }, node: {} };
+          const body = { cluster: { name: name ?? defaultClusterName() }, node: nodeOf(options) };
           const failure = failureOf(await runBootstrapWithProgress(options, "create_cluster", admin, body));
           if (failure !== null) throw new CliError(failure);
         }
         const member = withFallbackCredentials(target, isNew ? admin : given);
         if (!isNew && name !== undefined) await requireClusterName(member, name);
+        if (!isNew && options.address !== undefined) await requireAddress(member, options.address);
         const tokens: string[] = [];
         for (let other = 1; other < options.hosts; other += 1) {
           tokens.push((await createToken(member, { note: "muster up" })).token);
@@ -72,6 +77,15 @@ async function requireClusterName(target: Target, name: string): Promise<void> {
   if (cluster === null || areEquivalentNames(cluster.name, name)) return;
   const hint = "omit the cluster name to get join commands, or run `muster leave` first";
   throw new CliError(`this host is already in cluster ${cluster.name}; ${hint}`);
+}
+
+/** Rejects with `CliError` if the host is a member with another address, so that `--address` is never ignored. */
+async function requireAddress(target: Target, address: string): Promise<void> {
+  const { member } = await callApi(target, "GET /hosts/:name", {
+    name: (await readStatus(target)).agent.peer,
+  });
+  if (member === null || member.addr === canonicalAddress(address)) return;
+  throw new CliError(`this host already has the address ${member.addr}; change it with \`muster address\``);
 }
 
 function upText(generated: Credentials | null, tokens: readonly string[], options: AllowImages): string {

@@ -3,7 +3,7 @@ import type { NonMemberChannel, Wire } from "#agent/ports/mesh-transport.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { JOIN_EXCHANGE_MS_MAX, JOIN_FRAME_BYTES_MAX } from "#shared/lib/limits.ts";
-import { sourceOfConnection } from "./multiaddrs.ts";
+import { addressOfConnection, sourceOfConnection } from "./multiaddrs.ts";
 import { encodeFrame, FrameDecoder } from "./frame-codec.ts";
 
 /** Maximum unread messages on a join channel. Requests and responses alternate, so a backlog means an attack. */
@@ -15,6 +15,7 @@ const CLOSE_MS_MAX = 2000;
 export class JoinChannel implements NonMemberChannel {
   readonly remote: MemberId;
   readonly source: string;
+  readonly remoteAddress: string | undefined;
   readonly #connection: Connection;
   readonly #stream: Stream;
   readonly #unread: Wire[] = [];
@@ -26,6 +27,7 @@ export class JoinChannel implements NonMemberChannel {
     this.#stream = deps.stream;
     this.remote = deps.connection.remotePeer.toString();
     this.source = sourceOfConnection(deps.connection);
+    this.remoteAddress = addressOfConnection(deps.connection);
     const decoder = new FrameDecoder(
       { onValue: (value) => this.#enqueue(value as Wire) },
       { bytesMax: JOIN_FRAME_BYTES_MAX },

@@ -34,6 +34,7 @@ import { listenMultiaddr, notListening, reachableAddrs } from "./multiaddrs.ts";
 import { DialQueue } from "./dial-queue.ts";
 import { PeerDiscovery } from "./peer-discovery.ts";
 import { MeshHandlers, type MessageHandler, type RequestHandler } from "./message-dispatch-table.ts";
+import { sourceAddressFor } from "#agent/lib/source-address.ts";
 import { JoinChannel } from "./join-channel.ts";
 import { InboundLimiter } from "./inbound-connection-limiter.ts";
 import { createLibp2pNode, type MeshNode } from "./libp2p-node.ts";
@@ -279,6 +280,8 @@ export class Mesh implements Transport, JoinTransport {
     if (advertised.length > 0) return advertised.map(listenMultiaddr);
     return reachableAddrs(this.#bound, this.#node?.services.listening() ?? []);
   }
+
+  readonly sourceAddressFor = sourceAddressFor;
 
   #hello(): WireHello | null {
     if (this.#cluster === null || this.#node === null) return null;

@@ -52,10 +52,13 @@ export function ipv4Endpoints(actual: readonly string[]): readonly SocketAddress
   });
 }
 
+export function addressOfConnection({ remoteAddr }: { readonly remoteAddr: Multiaddr }): string | undefined {
+  return /\/ip[46]\/([^/]+)/.exec(remoteAddr.toString())?.[1];
+}
+
 /** Returns the connection's source address as a rate-limit key; see `rateLimitKeyOf`. */
-export function sourceOfConnection({ remoteAddr }: { readonly remoteAddr: Multiaddr }): string {
-  const text = remoteAddr.toString();
-  return rateLimitKeyOf(/\/ip[46]\/([^/]+)/.exec(text)?.[1] ?? text);
+export function sourceOfConnection(connection: { readonly remoteAddr: Multiaddr }): string {
+  return rateLimitKeyOf(addressOfConnection(connection) ?? connection.remoteAddr.toString());
 }
 
 function hostOf(address: string): string {

@@ -13,9 +13,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
 import { awaitSuccessor } from "./peer-status.ts";
 
-const REASON = "the primary's host is shutting down";
-
-interface Deps {
+export interface HandoverDeps {
   readonly registry: Pick<Registry, "state" | "submit">;
   readonly clock: Clock;
   readonly log: Log;
@@ -24,13 +22,18 @@ interface Deps {
   readonly reportOf: (uuid: string) => Promise<EngineReport | null>;
   /** Whether a host is alive, and not shutting down. */
   readonly isStaying: (peer: MemberId) => boolean;
+  readonly reason: string;
 }
 
 /**
- * Switches a local primary over before its host shuts down. Resolves once the successor accepts writes, because until
+ * Switches a local primary over before it stops, as for a shutdown. Resolves once the successor accepts writes, because until
  * then it may need this node's last ones, or once no replica can take over. Retries all else until `signal` aborts.
  */
-export async function handOverForShutdown(deps: Deps, node: string, signal: AbortSignal): Promise<void> {
+export async function handOverForShutdown(
+  deps: HandoverDeps,
+  node: string,
+  signal: AbortSignal,
+): Promise<void> {
   const { registry, clock, self, isStaying } = deps;
   const first = primaryRoleOf(registry.state, node, self);
   if (first.type === "none") return;
@@ -54,11 +57,11 @@ export async function handOverForShutdown(deps: Deps, node: string, signal: Abor
 
 /** Returns `never` if every replica has an obstacle that waiting does not remove. */
 async function requestSwitchover(
-  deps: Deps,
+  deps: HandoverDeps,
   { node, held, to }: { readonly node: string; readonly held: Held; readonly to: readonly string[] },
   signal: AbortSignal,
 ): Promise<"never" | undefined> {
-  const { registry, log } = deps;
+  const { registry, log, reason } = deps;
   const { replicaset } = held;
   const report = await deps.reportOf(node);
   if (report === null) return undefined;
@@ -74,14 +77,11 @@ async function requestSwitchover(
   if (best?.obstacle !== null) {
     if (choices.some((one) => one.obstacle?.isBehind === true || silent.has(one.node))) return undefined;
     const reasons = choices.map(({ obstacle }) => obstacle?.reason);
-    log.warn({ replicaset, reasons }, "no replica can take over before the host shuts down");
+    log.warn({ replicaset, reasons }, "no replica can take over before the primary stops");
     return "never";
   }
-  const command = switchoverCommand(registry.state, held, best.node, REASON);
-  log.info(
-    { replicaset, term: held.term, next: best.node, reason: REASON },
-    "switching over to another primary",
-  );
+  const command = switchoverCommand(registry.state, held, best.node, reason);
+  log.info({ replicaset, term: held.term, next: best.node, reason }, "switching over to another primary");
   // The registry shows the outcome, also of a request whose response is late.
   await registry.submit(command, { by: "agent", timeoutMs: ACTION_MS, signal }).catch(() => undefined);
   return undefined;

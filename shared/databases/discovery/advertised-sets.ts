@@ -84,7 +84,7 @@ function writerOf(
   return last === null ? null : { node: last, isCurrent: node !== null && begun };
 }
 
-function parseAddress(uri: string): { readonly host: string; readonly port: string } | null {
+export function parseAddress(uri: string): { readonly host: string; readonly port: string } | null {
   const found = /^(?:\[([^\]]+)\]|([^:]+)):(\d+)$/.exec(uri);
   const host = found?.[1] ?? found?.[2];
   return host === undefined ? null : { host, port: found?.[3] ?? "" };

@@ -12,7 +12,7 @@ export const NewMember = Type.Object({
   uuid: Uuid,
   /** Hostname, unique among members. */
   name: Type.String({ minLength: 1, maxLength: 253 }),
-  /** The host's internal IP address, without a port. */
+  /** The host's cluster address: the IP address at which other hosts reach its workloads. */
   addr: Address,
   external_addrs: Type.Array(Address, { maxItems: MEMBER_ADDRESSES_MAX }),
   mesh_addrs: Type.Array(Address, { maxItems: MEMBER_ADDRESSES_MAX }),
@@ -70,6 +70,12 @@ export const Member = Type.Object({
    * survives an aborted join.
    */
   tookOverAt: Type.Optional(Timestamp),
+  /** The NIC that last had `addr`. */
+  addrNic: Type.Optional(Type.String()),
+  /** Set for a cluster's first host if its request named no address, until a second host joins. */
+  addrIsGuess: Type.Optional(Type.Literal(true)),
+  /** Log index of the last change of `addr`. The host's workloads follow only such a change. */
+  addrIndex: Type.Optional(Count),
   /** When the member record was last changed; absent before rules level 3. */
   changedAt: Type.Optional(Timestamp),
   group: Type.Optional(Uuid),
@@ -91,6 +97,9 @@ export const Member = Type.Object({
 });
 export type Member = Readonly<Static<typeof Member>>;
 
+/** From this rules level on, a host's workloads follow a change of its address. */
+export const ADDRESS_CHANGES_SINCE = 6;
+
 /**
  * From this rules level on, a replacement host inherits the declared databases until it reports its own, so it can
  * recover lost UUIDs.
@@ -107,6 +116,17 @@ export function inheritedMemberFields(predecessor: Member | undefined, level: nu
     ...(candidacy === undefined ? {} : { candidacy }),
     ...(hostParameters === undefined ? {} : { hostParameters }),
   };
+}
+
+/** Returns the `addrIndex` of a host that takes a member's place at log index `index`, with the address `addr`. */
+export function addressChangeOf(
+  predecessor: Member | undefined,
+  addr: string,
+  { level, index }: { readonly level: number; readonly index: number },
+): Pick<Member, "addrIndex"> {
+  if (predecessor === undefined || level < ADDRESS_CHANGES_SINCE) return {};
+  const addrIndex = predecessor.addr === addr ? predecessor.addrIndex : index;
+  return addrIndex === undefined ? {} : { addrIndex };
 }
 
 /** Copies only the schema's fields from a joining host's self-description, dropping any others. */

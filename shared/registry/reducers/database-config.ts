@@ -2,7 +2,12 @@ import { Type } from "typebox";
 
 import { byText } from "#shared/lib/canonical-json.ts";
 import { jsonLength } from "#shared/registry/config-version-differences.ts";
-import { CONFIG_BYTES_MAX, CONFIG_VERSIONS_MAX, NODES_MAX } from "#shared/registry/limits.ts";
+import {
+  CONFIG_BYTES_MAX,
+  CONFIG_VERSIONS_MAX,
+  ENGINES_PER_HOST_MAX,
+  NODES_MAX,
+} from "#shared/registry/limits.ts";
 import { validateConfiguration } from "#shared/registry/queries/validate-database-config.ts";
 import {
   appliedConfiguration,
@@ -24,6 +29,8 @@ import { encryptionOverhead } from "#shared/registry/queries/database-login-encr
 import { zonesById } from "#shared/registry/queries/zones.ts";
 import { Count, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import type { ConfigVersion, Configuration } from "#shared/registry/records/database-config.ts";
+import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
+import { ADDRESS_CHANGES_SINCE } from "#shared/registry/records/member.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { done, refuse, recordSet, recordDeleted, type Refused, type Touched } from "./result-types.ts";
 import { ruleSince } from "./define-command.ts";
@@ -91,6 +98,35 @@ const applySet = ruleSince(3, { uuid: Uuid }, (state, { uuid }, { at }) => {
   const others = state.level < 4 ? [] : content.replicaSets.filter((one) => one.uuid !== uuid);
   return refused ?? addVersion(state, { createdAt: at, ...content }, others);
 });
+
+const Uri = Type.String({ minLength: 1, maxLength: 512 });
+
+/**
+ * Changes the URIs of replicas whose host has another address, both staged and applied. A URI other than `from` stays. So
+ * do all other staged changes, and every primary.
+ */
+const moveNodes = ruleSince(
+  ADDRESS_CHANGES_SINCE,
+  { moves: Type.Array(Type.Object({ uuid: Uuid, from: Uri, to: Uri }), { maxItems: ENGINES_PER_HOST_MAX }) },
+  (state, { moves }, { at }) => {
+    const byUuid = new Map(moves.map((move) => [move.uuid, move]));
+    const moved = (node: RegisteredNode): RegisteredNode => {
+      const move = byUuid.get(node.uuid);
+      return move?.from === node.uri ? { ...node, uri: move.to } : node;
+    };
+    const staged = moves.flatMap(({ uuid }) => {
+      const node = state.nodes.get(uuid);
+      if (node === undefined || moved(node) === node) return [];
+      state.nodes.set(uuid, moved(node));
+      return recordSet("nodes", uuid);
+    });
+    const applied = appliedConfiguration(state);
+    if (applied === null || applied.nodes.every((node) => moved(node) === node)) return done(staged);
+    const { zones, weights, nodes, replicaSets, routers, shardings } = applied;
+    const content = { zones, weights, nodes: nodes.map(moved), replicaSets, routers, shardings };
+    return done([...staged, ...addVersion(state, { createdAt: at, ...content }, replicaSets).touched]);
+  },
+);
 
 /** UUIDs of the managed replica sets that the command may change. If absent, it may change all. */
 const Included = newSince(4, Type.Optional(Type.Array(Uuid, { maxItems: NODES_MAX })));
@@ -205,6 +241,7 @@ function stage(state: RegistryState, desired: Configuration): Touched[] {
 export const configurationRules = {
   "config.apply": applyConfig,
   "config.apply_set": applySet,
+  "config.move_nodes": moveNodes,
   "config.restore": restoreConfig,
   "config.clean": cleanConfig,
 };

@@ -7,6 +7,8 @@ import { ownsMemberSlot, findNameConflict } from "#shared/registry/queries/membe
 import { isSameRack, spellingInUse } from "#shared/registry/queries/racks.ts";
 import { Address, Peer } from "#shared/registry/records/shared-field-schemas.ts";
 import {
+  ADDRESS_CHANGES_SINCE,
+  addressChangeOf,
   DeclaredEngine,
   inheritedMemberFields,
   pickMemberFields,
@@ -32,12 +34,13 @@ const Update = {
   name: newSince(2, Type.Optional(Type.String({ minLength: 1, maxLength: 253 }))),
   /** Replaces the whole list of declared databases. */
   engines: newSince(2, Type.Optional(Type.Array(DeclaredEngine, { maxItems: ENGINES_PER_HOST_MAX }))),
+  addr_nic: newSince(ADDRESS_CHANGES_SINCE, Type.Optional(Type.String({ maxLength: 64 }))),
+  addr_is_guess: newSince(ADDRESS_CHANGES_SINCE, Type.Optional(Type.Boolean())),
 };
 
 /** Member fields that an administrator may change. */
 const Configuration = {
   peer: Peer,
-  /** New address of a member that is down. */
   addr: Type.Optional(Address),
   external_addrs: Type.Optional(Type.Array(Address, { maxItems: MEMBER_ADDRESSES_MAX })),
   rack_id: Type.Optional(Type.String({ minLength: 1, maxLength: 63 })),
@@ -74,6 +77,7 @@ const addMember = rule(Candidate, (state, command, { index, at, by }) => {
     failedAt: null,
     ...(tookOverAt === undefined ? {} : { tookOverAt }),
     ...inheritedMemberFields(replaced ?? existing, state.level),
+    ...addressChangeOf(replaced ?? existing, command.member.addr, { level: state.level, index }),
     ...(state.level < ORIGINS_SINCE ? {} : { from: originOf(state, by, at) }),
   });
   touched.push(recordSet("members", peer));
@@ -113,7 +117,7 @@ const updateMember = rule(Update, (state, command) => {
   const name = command.name ?? existing.name;
   const duplicate = name === existing.name ? undefined : findNameConflict(state, { peer, name });
   if (duplicate !== undefined) return refuse("member_name_exists", { name: duplicate.name });
-  const { socket_directory: before, engines: enginesBefore = [], ...others } = existing;
+  const { socket_directory: before, engines: enginesBefore = [], addrIsGuess, ...others } = existing;
   const engines = command.engines ?? enginesBefore;
   const directory = command.socket_directory ?? before ?? "";
   state.members.set(peer, {
@@ -126,17 +130,20 @@ const updateMember = rule(Update, (state, command) => {
     ...(memory_bytes === undefined ? {} : { memory_bytes }),
     ...(flash_bytes === undefined ? {} : { flash_bytes }),
     ...(engines.length === 0 ? {} : { engines }),
+    ...(command.addr_nic !== undefined && { addrNic: command.addr_nic }),
+    ...((command.addr_is_guess ?? addrIsGuess) === true && { addrIsGuess: true }),
   });
   return done([recordSet("members", peer), ...renameNodes(state, existing, name)]);
 });
 
 /** A member's rack cannot change once set, since placements depend on it (Redis Enterprise documentation). */
-const configureMember = rule(Configuration, (state, command) => {
+const configureMember = rule(Configuration, (state, command, { index }) => {
   const { peer, addr, rack_id, external_addrs, second_rack_id, accept_servers } = command;
   const { max_listeners, max_redis_servers } = command;
   const before = state.members.get(peer);
   if (before === undefined) return refuseAbsent(state, peer);
-  const { group: groupBefore = "", ...existing } = before;
+  const { group: groupBefore = "", ...existing } =
+    addr === undefined ? before : movedTo(state, before, addr, index);
   const group = command.group ?? groupBefore;
   if (group !== "" && !state.groups.has(group)) return refuse("group_not_found", { group });
   if (rack_id !== undefined && existing.rack_id !== null && !isSameRack(rack_id, existing.rack_id)) {
@@ -145,7 +152,6 @@ const configureMember = rule(Configuration, (state, command) => {
   const changed: Member = {
     ...existing,
     rack_id: existing.rack_id ?? (rack_id === undefined ? null : spellingInUse(state, rack_id)),
-    addr: addr ?? existing.addr,
     external_addrs: external_addrs ?? existing.external_addrs,
     ...(second_rack_id === undefined ? {} : { second_rack_id }),
     ...(accept_servers === undefined ? {} : { accept_servers }),
@@ -157,6 +163,13 @@ const configureMember = rule(Configuration, (state, command) => {
   state.members.set(peer, changed);
   return done([recordSet("members", peer)]);
 });
+
+function movedTo({ level }: RegistryState, member: Member, addr: string, index: number): Member {
+  if (level < ADDRESS_CHANGES_SINCE) return { ...member, addr };
+  const { addrIsGuess: _guess, ...settled } = member;
+  const { addrNic: _nic, ...moved } = settled;
+  return addr === member.addr ? settled : { ...moved, addr, addrIndex: index };
+}
 
 /**
  * Removes a member permanently and tombstones its peer ID. Its registered nodes stay, so that their configuration

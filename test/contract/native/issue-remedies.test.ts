@@ -90,10 +90,11 @@ beforeEach(async () => {
 
   await muster("muster scaling-groups create farm --image dummy+one --size 0");
   const farm = { name: "farm", uuid: [...registry.state.elasticClusters.keys()][0] ?? "" };
-  for (const one of [web, host, farm]) uuids.set(one.name, one.uuid);
+  for (const one of [web, host, own, farm]) uuids.set(one.name, one.uuid);
   all = {
     yieldTo: remedies.yieldTo("elsewhere"),
     undrain: remedies.undrain(host),
+    changeAddress: remedies.changeAddress(own, report.facts.static.addresses[0]?.address ?? ""),
     allowFailover: remedies.allowFailover(),
     reinitializeReplica: remedies.reinitializeReplica(copy, { uuid: copy.uuid, name: "shop" }),
     switchPrimary: remedies.switchPrimary(shop),
@@ -146,6 +147,7 @@ test("a remedy is offered to operators if and only if the API permits it", async
 test("remedies that can lose data carry a warning", () => {
   expect(NAMES.filter((name) => all[name].action.warning !== null).toSorted()).toEqual([
     "allowFailover",
+    "changeAddress",
     "recoverNodes",
     "recreateDisks",
     "refuseDirectWrites",

@@ -994,6 +994,8 @@ export class RegistryOracle {
         throw new Error("it is checked in test/contract/native/images-and-secrets.test.ts");
       case "user.declare":
         throw new Error("it is checked in test/contract/native/manifest.test.ts");
+      case "config.move_nodes":
+        throw new Error("it is checked in host-addresses.test.ts");
       case "replicaset.abandon":
         throw new Error("it is checked in create-rollback.test.ts");
       case "job.plan":

@@ -61,6 +61,10 @@ export async function createCluster(
       });
       if (!result.ok) throw AppError.of(result.refusal);
       await raiseLevel(runtime.registry, signal);
+      if (request.identity.addr === undefined && member.mesh_addrs.length > 1) {
+        const guess = { type: "member.update", peer: member.peer, addr_is_guess: true } as const;
+        await runtime.registry.submit(guess, { by: "agent", timeoutMs: COMMIT_TIMEOUT_MS, signal });
+      }
     });
     return identity;
   } catch (error) {

@@ -10,12 +10,14 @@ import {
 } from "#agent/cluster/bootstrap/joining/join-client.ts";
 import { createJoinProver } from "#agent/cluster/bootstrap/joining/client-auth.ts";
 import { tryMembers } from "#agent/cluster/bootstrap/joining/try-each-member.ts";
+import { addressesOf } from "#agent/cluster/bootstrap/preflight/build-member-record.ts";
 import { preflight, type Preflight } from "#agent/cluster/bootstrap/preflight/preflight.ts";
 import type { JoinResult } from "#agent/cluster/bootstrap/protocol/join-messages.ts";
 import type { ClusterIdentity } from "#agent/ports/cluster-stores.ts";
 import type { NonMemberChannel } from "#agent/ports/mesh-transport.ts";
 import type { BootstrapRequest } from "#shared/cluster/bootstrap/request-types.ts";
 import { AppError } from "#shared/errors/app-error.ts";
+import { familyOf } from "#shared/lib/ip-address.ts";
 import type { NewMember } from "#shared/registry/records/member.ts";
 
 // Steps of a join, starting at `POST /v1/bootstrap/join_cluster`:
@@ -52,9 +54,9 @@ export async function joinCluster(
 ): Promise<ClusterIdentity> {
   const { step } = deps;
   const { member, chosen } = await step("preflight", () => preflight(deps, request, signal));
-  const application = applicationOf(request, member);
   const prover = createJoinProver(deps, request.credentials);
   const runProtocol = async (channel: NonMemberChannel): Promise<Admitted> => {
+    const application = await applicationOf(deps, request, member, channel);
     const cluster = await step("authenticate", () =>
       authenticate({ prover, clock: deps.clock }, channel, application, signal),
     );
@@ -73,22 +75,29 @@ export async function dryRunJoin(
   signal: AbortSignal,
 ): Promise<void> {
   const { member } = await preflight(deps, request, signal);
-  const application: JoinApplication = { ...applicationOf(request, member), rehearse: true };
   const prover = createJoinProver(deps, request.credentials);
   const runProtocol = async (channel: NonMemberChannel): Promise<void> => {
-    await authenticate({ prover, clock: deps.clock }, channel, application, signal);
+    const application = await applicationOf(deps, request, member, channel);
+    await authenticate({ prover, clock: deps.clock }, channel, { ...application, rehearse: true }, signal);
     await receiveDryRunResult(channel, signal);
   };
   await tryMembers(deps, request, prover, runProtocol, signal);
 }
 
-function applicationOf(
+/** The host applies with the address from which it has reached the cluster, unless the request names one. */
+async function applicationOf(
+  deps: BootstrapDeps,
   { clusterName, identity, requiredVersion }: BootstrapRequest,
   member: NewMember,
-): JoinApplication {
+  { remoteAddress }: NonMemberChannel,
+): Promise<JoinApplication> {
   const { uid, overrideRackId } = identity;
+  // A name may resolve to IPv6 by chance, where a host's address is often temporary, and containers have no ports.
+  const isRouted =
+    remoteAddress !== undefined && (familyOf(remoteAddress) === "ipv4" || familyOf(member.addr) === "ipv6");
+  const joinedFrom = isRouted ? await deps.transport.sourceAddressFor?.(remoteAddress) : null;
   return {
-    member,
+    member: { ...member, ...addressesOf(deps, identity, joinedFrom) },
     ...(uid === undefined ? {} : { want_uid: uid }),
     ...(overrideRackId === undefined ? {} : { override_rack_id: overrideRackId }),
     ...(clusterName === undefined ? {} : { cluster_name: clusterName }),

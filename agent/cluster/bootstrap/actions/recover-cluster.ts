@@ -1,6 +1,7 @@
 import { randomUUID } from "node:crypto";
 
 import type { BootstrapDeps } from "#agent/cluster/bootstrap/attempt/dependency-interfaces.ts";
+import { addressesOf } from "#agent/cluster/bootstrap/preflight/build-member-record.ts";
 import { preflight, type Preflight } from "#agent/cluster/bootstrap/preflight/preflight.ts";
 import {
   findRecoverySource,
@@ -113,7 +114,14 @@ async function prepare(
   await refuseWrongCredentials(deps, request, found.state);
   const { choice, state, unseen } = found;
   const { incarnation } = choice;
-  const recoveredState = recoverState(state, { member, uid, overrideRackId, at: clock.now(), incarnation });
+  const own = { ...member, ...addressesOf(deps, request.identity, state.members.get(member.peer)?.addr) };
+  const recoveredState = recoverState(state, {
+    member: own,
+    uid,
+    overrideRackId,
+    at: clock.now(),
+    incarnation,
+  });
   refuseToReplaceAlive(found, recoveredState, member.peer);
   const plan = buildRecoveryPlan(choice, recoveredState, { self: member.peer, unseen });
   return { ...found, plan, recoveredState, chosen };

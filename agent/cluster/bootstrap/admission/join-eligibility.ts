@@ -3,10 +3,12 @@ import { isSameClusterName } from "#shared/cluster/bootstrap/compare-cluster-nam
 import { isOlder, isRedisEnterpriseVersion } from "#shared/lib/compare-versions.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
+import { parseMeshAddress } from "#shared/lib/mesh-address.ts";
 import { epochMs, type EpochMs } from "#shared/lib/time.ts";
+import { findAddressConflict } from "#shared/registry/queries/host-addresses.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 import { tokenStateOf } from "#shared/registry/queries/join-tokens.ts";
-import type { Member } from "#shared/registry/records/member.ts";
+import type { Member, NewMember } from "#shared/registry/records/member.ts";
 import type { JoinToken } from "#shared/registry/records/join-token.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
@@ -42,6 +44,16 @@ export function refuseIneligible(
     const rule = `host ${replaced.name} (uid ${replaced.uid}) is responding again and cannot be replaced; its failed status will be cleared shortly`;
     throw new AppError("config_error", { field: "node.identity.uid", rule });
   }
+}
+
+/** Throws `config_error` if another member has the joiner's cluster address. Agents on one machine may share it. */
+export function refuseDuplicateAddress(state: Readonly<RegistryState>, { member }: JoinHello): void {
+  const holder = findAddressConflict(state, member);
+  const portsOf = ({ mesh_addrs }: NewMember) =>
+    new Set(mesh_addrs.map((one) => parseMeshAddress(one)?.port));
+  if (holder === undefined || portsOf(holder).isDisjointFrom(portsOf(member))) return;
+  const rule = `${member.addr} is the address of ${holder.name}; name another of this host's with --address, or change the other with \`muster address\``;
+  throw new AppError("config_error", { field: "node.identity.addr", rule });
 }
 
 /** Error for a joiner named like an unresponsive member, usually the same host before a reinstall. */

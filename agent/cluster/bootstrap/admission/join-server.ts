@@ -1,7 +1,13 @@
 import { Value } from "typebox/value";
 
 import { rankedContacts } from "./rank-member-contacts.ts";
-import { logTime, refuseIneligible, unresponsiveNameHolderError, tokenRefusal } from "./join-eligibility.ts";
+import {
+  logTime,
+  refuseDuplicateAddress,
+  refuseIneligible,
+  unresponsiveNameHolderError,
+  tokenRefusal,
+} from "./join-eligibility.ts";
 import { refuseKnownKey, type KnownKeyDeps } from "./duplicate-key-check.ts";
 import { authRateLimitKeys } from "./auth-rate-limits.ts";
 import { proofCheckerFor, WrongProof, type Authenticated } from "./verify-token-or-login.ts";
@@ -151,6 +157,7 @@ export class JoinServer {
       refuseIneligible({ state, isAlive }, hello);
       const admitted = checkAdmission(state, command, logTime(state, clock.now()));
       if (!admitted.ok) throw await this.#explainRefusal(admitted.refusal, command);
+      refuseDuplicateAddress(state, hello);
       return { topic: "members", id, version };
     };
     if (hello.rehearse !== true) {

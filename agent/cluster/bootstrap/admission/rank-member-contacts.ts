@@ -1,5 +1,6 @@
 import type { PeerAddresses } from "#agent/ports/mesh-transport.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
+import { withAddressFirst } from "#shared/registry/queries/host-addresses.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -15,5 +16,5 @@ export function rankedContacts(
   return membersByUid(state)
     .filter(({ peer }) => peer !== without)
     .toSorted((a, b) => rank(a) - rank(b))
-    .map(({ peer, mesh_addrs }) => ({ peer, meshAddrs: [...mesh_addrs] }));
+    .map(({ peer, addr, mesh_addrs }) => ({ peer, meshAddrs: withAddressFirst(addr, mesh_addrs) }));
 }

@@ -7,6 +7,7 @@ import { Value } from "typebox/value";
 import { errorCode } from "#shared/lib/system-error-code.ts";
 import { type NodeAddress, parseNodeAddress } from "./parse-peer-address.ts";
 import type { PeerAddresses } from "#agent/ports/mesh-transport.ts";
+import { joinOrderOf } from "#shared/cluster/bootstrap/choose-host-address.ts";
 import { MeshContact } from "#shared/contract/native-api.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { CONTACT_BYTES_MAX } from "#shared/lib/limits.ts";
@@ -64,7 +65,9 @@ export const resolvePeer: ResolvePeer = async (address, apiPort, signal, how = {
   let limitMs = CONNECT_MS_MAX;
   const giveUp = (): void => timeout.abort(new Error(`no response within ${limitMs / 1000} s`));
   let timer = setTimeout(giveUp, limitMs);
-  const onConnect = (): void => {
+  let named: string | undefined;
+  const onConnect = (remoteAddress: string | undefined): void => {
+    named = remoteAddress;
     clearTimeout(timer);
     limitMs = RESPONSE_MS_MAX;
     timer = setTimeout(giveUp, limitMs);
@@ -75,7 +78,7 @@ export const resolvePeer: ResolvePeer = async (address, apiPort, signal, how = {
     if (!Value.Check(Identity, identity)) throw new Error("the remote server is not a muster agent");
     if (identity.cluster_id === null)
       throw new NoClusterYet("the remote agent is not in a cluster", identity.peer_id);
-    return { peer: identity.peer_id, meshAddrs: identity.mesh_addrs };
+    return { peer: identity.peer_id, meshAddrs: joinOrderOf(identity.mesh_addrs, named) };
   } catch (error) {
     if (signal.aborted) throw signal.reason;
     if (error instanceof NoClusterYet) throw error;
@@ -89,7 +92,7 @@ export const resolvePeer: ResolvePeer = async (address, apiPort, signal, how = {
 function get(
   { host, port }: NodeAddress,
   { trustedCa = "", ip }: ResolveOptions,
-  onConnect: () => void,
+  onConnect: (remoteAddress: string | undefined) => void,
   signal: AbortSignal,
 ): Promise<string> {
   const trust =
@@ -107,7 +110,7 @@ function get(
     const outgoing = request(options, (response) => {
       read(response).then(resolve, reject);
     });
-    outgoing.on("socket", (socket) => socket.once("connect", onConnect));
+    outgoing.on("socket", (socket) => socket.once("connect", () => onConnect(socket.remoteAddress)));
     outgoing.on("error", reject);
     outgoing.end();
   });

@@ -2,6 +2,13 @@ import { Loop } from "#agent/lib/clock/loop.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
+import type { JoinTransport } from "#agent/ports/mesh-transport.ts";
+import {
+  firstJoinedAddress,
+  followAddress,
+  settleGuess,
+  type OwnAddresses,
+} from "#shared/cluster/bootstrap/follow-host-address.ts";
 import {
   nextMemberUpdate,
   planMemberRename,
@@ -17,10 +24,11 @@ const BACKOFF_MS_MAX = 30_000;
 
 export interface MemberRecordUpdaterDeps {
   readonly registry: Registry;
+  readonly transport: Pick<JoinTransport, "sourceAddressFor">;
   readonly clock: Clock;
   readonly log: Log;
   /** Returns the desired contents of this host's member record, or null until bootstrap is `completed`. */
-  readonly own: () => OwnMemberFacts | null;
+  readonly own: () => (OwnMemberFacts & OwnAddresses) | null;
 }
 
 /**
@@ -52,7 +60,8 @@ export class MemberRecordUpdater implements AsyncDisposable {
       registry.watch(["cluster"], () => this.check()),
       registry.watch(["members"], (changes) => {
         const peer = own()?.peer;
-        if (changes?.some(({ id }) => id === peer) === true) this.check();
+        const isGuess = registry.state.members.get(peer ?? "")?.addrIsGuess === true;
+        if (isGuess || changes?.some(({ id }) => id === peer) === true) this.check();
       }),
     );
     this.#loop.start();
@@ -97,6 +106,16 @@ export class MemberRecordUpdater implements AsyncDisposable {
     return null;
   }
 
+  async #addressCommand(
+    facts: OwnAddresses,
+  ): Promise<CommandOf<"member.configure" | "member.update"> | null> {
+    const { registry, transport } = this.#deps;
+    const joined = firstJoinedAddress(registry.state, facts.peer);
+    if (joined === null) return followAddress(registry.state, facts);
+    const source = (await transport.sourceAddressFor?.(joined)) ?? null;
+    return settleGuess(registry.state, facts, source);
+  }
+
   async #update(signal: AbortSignal): Promise<void> {
     const { registry, own, log } = this.#deps;
     for (;;) {
@@ -105,7 +124,9 @@ export class MemberRecordUpdater implements AsyncDisposable {
       const command =
         facts === null
           ? null
-          : (nextMemberUpdate(members.get(facts.peer), facts, level) ?? this.#renameCommand(facts));
+          : (nextMemberUpdate(members.get(facts.peer), facts, level) ??
+            this.#renameCommand(facts) ??
+            (await this.#addressCommand(facts)));
       if (command === null) return;
       const { result } = await registry.submit(command, {
         by: "agent",
@@ -113,7 +134,8 @@ export class MemberRecordUpdater implements AsyncDisposable {
         signal,
       });
       if (!result.ok) throw AppError.of(result.refusal);
-      log.info({ command: command.type }, "updated this host's member record");
+      if ("addr" in command) log.warn({ address: command.addr }, "this host has a new cluster address");
+      else log.info({ command: command.type }, "updated this host's member record");
     }
   }
 }

@@ -1,9 +1,11 @@
-import { canonicalAddress, hostCandidates, meshCandidates } from "./host-addresses.ts";
+import { hostCandidates, meshCandidates } from "./host-addresses.ts";
 import type { BootstrapDeps } from "#agent/cluster/bootstrap/attempt/dependency-interfaces.ts";
 import { chooseAddress } from "#shared/cluster/bootstrap/choose-host-address.ts";
 import type { BootstrapRequest } from "#shared/cluster/bootstrap/request-types.ts";
 import { AppError } from "#shared/errors/app-error.ts";
+import { canonicalAddress } from "#shared/lib/ip-address.ts";
 import { HOST_ADDRESSES_MAX } from "#shared/lib/limits.ts";
+import { withAddressFirst } from "#shared/registry/queries/host-addresses.ts";
 import type { NewMember } from "#shared/registry/records/member.ts";
 
 export type MemberRecordDeps = Pick<
@@ -16,8 +18,7 @@ export function memberRecordOf(
   deps: MemberRecordDeps,
   { identity, limits, bigstore }: BootstrapRequest,
 ): NewMember {
-  const listening = deps.transport.listenAddrs();
-  const addr = addrOf(deps, identity, listening);
+  const addresses = addressesOf(deps, identity);
   const external = identity.externalAddrs.map((text) => {
     const address = canonicalAddress(text);
     if (address !== null) return address;
@@ -28,9 +29,8 @@ export function memberRecordOf(
     peer: deps.host.peer,
     uuid: deps.host.uuid,
     name: identity.name ?? deps.host.name,
-    addr,
+    ...addresses,
     external_addrs: [...new Set(external)],
-    mesh_addrs: preferredFirst(addr, listening),
     api_urls: [...deps.apiUrls()],
     rack_id: identity.rackId ?? null,
     software_version: deps.host.softwareVersion,
@@ -54,12 +54,13 @@ function omitUndefined<T extends object>(fields: T): { [K in keyof T]?: Exclude<
   return Object.fromEntries(entries) as { [K in keyof T]?: Exclude<T[K], undefined> };
 }
 
-/** The address that other members use: the requested one, or else the best that the host has. */
-function addrOf(
-  deps: Pick<BootstrapDeps, "inventory">,
+/** Returns the cluster address and the mesh addresses of this host. See `chooseAddress`. */
+export function addressesOf(
+  deps: Pick<BootstrapDeps, "inventory" | "transport">,
   { addr: requestedText, useInternalIpv6 = false }: BootstrapRequest["identity"],
-  listening: readonly string[],
-): string {
+  preferred: string | null = null,
+): Pick<NewMember, "addr" | "mesh_addrs"> {
+  const listening = deps.transport.listenAddrs();
   const field = "node.identity.addr";
   const requested = requestedText === undefined ? null : canonicalAddress(requestedText);
   if (requestedText !== undefined && requested === null) {
@@ -67,8 +68,11 @@ function addrOf(
   }
   const host = hostCandidates(deps.inventory.current().static.addresses);
   const family = useInternalIpv6 ? "ipv6" : null;
-  const chosen = chooseAddress({ requested, family, host, mesh: meshCandidates(listening) });
-  if (chosen.ok) return chosen.address;
+  const chosen = chooseAddress({ requested, preferred, family, host, mesh: meshCandidates(listening) });
+  if (chosen.ok) {
+    const { address: addr } = chosen;
+    return { addr, mesh_addrs: withAddressFirst(addr, listening).slice(0, HOST_ADDRESSES_MAX) };
+  }
   const kind = useInternalIpv6 ? "IPv6 address" : "address";
   if (chosen.allowed.length > 0) {
     const rule = `${requestedText} is not an ${kind} of this host; use one of ${chosen.allowed.join(", ")}`;
@@ -78,10 +82,4 @@ function addrOf(
     field: useInternalIpv6 ? "node.identity.use_internal_ipv6" : field,
     rule: `this host has no ${kind} that other hosts can reach`,
   });
-}
-
-/** Multiaddrs on the chosen address first, because other members dial in this order. */
-function preferredFirst(addr: string, multiaddrs: readonly string[]): string[] {
-  const chosen = new Set(multiaddrs.filter((one) => meshCandidates([one])[0]?.text === addr));
-  return [...chosen, ...multiaddrs.filter((one) => !chosen.has(one))].slice(0, HOST_ADDRESSES_MAX);
 }

@@ -41,7 +41,9 @@ function begin(node = "a", self = "peer-1"): void {
   const reportOf = async (uuid: string) => reports[uuid] ?? null;
   const isStaying = (peer: string) => staying.includes(peer);
   const deps = { registry, clock, log: new RecordingLog(), self, reportOf, isStaying };
-  void handOverForShutdown(deps, node, new AbortController().signal).then(() => (isDone = true));
+  void handOverForShutdown({ ...deps, reason: "a shutdown" }, node, new AbortController().signal).then(
+    () => (isDone = true),
+  );
 }
 
 test("skips a host that shuts down too, and ends only once the successor accepts writes", async () => {

@@ -1,25 +1,28 @@
 import { describe, expect, test } from "vitest";
 
-import { chooseAddress, type AddressCandidate } from "#shared/cluster/bootstrap/choose-host-address.ts";
+import {
+  chooseAddress,
+  joinOrderOf,
+  type AddressCandidate,
+} from "#shared/cluster/bootstrap/choose-host-address.ts";
 
-function candidate(text: string, more: Partial<AddressCandidate> = {}): AddressCandidate {
-  const family = text.includes(":") ? "ipv6" : "ipv4";
-  return { text, family, loopback: false, private: false, bridge: false, ...more };
-}
+const candidate = (text: string, bridge = false): AddressCandidate => ({ text, bridge });
 
-const docker = candidate("172.17.0.1", { private: true, bridge: true });
-const inner = candidate("10.0.0.5", { private: true });
-const inner2 = candidate("10.0.1.5", { private: true });
-const inner6 = candidate("fd00::5", { private: true });
+const docker = candidate("172.17.0.1", true);
+const inner = candidate("10.0.0.5");
+const inner2 = candidate("10.0.1.5");
+const inner6 = candidate("fd00::5");
 const outer = candidate("203.0.113.5");
 const outer6 = candidate("2001:db8::5");
-const loop = candidate("127.0.0.2", { loopback: true });
+const vpn = candidate("100.64.0.5");
+const loop = candidate("127.0.0.2");
 const asMeshSees = (one: AddressCandidate): AddressCandidate => ({ ...one, bridge: false });
 
 describe("without a requested address", () => {
   test.each<[string, readonly AddressCandidate[], readonly AddressCandidate[], string]>([
     ["the only address", [inner], [inner], "10.0.0.5"],
     ["private before public", [outer, inner], [outer, inner], "10.0.0.5"],
+    ["a VPN's before public", [outer, vpn], [outer, vpn], "100.64.0.5"],
     ["public before a bridge", [docker, outer], [docker, outer].map(asMeshSees), "203.0.113.5"],
     ["IPv4 before IPv6", [inner6, inner], [inner6, inner], "10.0.0.5"],
     ["private IPv6 before public IPv4", [outer, inner6], [outer, inner6], "fd00::5"],
@@ -73,5 +76,37 @@ describe("when IPv6 is required", () => {
       ok: false,
       allowed: ["fd00::5"],
     });
+  });
+});
+
+describe("in a join", () => {
+  const choice = { requested: null, host: [inner, docker, outer], mesh: [inner, docker] };
+
+  test.each([
+    ["the address that reached the cluster wins", { preferred: docker.text }, docker.text],
+    ["but not if the mesh does not listen there", { preferred: outer.text }, inner.text],
+    ["nor over a requested one", { preferred: docker.text, requested: inner.text }, inner.text],
+  ])("%s", (_what, more, address) => {
+    expect(chooseAddress({ ...choice, ...more })).toEqual({ ok: true, address });
+  });
+
+  test.each([
+    ["a named internal address", [inner, outer, vpn], vpn, [vpn, inner, outer]],
+    [
+      "the cluster address, if it is internal and the named one is not",
+      [inner, vpn, outer],
+      outer,
+      [inner, outer, vpn],
+    ],
+    [
+      "a named public address, if the cluster's is public too",
+      [outer6, inner, outer],
+      outer,
+      [outer, outer6, inner],
+    ],
+  ])("the first to be dialed is %s", (_what, listed, named, expected) => {
+    const multiaddrs = (all: readonly AddressCandidate[]) =>
+      all.map(({ text }) => `/ip${text.includes(":") ? 6 : 4}/${text}/tcp/9444`);
+    expect(joinOrderOf(multiaddrs(listed), named.text)).toEqual(multiaddrs(expected));
   });
 });

@@ -61,8 +61,8 @@ async function createCluster(more: Partial<BootstrapRequest> = {}): Promise<Fake
 }
 
 /** Creates a non-member host that reaches the sponsor at 10.0.0.1. */
-function createJoiner(peer: string): FakeHost {
-  const host = new FakeHost({ peer, joinNetwork, dir, address: "10.0.0.2" });
+function createJoiner(peer: string, address = "10.0.0.2"): FakeHost {
+  const host = new FakeHost({ peer, joinNetwork, dir, address });
   host.agents.set("10.0.0.1", sponsorHost);
   host.runtime.follows = sponsorHost.runtime.registry;
   return host;
@@ -153,7 +153,7 @@ describe("with the right password", () => {
   });
 
   test("concurrent joiners get distinct uids", async () => {
-    const hosts = Array.from({ length: 10 }, (_, i) => createJoiner(`12D3KooWMany${i}`));
+    const hosts = Array.from({ length: 10 }, (_, i) => createJoiner(`12D3KooWMany${i}`, `10.0.1.${i}`));
     for (const host of hosts) await host.driver.resume();
     const ends = await Promise.all(hosts.map((host) => attempt(host)));
     expect(ends.every(({ name }) => name === "completed")).toBe(true);
@@ -402,7 +402,7 @@ describe("an interrupted handshake", () => {
       expect(joiner.disk.durable.cluster).toBeNull();
       joinNetwork.intercept = ({ body }) => body;
 
-      const other = createJoiner("12D3KooWOther");
+      const other = createJoiner("12D3KooWOther", "10.0.0.3");
       await other.driver.resume();
       expect(await attempt(other)).toMatchObject({ name: "completed" });
       expect(await attempt(joiner)).toMatchObject({ name: "completed" });

@@ -198,7 +198,7 @@ describe("replacing a failed member", () => {
 
 test("the sponsor rechecks after a read barrier before rejecting a join", async () => {
   const { registry } = fixture;
-  const other = await fixture.createJoiner("12D3KooWOther");
+  const other = await fixture.createJoiner("12D3KooWOther", "10.0.0.3");
   await other.driver.start("join_cluster", JOIN);
   await other.settled();
   const member = registry.state.members.get(other.peer);
@@ -269,4 +269,12 @@ describe("an unsupported opening message", () => {
     expect(received).toMatchObject({ refused: { code: "connect_error" } });
     expect(JSON.stringify(received)).toContain("join protocol violation");
   });
+});
+
+test("a member's address is refused, except to another agent on that machine", async () => {
+  const twin = await fixture.createJoiner("12D3KooWTwin", "10.0.0.1");
+  const validate = () => twin.driver.validate("join_cluster", JOIN, never);
+  expect(await validate()).toMatchObject(wouldFail("config_error", { field: "node.identity.addr" }));
+  twin.listening[0] = "/ip4/10.0.0.1/tcp/9544";
+  expect(await validate()).toMatchObject({ ok: true });
 });

@@ -1,7 +1,8 @@
 import { expect, test } from "vitest";
 
 import { parseNodeAddress } from "#agent/cluster/bootstrap/discovery/parse-peer-address.ts";
-import { addressOfMultiaddr, canonicalAddress } from "#agent/cluster/bootstrap/preflight/host-addresses.ts";
+import { addressOfMultiaddr } from "#agent/cluster/bootstrap/preflight/host-addresses.ts";
+import { canonicalAddress } from "#shared/lib/ip-address.ts";
 
 test.each([
   ["10.0.0.1", "10.0.0.1", 9443],

@@ -40,9 +40,17 @@ beforeEach(async () => {
   );
   const own = () =>
     completed
-      ? { peer: PEER, name, meshAddrs: [`/dns4/${PEER}/tcp/1`], apiUrls, softwareVersion: "1.0.0", engines }
+      ? {
+          peer: PEER,
+          name,
+          meshAddrs: [`/dns4/${PEER}/tcp/1`],
+          apiUrls,
+          softwareVersion: "1.0.0",
+          engines,
+          addresses: [],
+        }
       : null;
-  announcer = new MemberRecordUpdater({ registry, clock, log, own });
+  announcer = new MemberRecordUpdater({ registry, transport: {}, clock, log, own });
 });
 
 function member(peer: string): NewMember {
