@@ -50,6 +50,8 @@ export interface HaproxySpec {
   readonly key: string;
   /** Set if the clients are the cluster's own. Their requests pass unchanged. */
   readonly isInternal?: true;
+  /** The only IP addresses that may connect. If null or omitted, all may. */
+  readonly clients?: readonly string[] | null;
 }
 
 /** Returns the text by which a worker reports which spec it runs: the port and a hash. */
@@ -62,7 +64,7 @@ export function descriptionOf(spec: HaproxySpec): string {
  * @param servers The backend of each server slot. Null gives the file of a standalone HAProxy, exactly as 0.4 wrote it.
  */
 export function haproxyConfig(spec: HaproxySpec, servers: readonly (Backend | null)[] | null): string {
-  const { listen, key, balancing, isInternal } = spec;
+  const { listen, key, balancing, isInternal, clients } = spec;
   const { port, connectionsMax, clientMs, nodeMs, isHttp, method, cookie, monitor } = balancing;
   const tunnelMs = Math.max(TUNNEL_IDLE_TIMEOUT_MS, nodeMs);
   const unused = `127.0.0.1:${UNUSED_PORT} disabled`;
@@ -104,6 +106,7 @@ export function haproxyConfig(spec: HaproxySpec, servers: readonly (Backend | nu
     "frontend clients": [
       `bind ${hostInUrl(listen)}:${port}${isDualStack ? " v4v6" : ""}`,
       `maxconn ${maxConnections}`,
+      ...admissionOf(clients),
       "default_backend nodes",
     ],
     "backend nodes": [
@@ -144,6 +147,11 @@ export function haproxyConfig(spec: HaproxySpec, servers: readonly (Backend | nu
           ]),
     ],
   });
+}
+
+function admissionOf(clients: HaproxySpec["clients"]): readonly string[] {
+  if (!clients) return [];
+  return [...clients.map((address) => `acl own src ${address}`), "tcp-request connection reject unless own"];
 }
 
 export function sections(all: Readonly<Record<string, readonly string[]>>): string {
@@ -211,11 +219,9 @@ export function parseDescription(output: string): string | null {
   return /^description: (.+)$/m.exec(output)?.[1] ?? null;
 }
 
-/** Returns the commands that print the statistics of the closed slots that may still have requests. */
-export function closedSlotStatCommands(slots: readonly Slot[]): readonly string[] {
-  return slots.flatMap(({ id, isOpen, port }) =>
-    isOpen || port === UNUSED_PORT ? [] : `show stat nodes 4 ${id}`,
-  );
+/** Returns the commands that print the statistics of those slots that may have requests. */
+export function slotStatCommands(slots: readonly Slot[]): readonly string[] {
+  return slots.flatMap(({ id, port }) => (port === UNUSED_PORT ? [] : `show stat nodes 4 ${id}`));
 }
 
 /** Returns the names of the slots with requests or connections in progress, from the output of `show stat`. */

@@ -53,6 +53,12 @@ export class Balancer implements AsyncDisposable {
     return this.#haproxy.busyBackends();
   }
 
+  /** Never rejects: an HAProxy that is reloading is asked again later, and that of `https` has no such backends. */
+  async closeLostConnections(addresses: ReadonlySet<string>): Promise<void> {
+    const backends = await this.#haproxy.closeLostConnections(addresses).catch(() => []);
+    if (backends.length > 0) this.#deps.log.warn({ backends }, "closed the connections to a lost host");
+  }
+
   /** Stops reconciling and leaves HAProxy running. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#loop[Symbol.asyncDispose]();

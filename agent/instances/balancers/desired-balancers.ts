@@ -1,10 +1,11 @@
 import { join } from "node:path";
 
+import { sourceAddressFor } from "#agent/lib/source-address.ts";
 import type { Secrets } from "#agent/ports/database-logins.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { addressBalancerOf } from "#shared/elastic/address-balancers.ts";
+import { addressBalancerOf, addressClientsOf } from "#shared/elastic/address-balancers.ts";
 import { balancerSpecFor } from "#shared/elastic/balancer-backends.ts";
 import {
   ANY_HOSTS,
@@ -15,9 +16,11 @@ import {
 import type { MemberId } from "#shared/lib/ids.ts";
 import { HTTPS_PORT } from "#shared/model/https.ts";
 import { addressesIn } from "#shared/model/instance-environment.ts";
+import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import { addressOfGroup, addressTargetOf } from "#shared/registry/queries/addresses.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import type { WorkloadAddress } from "#shared/registry/records/address.ts";
+import type { Member } from "#shared/registry/records/member.ts";
 import { isRefusedByHaproxy } from "./certificate-trial.ts";
 import { balancerSetup, type HaproxySetup } from "./haproxy-setup.ts";
 import { HttpsSites } from "./https-sites.ts";
@@ -48,6 +51,8 @@ export class DesiredBalancers {
   readonly #sites: HttpsSites;
   /** The addresses that this host's instances use, by instance. */
   readonly #used = new Map<string, readonly string[]>();
+  /** The same for the VMs of other hosts. */
+  readonly #usedByVms = new Map<string, readonly string[]>();
 
   constructor(deps: DesiredBalancerDeps, options: BalancerOptions) {
     this.#deps = deps;
@@ -58,13 +63,13 @@ export class DesiredBalancers {
   /** Takes note of changed instances, or with null of all. */
   noteInstances(changed: readonly string[] | null): void {
     const { registry, self } = this.#deps;
-    if (changed === null) this.#used.clear();
+    if (changed === null) for (const uses of [this.#used, this.#usedByVms]) uses.clear();
     for (const uuid of changed ?? registry.state.instances.keys()) {
       const one = registry.state.instances.get(uuid);
       const isHere = one && (assignedHostOf(one) === self || (one.former === self && one.host === null));
-      const names = isHere ? addressesIn(one.env) : [];
-      if (names.length > 0) this.#used.set(uuid, names);
-      else this.#used.delete(uuid);
+      for (const uses of [this.#used, this.#usedByVms]) uses.delete(uuid);
+      const names = isHere || (one && INSTANCE_KINDS[one.kind].isVm) ? addressesIn(one.env) : [];
+      if (names.length > 0) (isHere ? this.#used : this.#usedByVms).set(uuid, names);
     }
   }
 
@@ -93,10 +98,10 @@ export class DesiredBalancers {
     const { registry, self } = this.#deps;
     const address = registry.state.addresses.values().find((one) => keyOfAddress(one) === key);
     if (key !== HTTPS_KEY && address === undefined) return this.#ofGroup(key);
-    const [listen, own] = [this.#listen(), registry.state.members.get(self)?.addr];
+    const [listen, own] = [this.#listen(), registry.state.members.get(self)];
     if (listen === null || own === undefined) return null;
     if (address !== undefined) return this.#ofAddress(address, own);
-    return this.#sites.setup({ listen, port: HTTPS_PORT, address: own });
+    return this.#sites.setup({ listen, port: HTTPS_PORT, address: own.addr });
   }
 
   #ofGroup(id: string): HaproxySetup | null {
@@ -108,14 +113,21 @@ export class DesiredBalancers {
     return found && balancerSetup({ balancing: found.balancing, listen, key: id }, found);
   }
 
-  #ofAddress(address: WorkloadAddress, listen: string): HaproxySetup | null {
+  async #ofAddress(address: WorkloadAddress, own: Member): Promise<HaproxySetup | null> {
     const { registry, membership } = this.#deps;
     const { name, port } = address;
     if (!this.#used.values().some((names) => names.includes(name)) && !this.#siteNames().includes(name))
       return null;
+    // Local connections to a secondary address come from its NIC's primary one.
+    const source = (await sourceAddressFor(own.addr)) ?? own.addr;
     const view = { registry: registry.state, membership };
     const { balancing, ...routes } = addressBalancerOf(view, port, addressTargetOf(registry.state, name));
-    return balancerSetup({ balancing, listen, key: keyOfAddress(address), isInternal: true }, routes);
+    const users = [...this.#used, ...this.#usedByVms].flatMap(([uuid, names]) =>
+      names.includes(name) ? (registry.state.instances.get(uuid) ?? []) : [],
+    );
+    const clients = addressClientsOf(registry.state, own, { users, source });
+    const key = keyOfAddress(address);
+    return balancerSetup({ balancing, listen: own.addr, key, isInternal: true, clients }, routes);
   }
 
   #siteNames(): readonly string[] {

@@ -3,12 +3,12 @@ import { addAbortSignal } from "node:stream";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import {
   ADMIN_SOCKET,
-  closedSlotStatCommands,
   MASTER_SOCKET,
   parseBusySlots,
   parseDescription,
   parseServerSlots,
   parseWorkerPids,
+  slotStatCommands,
   type Slot,
 } from "#shared/elastic/haproxy-config.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
@@ -40,8 +40,12 @@ export class Worker {
     return slots;
   }
 
-  async busyAmongClosed(slots: readonly Slot[]): Promise<ReadonlySet<string>> {
-    return parseBusySlots(await this.send(closedSlotStatCommands(slots)));
+  async busyAmong(slots: readonly Slot[]): Promise<ReadonlySet<string>> {
+    return parseBusySlots(await this.send(slotStatCommands(slots)));
+  }
+
+  busyAmongClosed(slots: readonly Slot[]): Promise<ReadonlySet<string>> {
+    return this.busyAmong(slots.filter(({ isOpen }) => !isOpen));
   }
 
   async send(commands: readonly string[]): Promise<string> {

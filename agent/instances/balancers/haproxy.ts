@@ -1,6 +1,7 @@
 import { basename, join } from "node:path";
 
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
+import { probePort } from "#agent/lib/probe-port.ts";
 import { conflictingListener, listenersOn } from "#agent/host/supervision/listening-sockets.ts";
 import { readOutputTail } from "#agent/host/supervision/output-log.ts";
 import { readPidFile } from "#agent/host/supervision/pid-file.ts";
@@ -24,6 +25,9 @@ const STOP_TIMEOUT_MS = 2000;
 const RELOAD_TIMEOUT_MS = 10_000;
 const RELOAD_POLL_MS = 20;
 const OUTPUT_TAIL_CHARS = 500;
+/** Allows for two lost SYNs. */
+const PROBE_TIMEOUT_MS = 4000;
+const UNREACHABLE = new Set(["ETIMEDOUT", "EHOSTUNREACH", "ENETUNREACH"]);
 
 interface Deps {
   readonly supervisor: Pick<Supervisor, "run" | "end">;
@@ -82,6 +86,25 @@ export class Haproxy {
         if (isOpen || busy.has(name)) found.push({ address, port });
     }
     return found;
+  }
+
+  /** Closes the connections to backends at these addresses, unless their hosts still respond. Returns those backends. */
+  async closeLostConnections(addresses: ReadonlySet<string>): Promise<readonly Backend[]> {
+    const closeIn = async (worker: Worker): Promise<readonly Backend[]> => {
+      const slots = (await worker.slots()).filter(({ address }) => addresses.has(address));
+      const busy = await worker.busyAmong(slots);
+      const probed = await Promise.all(
+        slots.map(async (slot) => (busy.has(slot.name) && (await isLost(slot)) ? [slot] : [])),
+      );
+      // A slot may have got another backend during the probes.
+      const now = probed.flat().length === 0 ? [] : await worker.slots();
+      const lost = probed
+        .flat()
+        .filter((one) => now.some((slot) => slot.id === one.id && slot.address === one.address));
+      await worker.send(lost.map(({ name }) => `shutdown sessions server nodes/${name}`));
+      return lost.map(({ address, port }) => ({ address, port }));
+    };
+    return (await Promise.all((await findWorkers(this.#directory)).map(closeIn))).flat();
   }
 
   async stop(): Promise<void> {
@@ -175,6 +198,12 @@ export class Haproxy {
   #file(name: string): WorkloadPath {
     return WorkloadPath.entry(join(this.#directory, name));
   }
+}
+
+/** A host that refuses a connection also resets those that it has lost. */
+async function isLost({ address: host, port }: Backend): Promise<boolean> {
+  const error = await probePort({ host, port }, PROBE_TIMEOUT_MS);
+  return error !== null && UNREACHABLE.has(error);
 }
 
 /** Makes a worker route to exactly these backends, and returns its slots. */

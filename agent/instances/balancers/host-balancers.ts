@@ -10,6 +10,7 @@ import { PLAIN_UUID } from "#shared/registry/records/shared-field-schemas.ts";
 import type { Topic } from "#shared/registry/tables.ts";
 import { Balancer } from "./balancer.ts";
 import { DesiredBalancers, type BalancerOptions, type DesiredBalancerDeps } from "./desired-balancers.ts";
+import { watchLostBackends } from "./lost-backends.ts";
 import type { OpenRequests } from "./open-requests.ts";
 
 /** Registry topics that determine the balancers and their backends. */
@@ -63,6 +64,7 @@ export class Balancers implements AsyncDisposable {
     );
     this.#stack.use(secrets.onKey(reconcile));
     this.#stack.use(membership.onChange(() => this.#wake()));
+    this.#stack.use<Disposable>(watchLostBackends({ ...this.#deps, balancers: this.#balancers }));
     let offer = JSON.stringify(host.balancerOffer);
     this.#stack.use(
       host.onChange(() => {
