@@ -50,3 +50,6 @@ export function isPortShared({ instances }: State, port: number): boolean {
     .map(assignedHostOf);
   return new Set(hosts).size < hosts.length;
 }
+
+/** The ports that hosts choose for instances. They lie outside Linux's ephemeral range. */
+export const INSTANCE_PORTS = { first: 15_000, last: 19_999 };

@@ -1,5 +1,7 @@
 import { Type, type Static } from "typebox";
 
+import { NODE_PORTS } from "#shared/databases/plans/port-allocation.ts";
+import { INSTANCE_PORTS } from "#shared/instances/fixed-ports.ts";
 import type { Finding } from "#shared/model/issues.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
@@ -23,9 +25,17 @@ export type PortProbe = Static<typeof PortProbe>;
 /** The `what` of the only probe that uses UDP. */
 export const WATCHDOG_PROBE = "lease watchdog";
 
+/** The port ranges of the probes that reach workloads, by their `what`. */
+const WORKLOAD_PORTS = new Map([
+  ["replica", NODE_PORTS],
+  ["instance", INSTANCE_PORTS],
+]);
+
 /** A host's measurements of itself and of its connectivity with a sample of other hosts. */
 export interface DoctorMeasurements {
   readonly host: string;
+  /** The host's cluster address. */
+  readonly address: string;
   readonly now: number;
   readonly directory: string;
   /** Latency of a test write synced to the host's disk, or the error if writing failed. */
@@ -37,6 +47,7 @@ export interface DoctorMeasurements {
   readonly certificate: CertificateStatus | null;
   readonly others: readonly {
     readonly host: string;
+    readonly address: string;
     /** Whether the other host's agent responded over the mesh just now. */
     readonly responds: boolean;
     readonly rttMs: number | null;
@@ -50,6 +61,7 @@ export interface DoctorMeasurements {
 export function findingsOf(measured: DoctorMeasurements): Finding[] {
   return [
     checkPorts,
+    checkWorkloadPorts,
     checkDns,
     checkMesh,
     checkDisk,
@@ -62,10 +74,10 @@ export function findingsOf(measured: DoctorMeasurements): Finding[] {
 const passed = (check: string, text: string): Finding => ({ check, text, remedy: null });
 const isDnsError = ({ error }: PortProbe): boolean => error === "ENOTFOUND" || error === "EAI_AGAIN";
 
-function probedPathsOf({ host, others }: DoctorMeasurements) {
+function probedPathsOf({ host, address, others }: DoctorMeasurements) {
   return others.flatMap((other) => [
-    { from: host, to: other.host, probes: other.there },
-    { from: other.host, to: host, probes: other.back ?? [] },
+    { from: host, source: address, to: other.host, probes: other.there },
+    { from: other.host, source: other.address, to: host, probes: other.back ?? [] },
   ]);
 }
 
@@ -75,8 +87,9 @@ function checkPorts(measured: DoctorMeasurements): Finding[] {
   const closed = probedPathsOf(measured).flatMap(({ from, to, probes }) =>
     [...Map.groupBy(probes, ({ what }) => what)].flatMap(([what, tried]): Finding[] => {
       const first = tried.find((one) => !isDnsError(one));
-      if (first === undefined || tried.some(({ error }) => error === null)) return [];
-      const text = `${from} cannot reach the ${what} port of ${to} at ${hostInUrl(first.host)}:${first.port} (${first.error})`;
+      if (WORKLOAD_PORTS.has(what) || first === undefined || tried.some(({ error }) => error === null))
+        return [];
+      const text = unreachableText(from, to, first);
       const [protocol, purpose] =
         what === WATCHDOG_PROBE
           ? ["udp", ", or databases stop accepting writes when agents are down"]
@@ -97,13 +110,39 @@ function checkPorts(measured: DoctorMeasurements): Finding[] {
   return [passed("ports", `API and mesh ports are open between this host and ${hosts}${caveat}`)];
 }
 
+/** Each probed port must be open, so that replicas follow any primary and load balancers reach every instance. */
+function checkWorkloadPorts(measured: DoctorMeasurements): Finding[] {
+  const paths = probedPathsOf(measured);
+  const closed = paths.flatMap(({ from, source, to, probes }) =>
+    [...WORKLOAD_PORTS].flatMap(([what, { first, last }]): Finding[] => {
+      const failed = probes.filter((one) => one.what === what && one.error !== null);
+      if (failed[0] === undefined) return [];
+      const ports = new Set(
+        failed.map(({ port }) => (port < first || port > last ? port : `${first}:${last}`)),
+      );
+      const rule = `ufw allow proto tcp from ${source} to any port ${[...ports].join(",")}`;
+      const remedy = `unless \`muster status\` shows a fault on ${to}, open its firewall with a rule like \`${rule}\``;
+      return [{ check: "workloads", text: unreachableText(from, to, failed[0]), remedy }];
+    }),
+  );
+  const isProbed = paths.some(({ probes }) => probes.some(({ what }) => WORKLOAD_PORTS.has(what)));
+  if (closed.length > 0 || !isProbed) return closed;
+  return [passed("workloads", "the probed ports of replicas and instances are open between the hosts")];
+}
+
+function unreachableText(from: string, to: string, { what, host, port, error }: PortProbe): string {
+  return `${from} cannot reach the ${what} port of ${to} at ${hostInUrl(host)}:${port} (${error})`;
+}
+
 function checkDns(measured: DoctorMeasurements): Finding[] {
   const unknown = probedPathsOf(measured).flatMap(({ from, to, probes }) =>
-    probes.filter(isDnsError).map(({ what, host }) => ({
-      check: "names",
-      text: `${from} cannot resolve ${host}, which ${to} advertises as its ${what} address`,
-      remedy: `add the name to DNS or to /etc/hosts on ${from}, or change ${what.toLowerCase()}_advertise on ${to}`,
-    })),
+    probes
+      .filter((one) => isDnsError(one) && !WORKLOAD_PORTS.has(one.what))
+      .map(({ what, host }) => ({
+        check: "names",
+        text: `${from} cannot resolve ${host}, which ${to} advertises as its ${what} address`,
+        remedy: `add the name to DNS or to /etc/hosts on ${from}, or change ${what.toLowerCase()}_advertise on ${to}`,
+      })),
   );
   return unknown.length > 0 || measured.others.length === 0
     ? unknown

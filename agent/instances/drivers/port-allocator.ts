@@ -1,9 +1,8 @@
 import { portBindError } from "#agent/host/supervision/port-bind-check.ts";
+import { INSTANCE_PORTS } from "#shared/instances/fixed-ports.ts";
 import { fnv1a52 } from "#shared/registry/fnv-hash.ts";
 
-/** The port range for instances lies outside Linux's ephemeral range. */
-const FIRST_PORT = 15_000;
-const PORT_COUNT = 5000;
+const PORT_COUNT = INSTANCE_PORTS.last - INSTANCE_PORTS.first + 1;
 
 /** Assigns each instance a free port to listen on, and the same port again where possible. */
 export class InstancePortAllocator {
@@ -22,7 +21,7 @@ export class InstancePortAllocator {
     this.#allocated.delete(uuid);
     const from = fnv1a52(uuid) % PORT_COUNT;
     for (let i = 0; i < PORT_COUNT; i += 1) {
-      const port = FIRST_PORT + ((from + i) % PORT_COUNT);
+      const port = INSTANCE_PORTS.first + ((from + i) % PORT_COUNT);
       if (this.#allocated.values().some((other) => other === port)) continue;
       // Reserve the port before the asynchronous check, so that a concurrent call cannot pick it.
       this.#allocated.set(uuid, port);

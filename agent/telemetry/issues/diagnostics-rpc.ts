@@ -18,6 +18,7 @@ import { clocksOff } from "#shared/issues/hosts.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { HOSTS_QUERIED_MAX } from "#shared/lib/limits.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
+import type { Member } from "#shared/registry/records/member.ts";
 import { RPC } from "./host-rpcs.ts";
 
 import { probeMemberPorts, probeWatchdog, measureSyncLatency } from "./port-and-disk-probes.ts";
@@ -68,7 +69,7 @@ export class MeshDiagnostics implements Diagnostics {
     // Probe ports only at the requesting member's own addresses.
     RPC.probePorts.handle(transport, async (_request, from) => {
       const member = registry.state.members.get(from);
-      return { knocks: member === undefined ? [] : await probeMemberPorts(member) };
+      return { knocks: member === undefined ? [] : await this.#probePorts(member) };
     });
     RPC.readOutput.handle(transport, (query) => this.#output(query));
   }
@@ -108,9 +109,9 @@ export class MeshDiagnostics implements Diagnostics {
         // An older agent refuses the request.
         (error: unknown) => ({ responds: isKind(error, "peer_refused"), back: null }),
       );
-      const there = await Promise.all([probeMemberPorts(member), this.#probeWatchdog(member.peer)]);
+      const there = await Promise.all([this.#probePorts(member), this.#probeWatchdog(member.peer)]);
       const { rttMs } = membership.view(member.peer);
-      return { host: member.name, rttMs, there: there.flat(), ...(await back) };
+      return { host: member.name, address: member.addr, rttMs, there: there.flat(), ...(await back) };
     });
     const [syncMs, backups, ...reached] = await Promise.all([
       this.#syncTime(),
@@ -119,6 +120,7 @@ export class MeshDiagnostics implements Diagnostics {
     ]);
     return findingsOf({
       host,
+      address: state.members.get(transport.self)?.addr ?? "",
       now: clock.now(),
       directory,
       syncMs,
@@ -128,6 +130,11 @@ export class MeshDiagnostics implements Diagnostics {
       certificate: certificate(),
       others: reached,
     });
+  }
+
+  #probePorts(member: Member): Promise<PortProbe[]> {
+    const { registry, membership } = this.#deps;
+    return probeMemberPorts({ registry: registry.state, membership }, member);
   }
 
   /** Only the hosts of replicas run a watchdog. */

@@ -7,6 +7,8 @@ import { probePort } from "#agent/lib/probe-port.ts";
 import { ANY_PORT, SignedDatagrams } from "#agent/lib/signed-datagrams.ts";
 import type { WatchdogPing, WatchedNode } from "#shared/databases/ha/failsafe-renewer.ts";
 import { WATCHDOG_PROBE, type PortProbe } from "#shared/issues/doctor-checks.ts";
+import { workloadPortsOf } from "#shared/issues/workload-ports.ts";
+import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { parseMeshAddress } from "#shared/lib/mesh-address.ts";
@@ -16,8 +18,9 @@ const ADDRESSES_PER_KIND_MAX = 4;
 const PINGS = 4;
 const SYNCS = 5;
 
-/** Tests a TCP connection to a member's registered addresses. Never rejects. */
-export function probeMemberPorts({ api_urls, mesh_addrs }: Member): Promise<PortProbe[]> {
+/** Tests a TCP connection to a member's registered addresses, and to its workloads. Never rejects. */
+export function probeMemberPorts(view: ClusterView, member: Member): Promise<PortProbe[]> {
+  const { api_urls, mesh_addrs } = member;
   const api = api_urls.flatMap((text) => {
     const url = /^https?:/.test(text) ? URL.parse(text) : null;
     const port = Number(url?.port || (url?.protocol === "https:" ? 443 : 80));
@@ -29,7 +32,10 @@ export function probeMemberPorts({ api_urls, mesh_addrs }: Member): Promise<Port
   });
   const targets = [...api.slice(0, ADDRESSES_PER_KIND_MAX), ...mesh.slice(0, ADDRESSES_PER_KIND_MAX)];
   return Promise.all(
-    targets.map(async (target) => ({ ...target, error: await probePort(target, CONNECT_TIMEOUT_MS) })),
+    [...targets, ...workloadPortsOf(view, member)].map(async (target) => ({
+      ...target,
+      error: await probePort(target, CONNECT_TIMEOUT_MS),
+    })),
   );
 }
 

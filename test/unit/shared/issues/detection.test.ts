@@ -483,23 +483,72 @@ test("doctor distinguishes a one-way blocked port from a DNS failure and needs o
   ];
   const measured: DoctorMeasurements = {
     host: "a",
+    address: "10.0.0.1",
     now: NOW,
     directory: "/data",
     syncMs: 400,
     isSynchronized: true,
     clocksOff: [],
     certificate: null,
-    others: [{ host: "b", responds: true, rttMs: 1, there, back: [probe("mesh", "10.0.0.1", "ETIMEDOUT")] }],
+    others: [
+      {
+        host: "b",
+        address: "10.0.0.2",
+        responds: true,
+        rttMs: 1,
+        there,
+        back: [probe("mesh", "10.0.0.1", "ETIMEDOUT")],
+      },
+    ],
   };
   expect(findingsOf(measured).flatMap(({ text, remedy }) => (remedy === null ? [] : [text]))).toEqual([
     "b cannot reach the mesh port of a at 10.0.0.1:9444 (ETIMEDOUT)",
     "a cannot resolve b.example, which b advertises as its API address",
     "a synced write in /data takes 400.0 ms",
   ]);
-  const others = [{ host: "b", responds: false, rttMs: 1, there: [], back: null }];
+  const others = [{ host: "b", address: "10.0.0.2", responds: false, rttMs: 1, there: [], back: null }];
   expect(findingsOf({ ...measured, others }).filter(({ check }) => check === "mesh")).toMatchObject([
     { text: "no response from b", remedy: expect.stringContaining("firewall") as string },
   ]);
+  const back = [
+    { what: "replica", host: "10.0.0.1", port: 20_000, error: null },
+    { what: "replica", host: "10.0.0.1", port: 20_007, error: "ETIMEDOUT" },
+    { what: "replica", host: "10.0.0.1", port: 3301, error: "EHOSTUNREACH" },
+  ];
+  const workloads = findingsOf({ ...measured, others: others.map((one) => ({ ...one, back })) });
+  expect(
+    workloads.filter(({ text }) => text.includes("replica")),
+    "each replica must be reachable",
+  ).toMatchObject([
+    {
+      text: "b cannot reach the replica port of a at 10.0.0.1:20007 (ETIMEDOUT)",
+      remedy: expect.stringContaining(
+        "`ufw allow proto tcp from 10.0.0.2 to any port 20000:29999,3301`",
+      ) as string,
+    },
+  ]);
+});
+
+test.each([
+  [
+    "another host has it too",
+    ["10.0.2.15", "10.0.0.2"],
+    ["Cluster address 10.0.2.15 of b also belongs to c"],
+  ],
+  ["it is gone", ["10.0.0.2"], ["Host b does not have its cluster address 10.0.2.15"]],
+  ["not if both agents are on one machine", ["10.0.2.15"], []],
+])("a cluster address looks wrong: %s", (_what, ofB, summaries) => {
+  const facts = seedFacts();
+  const [seeded] = facts.static.addresses;
+  for (const [peer, own] of Object.entries({ [B]: ofB, [C]: ["10.0.2.15", "10.0.0.3"] })) {
+    const addresses = own.flatMap((address) => (seeded ? { ...seeded, address } : []));
+    reportFrom(peer, { facts: { ...facts, static: { ...facts.static, addresses } } });
+  }
+  change(B, { addr: "10.0.2.15", mesh_addrs: [] });
+  change(C, { addr: "10.0.0.3" });
+  expect(issuesOf(known())).toMatchObject(
+    summaries.map((summary) => ({ kind: "address_wrong", summary, command: "muster address b 10.0.0.2" })),
+  );
 });
 
 test("an option that a safe database ignores is a warning", () => {

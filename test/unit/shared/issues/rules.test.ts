@@ -243,6 +243,7 @@ describe("a certificate", () => {
     const certificate = { path: "/c.pem", notAfter: 1, origin, lacksKey: false };
     const healthy = {
       host: "a",
+      address: "10.0.0.1",
       now: 0,
       directory: "/",
       syncMs: 1,
