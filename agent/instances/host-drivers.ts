@@ -76,7 +76,9 @@ export interface HostDrivers extends Pick<HostInstances, "systems" | "limits">, 
   /** Starts the fence of systemd units, unless it runs or this host has none. */
   readonly startUnitFence: () => Promise<void>;
   /** Rereads root's opt-in, and probes again for what was unavailable. Calls must not overlap. */
-  probeRegistryImages(): Promise<void>;
+  probe(): Promise<void>;
+  /** Whether this host is meant to run containers, but its test container has failed. That may be temporary. */
+  readonly hasFailedProbe: boolean;
   /** Connects to a container to run a command. That is code of an API user's choice, so it needs root's opt-in. */
   connectForExec(uuid: string): Promise<Duplex>;
 }
@@ -160,16 +162,22 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
     directory: join(unpackedDirectory, `probe-${tag}`),
     memo: join(dataDir, "container-runtime"),
   };
-  const findRuntime = (level: "info" | "warn") =>
-    findRuntimes(isService)
-      .then((found) => findWorkingRuntime(tools, found, probe))
-      .catch((error: unknown) => {
-        log[level]({ reason: errorMessage(error) }, "containers are unavailable on this host");
-        return error as Error;
+  let hasFailedProbe = false;
+  const findRuntime = async (level: "info" | "warn") => {
+    try {
+      const installed = await findRuntimes(isService);
+      return await findWorkingRuntime(tools, installed, probe).catch((error: unknown) => {
+        hasFailedProbe = true;
+        throw error;
       });
+    } catch (error) {
+      log[level]({ reason: errorMessage(error) }, "containers are unavailable on this host");
+      return error as Error;
+    }
+  };
   if (systems.some(({ kind }) => INSTANCE_KINDS[kind].isVm))
     hypervisor = await findHypervisor(isService, log, "warn");
-  if (systems.some(({ kind }) => kind === "container")) runtime = await findRuntime("warn");
+  const hasContainers = systems.some(({ kind }) => kind === "container");
   const offerOf = (kind: InstanceKind): { readonly kind: InstanceKind; readonly emulated?: true } | null => {
     if (kind === "container" && runtime instanceof Error) return null;
     if (!INSTANCE_KINDS[kind].isVm) return { kind };
@@ -179,7 +187,7 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
 
   const timed = <D extends Driver>(one: D): D =>
     timedCalls(one, clock, ({ call, ...timing }) => timings?.recordDriverCall(one.kind, call, timing));
-  return {
+  const opened: HostDrivers = {
     // VM and container drivers come first in iteration order, because their runner has only part of their state.
     drivers: {
       vm: timed(machines),
@@ -188,11 +196,16 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
       fake: timed(new FakeDriver()),
     },
     definitions: { variants, isService },
-    systems: systems.flatMap(({ name, kind }) => {
-      const offer = offerOf(kind);
-      if (offer === null || variants.get(name)?.isRunnable === false) return [];
-      return { name, ...offer, ...(variants.has(name) && { verifies: true as const }) };
-    }),
+    get systems() {
+      return systems.flatMap(({ name, kind }) => {
+        const offer = offerOf(kind);
+        if (offer === null || variants.get(name)?.isRunnable === false) return [];
+        return { name, ...offer, ...(variants.has(name) && { verifies: true as const }) };
+      });
+    },
+    get hasFailedProbe() {
+      return hasFailedProbe;
+    },
     limits: groups === null && privileged === null ? "rlimit" : "cgroup",
     get registryImages() {
       return registryImages;
@@ -204,7 +217,9 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
     async startUnitFence() {
       await privileged?.({ do: "fence", unit: "fence-instances", folder: directory });
     },
-    async probeRegistryImages() {
+    async probe() {
+      hasFailedProbe = false;
+      if (hasContainers && runtime instanceof Error) runtime = await findRuntime("warn");
       if (!(isService ? hasRootAllowedImages() : isTrial)) {
         registryImages = undefined;
         return;
@@ -216,7 +231,7 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
         return;
       }
       if (typeof hypervisor === "string") hypervisor = await findHypervisor(isService, log, "info");
-      if (runtime instanceof Error) runtime = await findRuntime("info");
+      if (!hasContainers && runtime instanceof Error) runtime = await findRuntime("info");
       registryImages = InstanceKind.enum.flatMap((kind) => offerOf(kind) ?? []);
     },
     async connectForExec(uuid) {
@@ -231,6 +246,8 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
       for (const one of [tools, runner]) await one[Symbol.asyncDispose]();
     },
   };
+  await opened.probe();
+  return opened;
 }
 
 /** Returns the hypervisor, or the reason why none is available, which is logged at `level`. */

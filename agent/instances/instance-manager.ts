@@ -81,6 +81,7 @@ import type { RegistryImages } from "./images/registry-images.ts";
 import { provisioningOf, type Provisioning } from "./provisioning.ts";
 import type { BackupStoreSetting } from "#agent/ports/backup-store.ts";
 import { InstanceBackups } from "./backups/instance-backups.ts";
+import { backoffMs } from "#shared/lib/backoff.ts";
 import { hasPasta } from "#agent/host/programs/container-runtimes.ts";
 import { NextImages } from "./images/next-images.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -94,6 +95,8 @@ const RecreateDisksParams = Type.Object({
   /** The disks to recreate, or null for all lost disks. */
   disks: Type.Union([Type.Array(PlainUuid), Type.Null()]),
 });
+const PROBE_RETRY_MS = 5000;
+const PROBE_RETRY_MS_MAX = 600_000;
 /** Interval between usage measurements and export scans. `IDLE_MEASURE_MS` applies on a host without instances. */
 const MEASURE_EVERY_MS = 10_000;
 const IDLE_MEASURE_MS = 60_000;
@@ -139,7 +142,7 @@ interface Options {
 }
 
 /** The part of a host's instance report that is constant while the agent runs. */
-type HostCapabilities = Pick<HostInstances, "systems" | "shared" | "limits">;
+type HostCapabilities = Pick<HostInstances, "shared" | "limits">;
 
 /** Reconciles every instance that the registry assigns to this host. */
 export class InstanceManager implements LocalInstances, AsyncDisposable {
@@ -173,7 +176,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
   /** Measures the volume group separately, because LVM may hang on a failing disk. */
   readonly #volumeMeasurements: Loop;
   #isMonitoringDisks = false;
-  #probing = Promise.resolve();
+  #failedProbes = 0;
   #usage: readonly NamedUsage[] = [];
   #diskCapacity: number | null = null;
   #exported: readonly InstanceExport[] = [];
@@ -302,7 +305,6 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       { ...deps, onEnd, rulesLevel: () => deps.registry.state.level },
       { self, dataDir, systems, local: directory, homeMb, trialAddress },
     );
-    await hostDrivers.probeRegistryImages();
     const name =
       shared === null
         ? null
@@ -313,17 +315,13 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
             );
             return null;
           });
-    const capabilities = {
-      systems: hostDrivers.systems,
-      shared: name,
-      limits: hostDrivers.limits,
-    };
+    const capabilities = { shared: name, limits: hostDrivers.limits };
     opened = new InstanceManager(deps, options, capabilities, hostDrivers);
     return opened;
   }
 
   async start(): Promise<void> {
-    const { registry, clock } = this.#deps;
+    const { registry, clock, log } = this.#deps;
     this.#stack.use(this.#leases).start();
     this.#stack.use(this.#deps.images)?.start();
     // Shutdown does not wait for a measurement, which may hang with a disk.
@@ -349,19 +347,28 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
         if (this.#offersImages) this.#changes.schedule();
       }),
     );
-    // The balancers' default address depends on this host's member record.
+    // The balancers' default address and the instances' variables depend on this host's member record.
     let offered = this.balancerOffer.defaultBalancer;
+    const ownAddress = () => registry.state.members.get(this.#deps.transport.self)?.addr;
+    let address = ownAddress();
     this.#stack.use(
       registry.watch(["members"], () => {
+        if (address !== ownAddress()) this.#wakeAll();
+        address = ownAddress();
         if (offered !== this.balancerOffer.defaultBalancer) this.#changes.schedule();
         offered = this.balancerOffer.defaultBalancer;
       }),
     );
+    const onError = (err: unknown): void => log.warn({ err }, "failed to probe what this host can run");
+    const probes = new Loop(this.#deps, () => this.#probe(), { retryMs: PROBE_RETRY_MS_MAX, onError });
+    this.#stack.defer(() => probes[Symbol.dispose]());
     this.#stack.use(
       watchOptIns(() => {
-        this.#probing = this.#probing.then(() => this.#applyOptIns());
+        probes.wake();
+        probes.start();
       }),
     );
+    if (this.#hostDrivers.hasFailedProbe) probes.start();
     this.#stack.use(await this.#haproxy.watch(() => this.#changes.schedule()));
     if (!this.#haproxy.isFound && ![null, BALANCERS_OFF].includes(this.#balancers.setting))
       this.#deps.log.warn({}, "load balancing is disabled on this host until haproxy is installed");
@@ -389,7 +396,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       ...this.balancerOffer,
       ...(registryImages && { registryImages }),
       ...(hasPasta() && { forwardsPorts: true }),
-      systems: this.#capabilities.systems.filter(({ kind }) => this.#mayOffer(kind)),
+      systems: this.#hostDrivers.systems.filter(({ kind }) => this.#mayOffer(kind)),
       used: Math.round(this.#usage.reduce((sum, { memory = 0 }) => sum + memory, 0) / 2 ** 20),
       ...(this.#diskCapacity === null ? {} : { room: this.#diskCapacity }),
       ...this.#volumes?.offer,
@@ -507,19 +514,18 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
   }
 
   get #offersImages(): boolean {
-    return this.#capabilities.systems.length > 0 || this.#hostDrivers.registryImages !== undefined;
+    return this.#hostDrivers.systems.length > 0 || this.#hostDrivers.registryImages !== undefined;
   }
 
-  async #applyOptIns(): Promise<void> {
-    try {
-      await this.#hostDrivers.probeRegistryImages();
-      await this.#measure();
-      await this.#watchDisks();
-      this.#changes.schedule();
-      this.#wakeAll();
-    } catch (err) {
-      this.#deps.log.warn({ err }, "failed to apply a change of root's opt-ins");
-    }
+  /** Applies root's opt-ins. If the test container fails, resolves with the delay until the next attempt. */
+  async #probe(): Promise<number | void> {
+    await this.#hostDrivers.probe();
+    await this.#measure();
+    await this.#watchDisks();
+    this.#changes.schedule();
+    this.#wakeAll();
+    this.#failedProbes = this.#hostDrivers.hasFailedProbe ? this.#failedProbes + 1 : 0;
+    if (this.#failedProbes > 0) return backoffMs(this.#failedProbes - 1, PROBE_RETRY_MS, PROBE_RETRY_MS_MAX);
   }
 
   /** Checks that the rules level allows an instance kind. Older agents would drop a report with an unknown kind. */

@@ -154,6 +154,7 @@ function mountsOf({ disks, volumes = [], files = {}, cards, root }: Container): 
     fresh("tmpfs", "/dev", "mode=755", "size=64m"),
     fresh("devpts", "/dev/pts", "noexec", "newinstance", "ptmxmode=0666", "mode=0620"),
     fresh("tmpfs", "/dev/shm", "nodev", "mode=1777"),
+    // container.sh replaces this mode with the owner and the mode in the image.
     fresh("tmpfs", "/run", "nodev", "mode=755", "tmpcopyup"),
     // Only a container with its own network namespace may mount its own sysfs.
     cards.length > 0

@@ -106,7 +106,6 @@ case $mapped in
 3 | 127) echo "muster: this container shares its user ids with others: a range of its own needs Linux 5.12 and perl" >&2 ;;
 *) exit 125 ;;
 esac
-printf '%s\n' "$config" >config.json
 
 if [ "$MUSTER_ROOT" = overlay ]; then
 	mkdir -p disk0/work
@@ -122,6 +121,18 @@ if [ "$MUSTER_ROOT" = overlay ]; then
 fi
 
 ((mapped == 0)) || first=$stored
+
+# Sets $uid and $gid, as the host sees them, and $mode to those of a directory in the container. The default is root's.
+readOwner() {
+	read -r uid gid mode < <(perl -e 'chroot shift and chdir "/" or exit; my @is = stat shift;
+		printf "%d %d %o\n", @is[4, 5], $is[2] & 07777 | 0700 if -d _' disk0 "$1") || uid=0 gid=0 mode=755
+	((uid >= first && uid < first + count && gid >= first && gid < first + count)) || uid=$first gid=$first
+}
+
+readOwner /run
+printf -v options '"uid=%d","gid=%d","mode=%s","tmpcopyup"' $((uid - first)) $((gid - first)) "$mode"
+printf '%s\n' "${config/\"mode=755\",\"tmpcopyup\"/$options}" >config.json
+
 mkdir files
 for name in "${!MUSTER_FILE_@}"; do
 	file=files/${name#MUSTER_FILE_}
@@ -136,9 +147,7 @@ for name in "${!MUSTER_VOLUME_@}"; do
 	volume=disk${name#MUSTER_VOLUME_}/data
 	if [ ! -e "$volume" ] && [ ! -L "$volume" ]; then
 		# As under Docker, it is like the image's directory. But a program that is not root must own it, or could not write.
-		read -r uid gid mode < <(perl -e 'chroot shift and chdir "/" or exit; my @is = stat shift;
-			printf "%d %d %o\n", @is[4, 5], $is[2] & 07777 | 0700 if -d _' disk0 "${!name}") || uid=0 gid=0 mode=755
-		((uid >= first && uid < first + count && gid >= first && gid < first + count)) || uid=$first gid=$first
+		readOwner "${!name}"
 		[ "${MUSTER_USER%:*}" = 0 ] || uid=$((first + ${MUSTER_USER%:*})) gid=$((first + ${MUSTER_USER#*:}))
 		rm -rf "$volume.new"
 		install --directory --owner="$uid" --group="$gid" --mode="$mode" "$volume.new"

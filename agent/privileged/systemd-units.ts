@@ -87,6 +87,9 @@ const PROGRAM_PROPERTIES = [
 /** Additional settings for a container's launcher, which keeps running as root. */
 const CONTAINER_PROPERTIES = [
   "KillMode=mixed", // The launcher forwards SIGTERM to the container.
+  // systemd looks `block-loop` up when the unit starts, and Debian 13 does not load that driver at boot.
+  "Wants=modprobe@loop.service",
+  "After=modprobe@loop.service",
   "DevicePolicy=closed",
   "DeviceAllow=/dev/loop-control rw",
   "DeviceAllow=block-loop rw",

@@ -115,6 +115,32 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
       },
     );
 
+    test.each(["a", "c"])(
+      "/run of %s keeps the image's owner, and its unit has the loop driver loaded",
+      async (name) => {
+        expect(await inside(name, "touch /run/web.pid; stat -c %u:%g:%a /run")).toBe("1000:1001:755");
+        const units = await run(
+          "systemctl show --value --property=Wants 'muster-instance-*'",
+          name === "a" ? "h1" : "h2",
+        );
+        expect(units).toContain("modprobe@loop.service");
+      },
+    );
+
+    test("a host whose test container has failed tries again", async () => {
+      const offers = "journalctl -u muster --since=@$(cat /srv/since) | grep 'containers are unavailable'";
+      await run(
+        `date +%s >/srv/since; mv /usr/bin/crun /srv; cp /bin/false /usr/bin/crun
+        rm /var/lib/muster/container-runtime; systemctl restart muster`,
+        "h2",
+      );
+      await run(until(offers), "h2");
+      await run("mv /srv/crun /usr/bin", "h2");
+      await run(until("test -e /var/lib/muster/container-runtime"), "h2");
+      await run("muster instances restart c");
+      expect(await get("c", "key")).toBe("s3cret");
+    });
+
     test("pasta is not root, opens one port, and ends its container if it dies", async () => {
       const [, port] = (await addressOf("c")).split(":");
       expect(await run("ss -Hlntp | grep pas | awk '{ print $4 }'", "h2")).toBe(`0.0.0.0:${port}`);

@@ -23,7 +23,7 @@ export function makeOciLayout(directory: string): string {
     mkdir -p one/bin one/etc one/opt/shop/bin one/old/deep one/run/shop outside; cd one
     cp /bin/busybox bin/; for name in $(bin/busybox --list); do [ -e bin/$name ] || ln -s busybox bin/$name; done
     echo 'app:x:1000:1001::/srv/app:/bin/sh' >etc/passwd; printf 'app:x:1001:\nstaff:x:50:app\n' >etc/group
-    touch deleted old/deep/file; ln -s "$PWD/../outside" link; chown 1000 run/shop; echo secret >etc/private; chmod 600 etc/private
+    touch deleted old/deep/file; ln -s "$PWD/../outside" link; chown 1000 run/shop; chown 1000:1001 run; echo secret >etc/private; chmod 600 etc/private
     cp /bin/busybox opt/cat; setcap cap_dac_override=ep opt/cat
     cd ..; tar -c --xattrs -f one.tar -C one .; umoci raw add-layer --image $image one.tar
     mkdir -p two/old two/link two/opt/shop/bin; touch two/.wh.deleted two/old/.wh..wh..opq two/old/new two/link/file
