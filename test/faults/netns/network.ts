@@ -157,6 +157,19 @@ export class Network implements AsyncDisposable {
     await Promise.all([...this.#endpoints.keys()].map((other) => this.#filter(other)));
   }
 
+  /** Gives the host a further address on the shared network. */
+  async addAddress(host: number, cidr: string): Promise<void> {
+    await this.#ip(this.#at(host).namespace, `address add ${cidr} dev eth0`);
+  }
+
+  /** Gives the host a NIC that reaches no other host. */
+  async addIsolatedNic(host: number, name: string, cidr: string): Promise<void> {
+    const { namespace } = this.#at(host);
+    await this.#ip(namespace, `link add ${name} up type veth peer name ${name}-peer`);
+    await this.#ip(namespace, `link set ${name}-peer up`);
+    await this.#ip(namespace, `address add ${cidr} dev ${name}`);
+  }
+
   /** Deletes the namespaces, which also deletes their veth pairs. */
   async [Symbol.asyncDispose](): Promise<void> {
     for (const { namespace } of this.#endpoints.values()) removeNamespace(namespace);
