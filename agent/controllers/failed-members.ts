@@ -9,6 +9,8 @@ import { FailureDetector } from "./failure-detector.ts";
 
 /** How long a failed member must be alive before its mark is cleared, so a flapping one stays failed. */
 const RECOVERY_MS = 5000;
+/** The same for the members that a cluster's recovery has marked, which seem alive until its only host gives up on them. */
+const LEFT_BEHIND_MS = 60_000;
 /** Cap on the time added to a member's outage or recovery per run. A longer gap means the leader stalled. */
 const STEP_MS_MAX = 1000;
 /** Limit on concurrent commits of `failed` marks, since a whole site can go down at once. */
@@ -57,7 +59,9 @@ export class FailedMemberController implements Controller {
       const isBack = isAlive && member.failedAt !== null;
       const back = accumulateDuration(this.#recoveredMs, member.peer, isBack, elapsedMs);
       if (member.failedAt === null && absent >= failedAfterMs) this.#mark(member, true);
-      if (member.failedAt !== null && back >= RECOVERY_MS) this.#mark(member, false);
+      if (member.failedAt === null) continue;
+      const isLeftBehind = member.failedAt <= (state.cluster?.recoveredAt ?? -Infinity);
+      if (back >= (isLeftBehind ? LEFT_BEHIND_MS : RECOVERY_MS)) this.#mark(member, false);
     }
   }
 

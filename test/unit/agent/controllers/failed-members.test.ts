@@ -1,6 +1,9 @@
 import { describe, expect, test } from "vitest";
 
+import { FailedMemberController } from "#agent/controllers/failed-members.ts";
 import { epochMs } from "#shared/lib/time.ts";
+import { RecordingLog } from "#test/support/fakes/recording-log.ts";
+import { withHosts } from "#test/support/instances/instance-builders.ts";
 import {
   RegistryCluster,
   followerOf,
@@ -83,3 +86,29 @@ describe("marking members as failed", () => {
     for (const other of others) expect(failedAt(one, other)).toBeNull();
   });
 });
+
+test.each([
+  ["an outage", false, 5],
+  ["a recovery, whose lost hosts seem alive for a while,", true, 60],
+])(
+  "a mark from %s is cleared after the member has been alive for long enough",
+  (_what, isRecovered, afterS) => {
+    const registry = withHosts(2);
+    registry.must({ type: "member.set_failed", peer: "peer-2", failed: true });
+    const { state } = registry;
+    if (isRecovered && state.cluster !== null) state.cluster = { ...state.cluster, recoveredAt: state.at };
+    const controller = new FailedMemberController({
+      registry: {
+        status: () => ({ quorum: true }),
+        submit: async (command: never) => registry.apply(command),
+      },
+      membership: { self: () => ({}) },
+      log: new RecordingLog(),
+    } as never);
+    const isFailedAfter = (seconds: number): boolean => {
+      controller.run({ state, nowMs: seconds * 1000, alive: new Set(state.members.keys()) });
+      return state.members.get("peer-2")?.failedAt !== null;
+    };
+    expect(Array.from({ length: 90 }, (_, seconds) => isFailedAfter(seconds)).indexOf(false)).toBe(afterS);
+  },
+);
