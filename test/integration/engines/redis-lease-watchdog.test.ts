@@ -10,7 +10,7 @@ import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import type { DesiredEngineState } from "#agent/databases/engines/engine-interface.ts";
 import { LeaseExpiry, redisStateFile } from "#agent/databases/engines/redis/driver.ts";
-import { WATCHDOG_SOCKET } from "#agent/databases/engines/watchdog/messages.ts";
+import { WATCHDOG_SOCKET, type WatchdogRequest } from "#agent/databases/engines/watchdog/messages.ts";
 import { runWatchdog } from "#agent/databases/engines/watchdog/process.ts";
 import { readOutputTail } from "#agent/host/supervision/output-log.ts";
 import { ENGINE_LEASE_MS, ENGINE_FENCE_MS } from "#shared/lib/limits.ts";
@@ -162,11 +162,11 @@ test("a hung watchdog is replaced", async () => {
   await untilReplaced(pid);
 });
 
-/** Returns whether the watchdog responds to an agent of that version, rather than exit. */
-async function respondsTo(version: string): Promise<boolean> {
+/** Returns whether the watchdog responds to that agent, rather than exit. */
+async function respondsTo(agent: Pick<WatchdogRequest, "version" | "startTicks">): Promise<boolean> {
   const socket = connect(join(redis.watchdogDirectory, WATCHDOG_SOCKET));
   await once(socket, "connect");
-  socket.write(`${JSON.stringify({ type: "confirmQuorum", node: "a", id: 1, version })}\n`);
+  socket.write(`${JSON.stringify({ type: "confirmQuorum", node: "a", id: 1, ...agent })}\n`);
   return !(
     await socket[Symbol.asyncIterator]()
       .next()
@@ -174,24 +174,31 @@ async function respondsTo(version: string): Promise<boolean> {
   ).done;
 }
 
-test("a watchdog serves the older agent that was running when it was installed", async () => {
-  runWatchdog(redis.supervisor, redis.watchdogDirectory);
-  expect(await vi.waitFor(() => respondsTo("0.5.0"), LONG)).toBe(true);
-  expect(await respondsTo(SOFTWARE_VERSION)).toBe(true);
-});
+test.each([{ version: "0.5.0" }, { version: "3.0.0", startTicks: "1" }])(
+  "a watchdog serves an agent of version $version that was running before it",
+  async (agent) => {
+    runWatchdog(redis.supervisor, redis.watchdogDirectory);
+    expect(await vi.waitFor(() => respondsTo(agent), LONG)).toBe(true);
+    expect(await respondsTo({ version: SOFTWARE_VERSION })).toBe(true);
+  },
+);
 
-test.each(["0.5.0", "3.0.0"])("a watchdog is replaced once its agent has changed to %s", async (version) => {
-  await vi.waitFor(promote, LONG);
-  const pid = redis.watchdogPid;
-  keepRenewingLease();
-  await vi.waitFor(async () => expect(await respondsTo(version)).toBe(false), LONG);
-  await untilReplaced(pid);
-  await vi.waitFor(async () => {
-    // The driver ends the promotion if the watchdog's restart outlasts the lease.
-    if (!(await redis.engine.renewLease(lease()))) await redis.engine.promote({ ...AT_ONCE, lease: lease() });
-    await redis.write("a", "1");
-  }, LONG);
-});
+test.each([{ version: "0.5.0" }, { version: "3.0.0", startTicks: String(Number.MAX_SAFE_INTEGER) }])(
+  "a watchdog is replaced once its agent has changed to $version",
+  async (agent) => {
+    await vi.waitFor(promote, LONG);
+    const pid = redis.watchdogPid;
+    keepRenewingLease();
+    await vi.waitFor(async () => expect(await respondsTo(agent)).toBe(false), LONG);
+    await untilReplaced(pid);
+    await vi.waitFor(async () => {
+      // The driver ends the promotion if the watchdog's restart outlasts the lease.
+      if (!(await redis.engine.renewLease(lease())))
+        await redis.engine.promote({ ...AT_ONCE, lease: lease() });
+      await redis.write("a", "1");
+    }, LONG);
+  },
+);
 
 test("a primary keeps accepting writes while clients exceed maxclients", async () => {
   await promote();

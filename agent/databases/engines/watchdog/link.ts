@@ -1,6 +1,7 @@
 import type { Socket } from "node:net";
 import { createInterface } from "node:readline";
 
+import { identify } from "#agent/host/supervision/process-identity.ts";
 import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import { excludingCpuWait, raceTimeout } from "#agent/lib/timeouts.ts";
 import type { Clock } from "#agent/ports/clock.ts";
@@ -8,6 +9,8 @@ import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import { connectToWatchdog } from "./control-socket.ts";
 import { WATCHDOG_RETRY_MS, type Request, type WatchdogRequest, type WatchdogResponse } from "./messages.ts";
 import { runWatchdog } from "./process.ts";
+
+const START_TICKS = identify(process.pid)?.startTicks;
 
 interface Options {
   readonly directory: string;
@@ -52,7 +55,7 @@ export class WatchdogLink implements AsyncDisposable {
     if (this.#socket === null) return undefined;
     const id = (this.#lastId += 1);
     const response = new Promise<WatchdogResponse>((resolve) => this.#pending.set(id, resolve));
-    const line: WatchdogRequest = { ...request, id, version: SOFTWARE_VERSION };
+    const line: WatchdogRequest = { ...request, id, version: SOFTWARE_VERSION, startTicks: START_TICKS };
     this.#socket.write(`${JSON.stringify(line)}\n`);
     return raceTimeout(excludingCpuWait(this.#deps.clock), timeoutMs, response).finally(() =>
       this.#pending.delete(id),

@@ -80,6 +80,8 @@ export type WatchdogRequest = Request & {
   readonly id: number;
   /** The agent's version. */
   readonly version: string;
+  /** When the agent's process started, in clock ticks since boot. Absent before 0.6.0. */
+  readonly startTicks?: string | undefined;
 };
 
 export interface WatchdogResponse {

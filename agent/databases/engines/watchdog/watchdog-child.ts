@@ -11,6 +11,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import type { Lease } from "#agent/databases/engines/engine-interface.ts";
 import { writeLeaseFile } from "#agent/databases/engines/tarantool/lease-file.ts";
+import { identify } from "#agent/host/supervision/process-identity.ts";
 import { LEASE_NICENESS, prioritizeOwnSession } from "#agent/host/supervision/scheduling-priority.ts";
 import { isOlder } from "#shared/lib/compare-versions.ts";
 import { ENGINE_FENCE_MS, ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
@@ -87,7 +88,7 @@ async function respond(request: WatchdogRequest, send: Send): Promise<Omit<Watch
 async function handle(line: string, send: Send): Promise<void> {
   const request = JSON.parse(line) as WatchdogRequest;
   const response = await respond(request, send);
-  if (isOutdated(request.version) && (await redis.safeForMs()) >= ENGINE_LEASE_MS - 2 * ENGINE_FENCE_MS) {
+  if (isOutdated(request) && (await redis.safeForMs()) >= ENGINE_LEASE_MS - 2 * ENGINE_FENCE_MS) {
     // An older watchdog may know nothing of the guards, which would then fence their primaries.
     if (isOlder(request.version, SOFTWARE_VERSION)) redis.dismissGuards();
     process.exit(0);
@@ -96,13 +97,14 @@ async function handle(line: string, send: Send): Promise<void> {
 }
 
 /**
- * Whether another version has been installed since this process started, so that a restart would run that one. An older
- * agent that was there first is itself about to be replaced.
+ * Whether another version has been installed since this process started, so that a restart would run that one. An agent
+ * that was there first proves no such thing: exiting for it would repeat until the primaries' leases have expired.
  */
-function isOutdated(agentVersion: string): boolean {
-  firstAgentVersion ??= agentVersion;
-  if (agentVersion === SOFTWARE_VERSION) return false;
-  return agentVersion !== firstAgentVersion || isOlder(SOFTWARE_VERSION, agentVersion);
+function isOutdated({ version, startTicks }: WatchdogRequest): boolean {
+  firstAgentVersion ??= version;
+  if (version === SOFTWARE_VERSION) return false;
+  if (startTicks === undefined) return version !== firstAgentVersion;
+  return Number(startTicks) > Number(identify(process.pid)?.startTicks);
 }
 
 function serve(socket: Socket): void {
