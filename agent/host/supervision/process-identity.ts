@@ -10,10 +10,12 @@ export interface ProcessIdentity {
   readonly unit?: string;
 }
 
-/** Parses the start time in `/proc/PID/stat` (proc(5)); null for a zombie. The name may hold any character. */
+/** Parses the start time in `/proc/PID/stat` (proc(5)); null after the exit. The name may hold any character. */
 export function startTicksIn(stat: string): string | null {
   const [state, ...fields] = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
-  return state === "Z" || state === "X" ? null : (fields[18] ?? null);
+  // The state is the main thread's. The process keeps its sockets and locks until the other threads have exited too.
+  const hasExited = (state === "Z" || state === "X") && Number(fields[16]) <= 1;
+  return hasExited ? null : (fields[18] ?? null);
 }
 
 let kernelBootId: string | undefined;
