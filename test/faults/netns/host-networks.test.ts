@@ -33,7 +33,10 @@ socketserver.ThreadingTCPServer(("", int(os.environ["PORT"])), Lines).serve_fore
 const CLIENT = `
 import socket, subprocess, sys
 host, port = sys.argv[1].split(":")
-connection = socket.create_connection((host, int(port)), timeout=${QUERY_S_MAX})
+try: connection = socket.create_connection((host, int(port)), timeout=${QUERY_S_MAX})
+except ConnectionResetError: # A load balancer's reset can arrive before connect() returns.
+    print("closed")
+    sys.exit()
 def query():
     try:
         connection.sendall(b"?\\n")
