@@ -79,6 +79,8 @@ export const ClusterInfo = Type.Object({
   directWriteSets: Type.Optional(Type.Array(Id)),
   /** See `implicitShardsOf`. */
   implicitShards: Type.Optional(Type.Array(Id)),
+  /** When the cluster reached `PRIVATE_PORTS_SINCE`, if it had instances or scaling groups then. */
+  openPortsUntil: Type.Optional(Timestamp),
   /** Present once vshard's buckets exist or are being created. `pending` lists those not yet confirmed. */
   bucketBootstrap: Type.Optional(Type.Object({ pending: Type.Array(InitialBuckets) })),
 });

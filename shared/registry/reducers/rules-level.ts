@@ -2,6 +2,7 @@ import { Type } from "typebox";
 
 import { membersBlockingLevel, nextLevelOf } from "#shared/registry/queries/rules-level-blockers.ts";
 import { DIRECT_WRITES_SINCE, setsToExempt } from "#shared/registry/queries/direct-writes.ts";
+import { PRIVATE_PORTS_SINCE } from "#shared/registry/queries/private-ports.ts";
 import { done, refuse, recordSet } from "./result-types.ts";
 import { rule } from "./define-command.ts";
 import { backfillSetUids } from "./replica-set-uids.ts";
@@ -25,6 +26,8 @@ const raiseLevel = rule({ to: Type.Integer({ minimum: 2 }) }, (state, { to }, { 
   if (directWriteSets.length > 0) state.cluster = { ...state.cluster, directWriteSets };
   const implicitShards = to === SHARDING_ROLES_SINCE ? implicitShardsOf(state) : [];
   if (implicitShards.length > 0) state.cluster = { ...state.cluster, implicitShards };
+  if (to === PRIVATE_PORTS_SINCE && state.instances.size + state.elasticClusters.size > 0)
+    state.cluster = { ...state.cluster, openPortsUntil: at };
   state.level = to;
   // The hash of a configuration version depends on the rules level.
   const versions = [...state.configVersions.keys()].map((version) =>
