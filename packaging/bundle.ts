@@ -226,7 +226,7 @@ export async function bundle(
   for (const name of [
     "fence-units.sh",
     "container.sh",
-    "container-port.sh",
+    "container-network.sh",
     "definition.sh",
     "volume.sh",
     "pin.sh",

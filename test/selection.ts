@@ -38,6 +38,7 @@ const DRIVERS = [
   "integration/engines/tarantool-shard*",
   "integration/engines/{instance-drivers,process-supervisor,proxy-process}",
   "integration/mesh/{transport-suite,byte-streams}",
+  "integration/programs/container-network",
 ];
 
 const JOURNEYS = [
@@ -50,6 +51,7 @@ const JOURNEYS = [
 
 const VM_AND_CONTAINERS = [
   "integration/engines/{containers,container-*,virtual-machines}",
+  "integration/programs/container-network",
   "package/systemd/{vms-and-containers,compose-stack,container-fields,lvm-volumes}",
 ];
 const INSTANCE_DRIVERS = ["integration/engines/{*instance*,elastic-*,haproxy-*,os-definitions,process-*}"];

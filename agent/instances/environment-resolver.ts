@@ -4,21 +4,19 @@ import { listenerFor, listenersOn } from "#agent/host/supervision/listening-sock
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Logins, Secrets } from "#agent/ports/database-logins.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { proxyAccessOf } from "#shared/databases/connection-url.ts";
+import { proxyAccessOf, type ProxyAccess } from "#shared/databases/connection-url.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import { maskedOutput } from "#shared/lib/mask-output.ts";
-import {
-  addressesIn,
-  databasesIn,
-  whyTooLarge,
-  secretsIn,
-  type Environment,
-} from "#shared/model/instance-environment.ts";
+import { databasesIn, whyTooLarge, secretsIn, type Environment } from "#shared/model/instance-environment.ts";
 import { OUTDATED_NAMES_MAX, type OutdatedSecrets } from "#shared/model/instance-reports.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
 import { secretContext } from "#shared/registry/records/secret.ts";
 import { deliveryOf, gotAnother, type Delivery, type SecretValue } from "./drivers/delivered-secrets.ts";
 import type { Provisions } from "./drivers/driver-interface.ts";
+import type { ContainerNetwork } from "#agent/ports/privileged.ts";
+import { ENGINES } from "#shared/model/engine-kinds.ts";
+import { isDatabaseName, targetsOf } from "#shared/registry/queries/workload-references.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
 
 const DELIVERED_MAX = 1024;
 const BALANCER_START_MS_MAX = 15_000;
@@ -40,8 +38,15 @@ type Reference = Omit<SecretValue, "value">;
 export function referencesIn(env: Environment | undefined): readonly Reference[] {
   return [
     ...[...new Set(secretsIn(env))].map((name) => ({ kind: "secret", name }) as const),
-    ...[...new Set(databasesIn(env))].map((name) => ({ kind: "database", name }) as const),
+    ...[...new Set(passwordsIn(env))].map((name) => ({ kind: "database", name }) as const),
   ];
+}
+
+/** Returns the databases whose passwords the variables hold. */
+function passwordsIn(env: Environment = {}): readonly string[] {
+  return Object.values(env).flatMap((value) =>
+    typeof value !== "string" && "field" in value && value.field !== "password" ? [] : databasesIn({ value }),
+  );
 }
 
 /** Replaces the references in an instance's variables with secrets, database URLs and addresses. Errors never quote a value. */
@@ -59,9 +64,16 @@ export class EnvironmentResolver {
     const files: [string, string][] = [];
     for (const [name, value] of Object.entries(env)) {
       if (typeof value === "string") variables.push([name, value]);
-      else if ("database" in value) variables.push([name, this.#database(value.database).url]);
+      else if ("database" in value)
+        variables.push([
+          name,
+          String(this.#database(value.database)["field" in value ? value.field : "url"]),
+        ]);
       else if ("address" in value)
-        variables.push([name, `${hostInUrl(this.#deps.ownAddress())}:${this.#portOf(value.address)}`]);
+        variables.push([
+          name,
+          String(this.#address(value.address)["field" in value ? value.field : "whole"]),
+        ]);
       else if ("secret" in value) variables.push([name, this.#secretText(value.secret)]);
       else files.push([name, this.#secret(value.secret_file).toString("base64")]);
     }
@@ -81,11 +93,20 @@ export class EnvironmentResolver {
     };
   }
 
+  /** Returns where a container's names lead. A load balancer tells a workload's ports apart, so they may change. */
+  resolveNames(uses: readonly string[] = []): ContainerNetwork["names"] {
+    return uses.map((name) => {
+      const database = isDatabaseName(this.#deps.registry.state, name) ? this.#database(name) : null;
+      const { host: address, port } = database ?? this.#address(name);
+      return { name, port: database && ENGINES[database.engine].usualPort, to: { address, port } };
+    });
+  }
+
   /** Waits for the load balancers behind an instance's addresses, which start when it is assigned to this host. */
-  async untilServed(env: Environment | undefined, signal: AbortSignal): Promise<void> {
-    const { clock, ownAddress } = this.#deps;
-    for (const name of addressesIn(env)) {
-      const [port, deadlineMs] = [this.#portOf(name), clock.monotonicMs() + BALANCER_START_MS_MAX];
+  async untilServed(user: Pick<Instance, "env" | "uses">, signal: AbortSignal): Promise<void> {
+    const { registry, clock, ownAddress } = this.#deps;
+    for (const name of targetsOf(registry.state, user).addresses) {
+      const [{ port }, deadlineMs] = [this.#address(name), clock.monotonicMs() + BALANCER_START_MS_MAX];
       while (listenerFor(await listenersOn(port), ownAddress()) === null) {
         if (clock.monotonicMs() >= deadlineMs)
           throw new Error(
@@ -149,7 +170,7 @@ export class EnvironmentResolver {
   }
 
   #secretValuesIn(env: Environment): readonly string[] {
-    const passwords = databasesIn(env).map((name) => this.#database(name).password);
+    const passwords = passwordsIn(env).map((name) => this.#database(name).password);
     return [
       ...secretsIn(env).map((name) => this.#secret(name).toString()),
       ...passwords,
@@ -157,10 +178,11 @@ export class EnvironmentResolver {
     ];
   }
 
-  #portOf(name: string): number {
+  #address(name: string): { readonly host: string; readonly port: number; readonly whole: string } {
     const address = this.#deps.registry.state.addresses.get(name);
     if (address === undefined) throw new Error(`no port is left for the address of ${name}`);
-    return address.port;
+    const [host, { port }] = [this.#deps.ownAddress(), address];
+    return { host, port, whole: `${hostInUrl(host)}:${port}` };
   }
 
   #secret(name: string): Buffer {
@@ -180,7 +202,7 @@ export class EnvironmentResolver {
     throw new Error(`the secret ${name} is binary, so it can only be delivered with secret_file`);
   }
 
-  #database(name: string): { readonly url: string; readonly password: string } {
+  #database(name: string): ProxyAccess {
     const { registry, openLogins, proxyAddress } = this.#deps;
     const access = proxyAccessOf(registry.state, name, { address: proxyAddress(), openLogins });
     if (access === null) throw new Error(`there is no database ${name} with a port`);

@@ -82,7 +82,7 @@ import { provisioningOf, type Provisioning } from "./provisioning.ts";
 import type { BackupStoreSetting } from "#agent/ports/backup-store.ts";
 import { InstanceBackups } from "./backups/instance-backups.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
-import { hasPasta } from "#agent/host/programs/container-runtimes.ts";
+import { hasNetworkTools } from "#agent/host/programs/container-runtimes.ts";
 import { NextImages } from "./images/next-images.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
@@ -395,7 +395,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       ...this.#capabilities,
       ...this.balancerOffer,
       ...(registryImages && { registryImages }),
-      ...(hasPasta() && { forwardsPorts: true }),
+      ...(hasNetworkTools() && { forwardsPorts: true }),
       systems: this.#hostDrivers.systems.filter(({ kind }) => this.#mayOffer(kind)),
       used: Math.round(this.#usage.reduce((sum, { memory = 0 }) => sum + memory, 0) / 2 ** 20),
       ...(this.#diskCapacity === null ? {} : { room: this.#diskCapacity }),

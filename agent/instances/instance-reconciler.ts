@@ -161,13 +161,14 @@ export class InstanceReconciler implements AsyncDisposable {
   }
 
   #updateReport(outcome: ReconcileOutcome): void {
-    const { state, why = "", limits, port, isHeld, exposure, outdated, lost = [] } = outcome;
+    const { state, why = "", limits, port, furtherPorts, isHeld, exposure, outdated, lost = [] } = outcome;
     const before = JSON.stringify(this.#report);
     const instance = this.#instance;
     const { memory, vcpus } = limits ?? { memory: instance?.memory.max ?? 0, vcpus: instance?.vcpus ?? 0 };
     const text = why.slice(0, INSTANCE_WHY_CHARS_MAX).toWellFormed();
     const more = {
       ...(port === undefined ? {} : { port }),
+      ...(furtherPorts && { furtherPorts }),
       ...(this.#steps.lastExit === null ? {} : { end: this.#steps.lastExit }),
       ...(lost.length === 0 ? {} : { lost: [...lost] }),
       ...(isHeld && { isHeld }),

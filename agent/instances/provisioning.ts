@@ -1,11 +1,6 @@
 import { IMAGES_OPT_IN_FILE } from "#shared/model/images.ts";
 import { findCredentialsInArguments } from "#shared/lib/find-credentials.ts";
-import {
-  addressesIn,
-  databasesIn,
-  hasUnprefixedVariables,
-  literalSecretsIn,
-} from "#shared/model/instance-environment.ts";
+import { hasUnprefixedVariables, literalSecretsIn } from "#shared/model/instance-environment.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { INSTANCE_KINDS, type OutdatedSecrets } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -15,6 +10,8 @@ import type { HostDrivers } from "./host-drivers.ts";
 import type { RegistryImages } from "./images/registry-images.ts";
 import { withSecretFiles, type ContainerFiles } from "#shared/model/container-mounts.ts";
 import { isSet } from "#shared/model/instance-fields.ts";
+import { bindsClusterAddress, listeningOf } from "#shared/instances/listen-addresses.ts";
+import { targetsOf } from "#shared/registry/queries/workload-references.ts";
 
 const QUORUM_TIMEOUT_MS = 1000;
 
@@ -43,7 +40,8 @@ export interface Provisioning {
 /** Collects what an instance gets from the registry at its start. Root's opt-in is enforced here, on the host. */
 export function provisioningOf({ registry, images, environment }: Deps, host: Host): Provisioning {
   return {
-    async provide({ uuid, system, kind, env, files = {}, command = [] }, signal) {
+    async provide(instance, signal) {
+      const { uuid, system, kind, env, files = {}, command = [] } = instance;
       const isOwn = host.systems.some((one) => one.name === system && one.kind === kind);
       const isStored = !isOwn && registry.state.images.has(system);
       if (command.length > 0 && !isStored)
@@ -58,7 +56,7 @@ export function provisioningOf({ registry, images, environment }: Deps, host: Ho
         throw new Error(`this host does not allow ${what}; as root, create ${IMAGES_OPT_IN_FILE}`);
       }
       const imageDirectory = isStored ? await images?.directoryFor(uuid, system, signal) : undefined;
-      await environment?.untilServed(env, signal);
+      await environment?.untilServed(instance, signal);
       const resolved = environment?.resolve(withSecretFiles({ env, files })) ?? {
         environment: {},
         secretFiles: {},
@@ -66,15 +64,19 @@ export function provisioningOf({ registry, images, environment }: Deps, host: Ho
       return {
         ...resolved,
         ...withFiles(resolved.secretFiles, files),
+        ...listeningOf(registry.state, instance),
+        names: environment?.resolveNames(instance.uses) ?? [],
         needsIsolation,
         ...(imageDirectory !== undefined && { imageDirectory }),
       };
     },
     exposureOf: host.exposureOf,
-    usesFormerAddress({ host, kind, env }, { delivery }) {
+    usesFormerAddress(instance, { delivery }) {
+      const { host, kind } = instance;
       const { addrIndex = 0 } = registry.state.members.get(host ?? "") ?? {};
       if ((delivery?.index ?? Infinity) >= addrIndex || INSTANCE_KINDS[kind].isVm) return false;
-      return addressesIn(env).length > 0 || databasesIn(env).length > 0;
+      const { addresses, databases } = targetsOf(registry.state, instance);
+      return addresses.length + databases.length > 0 || bindsClusterAddress(registry.state, instance);
     },
     async outdatedIn(instance, { run, delivery }) {
       const [{ uuid }, env] = [instance, withSecretFiles(instance)];

@@ -5,7 +5,7 @@ import {
   type InstanceReport,
   type OutdatedSecrets,
 } from "#shared/model/instance-reports.ts";
-import type { Limits, RunningStatus } from "./drivers/driver-interface.ts";
+import type { AssignedPorts, Limits, RunningStatus } from "./drivers/driver-interface.ts";
 
 /** Interval between liveness checks of a running instance. Most exits are also signaled immediately. */
 const LIVENESS_POLL_MS = 5000;
@@ -15,7 +15,7 @@ export const RETRY_MS = 1000;
 export const IDLE_MS = 600_000;
 
 /** The result of one reconcile iteration for an instance. */
-export interface ReconcileOutcome {
+export interface ReconcileOutcome extends Partial<AssignedPorts> {
   /** The instance's state to report, or null if it is not on this host. */
   readonly state: InstanceReport["state"] | null;
   readonly why?: string;
@@ -32,7 +32,6 @@ export interface ReconcileOutcome {
   readonly limits?: Limits;
   /** True if the start succeeded and the program then exited, so the failure is the program's own. */
   readonly hasRun?: boolean;
-  readonly port?: number;
   /** Set if the instance was stopped so that a job can use its disks. */
   readonly isHeld?: true;
   /** Set if this host holds the disk replica: there is nothing to report, but the reconciler must stay. */
@@ -48,8 +47,8 @@ export function trimOutputTail(output: string): string {
   return (end.length < lines.length ? end.slice(end.indexOf("\n") + 1) : end).toWellFormed();
 }
 
-export function runningOutcome({ port }: RunningStatus): ReconcileOutcome {
-  const where = port === undefined ? {} : { port };
+export function runningOutcome({ port, furtherPorts }: RunningStatus): ReconcileOutcome {
+  const where = port === undefined ? {} : { port, ...(furtherPorts && { furtherPorts }) };
   return { state: "up", settled: true, waitMs: LIVENESS_POLL_MS, ...where };
 }
 

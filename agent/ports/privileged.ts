@@ -38,6 +38,18 @@ export interface ContainerNic extends BridgePort {
   readonly gateway: string | null;
 }
 
+/** A container's IPv4 network behind NAT. All ports are TCP. */
+export interface ContainerNetwork {
+  /** The host's ports that lead `to` the container's. A null address means all. The first is the container's `PORT`. */
+  readonly ports: readonly { readonly address: string | null; readonly port: number; readonly to: number }[];
+  /** Host names in the container, and where a connection to their port goes. A null port means all. */
+  readonly names: readonly {
+    readonly name: string;
+    readonly port: number | null;
+    readonly to: { readonly address: string; readonly port: number };
+  }[];
+}
+
 export interface Container {
   readonly runtime: "runc" | "crun";
   readonly hostname: string;
@@ -52,9 +64,9 @@ export interface Container {
   readonly volumes?: readonly string[];
   /** Read-only files that are kept in memory: their content in base64, by path. */
   readonly files?: Readonly<Record<string, string>>;
-  /** Gives a container without NICs its own network, and forwards the unit's `PORT` to this port in it. */
-  readonly port?: number;
-  /** The container's NICs. With none, it uses the host's network. */
+  /** Gives a container without NICs a network of its own. */
+  readonly network?: ContainerNetwork;
+  /** The container's NICs. With neither these nor a `network`, it uses the host's network. */
   readonly cards: readonly ContainerNic[];
   /** The container's DNS servers. If empty, it uses the host's. */
   readonly nameServers: readonly string[];

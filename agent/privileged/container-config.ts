@@ -8,6 +8,7 @@ import {
   type ContainerNic,
   type StartUnitRequest,
 } from "#agent/ports/privileged.ts";
+import { nameEntriesOf, natChainsOf, reservedPortsOf } from "./container-network.ts";
 import { bridgePortCommands } from "./tap-devices.ts";
 
 // Builds a container's configuration (OCI Runtime Specification 1.0). The root helper generates it, so that no command
@@ -54,7 +55,7 @@ type Run = Pick<StartUnitRequest, "command" | "variables" | "environment" | "sec
  */
 export function containerLaunchCommand(container: Container, inside: Run, owner: number | null): Run {
   const { runtime, untilS, disks, hostname, nameServers, process: image } = container;
-  const { volumes = [], files = {}, port } = container;
+  const { volumes = [], files = {}, network } = container;
   const secrets = Object.entries(inside.secretFiles ?? {});
   const numbered = (prefix: string, values: readonly string[], first = 0) =>
     Object.fromEntries(values.map((value, index) => [`${prefix}${first + index}`, value]));
@@ -67,7 +68,8 @@ export function containerLaunchCommand(container: Container, inside: Run, owner:
       MUSTER_IMAGE: inside.imageDirectory ?? "",
       MUSTER_ROOT: container.root ?? "",
       MUSTER_USER: `${image?.user.uid ?? 0}:${image?.user.gid ?? 0}`,
-      MUSTER_PORTS: port === undefined ? "" : `${Number(inside.variables["PORT"])}:${port}`,
+      MUSTER_NAT: network ? natChainsOf(network) : "",
+      MUSTER_PORTS: network ? reservedPortsOf(network).join(" ") : "",
       ...numbered("MUSTER_VOLUME_", volumes, disks.length - volumes.length),
       ...numbered("MUSTER_FILE_", Object.values(files)),
       MUSTER_HOSTS: hostsFileOf(container),
@@ -79,24 +81,35 @@ export function containerLaunchCommand(container: Container, inside: Run, owner:
   };
 }
 
-/** The container's name resolves to its fixed addresses or, as in Debian, to a loopback address of its own. */
-function hostsFileOf({ hostname, cards }: Container): string {
+/**
+ * The container's name resolves to its fixed addresses or, as in Debian, to a loopback address of its own. container.sh
+ * replaces that with the address in a `network`.
+ */
+function hostsFileOf({ hostname, cards, network }: Container): string {
   const names = [...new Set([hostname, hostname.split(".")[0]])].join(" ");
   const addresses = cards.flatMap(({ address }) => address?.split("/")[0] ?? []);
   const own = (addresses.length > 0 ? addresses : ["127.0.1.1"]).map((address) => `${address} ${names}`);
-  return ["127.0.0.1 localhost", "::1 localhost ip6-localhost ip6-loopback", ...own].join("\n");
+  const used = network ? nameEntriesOf(network) : [];
+  return ["127.0.0.1 localhost", "::1 localhost ip6-localhost ip6-loopback", ...own, ...used].join("\n");
 }
 
 function configOf(container: Container, { command, variables, environment: own }: Run): object {
-  const { hostname, cards, port, process: image } = container;
+  const { hostname, cards, network, process: image } = container;
   const { uid = 0, gid = 0, additionalGids = [] } = image?.user ?? {};
   const [hasNics, isTool] = [cards.length > 0, container.root === "tools"];
   const capabilities = (hasNics ? `${CAPABILITIES} ${NETWORK_CAPABILITIES}` : CAPABILITIES)
     .split(" ")
     .map((one) => `CAP_${one}`);
   const ids = [{ containerID: 0, hostID: CONTAINER_IDS.first, size: CONTAINER_IDS.count }];
-  const network = hasNics || isTool ? ["network"] : [];
-  const namespaces = ["user", "pid", "mount", "ipc", "uts", "cgroup", ...network];
+  const namespaces = [
+    "user",
+    "pid",
+    "mount",
+    "ipc",
+    "uts",
+    "cgroup",
+    ...(hasNics || isTool ? ["network"] : []),
+  ];
   const defaults = { ...variables, PATH, HOME: "/root", HOSTNAME: hostname };
   const described = Object.fromEntries(
     Object.entries(variables).filter(([name]) => INSTANCE_VARIABLE.test(name)),
@@ -105,7 +118,8 @@ function configOf(container: Container, { command, variables, environment: own }
     ...defaults,
     ...image?.environment,
     ...described,
-    ...(port && { PORT: String(port) }),
+    // container.sh fills in the address.
+    ...(network && { PORT: String(network.ports[0]?.to), INSTANCE_ADDRESS: "" }),
     container: "muster",
     ...own,
   };

@@ -7,7 +7,7 @@
 # /run/secrets, in base64. MUSTER_STOP_SIGNAL names the signal that stops the container's program.
 # MUSTER_ROOT is the container's `root`, and MUSTER_IMAGE its image directory; see agent/ports/privileged.ts.
 # Each MUSTER_FILE_N holds a file in base64. Each MUSTER_VOLUME_N holds the path at which disk N is mounted, and
-# MUSTER_USER the program's UID and GID. With MUSTER_PORTS, see container-port.sh.
+# MUSTER_USER the program's UID and GID. With MUSTER_NAT, see container-network.sh.
 set -uo pipefail
 childrenOf() { for pid; do cat /proc/"$pid"/task/*/children 2>/dev/null; done; }
 
@@ -40,21 +40,10 @@ shift 3
 umask 022
 resolver=$(cat /etc/resolv.conf 2>/dev/null || true)
 [ -z "$MUSTER_RESOLVER" ] || resolver=$(printf '%s\n' "$MUSTER_RESOLVER" && sed -nE '/^(search|domain)\s/p' <<<"$resolver")
-if [ -n "$MUSTER_PORTS" ]; then
-	user=${owner/#-/65534}
-	# shellcheck source=container-port.sh
-	. "${0%/*}/container-port.sh"
-fi
+upstream=$(cat /run/systemd/resolve/resolv.conf 2>/dev/null || true)
 mount -t tmpfs -o mode=755 bundle /run
 cd /run
-if [ -n "$MUSTER_PORTS" ]; then
-	: >network
-	mount --no-canonicalize --bind "/proc/self/fd/$network" network
-	exec {network}<&-
-fi
-printf '%s\n' "$MUSTER_HOSTS" >hosts
 printf '%s\n' "$MUSTER_HOSTNAME" >hostname
-printf '%s\n' "$resolver" >resolv.conf
 config=$MUSTER_CONTAINER
 unset MUSTER_CONTAINER
 mkdir secrets
@@ -106,6 +95,21 @@ case $mapped in
 3 | 127) echo "muster: this container shares its user ids with others: a range of its own needs Linux 5.12 and perl" >&2 ;;
 *) exit 125 ;;
 esac
+
+hosts=$MUSTER_HOSTS
+if [ -n "$MUSTER_NAT" ]; then
+	# shellcheck source=container-network.sh
+	. "${0%/*}/container-network.sh"
+	# systemd-resolved answers only on the loopback device, so the container asks its servers. Others are forwarded.
+	if grep -qE '^\s*nameserver\s+127\.0\.0\.53\b' <<<"$resolver" && [[ $upstream == *$'\n'nameserver* ]]; then resolver=$upstream; fi
+	loopback=$(sed -nE 's/^\s*nameserver\s+(127\.[0-9.]+).*/\1/p;T;q' <<<"$resolver")
+	createNetwork "$range" "${loopback:-127.0.0.1}"
+	resolver=$(sed -E "s/^(\s*nameserver\s+)(127\.[0-9.]+|0\.0\.0\.0)\b/\1$GATEWAY/" <<<"$resolver")
+	hosts=${hosts/127.0.1.1/$address}
+	config=${config/\"INSTANCE_ADDRESS=\"/\"INSTANCE_ADDRESS=$address\"}
+fi
+printf '%s\n' "$hosts" >hosts
+printf '%s\n' "$resolver" >resolv.conf
 
 if [ "$MUSTER_ROOT" = overlay ]; then
 	mkdir -p disk0/work
@@ -166,12 +170,12 @@ case $runtime in
 runc) run=(runc --root /run/state --rootless=true) ;;
 crun) run=(crun --root /run/state --cgroup-manager=disabled) ;;
 esac
-if [ -n "$MUSTER_PORTS" ]; then
+if [ -n "$MUSTER_NAT" ]; then
 	# The container inherits the namespace, since `runc exec` could not join it from the container's user namespace.
 	run=(nsenter --net=/run/network "${run[@]}")
 	{
-		tail --pid="$pasta" --follow /dev/null
-		echo "muster: pasta has exited, so the container has no network" >&2
+		tail --pid="$keeper" --follow /dev/null
+		echo "muster: nft has exited, so the container has no network" >&2
 		until "${run[@]}" kill guest KILL 2>/dev/null; do sleep 1; done
 	} &
 fi

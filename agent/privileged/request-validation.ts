@@ -1,4 +1,4 @@
-import { isIP } from "node:net";
+import { isIP, isIPv4 } from "node:net";
 import { dirname } from "node:path";
 
 import {
@@ -14,6 +14,7 @@ import {
   type VolumeRequest,
 } from "#agent/ports/privileged.ts";
 import { RUNTIMES } from "./container-config.ts";
+import { NAMES_MAX } from "./container-network.ts";
 import { BRIDGE_NAME, TAP_NAME } from "./tap-devices.ts";
 import { isSandbox } from "./systemd-units.ts";
 import { isVolumeOf } from "./lvm-volumes.ts";
@@ -201,7 +202,7 @@ function checkContainer(container: UntrustedFields, directories: StartUnitReques
     isStringArray(disks) && disks.length > 0 && disks.every(isOwn),
     "a container needs disks in its own directories",
   );
-  const { volumes: mounts = [], files = {}, port } = container;
+  const { volumes: mounts = [], files = {}, network } = container;
   const isMountPoint = (path: string): boolean => ANY_PATH.test(path) && !path.includes("\n");
   check(
     isStringArray(mounts) && mounts.length < disks.length && mounts.every(isMountPoint),
@@ -210,7 +211,9 @@ function checkContainer(container: UntrustedFields, directories: StartUnitReques
   const isFile = ([path, data]: [string, unknown]): boolean =>
     isMountPoint(path) && matches(data, /^[A-Za-z0-9+/=]*$/);
   check(typeof files === "object" && files !== null && Object.entries(files).every(isFile), "bad file list");
-  check(port === undefined || (isUint16(port) && port > 0), "bad container port");
+  // During an upgrade, the agent of 0.5.0 may still ask for a `port`. Its container must not get the host's network.
+  check(container["port"] === undefined, "the agent is older than its root helper");
+  if (network !== undefined) checkNetwork(network as UntrustedFields);
   check(isStringArray(nameServers) && nameServers.every(isAddress), "bad name server list");
   check(untilS === null || Number.isSafeInteger(untilS), "bad lease deadline");
   if (container["process"] !== undefined) checkProcess(container["process"] as UntrustedFields);
@@ -222,6 +225,22 @@ function checkContainer(container: UntrustedFields, directories: StartUnitReques
     check(address === null || matches(address, /^[\da-f.:]+\/\d+$/i), "bad IP address");
     check(gateway === null || isAddress(gateway), "bad gateway");
   }
+}
+
+function checkNetwork({ ports, names }: UntrustedFields): void {
+  const isPort = (port: unknown): boolean => isUint16(port) && port > 0;
+  const isAddress = (address: unknown): boolean => typeof address === "string" && isIPv4(address);
+  const isForwarded = ({ address, port, to }: UntrustedFields): boolean =>
+    (address === null || isAddress(address)) && isPort(port) && isPort(to);
+  const isName = ({ name, port, to }: UntrustedFields): boolean => {
+    const target = to as UntrustedFields;
+    const isHostName = typeof name === "string" && /^[\w.-]{1,253}$/.test(name);
+    return (
+      isHostName && (port === null || isPort(port)) && isAddress(target["address"]) && isPort(target["port"])
+    );
+  };
+  check(Array.isArray(ports) && ports.length > 0 && ports.every(isForwarded), "bad container ports");
+  check(Array.isArray(names) && names.length <= NAMES_MAX && names.every(isName), "bad name list");
 }
 
 function checkProcess({ user, cwd, environment, stopSignal }: UntrustedFields): void {

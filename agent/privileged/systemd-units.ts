@@ -192,7 +192,6 @@ export function startArguments(request: StartUnitRequest, context: StartContext)
   const properties = [
     ...COMMON_PROPERTIES,
     ...(container === undefined ? unprivilegedProperties(request, host) : CONTAINER_PROPERTIES),
-    ...(container?.port === undefined ? [] : ["DeviceAllow=/dev/net/tun rwm"]),
     ...(isSandbox(unit) ? SANDBOX_PROPERTIES : []),
     ...oomProperties(unit),
     ...mountsOf(request, context),

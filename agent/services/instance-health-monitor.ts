@@ -11,6 +11,7 @@ import { runHealthCheck } from "./backend-probes.ts";
 import type { TcpTarget } from "./checks/tcp.ts";
 import { Debouncer } from "#agent/lib/clock/debounce.ts";
 import { INSTANCE_SCAN_MS } from "#shared/lib/limits.ts";
+import { hasPrivatePorts } from "#shared/registry/queries/private-ports.ts";
 
 /** How often an instance is checked until it has passed. The interval then grows to the check's own. */
 const STARTING_EVERY_MS = 200;
@@ -93,7 +94,8 @@ export class InstanceHealthMonitor implements LocalInstances, Disposable {
       const subject = `${processOf(report)}${host} ${JSON.stringify(check)}`;
       if (this.#watches.get(uuid)?.subject === subject) continue;
       this.#watches.get(uuid)?.checks[Symbol.dispose]();
-      const isForwarded = Boolean(registry.state.instances.get(uuid)?.container_port);
+      const instance = registry.state.instances.get(uuid);
+      const isForwarded = Boolean(instance?.container_port && !hasPrivatePorts(registry.state, instance));
       this.#watches.set(uuid, this.#startWatch(subject, check, { host, port, isForwarded }));
     }
     for (const uuid of unneeded) {

@@ -100,7 +100,8 @@ export type ImageSpec = Static<typeof ImageSpec>;
 const Variables = Type.Record(
   VariableName,
   Type.Union([VariableText, ...VARIABLE_REFERENCES], {
-    description: "text, or a map with one of secret, secret_file, database and address",
+    description:
+      "text, or a map with one of secret, secret_file, database and address; the last two may have a field: host or port, or a database's user or password",
   }),
   {
     additionalProperties: false,

@@ -24,12 +24,21 @@ export function connectionUrlOf(
   return engine === "redis" ? `${scheme}://${login}${address}` : `${login}${address}`;
 }
 
+export interface ProxyAccess {
+  readonly engine: EngineKind;
+  readonly url: string;
+  readonly host: string;
+  readonly port: number;
+  readonly user: string;
+  readonly password: string;
+}
+
 /** Returns a database's URL at a host's proxy, which follows the primary. Null if it is unknown or has no port. */
 export function proxyAccessOf(
   registry: Readonly<RegistryState>,
   name: string,
   { address, openLogins }: { readonly address: string; readonly openLogins: DecryptLogins },
-): { readonly url: string; readonly password: string } | null {
+): ProxyAccess | null {
   const { port, tls, nodes = [] } = [...registry.replicaSets.values()].find((one) => one.name === name) ?? {};
   const locations = nodeLocationsOf(registry);
   const [engine] = nodes.flatMap(({ uuid }) => locations.get(uuid)?.engine ?? []);
@@ -39,7 +48,7 @@ export function proxyAccessOf(
   // The proxy is on the caller's own host, so TLS is used only where it is required.
   const isSecure = tls === "required";
   const url = connectionUrlOf(engine, `${hostInUrl(address)}:${port}`, { user, password, isSecure });
-  return { url, password: password ?? "" };
+  return { engine, url, host: address, port, user: user ?? "", password: password ?? "" };
 }
 
 /**

@@ -52,6 +52,21 @@ export interface HaproxySpec {
   readonly isInternal?: true;
   /** The only IP addresses that may connect. If null or omitted, all may. */
   readonly clients?: readonly string[] | null;
+  /** The ports of an address's containers. HAProxy sees the one that a client asked for, before NAT. */
+  readonly targetPorts?: TargetPorts | undefined;
+}
+
+interface TargetPorts {
+  /** The ports that lead to the default backends. Null means any. */
+  readonly first: readonly number[] | null;
+  /** The ports that have backends of their own, with this many server slots each. */
+  readonly further: readonly number[];
+  readonly slots: number;
+}
+
+/** Returns the name of the section with a backend's server slot. */
+export function poolOf({ furtherPort }: Pick<Backend, "furtherPort">): string {
+  return furtherPort === undefined ? "nodes" : `port${furtherPort}`;
 }
 
 /** Returns the text by which a worker reports which spec it runs: the port and a hash. */
@@ -64,10 +79,10 @@ export function descriptionOf(spec: HaproxySpec): string {
  * @param servers The backend of each server slot. Null gives the file of a standalone HAProxy, exactly as 0.4 wrote it.
  */
 export function haproxyConfig(spec: HaproxySpec, servers: readonly (Backend | null)[] | null): string {
-  const { listen, key, balancing, isInternal, clients } = spec;
+  const { listen, key, balancing, isInternal, clients, targetPorts } = spec;
   const { port, connectionsMax, clientMs, nodeMs, isHttp, method, cookie, monitor } = balancing;
   const tunnelMs = Math.max(TUNNEL_IDLE_TIMEOUT_MS, nodeMs);
-  const unused = `127.0.0.1:${UNUSED_PORT} disabled`;
+  const ofNodes = servers?.filter((server) => server?.furtherPort === undefined);
   const maxConnections = connectionsMax > 0 ? connectionsMax : CONNECTIONS_MAX;
   const isDualStack = listen === "::";
   const check =
@@ -107,6 +122,7 @@ export function haproxyConfig(spec: HaproxySpec, servers: readonly (Backend | nu
       `bind ${hostInUrl(listen)}:${port}${isDualStack ? " v4v6" : ""}`,
       `maxconn ${maxConnections}`,
       ...admissionOf(clients),
+      ...dispatchOf(port, targetPorts),
       "default_backend nodes",
     ],
     "backend nodes": [
@@ -135,18 +151,47 @@ export function haproxyConfig(spec: HaproxySpec, servers: readonly (Backend | nu
             `http-check expect status ${monitor.http.codes}`,
           ]),
       ...(servers === null
-        ? [`server-template n ${ELASTIC_CLUSTER_NODES_MAX} ${unused}${check}`]
+        ? [`server-template n ${ELASTIC_CLUSTER_NODES_MAX} ${targetOf()}${check}`]
         : [
             // Without checks, a backend that started as down would stay down.
             ...(monitor === null ? [] : ["load-server-state-from-file global"]),
-            ...Array.from({ length: ELASTIC_CLUSTER_NODES_MAX }, (_, index) => {
-              const server = servers[index] ?? null;
-              const target = server === null ? unused : `${hostInUrl(server.address)}:${server.port}`;
-              return `server n${index + 1} ${target}${check}`;
-            }),
+            ...Array.from(
+              { length: ELASTIC_CLUSTER_NODES_MAX },
+              (_, index) => `server n${index + 1} ${targetOf(ofNodes?.[index])}${check}`,
+            ),
           ]),
     ],
+    ...furtherSectionsOf(targetPorts, servers ?? []),
   });
+}
+
+function targetOf(server?: Backend | null): string {
+  return server ? `${hostInUrl(server.address)}:${server.port}` : `127.0.0.1:${UNUSED_PORT} disabled`;
+}
+
+function dispatchOf(ownPort: number, ports: TargetPorts | undefined): readonly string[] {
+  if (ports === undefined) return [];
+  const { first, further } = ports;
+  const known = first && [ownPort, ...first, ...further].map((port) => `acl known dst_port ${port}`);
+  return [
+    // A further port may not speak HTTP. The default backends keep their mode.
+    ...(further.length > 0 ? ["mode tcp"] : []),
+    ...(known ? [...known, "tcp-request connection reject unless known"] : []),
+    ...further.map((furtherPort) => `use_backend ${poolOf({ furtherPort })} if { dst_port ${furtherPort} }`),
+  ];
+}
+
+function furtherSectionsOf(ports: TargetPorts | undefined, servers: readonly (Backend | null)[]) {
+  const { further = [], slots = 0 } = ports ?? {};
+  const entries = further.map((furtherPort) => {
+    const [pool, own] = [poolOf({ furtherPort }), servers.filter((one) => one?.furtherPort === furtherPort)];
+    const lines = Array.from(
+      { length: slots },
+      (_, index) => `server ${pool}-${index + 1} ${targetOf(own[index])}`,
+    );
+    return [`backend ${pool}`, ["mode tcp", "balance roundrobin", ...lines]] as const;
+  });
+  return Object.fromEntries(entries);
 }
 
 function admissionOf(clients: HaproxySpec["clients"]): readonly string[] {
@@ -172,26 +217,29 @@ export interface Slot extends Backend {
 /** The `srv_admin_state` bit for maintenance. A different bit marks servers disabled in the configuration. */
 const FORCED_MAINTENANCE = 1;
 
-/** Parses HAProxy's server slots from the output of `show servers state nodes`. */
+/** Parses HAProxy's server slots from the output of `show servers state`. */
 export function parseServerSlots(output: string): readonly Slot[] {
   const [, head = "", ...lines] = output.split("\n");
   const names = head.replace(/^# /, "").split(" ");
-  const [id, name, address, port, state] = [
+  const [pool, id, name, address, port, state] = [
+    "be_name",
     "srv_id",
     "srv_name",
     "srv_addr",
     "srv_port",
     "srv_admin_state",
-  ].map((one) => names.indexOf(one)) as [number, number, number, number, number];
+  ].map((one) => names.indexOf(one)) as [number, number, number, number, number, number];
   return lines.flatMap((line) => {
     const fields = line.split(" ");
-    if (fields.length < names.length) return [];
+    const [isPool, furtherPort] = /^(?:nodes|port(\d+))$/.exec(fields[pool] ?? "") ?? [];
+    if (fields.length < names.length || !isPool) return [];
     return [
       {
         id: fields[id] ?? "",
         name: fields[name] ?? "",
         address: fields[address] ?? "",
         port: Number(fields[port]),
+        ...(furtherPort && { furtherPort: Number(furtherPort) }),
         isOpen: (Number(fields[state]) & FORCED_MAINTENANCE) === 0,
         state: line,
       },
@@ -221,7 +269,7 @@ export function parseDescription(output: string): string | null {
 
 /** Returns the commands that print the statistics of those slots that may have requests. */
 export function slotStatCommands(slots: readonly Slot[]): readonly string[] {
-  return slots.flatMap(({ id, port }) => (port === UNUSED_PORT ? [] : `show stat nodes 4 ${id}`));
+  return slots.flatMap((slot) => (slot.port === UNUSED_PORT ? [] : `show stat ${poolOf(slot)} 4 ${slot.id}`));
 }
 
 /** Returns the names of the slots with requests or connections in progress, from the output of `show stat`. */
@@ -236,19 +284,22 @@ export function slotUpdateCommands(
   backends: readonly Backend[],
   busy: ReadonlySet<string> = new Set(),
 ): readonly string[] {
-  const keyOf = ({ address, port }: Backend): string => `${address} ${port}`;
+  const keyOf = (one: Backend): string => `${poolOf(one)} ${one.address} ${one.port}`;
   const missing = new Map(backends.map((backend) => [keyOf(backend), backend]));
   const closed = slots.flatMap((slot) => {
     // The first enabled HAProxy server slot for a backend is kept. Any duplicate is disabled.
     const isDesired = slot.isOpen && missing.delete(keyOf(slot));
-    return slot.isOpen && !isDesired ? [`set server nodes/${slot.name} state maint`] : [];
+    return slot.isOpen && !isDesired ? [`set server ${poolOf(slot)}/${slot.name} state maint`] : [];
   });
-  const free = slots.filter(({ name, isOpen }) => !isOpen && !busy.has(name)).values();
-  const opened = [...missing.values()].flatMap(({ address, port }) => {
-    const { value: slot } = free.next();
+  const free = Map.groupBy(
+    slots.filter(({ name, isOpen }) => !isOpen && !busy.has(name)),
+    poolOf,
+  );
+  const opened = [...missing.values()].flatMap((backend) => {
+    const slot = free.get(poolOf(backend))?.shift();
     if (slot === undefined) return [];
-    const server = `set server nodes/${slot.name}`;
-    return [`${server} addr ${address} port ${port}`, `${server} state ready`];
+    const server = `set server ${poolOf(slot)}/${slot.name}`;
+    return [`${server} addr ${backend.address} port ${backend.port}`, `${server} state ready`];
   });
   return [...opened, ...closed];
 }

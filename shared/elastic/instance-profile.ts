@@ -47,12 +47,20 @@ const SENLIN_TYPES: Readonly<Record<string, Fields[string]["type"]>> = {
   array: "List",
 };
 
-export const PROFILE_OPTION_FIELDS: Fields = Object.fromEntries(
-  SCHEMAS.map(([name, { type = "", description = "" }]) => [
-    name,
-    { type: SENLIN_TYPES[type] ?? "String", description, updatable: true },
-  ]),
-);
+export const PROFILE_OPTION_FIELDS: Fields = {
+  ...Object.fromEntries(
+    SCHEMAS.map(([name, { type = "", description = "" }]) => [
+      name,
+      { type: SENLIN_TYPES[type] ?? "String", description, updatable: true },
+    ]),
+  ),
+  container_port: {
+    type: "Integer",
+    orList: true,
+    description: "The port on which a container listens. Its port on the host is forwarded there.",
+    updatable: true,
+  },
+};
 
 /** Returns the options that are set among a profile's resolved properties. */
 export function profileOptionsOf(properties: Values): ProfileOptions {

@@ -5,6 +5,8 @@ export interface Field {
   readonly required?: true;
   /** Whether existing nodes can switch to a profile that differs only in this property. */
   readonly updatable?: true;
+  /** Whether a list of such values is accepted too. */
+  readonly orList?: true;
   readonly default?: unknown;
   readonly allowed?: readonly string[];
   /** The schema of a map's properties, or of a list's items under the key `*`. */
@@ -39,6 +41,7 @@ function defaultsOf(schema: Fields): Values | null {
 }
 
 function valueOf(field: Field, value: unknown): unknown {
+  if (field.orList && Array.isArray(value)) return value.map((one: unknown) => coerce(field, one));
   const coerced = coerce(field, value);
   const { allowed } = field;
   if (allowed !== undefined && !allowed.includes(textOf(coerced)))

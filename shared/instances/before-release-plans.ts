@@ -1,7 +1,7 @@
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import { INSTANCE_LEASE_MS } from "#shared/lib/limits.ts";
 import { oneOffOwnerOf } from "#shared/model/before-release.ts";
-import { addressesIn, databasesIn } from "#shared/model/instance-environment.ts";
+import { targetsOf, type Targets } from "#shared/registry/queries/workload-references.ts";
 import { JOB_STEP_MS_MAX } from "#shared/registry/limits.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { TaskOutcome } from "#shared/registry/records/job.ts";
@@ -25,22 +25,17 @@ export const AWAIT_EXIT_TASK = "instances.await-exit";
 /** How long those tasks wait for a silent host. By then, its lease has ended, and the command with it. */
 export const HOST_SILENCE_MS_MAX = 2 * INSTANCE_LEASE_MS;
 
-/** How long `before_release` waits for the databases and addresses that its variables name. */
+/** How long `before_release` waits for the databases and addresses that it uses. */
 const REFERENCES_MS_MAX = 300_000;
 /** Lets a task report its own timeout, with the cause, before the leader ends it. */
 const REPORT_MS = 60_000;
 const STOP_GRACE_S = 10;
 const REMOVAL_MS_MAX = 30_000;
 
-export interface References {
-  readonly addresses: readonly string[];
-  readonly databases: readonly string[];
-}
-
 /** The step in which a host waits until databases and addresses accept connections. */
 export function awaitReferencesStep(
   host: Pick<Member, "peer">,
-  params: References & { readonly name: string; readonly timeout_ms: number },
+  params: Targets & { readonly name: string; readonly timeout_ms: number },
 ): StepSpec {
   return hostTaskStep(AWAIT_REFERENCES_TASK, host, { ...params }, params.timeout_ms + REPORT_MS);
 }
@@ -52,7 +47,7 @@ export function runBeforeRelease(
   timeoutS: number,
   constraints: PlacementConstraints,
 ): InstancePlan {
-  const { uuid, env } = spec;
+  const { uuid } = spec;
   const name = oneOffOwnerOf(spec) ?? "";
   const busy = whyReleaseIsBusy(view, name);
   if (busy !== null) return refusedPlan(`release ${name}`, busy);
@@ -60,7 +55,7 @@ export function runBeforeRelease(
   if (found === undefined || found.host === null)
     return noCapacityFailure(spec.name, found ?? { host: null, reasons: [] });
   const { host, create, log } = found;
-  const references = { addresses: addressesIn(env), databases: databasesIn(env) };
+  const references = targetsOf(view.registry, spec);
   const removal = {
     do: "commands",
     commands: [

@@ -9,15 +9,19 @@ export function requestedPortOf({ params }: Partial<Pick<Instance, "params">>): 
   return Number.isInteger(port) && port > 0 && port <= 65_535 ? port : null;
 }
 
-/** Returns the port of its host that an instance needs for itself. A guest on a bridge has its own ports. */
+/** Whether an instance's ports are its host's. A VM, and a container on a bridge, have their own. */
+export function usesHostPorts({ kind, nics }: Pick<Instance, "kind" | "nics">): boolean {
+  return (
+    kind === "process" ||
+    (kind === "container" && nics.every(({ link, network }) => (link ?? network) === null))
+  );
+}
+
+/** Returns the port of its host that an instance needs for itself. */
 export function fixedPortOf(
   instance: Pick<Instance, "kind" | "nics"> & Partial<Pick<Instance, "params">>,
 ): number | null {
-  const { kind, nics } = instance;
-  const sharesHostNetwork =
-    kind === "process" ||
-    (kind === "container" && nics.every(({ link, network }) => (link ?? network) === null));
-  return sharesHostNetwork ? requestedPortOf(instance) : null;
+  return usesHostPorts(instance) ? requestedPortOf(instance) : null;
 }
 
 type State = Pick<RegistryState, "instances">;

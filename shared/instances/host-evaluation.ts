@@ -32,7 +32,7 @@ export type AllocationRequest = Pick<
   Instance,
   "uuid" | "name" | "kind" | "system" | "memory" | "vcpus" | "spindles" | "disks" | "nics" | "wanted"
 > &
-  Pick<Instance, "hvparams" | "env" | "container_port" | "cpuModel"> & {
+  Pick<Instance, "hvparams" | "env" | "container_port" | "uses" | "cpuModel"> & {
     readonly kind: InstanceKind;
     readonly params?: Instance["params"];
     readonly diskTemplate: DiskTemplate;

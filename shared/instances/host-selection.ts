@@ -215,6 +215,7 @@ function shapeOf({ registry }: ClusterView, guest: AllocationRequest, known: Ins
     env: [addressesIn(guest.env).length > 0, hasUnprefixedVariables(guest.env)],
     hvparams: guest.hvparams,
     container_port: guest.container_port,
+    uses: guest.uses,
     cpuModel: guest.cpuModel,
   };
   const origin = known && [

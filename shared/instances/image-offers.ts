@@ -8,6 +8,8 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { liveReportOf, type ClusterView } from "./cluster-view.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { ociArchitectureOf } from "#shared/model/architectures.ts";
+import { hasOwnNetwork } from "#shared/model/container-network.ts";
+import { addressTargetOf } from "#shared/registry/queries/addresses.ts";
 
 // An image comes from a host's settings or from the registry. As with every setting, the host's own wins.
 
@@ -50,16 +52,18 @@ export function pinImage(view: ClusterView, text: string): Pick<Instance, "syste
 
 /** Returns how a host would run an instance's image, or why it would not, as a phrase to follow the host's name. */
 export function offerFor(
-  { images }: Pick<RegistryState, "images">,
+  registry: Readonly<RegistryState>,
   host: HostInstances | undefined,
-  { system, kind, env, container_port }: Pick<Instance, "system" | "kind" | "env" | "container_port">,
+  instance: Pick<Instance, "system" | "kind" | "env" | "container_port" | "uses">,
 ): { readonly emulated?: true } | string {
+  const { system, kind, env, uses = [] } = instance;
   const own = host?.systems.find((one) => one.name === system && one.kind === kind);
-  if (own === undefined && images.get(system)?.definition.kind !== kind)
+  if (own === undefined && registry.images.get(system)?.definition.kind !== kind)
     return `does not offer image ${system} (${kind})`;
-  if (container_port && host?.forwardsPorts === undefined)
-    return "does not have pasta, which container_port needs (install the package passt)";
-  if (addressesIn(env).length > 0 && (host?.balancer ?? host?.defaultBalancer) === undefined)
+  if (hasOwnNetwork(instance) && host?.forwardsPorts === undefined)
+    return "cannot give a container its own network (install nftables and iproute2; before 0.6.0, passt)";
+  const hasAddresses = addressesIn(env).length > 0 || uses.some((name) => addressTargetOf(registry, name));
+  if (hasAddresses && (host?.balancer ?? host?.defaultBalancer) === undefined)
     return "does not run load balancers, which an address needs (install haproxy, and allow images or set balancer_listen)";
   if (kind === "fake" || (own !== undefined && !hasUnprefixedVariables(env))) return own ?? {};
   if (host?.registryImages === undefined) {

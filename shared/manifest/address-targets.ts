@@ -2,21 +2,23 @@ import type { DocumentPath } from "#shared/contract/check-document.ts";
 import { templateOf } from "#shared/elastic/profile-instance-template.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { pinImage } from "#shared/instances/image-offers.ts";
-import { addressesIn, type Environment } from "#shared/model/instance-environment.ts";
+import { addressesIn } from "#shared/model/instance-environment.ts";
 import { standaloneNamed } from "#shared/registry/queries/addresses.ts";
 import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import { ADDRESS_PORTS } from "#shared/registry/records/address.ts";
 import { invalid, type Draft } from "./draft.ts";
 import { clustersNamed } from "#shared/registry/queries/elastic-clusters.ts";
+import { isDatabaseName } from "#shared/registry/queries/workload-references.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
 
-type Listed = Pick<Draft, "listedGroups" | "listedInstances">;
-const NONE: Listed = { listedGroups: new Map(), listedInstances: new Map() };
+type Listed = Pick<Draft, "listedGroups" | "listedInstances" | "newDatabases">;
+const NONE: Listed = { listedGroups: new Map(), listedInstances: new Map(), newDatabases: new Set() };
 
-/** Throws unless each `{ address: NAME }` names one workload that can be reached, or is about to be created. */
+/** Throws unless each `{ address: NAME }` and each of `uses` names one target that can be reached, or is about to be created. */
 export function requireAddressTargets(
   view: ClusterView,
   path: DocumentPath,
-  env: Environment = {},
+  { env = {}, uses = [] }: Pick<Instance, "env" | "uses">,
   listed = NONE,
 ): void {
   for (const [variable, value] of Object.entries(env)) {
@@ -24,6 +26,24 @@ export function requireAddressTargets(
     const rule = name === undefined ? null : whyNoAddress(view, name, listed);
     if (rule !== null) throw invalid([...path, "env", variable], rule);
   }
+  for (const [index, name] of uses.entries()) {
+    const rule = whyNoName(view, name, listed);
+    if (rule !== null) throw invalid([...path, "uses", String(index)], rule);
+  }
+}
+
+export const ambiguousName = (name: string): string =>
+  `${name} is both a database and a scaling group or an instance; rename one of them`;
+
+function whyNoName(view: ClusterView, name: string, listed: Listed): string | null {
+  const { registry } = view;
+  const isListed = listed.listedGroups.has(name) || listed.listedInstances.has(name);
+  const isWorkload = isListed || clustersNamed(registry, name).length > 0 || standaloneNamed(registry, name);
+  if (isDatabaseName(registry, name) || listed.newDatabases.has(name))
+    return isWorkload ? ambiguousName(name) : null;
+  return isWorkload
+    ? whyNoAddress(view, name, listed)
+    : `there is no database, scaling group or standalone instance ${name}`;
 }
 
 function whyNoAddress(

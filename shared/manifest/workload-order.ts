@@ -5,15 +5,20 @@ import { whyUnschedulable } from "#shared/instances/cluster-view.ts";
 import { pinImage } from "#shared/instances/image-offers.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import type { Steps } from "#shared/lib/time-slicing.ts";
-import { addressesIn } from "#shared/model/instance-environment.ts";
 import { isSet } from "#shared/model/instance-fields.ts";
 import { addressTargetOf } from "#shared/registry/queries/addresses.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
-import { usersOfAddresses } from "#shared/registry/queries/workload-references.ts";
+import {
+  isDatabaseName,
+  possibleAddressesOf,
+  usersOfAddresses,
+  usersOfNames,
+} from "#shared/registry/queries/workload-references.ts";
 import type { Stage } from "#shared/registry/records/job.ts";
 import { invalid, type Draft } from "./draft.ts";
 import { planInstance } from "./sections/instances.ts";
 import { planGroup } from "./sections/scaling-groups.ts";
+import { ambiguousName } from "./address-targets.ts";
 
 // Orders a manifest's instances and scaling groups. A target comes before the users of its address, and a workload with
 // `before_release` before the others with its image. Otherwise they keep the order of the file.
@@ -24,7 +29,7 @@ const TARGET_WAIT_MS = 120_000;
 interface Workload {
   readonly name: string;
   readonly isGroup: boolean;
-  readonly spec: Pick<InstanceSpec, "image" | "env" | "before_release">;
+  readonly spec: Pick<InstanceSpec, "image" | "env" | "uses" | "before_release">;
   readonly plan: () => Steps<void>;
 }
 
@@ -51,7 +56,8 @@ export function* applyWorkloads(
   for (const { name, isGroup, spec } of all)
     (isGroup ? draft.listedGroups : draft.listedInstances).set(name, spec.image);
   const byName = new Map(all.map((one) => [one.name, one]));
-  const targetsOf = ({ spec }: Workload) => addressesIn(spec.env).flatMap((name) => byName.get(name) ?? []);
+  const targetsOf = ({ spec }: Workload) =>
+    possibleAddressesOf(spec).flatMap((name) => byName.get(name) ?? []);
   const exists = ({ name }: Workload): boolean => addressTargetOf(draft.before.registry, name) !== null;
   const hasCommand = ({ spec }: Workload): boolean => isSet(spec.before_release);
   const imageOf = ({ spec }: Workload): string => pinImage(draft.view, spec.image ?? "").system;
@@ -99,8 +105,16 @@ function waitStages({ view }: Draft, { name }: Workload, targets: readonly Workl
   return [{ text: `wait for ${formatNameList(addresses)}`, steps: [{ ...step, lenient: true }] }];
 }
 
-/** Throws if the manifest deletes a workload whose address a remaining one uses. */
-export function requireTargetsStay({ before, state }: Draft): void {
+/** Throws if the manifest deletes a workload whose address a remaining one uses, or gives a name in `uses` a second meaning. */
+export function requireTargetsStay({ before, state, newDatabases }: Draft): void {
+  for (const name of usersOfNames(state).keys()) {
+    const [target, isNew] = [addressTargetOf(state, name), addressTargetOf(before.registry, name) === null];
+    if (target !== null && (newDatabases.has(name) || (isNew && isDatabaseName(state, name))))
+      throw invalid(
+        [isNew ? ("group" in target ? "scaling_groups" : "instances") : "databases", name],
+        ambiguousName(name),
+      );
+  }
   for (const [name, users] of usersOfAddresses(state)) {
     const former = addressTargetOf(before.registry, name);
     if (former !== null && addressTargetOf(state, name) === null)

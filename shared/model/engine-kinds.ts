@@ -18,6 +18,8 @@ interface EngineKindTraits {
   readonly storesSetUuid: boolean;
   /** The database engine's memory limit option and its default. Null means unlimited. */
   readonly memory: { readonly option: string; readonly defaultBytes: number | null };
+  /** The port at which clients expect the engine. */
+  readonly usualPort: number;
   /** Debian package that provides the engine. */
   readonly package: string;
   /** Names of the engine's binary. The first one found on a host is used. */
@@ -34,6 +36,7 @@ export const ENGINES: Readonly<Record<EngineKind, EngineKindTraits>> = {
     shards: true,
     storesSetUuid: true,
     memory: { option: "memtx_memory", defaultBytes: 256 * 2 ** 20 },
+    usualPort: 3301,
     package: "tarantool",
     programs: ["tarantool"],
     hasAccessFiles: false,
@@ -45,6 +48,7 @@ export const ENGINES: Readonly<Record<EngineKind, EngineKindTraits>> = {
     shards: false,
     storesSetUuid: false,
     memory: { option: "maxmemory", defaultBytes: null },
+    usualPort: 6379,
     package: "redis-server",
     programs: ["redis-server", "valkey-server"],
     hasAccessFiles: true,

@@ -32,17 +32,26 @@ const SECRET_REFERENCES = [
     { ...closed, description: "The URL of a database, with its password." },
   ),
 ] as const;
-export const VARIABLE_REFERENCES = [...SECRET_REFERENCES, AddressReference] as const;
+export const DatabaseField = Type.Object(
+  { ...SECRET_REFERENCES[2].properties, field: Type.Enum(["host", "port", "user", "password"]) },
+  { ...closed, description: "One part of a database's URL." },
+);
+export const AddressField = Type.Object(
+  { ...AddressReference.properties, field: Type.Enum(["host", "port"]) },
+  { ...closed, description: "One part of an address." },
+);
+const LATER_REFERENCES = [AddressReference, DatabaseField, AddressField] as const;
+export const VARIABLE_REFERENCES = [...SECRET_REFERENCES, ...LATER_REFERENCES] as const;
 
-/** Builds the schema of an instance's variables, so that the registry can gate `address` by its rules level. */
-export const environmentWith = (address: typeof AddressReference) =>
-  Type.Record(VariableName, Type.Union([VariableText, ...SECRET_REFERENCES, address]), {
+/** Builds the schema of an instance's variables, so that the registry can gate the later references by rules level. */
+export const environmentWith = (...later: typeof LATER_REFERENCES) =>
+  Type.Record(VariableName, Type.Union([VariableText, ...SECRET_REFERENCES, ...later]), {
     ...closed,
     maxProperties: ENVIRONMENT_VARIABLES_MAX,
   });
 
 /** An instance's environment variables. Its host resolves the references at each start, so no record holds a secret. */
-export const Environment = environmentWith(AddressReference);
+export const Environment = environmentWith(...LATER_REFERENCES);
 export type Environment = Static<typeof Environment>;
 
 /** Resolved values by name. */

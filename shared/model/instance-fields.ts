@@ -63,11 +63,21 @@ function whyNoFiles(
   return whyInvalidFiles(files, Object.keys(volumes ?? {}));
 }
 
-function whyNoContainerPort({ kind }: Subject, _port: number, { nics }: Related): string | null {
-  if (kind !== "container") return "only a container has a port of its own";
+function isBridged({ nics }: Related): boolean {
   const isLinked = (nic: unknown): boolean => isRecord(nic) && Boolean(nic["network"] ?? nic["link"]);
-  return Array.isArray(nics) && nics.some(isLinked)
+  return Array.isArray(nics) && nics.some(isLinked);
+}
+
+function whyNoContainerPort({ kind }: Subject, _port: unknown, spec: Related): string | null {
+  if (kind !== "container") return "only a container has a port of its own";
+  return isBridged(spec)
     ? "a container in a network or on a bridge has its own address, where it listens on any port"
+    : null;
+}
+
+function whyNoNames({ kind }: Subject, _names: unknown, spec: Related): string | null {
+  return kind !== "container" || isBridged(spec)
+    ? "only a container that is on no bridge has names; use variables such as { database: NAME, field: host } or { address: NAME }"
     : null;
 }
 
@@ -110,6 +120,7 @@ export const FIELD_TRAITS = {
     inGroup: true,
     rule: whyNoContainerPort,
   },
+  uses: { change: "restarts", secret: false, exported: "report", inGroup: true, rule: whyNoNames },
   files: { change: "restarts", secret: maskedFiles, exported: "files", inGroup: true, rule: whyNoFiles },
   env: { change: "restarts", secret: maskedEnvironment, exported: "files", inGroup: true },
   params: { change: "restarts", secret: withoutSecrets, exported: "files", inGroup: true },

@@ -1,5 +1,7 @@
 import { Type, type Static } from "typebox";
 
+import { CONTAINER_PORTS_MAX } from "./container-network.ts";
+
 // Gossiped reports of each host's instances and capabilities, written only by that host. Sizes are in MiB.
 
 export const INSTANCES_PER_HOST_MAX = 512;
@@ -126,6 +128,13 @@ const OutdatedNames = Type.Array(Text, { maxItems: OUTDATED_NAMES_MAX });
 const OutdatedSecrets = Type.Object({ secrets: OutdatedNames, databases: OutdatedNames });
 export type OutdatedSecrets = Readonly<Static<typeof OutdatedSecrets>>;
 
+const Port = Type.Integer({ minimum: 1, maximum: 65_535 });
+/** The host's port for each of a container's ports after the first. */
+export const FurtherPorts = Type.Record(Type.String({ pattern: "^[0-9]{1,5}$" }), Port, {
+  maxProperties: CONTAINER_PORTS_MAX,
+});
+export type FurtherPorts = Static<typeof FurtherPorts>;
+
 export const InstanceReport = Type.Object({
   uuid: Text,
   state: InstanceState,
@@ -133,7 +142,8 @@ export const InstanceReport = Type.Object({
   memory: Count,
   vcpus: Type.Number({ minimum: 0 }),
   /** Port assigned to the running instance. Absent if it has none. */
-  port: Type.Optional(Type.Integer({ minimum: 1, maximum: 65_535 })),
+  port: Type.Optional(Port),
+  furtherPorts: Type.Optional(FurtherPorts),
   /** Why the instance failed or deviates from its spec. Empty if healthy. */
   why: Type.String({ maxLength: INSTANCE_WHY_CHARS_MAX }),
   /** The latest unrequested exit since the instance was last stopped, even if it runs again. */
@@ -189,7 +199,7 @@ export const HostInstances = Type.Object({
   registryImages: Type.Optional(
     Type.Array(Type.Pick(OfferedSystem, ["kind", "emulated"]), { maxItems: InstanceKind.enum.length }),
   ),
-  /** Set if the host has pasta, which forwards a port to a container's `container_port`. */
+  /** Set if the host can give a container a network of its own. */
   forwardsPorts: Type.Optional(Type.Literal(true)),
   /** The CPU models that the host provides to VMs. Absent if it runs none. */
   cpu: Type.Optional(

@@ -82,7 +82,7 @@ export const instanceRoutes = defineRoutes("Instances", (route, deps) => {
       if (spec.backup_interval_h)
         requireRulesLevel(queries.registry, INSTANCE_BACKUPS_SINCE, "backups of VMs");
       requireReferences(queries, [], spec);
-      requireAddressTargets(queries, [], spec.env);
+      requireAddressTargets(queries, [], spec);
       const context = { view: queries, path: [], newUuid: () => randomUUID() };
       const instance = defineInstance(context, name, spec);
       const order = creationOrder(context, instance, spec);

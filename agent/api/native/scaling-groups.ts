@@ -102,7 +102,7 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
       if (Object.keys(group.env ?? {}).length > 0)
         requireRulesLevel(queries.registry, SECRETS_SINCE, "variables");
       requireReferences(queries, [], group);
-      requireAddressTargets(queries, [], group.env);
+      requireAddressTargets(queries, [], group);
       if (group.https !== undefined) requireCertificate(deps, [], group.https);
       const owner = { id: randomUUID(), name, by: writeContext(request).by.name };
       return submit(request, reply, owner, (action) => {

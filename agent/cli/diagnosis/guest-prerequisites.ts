@@ -1,7 +1,7 @@
 import { access, constants } from "node:fs/promises";
 
 import { printLine } from "#agent/cli/output/terminal-output.ts";
-import { findRuntimes, hasPasta } from "#agent/host/programs/container-runtimes.ts";
+import { findRuntimes, hasNetworkTools } from "#agent/host/programs/container-runtimes.ts";
 import { requireVolumeSupport, createVolumeRequester } from "#agent/host/programs/lvm-requests.ts";
 import { requireRunnableDefinition } from "#agent/host/programs/os-definition-checks.ts";
 import { findQemu, whyEmulated } from "#agent/host/programs/qemu-detection.ts";
@@ -40,8 +40,10 @@ export async function checkGuestPrerequisites(
   const isContainer = ({ kind, command }: SystemFiles): boolean =>
     kind === "container" || Array.isArray(command);
   if (guests.some(isContainer)) await findRuntimes(isService).catch(note);
-  if (guests.some(isContainer) && !hasPasta())
-    printLine("containers with a container_port cannot run here; run `apt-get install passt`");
+  if (guests.some(isContainer) && !hasNetworkTools())
+    printLine(
+      "containers with `container_port` or `uses` cannot run here; run `apt-get install nftables iproute2`",
+    );
   if (!guests.every(isContainer)) {
     await findQemu().catch(note);
     const slow = await whyEmulated(isService);

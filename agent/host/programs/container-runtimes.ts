@@ -8,8 +8,11 @@ import { hasProgram } from "./find-program.ts";
 /** Programs required to run containers, keyed by package name. */
 const REQUIRED_PROGRAMS = { catatonit: CONTAINER_INIT, e2fsprogs: "/sbin/mke2fs" };
 
-/** Whether this host can forward a port to a container's `container_port`. The package passt provides pasta. */
-export const hasPasta = (): boolean => existsSync("/usr/bin/pasta");
+/** Whether this host has the programs that give a container its own network. */
+export const hasNetworkTools = (): boolean =>
+  ["nft", "ip"].every((name) =>
+    ["/usr/sbin", "/usr/bin", "/sbin"].some((path) => existsSync(`${path}/${name}`)),
+  );
 
 /** Returns the installed container runtimes. Rejects with setup instructions if a prerequisite is missing. */
 export async function findRuntimes(hasRootHelper: boolean): Promise<readonly Container["runtime"][]> {

@@ -15,7 +15,7 @@ import {
 } from "#shared/elastic/balancer-hosts.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { HTTPS_PORT } from "#shared/model/https.ts";
-import { addressesIn } from "#shared/model/instance-environment.ts";
+import { targetsOf } from "#shared/registry/queries/workload-references.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import { addressOfGroup, addressTargetOf } from "#shared/registry/queries/addresses.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
@@ -68,7 +68,8 @@ export class DesiredBalancers {
       const one = registry.state.instances.get(uuid);
       const isHere = one && (assignedHostOf(one) === self || (one.former === self && one.host === null));
       for (const uses of [this.#used, this.#usedByVms]) uses.delete(uuid);
-      const names = isHere || (one && INSTANCE_KINDS[one.kind].isVm) ? addressesIn(one.env) : [];
+      const names =
+        isHere || (one && INSTANCE_KINDS[one.kind].isVm) ? targetsOf(registry.state, one).addresses : [];
       if (names.length > 0) (isHere ? this.#used : this.#usedByVms).set(uuid, names);
     }
   }
@@ -121,13 +122,20 @@ export class DesiredBalancers {
     // Local connections to a secondary address come from its NIC's primary one.
     const source = (await sourceAddressFor(own.addr)) ?? own.addr;
     const view = { registry: registry.state, membership };
-    const { balancing, ...routes } = addressBalancerOf(view, port, addressTargetOf(registry.state, name));
+    const { balancing, targetPorts, ...routes } = addressBalancerOf(
+      view,
+      port,
+      addressTargetOf(registry.state, name),
+    );
     const users = [...this.#used, ...this.#usedByVms].flatMap(([uuid, names]) =>
       names.includes(name) ? (registry.state.instances.get(uuid) ?? []) : [],
     );
     const clients = addressClientsOf(registry.state, own, { users, source });
     const key = keyOfAddress(address);
-    return balancerSetup({ balancing, listen: own.addr, key, isInternal: true, clients }, routes);
+    return balancerSetup(
+      { balancing, listen: own.addr, key, isInternal: true, clients, targetPorts },
+      routes,
+    );
   }
 
   #siteNames(): readonly string[] {

@@ -16,7 +16,7 @@ import { errorCode } from "#shared/lib/system-error-code.ts";
 const COMMAND_TIMEOUT_MS = 2000;
 /** HAProxy reads at most 16 kB per command line. */
 const COMMANDS_PER_LINE = 100;
-const REPLY_BYTES_MAX = 1024 * 1024;
+const REPLY_BYTES_MAX = 8 * 1024 * 1024;
 
 /** An HAProxy process that handles requests. */
 export class Worker {
@@ -35,7 +35,7 @@ export class Worker {
 
   /** Rejects if the worker has exited. */
   async slots(): Promise<readonly Slot[]> {
-    const slots = parseServerSlots(await this.send(["show servers state nodes"]));
+    const slots = parseServerSlots(await this.send(["show servers state"]));
     if (slots.length === 0) throw new Error("HAProxy did not list its backends");
     return slots;
   }

@@ -14,11 +14,13 @@ import {
   CONFIG_FILE,
   HAPROXY_ARGUMENTS,
   parseReloads,
+  poolOf,
   slotUpdateCommands,
   type Slot,
 } from "#shared/elastic/haproxy-config.ts";
 import type { HaproxySetup } from "./haproxy-setup.ts";
 import { askMaster, findWorkers, type Worker } from "./haproxy-sockets.ts";
+import { pickFields } from "#shared/lib/pick-fields.ts";
 
 export const HAPROXY_PROGRAM = "haproxy";
 const STOP_TIMEOUT_MS = 2000;
@@ -65,10 +67,14 @@ export class Haproxy {
       if (hasChanged) await this.#restart(setup);
       throw new Error("HAProxy is not running");
     }
-    const slots = routes === null ? [] : await route(worker, routes);
+    let slots = routes === null ? [] : await route(worker, routes);
     if (worker.pid === null) return this.#replaceIfOutdated(setup);
     const running = await worker.description();
-    if (running !== description) await this.#reload(setup, slots, Number(running?.split(" ")[0]));
+    if (running !== description) {
+      const successor = await this.#reload(setup, slots, Number(running?.split(" ")[0]));
+      // The former worker had no slots for a new port.
+      if (routes?.backends.some(({ furtherPort }) => furtherPort)) slots = await route(successor, routes);
+    }
     // systemd may restart the unit with these files, which must not name former backends.
     await this.#writeFiles(setup, serversOf(slots));
   }
@@ -100,8 +106,8 @@ export class Haproxy {
       const now = probed.flat().length === 0 ? [] : await worker.slots();
       const lost = probed
         .flat()
-        .filter((one) => now.some((slot) => slot.id === one.id && slot.address === one.address));
-      await worker.send(lost.map(({ name }) => `shutdown sessions server nodes/${name}`));
+        .filter((one) => now.some((slot) => slot.name === one.name && slot.address === one.address));
+      await worker.send(lost.map((slot) => `shutdown sessions server ${poolOf(slot)}/${slot.name}`));
       return lost.map(({ address, port }) => ({ address, port }));
     };
     return (await Promise.all((await findWorkers(this.#directory)).map(closeIn))).flat();
@@ -144,8 +150,8 @@ export class Haproxy {
     await this.#restart(setup);
   }
 
-  /** Starts a new worker. The old one finishes its connections and exits. */
-  async #reload(setup: HaproxySetup, slots: readonly Slot[], runningPort: number): Promise<void> {
+  /** Starts and returns a new worker. The old one finishes its connections and exits. */
+  async #reload(setup: HaproxySetup, slots: readonly Slot[], runningPort: number): Promise<Worker> {
     const { clock } = this.#deps;
     await this.#requireBindable(setup, runningPort);
     await this.#writeFiles(setup, serversOf(slots), slots);
@@ -157,8 +163,9 @@ export class Haproxy {
     while (!((await reloads().catch(() => before)) > before) && clock.monotonicMs() < deadlineMs)
       await clock.sleep(RELOAD_POLL_MS);
     const [worker] = await findWorkers(this.#directory);
-    if ((await worker?.description()) !== setup.description)
+    if (worker === undefined || (await worker.description()) !== setup.description)
       throw new Error("HAProxy did not load its new configuration");
+    return worker;
   }
 
   /** Rejects if HAProxy could not listen. It would pause the old worker's listener for seconds while it retries. */
@@ -217,5 +224,5 @@ async function route(worker: Worker, { backends: known, unheard }: Routes): Prom
 
 /** Backends keep their slots in a new worker, because hashing by source depends on the slot. */
 function serversOf(slots: readonly Slot[]): readonly (Backend | null)[] {
-  return slots.map(({ isOpen, address, port }) => (isOpen ? { address, port } : null));
+  return slots.map((slot) => (slot.isOpen ? pickFields(slot, ["address", "port", "furtherPort"]) : null));
 }

@@ -1,10 +1,11 @@
 import type { InstanceUsage } from "#agent/ports/instances.ts";
-import type { Container } from "#agent/ports/privileged.ts";
+import type { Container, ContainerNetwork } from "#agent/ports/privileged.ts";
 import type { ResolvedNic } from "#shared/instances/nics.ts";
 import type { MigrationRole } from "#shared/instances/migration-outcome.ts";
-import type { DiskForm, InstanceKind } from "#shared/model/instance-reports.ts";
+import type { DiskForm, FurtherPorts, InstanceKind } from "#shared/model/instance-reports.ts";
 import type { Instance, InstanceOptions } from "#shared/registry/records/instance.ts";
 import type { Delivery } from "./delivered-secrets.ts";
+import type { Listening } from "#shared/instances/listen-addresses.ts";
 
 /** Prefix of agent-owned temporary directories of an instance. The guest's user cannot plant files there. */
 export const SCRATCH_PREFIX = "scratch-";
@@ -57,12 +58,14 @@ interface Program {
 }
 
 /** What an instance gets from the registry's secrets and images at its start. */
-export interface Provisions {
+export interface Provisions extends Partial<Listening> {
   readonly environment: Readonly<Record<string, string>>;
   /** File contents in base64, by the variable that gets the file's path. */
   readonly secretFiles: Readonly<Record<string, string>>;
   /** The contents of a container's files in base64, by path. */
   readonly mountedFiles?: Readonly<Record<string, string>>;
+  /** Where the names in a container's `uses` lead. */
+  readonly names?: ContainerNetwork["names"];
   /** Kept with the process, and returned in its `RunningStatus`. */
   readonly delivery?: Delivery;
   /** The directory to mount as /run/image. */
@@ -83,11 +86,15 @@ export interface LaunchSpec extends DesiredInstance, InstancePaths, Partial<Prov
   readonly untilMs: number | null;
 }
 
-export interface RunningStatus extends Limits {
+/** An instance's ports on its host. */
+export interface AssignedPorts {
+  readonly port: number;
+  readonly furtherPorts?: FurtherPorts;
+}
+
+export interface RunningStatus extends Limits, Partial<AssignedPorts> {
   readonly state: "up";
   readonly run: number;
-  /** The port assigned to the instance to listen on, if any. */
-  readonly port?: number;
   /** Absent if an agent before 0.5.0 started the process. */
   readonly delivery?: Delivery;
   /** Set if the VM is or was the source or target of a migration, in which case it may be paused. */

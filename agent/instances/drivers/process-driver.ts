@@ -15,7 +15,7 @@ import { Loop } from "#agent/lib/clock/loop.ts";
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
-import { HOST_RESTARTED } from "#shared/model/instance-reports.ts";
+import { FurtherPorts, HOST_RESTARTED } from "#shared/model/instance-reports.ts";
 import type { InstanceUsage, SystemSetting } from "#agent/ports/instances.ts";
 import { containerLaunchCommand } from "#agent/privileged/container-config.ts";
 import { OUTPUT_BYTES_MAX, childEnvironment } from "#agent/lib/child-environment.ts";
@@ -52,7 +52,7 @@ import { usageOf } from "./resource-usage.ts";
 import { exists } from "./file-exists.ts";
 import { SECRETS_MOUNT_POINT } from "#agent/ports/privileged.ts";
 import { removeSecretFiles, writeSecretFiles } from "./secret-files.ts";
-import { requestedPortOf } from "#shared/instances/fixed-ports.ts";
+import { containerOf } from "./container/own-network.ts";
 import { Delivery } from "./delivered-secrets.ts";
 
 const LAUNCH_FILE = fileURLToPath(new URL("./launch.sh", import.meta.url));
@@ -76,6 +76,7 @@ const StartRecord = Type.Object({
   memory: Type.Integer(),
   vcpus: Type.Number(),
   port: Type.Integer(),
+  furtherPorts: Type.Optional(FurtherPorts),
   /** The instance's cgroup directories, if any. */
   groups: Type.Array(Type.String()),
   /** ID of the host boot in which the process started. Not recorded by agents before 0.3.0. */
@@ -140,9 +141,25 @@ export class ProcessDriver implements Runner {
   async inspect(uuid: string): Promise<DriverStatus> {
     const tracked = await this.#find(uuid);
     if (tracked === null) return { state: "absent" };
-    const { run, memory, vcpus, port, delivery, boot = tracked.identity.bootId } = tracked.started;
+    const {
+      run,
+      memory,
+      vcpus,
+      port,
+      furtherPorts,
+      delivery,
+      boot = tracked.identity.bootId,
+    } = tracked.started;
     if (isAlive(tracked.identity))
-      return { state: "up", run, memory, vcpus, port, ...(delivery && { delivery }) };
+      return {
+        state: "up",
+        run,
+        memory,
+        vcpus,
+        port,
+        ...(furtherPorts && { furtherPorts }),
+        ...(delivery && { delivery }),
+      };
     // Ignore the exit code after a reboot: a host shutdown stops all programs, and most then exit with 0.
     if (!isThisBoot(boot)) return { state: "ended", run, well: false, why: HOST_RESTARTED };
     const code = (await readFile(this.#path(uuid, "exit"), "utf8").catch(() => "")).trim();
@@ -173,7 +190,8 @@ export class ProcessDriver implements Runner {
     await this.clearState(uuid);
     await mkdir(join(directory, uuid), { recursive: true, mode: 0o700 });
     const limits = { memory, vcpus };
-    const port = requestedPortOf(launch) ?? (await this.#ports.allocate(uuid));
+    const assigned = await this.#ports.assign(launch);
+    const [{ port }, container] = [assigned, containerOf(launch, assigned)];
     // During a migration another agent on this host may run the same VM, so the cgroup name is per agent.
     const group = launch.program === undefined ? uuid : `${uuid}.${fnv1a52(directory).toString(36)}`;
     const cgroups = groups === null ? [] : await groups.ensure(group, limits);
@@ -184,7 +202,6 @@ export class ProcessDriver implements Runner {
     const launcher = [LAUNCH_FILE, until, perProcess, join(directory, uuid), String(OUTPUT_BYTES_MAX.hosted)];
     const instanceVariables = instanceEnvironment(launch, { directory: join(directory, uuid), port });
     if (trialAddress !== undefined) instanceVariables["INSTANCE_ADDRESS"] = trialAddress;
-    const container = launch.program?.container;
     const secrets =
       container === undefined
         ? await writeSecretFiles(this.#path(uuid, "secrets"), secretFiles, user)
@@ -212,7 +229,7 @@ export class ProcessDriver implements Runner {
     const started: StartRecord = {
       run: launch.run,
       ...limits,
-      port,
+      ...assigned,
       groups: [...cgroups],
       boot: currentBoot(),
       ...(launch.delivery && { delivery: launch.delivery }),
@@ -231,7 +248,7 @@ export class ProcessDriver implements Runner {
     this.#tracked.set(uuid, { identity, started });
     this.#monitorMemory(started);
     startPipe.end("go\n");
-    return { state: "up", run: launch.run, ...limits, port };
+    return { state: "up", run: launch.run, ...limits, ...assigned };
   }
 
   async ownerOf(_of: unknown, user: string | null): Promise<{ readonly uid: number }> {
@@ -358,7 +375,7 @@ export class ProcessDriver implements Runner {
       const text = readFileSync(this.#path(uuid, "started.json"), "utf8");
       const found = { identity, started: Value.Parse(StartRecord, JSON.parse(text)) };
       this.#tracked.set(uuid, found);
-      this.#ports.reserve(uuid, found.started.port);
+      this.#ports.reserve(uuid, found.started);
       this.#monitorMemory(found.started);
       return found;
     } catch {

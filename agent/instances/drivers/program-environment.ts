@@ -62,7 +62,7 @@ export function parameterVariables(params: LaunchSpec["params"]): Record<string,
 
 /** Returns the environment variables that describe an instance, named as for Ganeti's OS scripts. */
 export function instanceEnvironment(
-  { uuid, name, system: os, home, disks, nics, params, program }: LaunchSpec,
+  { uuid, name, system: os, home, disks, nics, params, program, listenAddress }: LaunchSpec,
   { directory, port }: { readonly directory: string; readonly port: number },
 ): Record<string, string> {
   const devices = [
@@ -80,6 +80,7 @@ export function instanceEnvironment(
     ...(Object.fromEntries(devices) as Record<string, string>),
     HOME: home,
     PORT: String(port),
+    ...(listenAddress !== undefined && { INSTANCE_ADDRESS: listenAddress }),
     INSTANCE_NAME: name,
     INSTANCE_UUID: uuid,
     INSTANCE_OS: os,

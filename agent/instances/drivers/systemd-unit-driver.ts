@@ -8,7 +8,7 @@ import { Value } from "typebox/value";
 
 import { ProcessTrees } from "#agent/host/supervision/process-tree.ts";
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
-import { HOST_RESTARTED } from "#shared/model/instance-reports.ts";
+import { FurtherPorts, HOST_RESTARTED } from "#shared/model/instance-reports.ts";
 import type { InstanceUsage, SystemSetting } from "#agent/ports/instances.ts";
 import { currentBoot, identify, isAlive, isThisBoot } from "#agent/host/supervision/process-identity.ts";
 import { whyNotShareable } from "#agent/host/supervision/unit-isolation-fallback.ts";
@@ -33,7 +33,7 @@ import { UnitTraffic } from "./systemd-network-usage.ts";
 import { usageOf, type UsageTarget } from "./resource-usage.ts";
 import { exists } from "./file-exists.ts";
 import { SECRETS_MOUNT_POINT, UNIT_RESTARTED, type SharedDirectory } from "#agent/ports/privileged.ts";
-import { requestedPortOf } from "#shared/instances/fixed-ports.ts";
+import { containerOf } from "./container/own-network.ts";
 import { Delivery } from "./delivered-secrets.ts";
 
 const BEGIN_FILE = fileURLToPath(new URL("./begin.sh", import.meta.url));
@@ -50,6 +50,7 @@ const StartRecord = Type.Object({
   memory: Type.Integer(),
   vcpus: Type.Number(),
   port: Type.Integer(),
+  furtherPorts: Type.Optional(FurtherPorts),
   pid: Type.Integer(),
   startTicks: Type.String(),
   bootId: Type.String(),
@@ -104,8 +105,17 @@ export class IsolatedDriver implements Runner {
   async inspect(uuid: string): Promise<DriverStatus> {
     const record = await this.#loadRecord(uuid);
     if (record === null) return this.#deps.unisolated.inspect(uuid);
-    const { run, memory, vcpus, port, delivery } = record;
-    if (isAlive(record)) return { state: "up", run, memory, vcpus, port, ...(delivery && { delivery }) };
+    const { run, memory, vcpus, port, furtherPorts, delivery } = record;
+    if (isAlive(record))
+      return {
+        state: "up",
+        run,
+        memory,
+        vcpus,
+        port,
+        ...(furtherPorts && { furtherPorts }),
+        ...(delivery && { delivery }),
+      };
     const known = this.#ended.get(uuid);
     if (known !== undefined) return known;
     const ended = this.#exitStatusOf(uuid, record).then(
@@ -127,13 +137,14 @@ export class IsolatedDriver implements Runner {
 
     await this.#drop(uuid);
     await mkdir(join(directory, uuid), { recursive: true, mode: 0o700 });
-    const port = requestedPortOf(launch) ?? (await ports.allocate(uuid));
+    const assigned = await ports.assign(launch);
+    const { port } = assigned;
     const [files, volumes] = launch.form === "volume" ? [[], disks] : [disks, []];
     const directories = [{ path: own, names: [basename(home), ...files.map(({ path }) => basename(path))] }];
     const isLocal = isUnder(own, local);
     if (untilMs !== null) await privileged({ do: "fence", unit: "fence-instances", folder: directory });
     const until = untilMs === null ? "-" : String(Math.floor(untilMs / 1000));
-    const { isMachine, container } = launch.program ?? {};
+    const [isMachine, container] = [launch.program?.isMachine, containerOf(launch, assigned)];
     await writeFile(this.#path(uuid, START_MARKER), "", { mode: 0o600 });
     const { pid = 0 } = await privileged({
       do: "start",
@@ -155,10 +166,18 @@ export class IsolatedDriver implements Runner {
     const boot = currentBoot();
     const identity = identify(pid) ?? { pid, startTicks: "", bootId: boot };
     // Never reclaim shared directories: by then the instance may be running on another host as the same user.
-    const record = { run, memory, vcpus, port, ...identity, boot, folders: isLocal ? directories : [] };
+    const record = {
+      run,
+      memory,
+      vcpus,
+      ...assigned,
+      ...identity,
+      boot,
+      folders: isLocal ? directories : [],
+    };
     await this.#saveRecord(uuid, { ...record, ...(launch.delivery && { delivery: launch.delivery }) });
     this.#watch(uuid, record);
-    return { state: "up", run, memory, vcpus, port };
+    return { state: "up", run, memory, vcpus, ...assigned };
   }
 
   async ownerOf(of: Pick<LaunchSpec, "uuid" | "home">, user: string | null): Promise<Owner> {
@@ -320,7 +339,7 @@ export class IsolatedDriver implements Runner {
     try {
       const found = Value.Parse(StartRecord, JSON.parse(text));
       this.#records.set(uuid, found);
-      this.#deps.ports.reserve(uuid, found.port);
+      this.#deps.ports.reserve(uuid, found);
       this.#watch(uuid, found);
       return found;
     } catch {

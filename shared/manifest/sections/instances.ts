@@ -73,7 +73,7 @@ export function planInstance(draft: Draft, name: string, spec: InstanceSpec): vo
   if (fields.length === 0) return;
   requireReferences(view, path, desired, draft.newDatabases);
   draft.notes.push(...unbackedVolumeNotes(draft.state, `Instance ${name}`, desired));
-  requireAddressTargets(view, path, desired.env, draft);
+  requireAddressTargets(view, path, desired, draft);
   const known = existing === undefined ? [] : [describeInstance(view, existing)];
   const workload = { ...after, ...pickFields(spec, ["host", "group"]) };
   draft.addBeforeRelease(path, name, beforeReleaseSteps(context, name, workload, known));

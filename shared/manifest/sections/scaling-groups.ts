@@ -90,7 +90,7 @@ export function* planGroup(
     action: draft.action,
     newUuid: options.newUuid,
   };
-  requireAddressTargets(view, path, desired.env, draft);
+  requireAddressTargets(view, path, desired, draft);
   // A return to the stable release is a rollback.
   const known = [existing?.profile, existing?.desiredState?.stable?.profile].flatMap((profile) =>
     existing && profile ? describeScalingGroup(draft.before, { ...existing, profile }) : [],

@@ -5,7 +5,7 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { instanceNamed, isStandalone } from "./instances.ts";
 import { isReconciled, type ReconciledGroup } from "./reconciled-groups.ts";
-import { usersOfAddresses } from "./workload-references.ts";
+import { usersOfAddresses, usersOfNames } from "./workload-references.ts";
 import { clustersNamed } from "./elastic-clusters.ts";
 
 type State = Readonly<RegistryState>;
@@ -39,5 +39,6 @@ export function whyAddressIsNeeded(state: State, workload: ElasticCluster | Inst
   const users = (usersOfAddresses(state).get(name) ?? []).filter((user) => user !== name);
   const target = users.length === 0 ? null : addressTargetOf(state, name);
   if (target === null || ("group" in target ? target.group : target.instance) !== workload) return null;
-  return `its address is used by ${formatNameList(users)}; remove { address: ${name} } there first`;
+  const reference = usersOfNames(state).has(name) ? `${name} from uses and env` : `{ address: ${name} }`;
+  return `its address is used by ${formatNameList(users)}; remove ${reference} there first`;
 }

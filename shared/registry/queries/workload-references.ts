@@ -3,17 +3,55 @@ import { isRecord } from "#shared/lib/json.ts";
 import { addressesIn, databasesIn, secretsIn, type Environment } from "#shared/model/instance-environment.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { withSecretFiles, type ContainerFiles } from "#shared/model/container-mounts.ts";
+import { defineIndex } from "#shared/lib/indexed-map.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 
 // Which instances and scaling groups need an image, a secret, a database or an address. Reducers use these functions: they are
 // rules of level 4.
 
 type State = Pick<RegistryState, "instances" | "elasticClusters" | "elasticNodes" | "profiles">;
-type References = (workload: { readonly image: string; readonly env: Environment }) => readonly string[];
+type Uses = readonly string[];
+type ReferencesOf = (workload: {
+  readonly image: string;
+  readonly env: Environment;
+  readonly uses: Uses;
+}) => readonly string[];
+type User = Pick<Instance, "env" | "uses">;
+
+/** The names of the workloads and the databases that an instance connects to. */
+export interface Targets {
+  readonly addresses: readonly string[];
+  readonly databases: readonly string[];
+}
+
+const setsByName = defineIndex(({ name, port }: ReplicaSet) => [port === undefined ? undefined : name]);
+
+/** Whether a name in `uses` means a database. Otherwise it means a scaling group or an instance. */
+export function isDatabaseName({ replicaSets }: Pick<RegistryState, "replicaSets">, name: string): boolean {
+  return setsByName(replicaSets).has(name);
+}
+
+export function targetsOf(state: Pick<RegistryState, "replicaSets">, { env, uses = [] }: User): Targets {
+  return {
+    addresses: [...addressesIn(env), ...uses.filter((name) => !isDatabaseName(state, name))],
+    databases: [...databasesIn(env), ...uses.filter((name) => isDatabaseName(state, name))],
+  };
+}
+
+/** Returns the names that may mean a scaling group or an instance, whatever exists now. */
+export const possibleAddressesOf = ({ env, uses = [] }: User = {}): readonly string[] => [
+  ...addressesIn(env),
+  ...uses,
+];
 
 /** Maps `NAME+VERSION`, or the name of an image from a host's settings, to the workloads that run it. */
 export const usersOfImages = (state: State) => usersBy(state, ({ image }) => [image]);
-export const usersOfDatabases = (state: State) => usersBy(state, ({ env }) => databasesIn(env));
-export const usersOfAddresses = (state: State) => usersBy(state, ({ env }) => addressesIn(env));
+export const usersOfDatabases = (state: State) =>
+  usersBy(state, ({ env, uses }) => [...databasesIn(env), ...uses]);
+export const usersOfAddresses = (state: State) =>
+  usersBy(state, ({ env, uses }) => [...addressesIn(env), ...uses]);
+export const usersOfNames = (state: State) => usersBy(state, ({ uses }) => uses);
 
 export function usersOfSecrets(state: State): ReadonlyMap<string, readonly string[]> {
   const users = new Map(usersBy(state, ({ env }) => secretsIn(env)));
@@ -25,22 +63,27 @@ export function usersOfSecrets(state: State): ReadonlyMap<string, readonly strin
 }
 
 /** The instances of a scaling group count under the group's name. */
-function usersBy(state: State, referencesOf: References): ReadonlyMap<string, readonly string[]> {
+function usersBy(state: State, referencesOf: ReferencesOf): ReadonlyMap<string, readonly string[]> {
   const instances = [...state.instances.values()]
     .filter(({ deleting }) => deleting === undefined)
-    .map(({ name, system, metadata, ...own }) => {
+    .map(({ name, system, metadata, uses = [], ...own }) => {
       const env = withSecretFiles(own);
       const node = state.elasticNodes.get(metadata["elastic_node"] ?? "");
-      return { name: state.elasticClusters.get(node?.cluster ?? "")?.name ?? name, image: system, env };
+      return { name: state.elasticClusters.get(node?.cluster ?? "")?.name ?? name, image: system, env, uses };
     });
   const groups = [...state.elasticClusters.values()].map(({ name, profile }) => {
     const properties = state.profiles.get(profile)?.spec["properties"];
-    const { system, image = system, env, files } = isRecord(properties) ? properties : {};
+    const { system, image = system, env, files, uses } = isRecord(properties) ? properties : {};
     const own = {
       env: isRecord(env) ? (env as Environment) : {},
       files: isRecord(files) ? (files as ContainerFiles) : {},
     };
-    return { name, image: String(image), env: withSecretFiles(own) };
+    return {
+      name,
+      image: String(image),
+      env: withSecretFiles(own),
+      uses: Array.isArray(uses) ? (uses as Uses) : [],
+    };
   });
   const pairs = [...instances, ...groups].flatMap((one) =>
     referencesOf(one).map((reference) => ({ reference, name: one.name })),

@@ -104,6 +104,7 @@ export function laterPropertiesOf(spec: {
     ...later.map((name) => [name, levelOfSetting(name)] as const),
     // A profile may hold a number as text.
     ...levelGatedValues(INSTANCE_FIELDS.vcpus, Number(properties["vcpus"] ?? 1)),
+    ...levelGatedValues(options.container_port, properties["container_port"]),
     ...levelGatedValues(env, properties["env"]),
   ];
 }

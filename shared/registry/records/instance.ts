@@ -19,11 +19,17 @@ import { SECRETS_SINCE } from "./secret.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import { BEFORE_RELEASE_SINCE } from "#shared/model/before-release.ts";
 import { ADDRESSES_SINCE } from "./address.ts";
-import { AddressReference, environmentWith } from "#shared/model/instance-environment.ts";
+import {
+  AddressField,
+  AddressReference,
+  DatabaseField,
+  environmentWith,
+} from "#shared/model/instance-environment.ts";
 import { BackupInterval } from "#shared/model/instance-backups.ts";
 import { CONTAINER_FIELDS_SINCE, ContainerFiles, MountPath } from "#shared/model/container-mounts.ts";
 import { Vcpus, FRACTIONAL_VCPUS_SINCE } from "#shared/model/vcpus.ts";
 import { newSince } from "#shared/registry/reducers/level-gated-fields.ts";
+import { ContainerPort, NAMES_SINCE, SinglePort, Uses } from "#shared/model/container-network.ts";
 
 // All sizes in MiB, as in Ganeti's remote API.
 
@@ -88,6 +94,7 @@ export const INSTANCE_FIELDS = {
   metadata: InstanceTexts,
 };
 
+const FIELD_OF_REFERENCE = { level: NAMES_SINCE, what: "a variable with a field", before: Type.Never() };
 const GatedEnvironment = relaxedSince(
   {
     level: 5,
@@ -96,6 +103,8 @@ const GatedEnvironment = relaxedSince(
   },
   environmentWith(
     relaxedSince({ level: ADDRESSES_SINCE, what: "an address", before: Type.Never() }, AddressReference),
+    relaxedSince(FIELD_OF_REFERENCE, DatabaseField),
+    relaxedSince(FIELD_OF_REFERENCE, AddressField),
   ),
 );
 
@@ -119,12 +128,12 @@ const OPTIONS = {
   },
   container_port: {
     since: CONTAINER_FIELDS_SINCE,
-    schema: Type.Integer({
-      minimum: 0,
-      maximum: 65_535,
-      description: "The port on which a container listens. Its port on the host is forwarded there.",
-    }),
+    schema: relaxedSince(
+      { level: NAMES_SINCE, what: "a list of container ports", before: SinglePort },
+      ContainerPort,
+    ),
   },
+  uses: { since: NAMES_SINCE, schema: Uses },
   files: { since: CONTAINER_FIELDS_SINCE, schema: ContainerFiles },
   env: { since: SECRETS_SINCE, schema: GatedEnvironment },
   hvparams: { since: 3, schema: Type.With(InstanceTexts, { description: "Hypervisor parameters of a VM." }) },

@@ -1,5 +1,5 @@
 import { isRecord } from "#shared/lib/json.ts";
-import { addressesIn } from "#shared/model/instance-environment.ts";
+import { possibleAddressesOf } from "#shared/registry/queries/workload-references.ts";
 import { fnv1a52 } from "#shared/registry/fnv-hash.ts";
 import { ADDRESS_PORTS } from "#shared/registry/records/address.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -24,7 +24,7 @@ export function updateAddresses(
   ];
 }
 
-const usersByAddress = defineIndex(({ env }: Instance) => addressesIn(env));
+const usersByAddress = defineIndex((one: Instance) => possibleAddressesOf(one));
 
 function isNeeded(state: RegistryState, name: string): boolean {
   return (

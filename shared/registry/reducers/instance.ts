@@ -34,7 +34,7 @@ import {
 } from "#shared/registry/records/instance.ts";
 import { done, refuse, recordSet, recordDeleted, type Refused, type Done } from "./result-types.ts";
 import { updateAddresses } from "./address-ports.ts";
-import { addressesIn } from "#shared/model/instance-environment.ts";
+import { possibleAddressesOf, targetsOf } from "#shared/registry/queries/workload-references.ts";
 import { ruleSince, type EntryContext } from "./define-command.ts";
 import { newSince } from "./level-gated-fields.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -468,14 +468,17 @@ export function putInstance(state: RegistryState, instance: Instance, { at }: En
 }
 
 function storeInstance(state: RegistryState, instance: Instance): Done {
-  const { uuid, env } = instance;
-  const before = addressesIn(state.instances.get(uuid)?.env);
+  const { uuid } = instance;
+  const before = possibleAddressesOf(state.instances.get(uuid));
   state.instances.set(uuid, instance);
-  return done([recordSet("instances", uuid), ...updateAddresses(state, before, addressesIn(env))]);
+  return done([
+    recordSet("instances", uuid),
+    ...updateAddresses(state, before, targetsOf(state, instance).addresses),
+  ]);
 }
 
 function remove(state: RegistryState, uuid: string): Done {
-  const before = addressesIn(state.instances.get(uuid)?.env);
+  const before = possibleAddressesOf(state.instances.get(uuid));
   state.instances.delete(uuid);
   return done([recordDeleted("instances", uuid), ...updateAddresses(state, before, [])]);
 }

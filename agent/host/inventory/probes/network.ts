@@ -74,7 +74,9 @@ export class NetworkProbe {
   }
 
   async read(): Promise<Network> {
-    const names = (await this.#machine.names("/sys/class/net")).toSorted(byText);
+    // Containers' veths come and go, and have only link-local addresses.
+    const all = await this.#machine.names("/sys/class/net");
+    const names = all.filter((name) => !name.startsWith("musterveth")).toSorted(byText);
     const links = await this.#links(names);
     return {
       addresses: hostAddresses(this.#machine.addresses(), links),

@@ -128,8 +128,6 @@ export class ContainerDriver implements Driver {
       untilS: untilMs === null ? null : Math.floor(untilMs / 1000),
       volumes: launch.disks.flatMap(({ mount }) => mount ?? []),
       ...(launch.mountedFiles && { files: launch.mountedFiles }),
-      // A container that was attached to a bridge later has its own ports there.
-      ...(launch.container_port && cards.length === 0 && { port: launch.container_port }),
       ...(process && { process }),
       ...(imageDirectory !== undefined && { root: "overlay" }),
     };

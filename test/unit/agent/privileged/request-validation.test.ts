@@ -224,6 +224,10 @@ const CONTAINER = {
   nameServers: ["10.0.0.1"],
   untilS: 7,
 } as const;
+const NETWORK = {
+  ports: [{ address: "10.0.0.1", port: 15_000, to: 80 }],
+  names: [{ name: "db", port: null, to: { address: "10.0.0.1", port: 31_000 } }],
+};
 
 test.each([
   ["another program as its runtime", { runtime: "/srv/cache/runc" }],
@@ -242,9 +246,19 @@ test.each([
   ["a volume outside its root", { disks: ["/srv/cache/disk-1", "/srv/cache/disk-2"], volumes: ["/../etc"] }],
   ["a file outside its root", { files: { "../etc/passwd": "" } }],
   ["a file that is not base64", { files: { "/etc/a": "a\nb" } }],
-  ["further ports", { port: "80,22" }],
+  ["the port of an older agent", { port: 80 }],
+  ["a rule in a port", { network: { ...NETWORK, ports: [{ address: null, port: "80 accept", to: 80 }] } }],
+  [
+    "a rule in an address",
+    { network: { ...NETWORK, ports: [{ address: "10.0.0.1 accept", port: 80, to: 80 }] } },
+  ],
+  ["a line in a name", { network: { ...NETWORK, names: [{ ...NETWORK.names[0], name: "a\n::1 b" }] } }],
+  [
+    "a rule in a name's target",
+    { network: { ...NETWORK, names: [{ name: "a", port: 1, to: { address: "}", port: 1 } }] } },
+  ],
 ])("rejects a container with %s", (_what, change) => {
-  const order = { ...START, container: CONTAINER };
+  const order = { ...START, container: { ...CONTAINER, network: NETWORK } };
   expect(parseHelperRequest(JSON.stringify(order))).toEqual(order);
   const other = { ...order, container: { ...CONTAINER, ...change } };
   expect(() => parseHelperRequest(JSON.stringify(other))).toThrow("invalid root helper request");

@@ -164,7 +164,7 @@ const CONTAINER_FIELDS = {
     "/etc/app.conf": oneOf({ text: `key ${SECRET}\r\n` }, { text: "" }),
     "/etc/app.bin": oneOf({ base64: "/wA=" }),
   }),
-  container_port: oneOf(0, 80),
+  container_port: oneOf<number | number[]>(0, 80, [80], [8080, 22]),
 };
 
 function specsOf(isVm: boolean): fc.Arbitrary<InstanceSpec> {
@@ -191,7 +191,10 @@ function specsOf(isVm: boolean): fc.Arbitrary<InstanceSpec> {
     tags: fc.shuffledSubarray(["a", "b", "c"]),
     auto_balance: fc.boolean(),
   } satisfies Record<
-    Exclude<InstanceField, "image" | "disks" | keyof typeof CONTAINER_FIELDS | FieldWith<"exported", false>>,
+    Exclude<
+      InstanceField,
+      "image" | "disks" | "uses" | keyof typeof CONTAINER_FIELDS | FieldWith<"exported", false>
+    >,
     unknown
   >;
   return fc
