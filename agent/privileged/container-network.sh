@@ -124,6 +124,7 @@ loadRules() {
 				or print "cannot listen at $_: $!\n" and sleep }
 			print "listening\n"; exec qw(nft --interactive)' $MUSTER_PORTS
 	}
+	# shellcheck disable=SC2034 # for container.sh
 	keeper=$NFT_PID
 	read -r -t 30 -u "${NFT[0]}" line || true
 	[ "$line" = listening ] || refuse "$line"

@@ -30,6 +30,7 @@ import { pickFields } from "#shared/lib/pick-fields.ts";
 import { BackupInterval } from "#shared/model/instance-backups.ts";
 import { byMountPath, FILE_CONTENTS, FILES_MAX } from "#shared/model/container-mounts.ts";
 import { Vcpus } from "#shared/model/vcpus.ts";
+import { ContainerPort } from "#shared/model/container-network.ts";
 
 // The descriptions of images, instances and scaling groups. A manifest and the native API share them.
 
@@ -143,6 +144,7 @@ const INSTANCE_SPEC = {
   disk_format: Type.Enum(["raw", "qcow2"], { description: "Cannot be changed." }),
   nics: Type.Array(Nic, { maxItems: limits.INSTANCE_NICS_MAX, description: "Default: one NIC." }),
   ...INSTANCE_OPTIONS,
+  container_port: ContainerPort,
   files: byMountPath(
     Type.Union([Type.String({ minLength: 1, maxLength: 4096 }), ...FILE_CONTENTS], {
       description: "the path of a local file, or a map with one of text, base64 and secret",

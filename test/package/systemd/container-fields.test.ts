@@ -25,7 +25,7 @@ while True:
     query, client = server.recvfrom(512)
     answer = bytes.fromhex("c00c 0001 0001 00000001 0004 0a58004d")
     server.sendto(query[:2] + bytes.fromhex("8180 0001 0001 0000 0000") + query[12:] + answer, client)`;
-/** The image's user is `app`. It listens late, so that a health check of pasta alone would pass too early. */
+/** The image's user is `app`. It listens late, so that a health check of the host's port alone would pass too early. */
 const SERVE = "#!/bin/sh\nsleep 3\nexec httpd -f -p 80 -h /www\n";
 const WEB = {
   image: "one",
@@ -79,7 +79,7 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
           await run(
             `mkdir -p /etc/muster; touch /etc/muster/allow-{containers,images}
            mknod /dev/loop-control c 10 237; for n in $(seq 0 127); do mknod /dev/loop$n b 7 $n; done
-           ${host === "h2" ? "dpkg --remove runc; chmod 600 /dev/net/tun" : "chmod 666 /dev/net/tun"}
+           ${host === "h2" ? "dpkg --remove runc; ufw allow from 10.88.0.0/24; ufw --force enable" : ""}
            rm -f /etc/resolv.conf; echo nameserver 127.0.0.53 >/etc/resolv.conf
            echo '${NAME_SERVER}' >/srv/dns.py; systemd-run --quiet python3 /srv/dns.py
            apt-get install -y /srv/${basename(deb)}`,
@@ -141,17 +141,81 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
       expect(await get("c", "key")).toBe("s3cret");
     });
 
-    test("pasta is not root, opens one port, and ends its container if it dies", async () => {
+    test("a container's port is reserved at the cluster address, and it restarts if its rules are lost", async () => {
       const [, port] = (await addressOf("c")).split(":");
-      expect(await run("ss -Hlntp | grep pas | awk '{ print $4 }'", "h2")).toBe(`0.0.0.0:${port}`);
-      expect(await run(`ss -Hlnu sport = ${port}`, "h2")).toBe("");
-      const [pid, uid] = (await run("ps -o pid=,uid= $(pgrep '^pas(ta|st)')", "h2")).split(/ +/);
-      expect(uid).not.toBe("0");
-      await run(`kill -KILL ${pid}`, "h2");
-      await run(until("muster instances show c | grep 'pasta has exited'"));
+      expect(await run("ss -Hlntp | grep nft | awk '{ print $4 }'", "h2")).toBe(`10.88.0.2:${port}`);
+      await run("pkill -KILL -x nft", "h2");
+      await run(until("muster instances show c | grep 'nft has exited'"));
       expect(await get("c", "key")).toBe("s3cret");
       await run("muster instances stop c");
-      expect(await run("pgrep -c '^pas(ta|st)' || true", "h2")).toBe("0");
+      await run(until("! (nft list tables; ip link) | grep musterveth"), "h2");
+    });
+
+    test("a container's host name and INSTANCE_ADDRESS are its own address, and a program's is its host's", async () => {
+      const [ofName, given, own] = (
+        await inside(
+          "a",
+          "hostname -i; echo $INSTANCE_ADDRESS; ip -o -4 address show eth0 | grep -o 169[.0-9]*",
+        )
+      ).split("\n");
+      expect([ofName, given]).toEqual([own, own]);
+      const program = {
+        image: "shell",
+        host: "h2",
+        command: ["sh", "-c", "echo at $INSTANCE_ADDRESS; sleep 999"],
+      };
+      await apply({
+        images: { shell: { command: ["sleep", "999"] } },
+        instances: { chosen: program, fixed: { ...program, params: { port: "8099" } } },
+      });
+      expect(await run(until("muster instances logs chosen | grep ^at"))).toBe("at 10.88.0.2");
+      expect(await run(until("muster instances logs fixed | grep ^at"))).toBe("at 0.0.0.0");
+    });
+
+    test("names lead to each port of their targets, through a move and a release with other ports", async () => {
+      /** The first port serves HTTP. At the others, the server speaks first. */
+      const server = (first: number, ...further: number[]) => ({
+        image: "one",
+        container_port: [first, ...further],
+        command: [
+          "sh",
+          "-c",
+          `${further.map((port) => `nc -ll -p ${port} -e echo greets ${port} &`).join(" ")} exec httpd -f -p ${first} -h /www`,
+        ],
+        files: { "/www/index.html": { text: `serves ${first}\n` } },
+      });
+      const group = { size: 2, health: "/", update: { min_healthy_s: 0 } };
+      const env = {
+        HOST: { database: "cache", field: "host" },
+        PASSWORD: { database: "cache", field: "password" },
+        API_PORT: { address: "api", field: "port" },
+      };
+      const user = {
+        image: "one",
+        host: "h1",
+        command: ["sleep", "99999"],
+        uses: ["git", "api", "cache"],
+        env,
+      };
+      await apply({
+        databases: { cache: { replicas: 1 } },
+        instances: { user, git: { ...server(3000, 22, 9418), host: "h2" } },
+        scaling_groups: { api: { ...server(80, 9000), ...group } },
+      });
+      const sees = (script: string, lines: string) =>
+        expect.poll(() => inside("user", `(${script}) 2>&1; true`), { timeout: 30_000 }).toBe(lines);
+      const ofGit = "wget -qO- git:3000; nc git 22; nc git 9418; nc git 80";
+      await sees(ofGit, "serves 3000\ngreets 22\ngreets 9418");
+      await sees("wget -qO- api $HOST:$API_PORT; nc api 9000", "serves 80\nserves 80\ngreets 9000");
+      await sees(String.raw`printf "AUTH $PASSWORD\nQUIT\n" | nc cache 6379 | tr -d "\r"`, "+OK\n+OK");
+      await inside("user", "touch /run/same");
+
+      await run("muster instances move git --to h1");
+      await sees(ofGit, "serves 3000\ngreets 22\ngreets 9418");
+      await apply({ scaling_groups: { api: { ...server(8000, 9001), ...group } } });
+      await sees("ls /run/same; wget -qO- api:8000; nc api 9001", "/run/same\nserves 8000\ngreets 9001");
+      await expect(run("muster instances delete git --yes")).rejects.toThrow("used by user");
+      await run("muster instances delete user --yes; muster scaling-groups delete api --yes");
     });
 
     test("a volume starts empty, and outlasts a new image, a larger size, a move and an export", async () => {

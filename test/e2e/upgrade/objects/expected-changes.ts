@@ -15,6 +15,8 @@ export const EXPECTED_CHANGES: readonly ExpectedChange[] = [
   { pattern: /^changed port .*\/watchdog, socket \d+$/ },
   // So does the database proxy of these releases, which cannot hand its sockets over.
   { until: "0.5.0", pattern: /^changed port .*\/forwarder, socket \d+$/ },
+  // The registry records until when new workloads listened on all addresses.
+  { until: "0.5.0", pattern: /^added record cluster openPortsUntil:/ },
   // The watchdog renews leases without agents, over UDP on the mesh's port.
   { until: "0.4.0", pattern: /^added port udp .*\/watchdog,/ },
   // A dedicated router, which these releases failed to start, accepts connections.

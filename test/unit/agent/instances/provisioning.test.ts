@@ -10,7 +10,14 @@ import type { RegistryState } from "#shared/registry/state.ts";
 
 const VALUES = { text: "line one\nline two", binary: "\0\u00FF", large: "x".repeat(50_000) };
 const secrets = new Map(Object.entries(VALUES).map(([name, value]) => [name, { ciphertext: btoa(value) }]));
-const state = { secrets, images: new Map([["web+1", {}]]) } as unknown as RegistryState;
+const state = {
+  secrets,
+  members: new Map(),
+  instances: new Map(),
+  elasticNodes: new Map(),
+  elasticClusters: new Map(),
+  images: new Map([["web+1", {}]]),
+} as unknown as RegistryState;
 const registry = { state, readBarrier: () => expect.unreachable() };
 const environment = new EnvironmentResolver({
   registry,
@@ -33,7 +40,7 @@ function provisioning(isAllowed: boolean) {
 
 function provide(system: string, env: Environment, isAllowed: boolean, command: string[] = []) {
   return provisioning(isAllowed).provide(
-    { system, kind: "process", env, command } as Instance,
+    { system, kind: "process", env, command, nics: [] as Instance["nics"] } as Instance,
     new AbortController().signal,
   );
 }
@@ -54,7 +61,7 @@ test("a host never runs its own image with another command", async () => {
 test("a host's own image gets secrets under the parameter prefix without an opt-in", async () => {
   expect(
     await provide("own", { OSP_A: { secret: "text" }, OSP_B: { secret_file: "binary" } }, false),
-  ).toEqual({
+  ).toMatchObject({
     environment: { OSP_A: VALUES.text },
     secretFiles: { OSP_B: btoa(VALUES.binary) },
     delivery: expect.anything(),

@@ -114,7 +114,7 @@ function plan(clusterView: ClusterView, document: unknown, prunes = false): Draf
 }
 
 /** Builds a cluster with the images `app` and `os` in its registry, and `web` in its hosts' settings. */
-function clusterWith(manifest: object = {}, level: 4 | 5 = 5): ClusterView {
+function clusterWith(manifest: object = {}, level: 4 | 5 | 6 = 6): ClusterView {
   const empty = clusterViewOf(withHosts(2, { level }), [makeHostView(HOST), makeHostView(HOST)]);
   return plan(empty, { ...BASE, ...manifest }).view;
 }
@@ -435,13 +435,13 @@ describe.each(["instances", "scaling_groups"])("a container's field in %s", (sec
   });
 });
 
-test("a container with a port of its own goes to a host with pasta", () => {
-  const { forwardsPorts: _pasta, ...lacking } = HOST;
+test("a container with a port of its own goes to a host that can give it a network", () => {
+  const { forwardsPorts: _forwards, ...lacking } = HOST;
   const view = withExports(clusterWith(), [], lacking);
   const one = { image: "box", container_port: 80 };
   expect(named(plan(view, { instances: { one } }).view, "one").host).toBe("peer-2");
   expect(() => plan(view, { instances: { one: { ...one, host: "tnt1.public.i" } } })).toThrow(
-    "package passt",
+    "install nftables",
   );
 });
 

@@ -21,8 +21,9 @@ import { addressTargetOf } from "#shared/registry/queries/addresses.ts";
 import { instanceNamed } from "#shared/registry/queries/instances.ts";
 import { usersOfSecrets } from "#shared/registry/queries/workload-references.ts";
 import { clusterViewOf, makeHostView, withHosts } from "#test/support/instances/instance-builders.ts";
+import { listeningOf } from "#shared/instances/listen-addresses.ts";
 
-// How `{ address: NAME }`, `before_release` and `https` are planned. test/e2e/instances/stack.test.ts runs them.
+// How `{ address: NAME }`, `uses`, `before_release` and `https` are planned. test/e2e/instances/stack.test.ts runs them.
 
 const FILE = { checksum: "a".repeat(64) };
 const IMAGES = {
@@ -32,6 +33,7 @@ const IMAGES = {
 };
 const NO_HAPROXY: Partial<HostInstances> = {
   registryImages: [{ kind: "process" }, { kind: "vm" }, { kind: "container" }],
+  forwardsPorts: true,
 };
 const HOST = { ...NO_HAPROXY, defaultBalancer: "0.0.0.0" };
 const openLogins = () => expect.unreachable();
@@ -44,10 +46,10 @@ const using = (...names: string[]) => ({
 const migrating = (spec: object) => ({ ...spec, before_release: ["/app", "migrate"] });
 const secured = (host: string) => ({ ...APP, https: { host, certificate: { secret: "cert" } } });
 
-function plan(clusterView: ClusterView, document: unknown, prunes = false): Draft {
+function plan(clusterView: ClusterView, document: unknown, prunes = false, at = 0 as EpochMs): Draft {
   const checked = checkDocument(Manifest, document);
   if ("problems" in checked) throw invalid(checked.problems[0]?.path ?? [], checked.problems[0]?.rule ?? "");
-  const steps = planManifest({ clusterView, at: 0 as EpochMs, random: new Prng(0) }, checked.value, {
+  const steps = planManifest({ clusterView, at, random: new Prng(0) }, checked.value, {
     by: "admin",
     prunes,
     newUuid: () => crypto.randomUUID(),
@@ -60,7 +62,7 @@ function plan(clusterView: ClusterView, document: unknown, prunes = false): Draf
 
 function clusterWith(
   manifest: object = {},
-  { host = HOST, level = 5 }: { readonly host?: Partial<HostInstances>; readonly level?: 4 | 5 } = {},
+  { host = HOST, level = 5 }: { readonly host?: Partial<HostInstances>; readonly level?: 4 | 5 | 6 } = {},
 ) {
   const log = withHosts(2, { level });
   log.must({ type: "secret.set", name: "cert", ciphertext: "x" });
@@ -217,6 +219,115 @@ describe("an address", () => {
     expect(() => plan(view, { scaling_groups: { db: APP } })).toThrow(
       "the instance db is in use as an address",
     );
+  });
+});
+
+describe("a name in uses", () => {
+  const BOX = { image: "box" };
+  const naming = (...uses: string[]) => ({ ...BOX, uses });
+  const cluster = (manifest: object = {}, host: Partial<HostInstances> = HOST) =>
+    clusterWith(manifest, { level: 6, host });
+  const SITE = {
+    scaling_groups: { web: naming("db") },
+    instances: { db: { ...BOX, container_port: [3306, 33_060] } },
+  };
+
+  test("has its target started first, gets an address, and survives an export", () => {
+    expect(stagesOf(cluster(), SITE)).toEqual(["create db", "wait for db", "create web", "wait for web"]);
+    const view = cluster(SITE);
+    expect([...view.registry.addresses.keys()]).toEqual(["db"]);
+    const { manifest } = exportManifest(view, { showsSecrets: false, namesOrigin: true, openLogins });
+    expect(manifest).toMatchObject(SITE);
+    expect(plan(view, manifest, true).stages).toEqual([]);
+    expect(() => plan(view, { instances: {} }, true)).toThrow("cannot delete db: its address is used by web");
+    expect(plan(view, { scaling_groups: { web: BOX } }).state.addresses.size).toBe(0);
+  });
+
+  test.each([
+    [
+      { instances: { app: naming("db") } },
+      "instances/app/uses/0: there is no database, scaling group or standalone instance db",
+    ],
+    [
+      { instances: { db: APP, app: { ...APP, uses: ["db"] } } },
+      "use variables such as { database: NAME, field: host }",
+    ],
+    [{ instances: { db: APP, app: { ...naming("db"), nics: [{ link: "br0" }] } } }, "on no bridge"],
+    [{ instances: { app: naming("a b") } }, "a valid host name"],
+    [{ instances: { app: { ...BOX, container_port: [80, 80] } } }, "different ones"],
+    [{ instances: { db: APP, app: { ...APP, env: { A: { address: "db", field: "password" } } } } }, "field"],
+  ])("is refused in %j", (manifest, message) => {
+    expect(() => cluster(manifest)).toThrow(message);
+  });
+
+  test("needs a host with HAProxy", () => {
+    expect(() => cluster(SITE, NO_HAPROXY)).toThrow("install haproxy");
+  });
+
+  describe.each(["instances", "scaling_groups"])("in %s", (section) => {
+    test.each([
+      [naming("db"), "uses"],
+      [{ ...BOX, container_port: [80] }, "a list of container ports"],
+      [{ ...APP, env: { A: { address: "db", field: "port" } } }, "a variable with a field"],
+    ])("%j needs rules level 6", (app, needs) => {
+      expect(() => plan(clusterWith({ instances: { db: APP } }), { [section]: { app } })).toThrow(
+        expect.objectContaining({ kind: "upgrade_required", message: expect.stringContaining(needs) }),
+      );
+    });
+  });
+
+  test("leads each port of its target to the host's port for it", () => {
+    const view = cluster(SITE);
+    const instance = instanceNamed(view.registry, "db") ?? expect.unreachable();
+    const { addr: address } = view.registry.members.get(instance.host ?? "") ?? expect.unreachable();
+    const ports = { port: 15_000, furtherPorts: { 33_060: 15_007 } };
+    const instances = [{ uuid: instance.uuid, state: "up" as const, ...ports, memory: 0, vcpus: 1, why: "" }];
+    const reporting = { ...view, membership: { view: () => makeHostView({ instances }) } };
+    expect(addressBalancerOf(reporting, 1, { instance })).toMatchObject({
+      targetPorts: { first: [3306], further: [33_060] },
+      backends: [
+        { address, port: 15_000 },
+        { address, port: 15_007, furtherPort: 33_060 },
+      ],
+    });
+  });
+});
+
+describe("the port that muster chooses", () => {
+  const BOX = { image: "box", container_port: 80 };
+  const addressesIn = ({ registry }: ClusterView) =>
+    Object.fromEntries(
+      registry.instances
+        .values()
+        .map((one) => [one.name, listeningOf(registry, one).listenAddress.replace(/^10\..*/, "private")]),
+    );
+
+  test("is at the cluster address, and a fixed one is published", () => {
+    const view = clusterWith(
+      { instances: { a: BOX, b: APP, fixed: { ...BOX, params: { port: "8080" } } } },
+      { level: 6 },
+    );
+    expect(addressesIn(view)).toEqual({ a: "private", b: "private", fixed: "0.0.0.0" });
+  });
+
+  test("stays at all addresses for a workload from before rules level 6, until it opts in", () => {
+    const old = clusterWith({ instances: { a: BOX, b: BOX }, scaling_groups: { web: BOX } });
+    const registry = cloneState(old.registry);
+    for (const [peer, member] of registry.members)
+      registry.members.set(peer, { ...member, software_version: "0.6.0" });
+    ruleOf("level.raise")?.reduce(registry, { to: 6 }, { index: 1000, at: registry.at, by: "admin" });
+    registry.at = (registry.at + 1) as EpochMs;
+    const later = {
+      instances: { b: { ...BOX, container_port: [80] }, c: BOX },
+      scaling_groups: { web: { ...BOX, size: 2 } },
+    };
+    expect(addressesIn(plan({ ...old, registry }, later, false, registry.at).view)).toEqual({
+      a: "0.0.0.0",
+      b: "private",
+      c: "private",
+      "web-1": "0.0.0.0",
+      "web-2": "0.0.0.0",
+    });
   });
 });
 

@@ -1,0 +1,78 @@
+import { execFileSync } from "node:child_process";
+import { mkdtemp, rm } from "node:fs/promises";
+import { basename, join } from "node:path";
+
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+
+import { CONTAINER_SKIP_REASON } from "#test/support/instances/container-image.ts";
+import { makeOciLayout, OCI_SKIP_REASON } from "#test/support/instances/oci-images.ts";
+
+import { SystemdHosts } from "./hosts.ts";
+import { packReleased } from "./old-package.ts";
+import { uncompressedPackage } from "./package-setup.ts";
+
+// Upgrades a 0.5.0 host whose containers have their ports from pasta. The host has a second address.
+
+const deb = uncompressedPackage();
+const [CLUSTER, OTHER] = ["10.88.0.1", "198.51.100.1"];
+const SERVER = `image: shop, container_port: 80, command: [httpd, -f, -p, "80", -h, /www], files: { /www/index.html: { text: page } }`;
+const MANIFEST = `images: { shop: { file: "oci:layout:1" } }
+instances:
+  old: { ${SERVER} }
+  user: { ${SERVER}, env: { OLD: { address: old } } }`;
+const PASTAS = "pgrep '^pas(ta|st)' || true";
+
+describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== null)(
+  "containers' ports after an upgrade from 0.5.0",
+  () => {
+    let hosts: SystemdHosts;
+    let directory: string;
+    const run = (script: string): Promise<string> => hosts.run("h1", `cd /srv; ${script}`);
+    const eventually = (script: string) => expect.poll(() => run(script), { timeout: 90_000, interval: 500 });
+    /** Prints the page, or `none`, at each of the host's addresses. */
+    const pagesOf = (name: string): string =>
+      `port=$(curl -s --unix-socket /run/muster/muster.sock http://localhost/muster/v1/instances/${name} | grep -oP '"port":\\K\\d+')
+      for address in ${CLUSTER} ${OTHER} 127.0.0.1; do curl -sm 5 $address:$port || printf none; printf ' '; done`;
+    const THROUGH_ADDRESS = "muster instances exec user -- sh -c 'wget -qO- $OLD' </dev/null";
+
+    beforeAll(async () => {
+      directory = await mkdtemp("/var/tmp/muster-old-");
+      const old = await packReleased(directory, "0.5.0");
+      makeOciLayout(directory);
+      const script =
+        "umoci config --image layout:1 --clear=config.entrypoint --config.stopsignal SIGTERM; tar -cf layout.tar layout";
+      execFileSync("sh", ["-ec", script], { cwd: directory });
+      hosts = await SystemdHosts.boot(1);
+      for (const file of [old, deb, join(directory, "layout.tar")]) await hosts.put("h1", file, "/srv");
+      await run(`mknod /dev/loop-control c 10 237; for n in $(seq 0 127); do mknod /dev/loop$n b 7 $n; done
+        mkdir -p /etc/muster; touch /etc/muster/allow-{containers,images}
+        tar -xf layout.tar; echo '${MANIFEST}' >shop.yaml; dpkg -i ${basename(old)}; muster up
+        ip address add ${OTHER}/24 dev host0`);
+      await eventually("muster apply -f shop.yaml").toContain("applied");
+      await eventually(THROUGH_ADDRESS).toBe("page");
+    });
+    afterAll(async () => {
+      await hosts?.[Symbol.asyncDispose]();
+      await rm(directory, { recursive: true });
+    });
+
+    test("stay with pasta while they run", async () => {
+      const before = await run(PASTAS);
+      await run(`apt-get install -y -o Dpkg::Options::=--force-confold ./${basename(deb)}`);
+      await eventually("muster instances | grep -c ' running '").toBe("2\n");
+      expect([await run(PASTAS), await run(THROUGH_ADDRESS)]).toEqual([before, "page"]);
+      expect(await run("muster apply -f shop.yaml")).toContain("nothing to change");
+    });
+
+    test("stay at all addresses after a restart, unlike a new container's", async () => {
+      await eventually(`echo 'instances: { new: { ${SERVER}, uses: [old] } }' | muster apply -f -`).toContain(
+        "applied",
+      );
+      await run("muster instances restart old; muster instances restart user");
+      await eventually(pagesOf("old")).toBe("page page page ");
+      await eventually(pagesOf("new")).toBe("page none none ");
+      await eventually(THROUGH_ADDRESS).toBe("page");
+      expect(await run(PASTAS)).toBe("");
+    });
+  },
+);
