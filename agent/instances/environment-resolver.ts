@@ -93,7 +93,7 @@ export class EnvironmentResolver {
     };
   }
 
-  /** Returns where a container's names lead. A load balancer tells a workload's ports apart, so they may change. */
+  /** Returns where a container's names lead. A workload's load balancer dispatches by port, so its ports may change. */
   resolveNames(uses: readonly string[] = []): ContainerNetwork["names"] {
     return uses.map((name) => {
       const database = isDatabaseName(this.#deps.registry.state, name) ? this.#database(name) : null;

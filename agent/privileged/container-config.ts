@@ -101,15 +101,8 @@ function configOf(container: Container, { command, variables, environment: own }
     .split(" ")
     .map((one) => `CAP_${one}`);
   const ids = [{ containerID: 0, hostID: CONTAINER_IDS.first, size: CONTAINER_IDS.count }];
-  const namespaces = [
-    "user",
-    "pid",
-    "mount",
-    "ipc",
-    "uts",
-    "cgroup",
-    ...(hasNics || isTool ? ["network"] : []),
-  ];
+  const isolated = hasNics || isTool ? ["network"] : [];
+  const namespaces = ["user", "pid", "mount", "ipc", "uts", "cgroup", ...isolated];
   const defaults = { ...variables, PATH, HOME: "/root", HOSTNAME: hostname };
   const described = Object.fromEntries(
     Object.entries(variables).filter(([name]) => INSTANCE_VARIABLE.test(name)),

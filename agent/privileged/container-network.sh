@@ -23,6 +23,7 @@ createNetwork() {
 	address=169.254.$((65 + $1 / 256)).$(($1 % 256))
 	enableForwarding
 	passIptables
+	warnOfDroppingChains
 	createLink "$device"
 	loadRules "$device" "$2"
 }
@@ -72,6 +73,16 @@ passIptables() {
 	} 9</proc/self/ns/net
 }
 
+# Other firewalls own their tables, so their administrator must accept the veths.
+warnOfDroppingChains() {
+	local table
+	nft list chains | awk '/^table/ { table = $2 " " $3 } /hook (input|output|forward) .* policy drop/ { print table }' | uniq |
+		while read -r table; do
+			[[ $table != @(ip\ filter|ip6*|bridge*|arp*) && $(nft list table "$table") != *musterveth* ]] || continue
+			echo "muster: the nftables table $table drops by default, which may cut this container off; accept \"musterveth*\" there" >&2
+		done
+}
+
 # The namespace belongs to the host's root user, so the container cannot reconfigure it.
 createLink() {
 	: >/run/network
@@ -116,6 +127,7 @@ loadRules() {
 	END
 	# shellcheck disable=SC2016,SC2086 # a Perl program, and a list of ports
 	coproc NFT {
+		{ echo -1000 >/proc/self/oom_score_adj; } 2>/dev/null || true # A container must not be able to remove its rules.
 		exec 2>&1 perl -MSocket -e '$^F = 1024; $| = 1; $drop = pack "SCCL", 6, 0, 0, 0;
 			for (@ARGV) { my ($address, $port) = split /:/;
 			socket($held{$_}, AF_INET, SOCK_STREAM, 0) && setsockopt($held{$_}, SOL_SOCKET, SO_REUSEADDR, 1)

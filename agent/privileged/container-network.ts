@@ -27,7 +27,7 @@ export function reservedPortsOf({ ports }: ContainerNetwork): readonly string[] 
  */
 export function natChainsOf({ ports, names }: ContainerNetwork): string {
   const forwarded = ports.map(({ address, port, to }) => ({
-    match: `${address === null ? "fib daddr type local" : `ip daddr ${address}`} tcp dport ${port}`,
+    match: `tcp dport ${port} ${address === null ? "fib daddr type local" : `ip daddr ${address}`}`,
     to,
   }));
   const toContainer = forwarded.map(({ match, to }) => `${match} dnat to $address:${to}`);
@@ -49,15 +49,13 @@ export function natChainsOf({ ports, names }: ContainerNetwork): string {
       ...toContainer,
     ],
     admitted: [
-      "type filter hook input priority 200",
-      ...forwarded.map(({ match }) => `${match} ct state new dup to $address device $veth drop`),
-    ],
-    local: ["type nat hook output priority -110", ...toContainer],
-    // A name server on loopback serves only clients on loopback.
-    resolving: [
+      // The kernel runs a NAT chain after the filters, and only for a connection's first packet.
       "type nat hook input priority 90",
+      ...forwarded.map(({ match }) => `${match} dup to $address device $veth drop`),
+      // A name server on loopback serves only clients on loopback.
       "iifname $veth ip daddr $resolver th dport 53 snat to 127.0.0.1",
     ],
+    local: ["type nat hook output priority -110", ...toContainer],
     masquerading: [
       "type nat hook postrouting priority 90",
       "oifname $veth ip saddr { 127.0.0.0/8, $address } snat to $gateway",

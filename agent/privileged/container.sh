@@ -100,7 +100,7 @@ hosts=$MUSTER_HOSTS
 if [ -n "$MUSTER_NAT" ]; then
 	# shellcheck source=container-network.sh
 	. "${0%/*}/container-network.sh"
-	# systemd-resolved answers only on the loopback device, so the container asks its servers. Others are forwarded.
+	# systemd-resolved listens only on the loopback device, so the container asks its servers. Others are forwarded.
 	if grep -qE '^\s*nameserver\s+127\.0\.0\.53\b' <<<"$resolver" && [[ $upstream == *$'\n'nameserver* ]]; then resolver=$upstream; fi
 	loopback=$(sed -nE 's/^\s*nameserver\s+(127\.[0-9.]+).*/\1/p;T;q' <<<"$resolver")
 	createNetwork "$range" "${loopback:-127.0.0.1}"

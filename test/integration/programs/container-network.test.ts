@@ -1,5 +1,6 @@
 import { execFile, spawn, spawnSync, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
+import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { promisify } from "node:util";
 
@@ -62,7 +63,7 @@ describe.skipIf(lacksTools || netnsSkipReason() !== null)("a container's own net
     const env = { MUSTER_NAT: natChainsOf(network), MUSTER_PORTS: reservedPortsOf(network).join(" ") };
     const command = ["nsenter", `--net=${host}`, ...isolated, "bash", "-euo", "pipefail", "-c", script];
     const { child, line } = await start(command, env);
-    const net = `/proc/${child.pid}/root/run/network`;
+    const net = join(`/proc/${child.pid}/root`, "run/network");
     const server = line.startsWith("169.254.") ? (await serve(net, 80, 81, 82)).child : null;
     return { child, line, net, server };
   }
@@ -151,6 +152,29 @@ describe.skipIf(lacksTools || netnsSkipReason() !== null)("a container's own net
     expect(await run(host, "iptables -S | grep -c musterveth")).toBe("4");
     await run(host, `iptables -A INPUT -d ${PUBLIC} -p tcp --dport 8080 -j ACCEPT`);
     expect(await greeting(stranger, PUBLIC, 8080)).toBe(`81 ${STRANGER}`);
+  });
+
+  test("names an nftables table that drops its traffic", async () => {
+    await run(
+      host,
+      "nft 'table inet own { chain passing { type filter hook forward priority 0; policy drop; }; }'",
+    );
+    expect((await startContainer()).line).toContain("the nftables table inet own drops by default");
+  });
+
+  test("closes its connections when it is killed", async () => {
+    const { child, server } = await startContainer();
+    const client = await start([
+      "nsenter",
+      `--net=${member}`,
+      "bash",
+      "-c",
+      `cat </dev/tcp/${PRIVATE}/15000`,
+    ]);
+    child.kill("SIGKILL");
+    await expect.poll(() => run(host, "nft list tables")).not.toContain("musterveth");
+    server?.kill("SIGKILL");
+    expect(await once(client.child, "exit")).toEqual([0, null]);
   });
 
   test("survives `nft flush ruleset`, and leaves nothing behind when it is killed", async () => {
