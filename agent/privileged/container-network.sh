@@ -110,9 +110,7 @@ createLink() {
 	echo 2 >"$IPV4/conf/$1/rp_filter" # A connection's first packet returns from the container with its client's address.
 }
 
-# The table belongs to a resident nft: the kernel removes it with that process, and `nft flush ruleset` skips it. The
-# process also listens on the host's ports, which reserves them. A socket filter that drops everything (option 26) keeps
-# it from getting a connection before the rules are loaded.
+# The table belongs to a resident nft: the kernel removes it with that process, and `nft flush ruleset` skips it.
 loadRules() {
 	local line said=''
 	cat >/run/nat.nft <<-END
@@ -125,17 +123,8 @@ loadRules() {
 			$MUSTER_NAT
 		}
 	END
-	# shellcheck disable=SC2016,SC2086 # a Perl program, and a list of ports
-	coproc NFT {
-		{ echo -1000 >/proc/self/oom_score_adj; } 2>/dev/null || true # A container must not be able to remove its rules.
-		exec 2>&1 perl -MSocket -e '$^F = 1024; $| = 1; $drop = pack "SCCL", 6, 0, 0, 0;
-			for (@ARGV) { my ($address, $port) = split /:/;
-			socket($held{$_}, AF_INET, SOCK_STREAM, 0) && setsockopt($held{$_}, SOL_SOCKET, SO_REUSEADDR, 1)
-				&& setsockopt($held{$_}, SOL_SOCKET, 26, pack "S x![P] P", 1, $drop)
-				&& bind($held{$_}, pack_sockaddr_in($port, inet_aton $address)) && listen($held{$_}, 1)
-				or print "cannot listen at $_: $!\n" and sleep }
-			print "listening\n"; exec qw(nft --interactive)' $MUSTER_PORTS
-	}
+	coproc NFT { runKeeper 2>&1; }
+	disown
 	# shellcheck disable=SC2034 # for container.sh
 	keeper=$NFT_PID
 	read -r -t 30 -u "${NFT[0]}" line || true
@@ -143,4 +132,27 @@ loadRules() {
 	printf 'include "/run/nat.nft"\ndescribe ip saddr\n' >&"${NFT[1]}"
 	while read -r -t 30 -u "${NFT[0]}" line && [[ $line != "payload expression"* ]]; do said+=" $line"; done
 	[[ -z $said && -n $line ]] || refuse "nft refused the NAT rules, which need Linux 5.12 and nftables 1.0:${said:0:300}"
+}
+
+# Becomes that nft. It also listens on the container's ports of the host, which reserves them. A socket filter that drops
+# everything keeps it from getting a connection before the rules are loaded.
+runKeeper() {
+	{ echo -1000 >/proc/self/oom_score_adj; } 2>/dev/null || true # A container must not be able to remove its rules.
+	# shellcheck disable=SC2016,SC2086 # a Perl program, and a list of ports
+	exec perl -MSocket -e '
+		($^F, $|) = (1024, 1); # Sockets stay open in nft, and output is not buffered.
+		my ($SO_ATTACH_FILTER, $drop, @held) = (26, pack "SCCL", 6, 0, 0, 0);
+		for (@ARGV) {
+			my ($address, $port) = split /:/;
+			my $socket;
+			socket($socket, AF_INET, SOCK_STREAM, 0)
+				&& setsockopt($socket, SOL_SOCKET, SO_REUSEADDR, 1)
+				&& setsockopt($socket, SOL_SOCKET, $SO_ATTACH_FILTER, pack "S x![P] P", 1, $drop)
+				&& bind($socket, pack_sockaddr_in($port, inet_aton $address))
+				&& listen($socket, 1)
+				or print "cannot listen at $_: $!\n" and sleep;
+			push @held, $socket;
+		}
+		print "listening\n";
+		exec qw(nft --interactive)' $MUSTER_PORTS
 }

@@ -58,7 +58,7 @@ describe.skipIf(lacksTools || netnsSkipReason() !== null)("a container's own net
     run(net, `timeout 2 bash -c 'head -n 1 </dev/tcp/${address}/${port}' 2>/dev/null || echo none`);
 
   async function startContainer(network = NETWORK, number = 1) {
-    const script = `mount -t tmpfs run /run; . ${SCRIPT}; createNetwork ${number} 127.0.0.53; echo "$address"; wait`;
+    const script = `mount -t tmpfs run /run; . ${SCRIPT}; createNetwork ${number} 127.0.0.53; echo "$address"; sleep 999; exit`;
     const isolated = ["unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"];
     const env = { MUSTER_NAT: natChainsOf(network), MUSTER_PORTS: reservedPortsOf(network).join(" ") };
     const command = ["nsenter", `--net=${host}`, ...isolated, "bash", "-euo", "pipefail", "-c", script];

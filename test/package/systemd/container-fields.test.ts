@@ -168,8 +168,8 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
         images: { shell: { command: ["sleep", "999"] } },
         instances: { chosen: program, fixed: { ...program, params: { port: "8099" } } },
       });
-      expect(await run(until("muster instances logs chosen | grep ^at"))).toBe("at 10.88.0.2");
-      expect(await run(until("muster instances logs fixed | grep ^at"))).toBe("at 0.0.0.0");
+      const output = "journalctl -o cat -u 'muster-instance-*' | grep ^at | sort | xargs";
+      await expect.poll(() => run(output, "h2"), { timeout: 30_000 }).toBe("at 0.0.0.0 at 10.88.0.2");
     });
 
     test("names lead to each port of their targets, through a move and a release with other ports", async () => {
