@@ -13,7 +13,7 @@ import { versionOf } from "#shared/registry/record-versions.ts";
 import { secretContext } from "#shared/registry/records/secret.ts";
 import { deliveryOf, gotAnother, type Delivery, type SecretValue } from "./drivers/delivered-secrets.ts";
 import type { Provisions } from "./drivers/driver-interface.ts";
-import type { ContainerNetwork } from "#agent/ports/privileged.ts";
+import { listeningOf } from "#shared/instances/listen-addresses.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { isDatabaseName, targetsOf } from "#shared/registry/queries/workload-references.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -93,13 +93,16 @@ export class EnvironmentResolver {
     };
   }
 
-  /** Returns where a container's names lead. A workload's load balancer dispatches by port, so its ports may change. */
-  resolveNames(uses: readonly string[] = []): ContainerNetwork["names"] {
-    return uses.map((name) => {
-      const database = isDatabaseName(this.#deps.registry.state, name) ? this.#database(name) : null;
+  /** Returns where an instance listens on this host, and where its names lead. */
+  networkOf(instance: Instance): Pick<Provisions, "listenAddress" | "privateAddress" | "names"> {
+    const { registry, ownAddress } = this.#deps;
+    const names = (instance.uses ?? []).map((name) => {
+      const database = isDatabaseName(registry.state, name) ? this.#database(name) : null;
       const { host: address, port } = database ?? this.#address(name);
+      // A workload's load balancer dispatches by port, so its ports may change while the container runs.
       return { name, port: database && ENGINES[database.engine].usualPort, to: { address, port } };
     });
+    return { ...listeningOf(registry.state, instance, ownAddress()), names };
   }
 
   /** Waits for the load balancers behind an instance's addresses, which start when it is assigned to this host. */

@@ -10,7 +10,7 @@ import type { HostDrivers } from "./host-drivers.ts";
 import type { RegistryImages } from "./images/registry-images.ts";
 import { withSecretFiles, type ContainerFiles } from "#shared/model/container-mounts.ts";
 import { isSet } from "#shared/model/instance-fields.ts";
-import { bindsClusterAddress, listeningOf } from "#shared/instances/listen-addresses.ts";
+import { bindsClusterAddress } from "#shared/instances/listen-addresses.ts";
 import { targetsOf } from "#shared/registry/queries/workload-references.ts";
 
 const QUORUM_TIMEOUT_MS = 1000;
@@ -64,8 +64,7 @@ export function provisioningOf({ registry, images, environment }: Deps, host: Ho
       return {
         ...resolved,
         ...withFiles(resolved.secretFiles, files),
-        ...listeningOf(registry.state, instance),
-        names: environment?.resolveNames(instance.uses) ?? [],
+        ...environment?.networkOf(instance),
         needsIsolation,
         ...(imageDirectory !== undefined && { imageDirectory }),
       };

@@ -215,14 +215,21 @@ export function diskDevice(disk: VmDisk): Options {
   };
 }
 
+/** A host's IPv4 address and port, and the guest's port that it leads to. */
+export type PortForward = readonly [address: string, port: number, guestPort: number];
+
 /** A NIC's backend: a host tap device, or user-mode networking with an optional host-to-guest port forward. */
-export type NicConnection = { readonly tap: string } | { readonly forward: readonly [number, number] | null };
+export type NicConnection = { readonly tap: string } | { readonly forward: PortForward | null };
 
 export function nicBackend(nic: VmNic, connection: NicConnection): Options {
   const id = backendName(nic);
   if ("tap" in connection) return { type: "tap", id, ifname: connection.tap, script: "no", downscript: "no" };
   const { forward } = connection;
-  return { type: "user", id, ...(forward && { hostfwd: [{ str: `tcp::${forward[0]}-:${forward[1]}` }] }) };
+  return {
+    type: "user",
+    id,
+    ...(forward && { hostfwd: [{ str: `tcp:${forward[0]}:${forward[1]}-:${forward[2]}` }] }),
+  };
 }
 
 /** Omits the network boot ROM, which is part of guest memory and differs in size between QEMU versions. */

@@ -72,6 +72,7 @@ export function specOfExport(found: InstanceExport): InstanceSpec {
     ...(diskFormat && { disk_format: diskFormat }),
     nics: networks.map((network) => compact({ network })),
     container_port: 0,
+    uses: [],
     auto_balance: true,
     // The other parameters arrive with the disks, but the image is installed before that.
     ...(firmware && { params: { firmware } }),

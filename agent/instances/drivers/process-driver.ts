@@ -179,9 +179,10 @@ export class ProcessDriver implements Runner {
     return { state: "ended", run, well: code === "0", ...end, why, at, outputTail };
   }
 
-  async start(launch: LaunchSpec): Promise<RunningStatus> {
-    const { uuid, memory, vcpus, home, untilMs, secretFiles = {} } = launch;
+  async start(given: LaunchSpec): Promise<RunningStatus> {
     const { directory, systems, groups, trialAddress } = this.#options;
+    const launch = trialAddress === undefined ? given : { ...given, listenAddress: trialAddress };
+    const { uuid, memory, vcpus, home, untilMs, secretFiles = {} } = launch;
     if (launch.needsIsolation === true && trialAddress === undefined) throw new Error(NOT_ISOLATED);
     const offered = await resolveProgram(launch, systems, join(directory, uuid));
     const user = await userOf(offered.user);
@@ -201,7 +202,6 @@ export class ProcessDriver implements Runner {
     const perProcess = groups === null ? String(memory * 1024 + RESERVE_KIB) : "-";
     const launcher = [LAUNCH_FILE, until, perProcess, join(directory, uuid), String(OUTPUT_BYTES_MAX.hosted)];
     const instanceVariables = instanceEnvironment(launch, { directory: join(directory, uuid), port });
-    if (trialAddress !== undefined) instanceVariables["INSTANCE_ADDRESS"] = trialAddress;
     const secrets =
       container === undefined
         ? await writeSecretFiles(this.#path(uuid, "secrets"), secretFiles, user)

@@ -1,3 +1,4 @@
+import { isIPv4 } from "node:net";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
@@ -22,6 +23,7 @@ import {
   replicaQemuArguments,
   UEFI_FIRMWARE,
   type NicConnection,
+  type PortForward,
   type Devices,
   type Hypervisor,
   type VmNic,
@@ -93,7 +95,7 @@ export class VmLauncher {
   }
 
   async run(launch: LaunchSpec, vmState: VmState): Promise<RunningStatus> {
-    const { uuid, name, system, params, isMirrored } = launch;
+    const { uuid, name, system, params, isMirrored, listenAddress = "" } = launch;
     const { machine } = vmState;
     const { user, ...boot } = this.systemOf(system);
     if (machine.firmware === "uefi" && !(await exists(UEFI_FIRMWARE)))
@@ -112,6 +114,7 @@ export class VmLauncher {
     const guestPort = Number(params["guest_port"]);
     const forwards = Number.isInteger(guestPort) && guestPort > 0 && guestPort <= 65_535;
     const forwarded = forwards ? machine.cards.find(({ link }) => link === "") : undefined;
+    const address = isIPv4(listenAddress) ? listenAddress : "0.0.0.0";
     const secretFiles = credentialsOf(launch);
     const command = (port: number, secretsDirectory: string): readonly [string, ...string[]] => [
       "bash",
@@ -123,7 +126,7 @@ export class VmLauncher {
         files: this.#vms.files,
         fileOf: (disk) => diskPathOf(launch, disk),
         form: launch.form,
-        connectionOf: (nic) => this.connectionOf(nic, nic === forwarded ? [port, guestPort] : null),
+        connectionOf: (nic) => this.connectionOf(nic, nic === forwarded ? [address, port, guestPort] : null),
         kernel: boot.kernel && { ...boot.kernel, append },
         credentials: Object.keys(secretFiles).map((one) => ({
           name: one,
@@ -150,7 +153,7 @@ export class VmLauncher {
     await taps.create(nic, await runner.ownerOf(launch, this.systemOf(launch.system).user));
   }
 
-  connectionOf(nic: VmNic, forward: readonly [number, number] | null): NicConnection {
+  connectionOf(nic: VmNic, forward: PortForward | null): NicConnection {
     return nic.link === "" ? { forward } : { tap: this.#deps.taps.nameOf(nic) };
   }
 

@@ -12,7 +12,7 @@ const VALUES = { text: "line one\nline two", binary: "\0\u00FF", large: "x".repe
 const secrets = new Map(Object.entries(VALUES).map(([name, value]) => [name, { ciphertext: btoa(value) }]));
 const state = {
   secrets,
-  members: new Map(),
+
   instances: new Map(),
   elasticNodes: new Map(),
   elasticClusters: new Map(),

@@ -299,15 +299,22 @@ describe("the port that muster chooses", () => {
     Object.fromEntries(
       registry.instances
         .values()
-        .map((one) => [one.name, listeningOf(registry, one).listenAddress.replace(/^10\..*/, "private")]),
+        .map((one) => [one.name, listeningOf(registry, one, "private").listenAddress]),
     );
 
   test("is at the cluster address, and a fixed one is published", () => {
     const view = clusterWith(
-      { instances: { a: BOX, b: APP, fixed: { ...BOX, params: { port: "8080" } } } },
+      {
+        instances: {
+          a: BOX,
+          b: APP,
+          vm: { image: "os", disks: ["1G"] },
+          fixed: { ...BOX, params: { port: "8080" } },
+        },
+      },
       { level: 6 },
     );
-    expect(addressesIn(view)).toEqual({ a: "private", b: "private", fixed: "0.0.0.0" });
+    expect(addressesIn(view)).toEqual({ a: "private", b: "private", vm: "private", fixed: "0.0.0.0" });
   });
 
   test("stays at all addresses for a workload from before rules level 6, until it opts in", () => {
