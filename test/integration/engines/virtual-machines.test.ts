@@ -28,10 +28,12 @@ import {
 } from "#shared/instances/operation-plans.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { GUEST_MIB, GuestShell, makeGuest, VM_SKIP_REASON } from "#test/support/instances/vm-guest.ts";
-import { makeInstanceSpec } from "#test/support/instances/instance-builders.ts";
+import { makeInstanceSpec, withHosts } from "#test/support/instances/instance-builders.ts";
 import { SingleHostCluster, SELF } from "#test/support/single-host-cluster.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { driverSuite } from "#test/support/suites/instance-drivers.ts";
+import { listenersOn } from "#agent/host/supervision/listening-sockets.ts";
+import { resolveNic } from "#shared/instances/nics.ts";
 
 // Tests Linux guests on real QEMU, using emulation if KVM is unavailable.
 
@@ -99,6 +101,52 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
         },
       };
     }, SLOW);
+  });
+
+  test("a guest's port is forwarded only at the instance's listen address", async () => {
+    const dataDir = await mkdtemp(join(directory, "host-"));
+    const home = join(dataDir, "home");
+    await mkdir(home);
+    const deps = {
+      clock: new SystemClock(),
+      log: new RecordingLog(),
+      onEnd: () => undefined,
+      rulesLevel: () => 6,
+    };
+    const options = { self: SELF, dataDir, systems: [systemOf("small")], local: dataDir, homeMb: 0 };
+    const { vm } = (await openDrivers(deps, options)).drivers;
+    const uuid = `vm-${process.pid}-forwarding`;
+    const nic = {
+      uuid: "n-1",
+      name: null,
+      mac: "aa:00:00:00:00:01",
+      ip: null,
+      mode: null,
+      link: null,
+      vlan: null,
+      network: null,
+    };
+    onTestFinished(async () => {
+      await vm.kill(uuid);
+      await vm.remove(uuid);
+    });
+    const { port = 0 } = await vm.start({
+      uuid,
+      name: "vm",
+      system: "small",
+      home,
+      untilMs: null,
+      run: 1,
+      installed: 1,
+      memory: GUEST_MIB,
+      vcpus: 1,
+      nics: [nic],
+      cards: [resolveNic(withHosts(1).state, null, nic)],
+      disks: [],
+      params: { guest_port: "22" },
+      listenAddress: "127.0.0.9",
+    });
+    expect(await listenersOn(port)).toMatchObject([{ address: "127.0.0.9" }]);
   });
 
   describe("on a host", () => {
