@@ -48,8 +48,6 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
         mkdir -p /etc/muster; touch /etc/muster/allow-{containers,images}
         tar -xf layout.tar; echo '${MANIFEST}' >shop.yaml; dpkg -i ${basename(old)}; muster up
         ip address add ${OTHER}/24 dev host0`);
-      await eventually("muster apply -f shop.yaml").toContain("applied");
-      await eventually(THROUGH_ADDRESS).toBe("page");
     });
     afterAll(async () => {
       await hosts?.[Symbol.asyncDispose]();
@@ -57,7 +55,10 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
     });
 
     test("stay with pasta while they run", async () => {
+      await eventually("muster apply -f shop.yaml").toContain("applied");
+      await eventually(THROUGH_ADDRESS).toBe("page");
       const before = await run(PASTAS);
+      expect(before).toMatch(/^\d+\n\d+\n$/);
       await run(`apt-get install -y -o Dpkg::Options::=--force-confold ./${basename(deb)}`);
       await eventually("muster instances | grep -c ' running '").toBe("2\n");
       expect([await run(PASTAS), await run(THROUGH_ADDRESS)]).toEqual([before, "page"]);
