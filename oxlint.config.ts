@@ -54,6 +54,7 @@ export const WALLS: Walls = {
     "shared",
     [
       "issues",
+      "cluster/firewall",
       "cluster/bootstrap",
       "planner",
       "databases",
@@ -109,6 +110,7 @@ export const WALLS: Walls = {
   "agent/telemetry/log": [...PART, "pino", "pino-pretty"],
   "agent/telemetry/metrics": [...PART, "prom-client"],
   "agent/host/systemd": PART,
+  "agent/host/firewall": [...PART, ...TYPEBOX, SUPERVISION],
   // The root helper has minimal imports, so that it can be audited in full.
   "agent/privileged": [OWN, "#agent/ports/privileged.ts", ...NODE],
   "agent/credentials": [...PART, ...TYPEBOX, "p-queue"],

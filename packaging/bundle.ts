@@ -225,6 +225,7 @@ export async function bundle(
     await copyFile(join(ROOT, "agent/instances", name), join(out, basename(name)));
   for (const name of [
     "fence-units.sh",
+    "firewall.sh",
     "container.sh",
     "container-network.sh",
     "definition.sh",

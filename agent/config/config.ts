@@ -47,6 +47,8 @@ export interface Config {
   };
   /** Listen address of the load balancers for elastic clusters, `BALANCERS_OFF`, or null for the default. */
   readonly balancer: string | null;
+  /** The networks (CIDR) that may connect to instance and replica ports besides the members. Null admits everyone. */
+  readonly admittedNetworks: readonly string[] | null;
   /** Sentinel-protocol listeners where Redis clients discover the primary; an empty list disables them. */
   readonly sentinel: { readonly listen: readonly SocketAddress[]; readonly passwordFile: string | null };
   /** Time without a report after which a self-reporting service counts as down. */

@@ -127,6 +127,10 @@ export function resolveConfig(raw: RawSettings, hostname: string): ConfigResult 
       volumeGroup: (values.volume_group as string | undefined) ?? null,
     },
     balancer: (values.balancer_listen as string | undefined) ?? null,
+    admittedNetworks:
+      list("workload_ports_from").length === 0
+        ? null
+        : parseList("workload_ports_from", parseAdmitted).flat(),
     sentinel: {
       listen: parseList("sentinel.listen", socketAddress),
       passwordFile: optionalPath("sentinel.password_file"),
@@ -178,6 +182,15 @@ export function firstSchemaError(key: SettingKey, value: unknown): string | null
 
 function isErrorList(parsed: object): parsed is readonly string[] {
   return Array.isArray(parsed);
+}
+
+/** Returns the networks that an item of `workload_ports_from` adds to the members, or an error message. */
+function parseAdmitted(item: string): readonly string[] | string {
+  if (item === "members") return [];
+  const network = item.includes("%") ? null : parseNetwork(item);
+  return network === null
+    ? `${item} is neither \`members\` nor a network like 10.0.0.0/8`
+    : [`${network.address}/${network.prefixLength}`];
 }
 
 function parseUrl(item: string): URL | string {

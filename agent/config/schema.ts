@@ -193,6 +193,9 @@ const TABLE = {
     "IP address on which this host's load balancer for scaling groups listens, 0.0.0.0 for all addresses, or off; by default, a host that allows images uses an address of api_listen; see docs/reference/INSTANCE-BEHAVIOR.md",
     Type.String({ minLength: 1, maxLength: 45 }),
   ),
+  workload_ports_from: list(
+    "who may connect to instance and replica ports: members, and further networks (CIDR); an empty list admits everyone; see docs/guides/NETWORKS.md",
+  ),
   service_down_s: integer(
     "seconds without a heartbeat after which a service with a heartbeat check counts as down",
     1,

@@ -55,6 +55,7 @@ export const TRAITS: Readonly<Record<SettingKey, Traits>> = {
   shared_path: { ...RESTART, path: "directory" },
   volume_group: RESTART,
   balancer_listen: RESTART,
+  workload_ports_from: LIVE,
   service_down_s: UNIFORM,
   "bootstrap.allow_from": BEFORE_JOIN,
   "bootstrap.callers": BEFORE_JOIN,

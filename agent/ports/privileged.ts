@@ -188,6 +188,23 @@ interface FenceRequest {
   readonly folder: string;
 }
 
+/** Drops new TCP connections to `ports`, unless they come from `sources`, this host or its containers. */
+export interface FirewallRules {
+  /** IP addresses and networks (CIDR). */
+  readonly sources: readonly string[];
+  /** Inclusive ranges. */
+  readonly ports: readonly (readonly [first: number, last: number])[];
+}
+
+/** Exists while firewall rules are loaded; see agent/privileged/firewall.sh. */
+export const FIREWALL_RULES_FILE = "/run/muster-firewall/rules.nft";
+
+/** Replaces the rules that guard workloads' ports. They last until a reboot. Null removes them. */
+export interface FirewallRequest {
+  readonly do: "firewall";
+  readonly to: FirewallRules | null;
+}
+
 /** Lists or modifies LVM volumes. */
 export interface LvmRequest {
   readonly do: "lvm";
@@ -251,6 +268,7 @@ export type PrivilegedRequest =
   | DiskUsageRequest
   | SetLimitsRequest
   | FenceRequest
+  | FirewallRequest
   | TapRequest
   | VolumeRequest
   | LvmRequest;

@@ -4,6 +4,7 @@ import { dirname } from "node:path";
 import {
   OWN_SERVICES,
   type BridgePort,
+  type FirewallRequest,
   type InstallOsRequest,
   type LvmRequest,
   type OwnService,
@@ -15,6 +16,7 @@ import {
 } from "#agent/ports/privileged.ts";
 import { RUNTIMES } from "./container-config.ts";
 import { NAMES_MAX } from "./container-network.ts";
+import { areFirewallRules } from "./firewall.ts";
 import { BRIDGE_NAME, TAP_NAME } from "./tap-devices.ts";
 import { isSandbox } from "./systemd-units.ts";
 import { isVolumeOf } from "./lvm-volumes.ts";
@@ -28,6 +30,7 @@ const KINDS = [
   "weigh",
   "limit",
   "fence",
+  "firewall",
   "lvm",
   "volume",
   "tap",
@@ -78,6 +81,7 @@ export function parseHelperRequest(text: string): PrivilegedRequest | InstallOsR
   if (kind === "tap") return readTap(request);
   if (kind === "install") return readInstall(request);
   if (kind === "service") return readOwnService(request);
+  if (kind === "firewall") return readFirewall(request);
   if (kind === "fence") {
     check(
       unit === "fence-instances" && isSharedDirectory({ path: request["folder"] }, ANY_PATH),
@@ -165,6 +169,11 @@ function readOwnService({ unit, to }: UntrustedFields): OwnServiceRequest {
   check(isStringArray(command) && command.length > 0, "bad command");
   check(typeof workDir === "string" && PATH.test(workDir), "bad directory");
   return { do: "service", unit, to: { command, workDir } };
+}
+
+function readFirewall({ to }: UntrustedFields): FirewallRequest {
+  check(to === null || areFirewallRules(to), "bad firewall rules");
+  return { do: "firewall", to };
 }
 
 function readTap({ name, to, unit }: UntrustedFields): TapRequest {

@@ -410,3 +410,25 @@ export function fenceArguments(directory: string): readonly string[] {
     ["bash", FENCE, directory],
   );
 }
+
+export const FIREWALL_SCRIPT = fileURLToPath(new URL("./firewall.sh", import.meta.url));
+export const FIREWALL_SERVICE = serviceOf("firewall");
+
+/** Returns the systemd-run arguments for the unit that restores the firewall rules. They outlast it. */
+export function firewallArguments(): readonly string[] {
+  const properties = [
+    "NoNewPrivileges=yes",
+    "CapabilityBoundingSet=CAP_NET_ADMIN",
+    "ProtectSystem=strict",
+    "ProtectHome=yes",
+    "PrivateDevices=yes",
+    "Restart=always",
+    "RestartSec=1",
+    "StartLimitIntervalSec=0",
+  ];
+  return runArguments(
+    ["--collect", `--unit=${FIREWALL_SERVICE}`, "--description=keeps muster's rules for workload ports"],
+    properties,
+    ["/bin/bash", FIREWALL_SCRIPT, "keep"],
+  );
+}

@@ -26,6 +26,7 @@ import { findPrivileged } from "#agent/host/supervision/root-helper-client.ts";
 import { systemdStatusLine } from "#agent/host/systemd/status-line.ts";
 import type { Databases } from "#agent/databases/host-databases.ts";
 import { ReplicaSetCreator } from "#agent/databases/tasks/provision-replica-set.ts";
+import type { WorkloadFirewall } from "#agent/host/firewall/workload-firewall.ts";
 import { HostShutdown } from "#agent/host/systemd/host-shutdown.ts";
 import { isHostShutdown, type StopCause } from "#agent/host/systemd/stop-cause.ts";
 import { isMember } from "#shared/cluster/bootstrap/state-machine.ts";
@@ -34,6 +35,7 @@ import { restartTriggers } from "./restart-triggers.ts";
 import {
   openBalancers,
   openDatabases,
+  openFirewall,
   openInstances,
   openProxy,
   openSentinel,
@@ -118,7 +120,8 @@ async function build(settings: LiveSettings, options: StartOptions, from?: Hando
   const databases = await openDatabases(base, cluster, { willRestart, files: files.imageFiles });
   const services = await openServices(base, host, cluster, databases);
   const proxy = await openProxy(base, cluster);
-  const served = { ...files, services, certificate, instances, reports, databases };
+  const firewall = stack.use(openFirewall(base, host, cluster, reports));
+  const served = { ...files, services, certificate, instances, reports, databases, firewall };
   const api = await buildApi(base, host, cluster, served);
 
   // Resume the previous agent run's bootstrap and cluster membership before accepting any request.
@@ -131,12 +134,11 @@ async function build(settings: LiveSettings, options: StartOptions, from?: Hando
 
   startRegistryBackups(base, cluster, api, files.storeBackups);
   const parts = { host, databases, services, reports, proxy, sentinel: openSentinel(base, cluster, api) };
-  services.start();
   const shutdown = buildHostShutdown(base, cluster, databases);
   startHostReporting(base, cluster, api, { ...parts, shutdown });
   stack.defer(() => cluster.replica.transferLeadership(LEADER_TRANSFER_TIMEOUT_MS));
   const restart = restartTriggers(base, cluster, api.bootstrap, from?.job ?? null);
-  await startWorkloads(base, cluster, { ...options, databases, instances, balancers, releaseTasks, restart });
+  await startWorkloads(base, cluster, api, { ...options, ...served, balancers, releaseTasks, restart });
   await startDatabaseAccess(base, cluster, api, parts);
   stack.use(cluster.settingsReconciler).start({ isMember: isMember(api.bootstrap.state) });
 
@@ -224,6 +226,7 @@ function startHostReporting(
     readonly shutdown: HostShutdown;
   },
 ): void {
+  parts.services.start();
   const known = {
     ...cluster.deps,
     ...socketsOf(config),
@@ -264,7 +267,9 @@ async function startDatabaseAccess(
 async function startWorkloads(
   { settings, clock, stack, part }: WiringContext,
   { replica, mesh, logins, engines }: ClusterComponents,
+  { bootstrap }: ApiComponents,
   {
+    firewall,
     databases,
     instances,
     balancers,
@@ -272,6 +277,7 @@ async function startWorkloads(
     restart,
     taskHandlers = () => [],
   }: {
+    readonly firewall: WorkloadFirewall;
     readonly databases: Databases;
     readonly instances: InstanceManager;
     readonly balancers: Balancers;
@@ -280,6 +286,7 @@ async function startWorkloads(
     readonly taskHandlers?: BuildTaskHandlers;
   },
 ): Promise<void> {
+  await firewall.start({ isMember: isMember(bootstrap.state) });
   stack.use(databases);
   await databases.start();
   await stack.use(instances).start();

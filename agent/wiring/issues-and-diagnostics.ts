@@ -4,6 +4,7 @@ import type { ClusterCa } from "#agent/api/tls/cluster-ca.ts";
 import type { CertificateRenewer } from "#agent/api/tls/certificate-renewer.ts";
 import { CERTIFICATE_FILE } from "#agent/api/tls/load-or-create-certificate.ts";
 import type { Databases } from "#agent/databases/host-databases.ts";
+import type { WorkloadFirewall } from "#agent/host/firewall/workload-firewall.ts";
 import type { RegistryImages } from "#agent/instances/images/registry-images.ts";
 import type { ClusterComponents } from "./cluster.ts";
 import type { WiringContext, Host } from "./host.ts";
@@ -23,6 +24,7 @@ export interface LocalWorkloads {
   readonly reports: LocalInstances;
   readonly images: Pick<RegistryImages, "lostFiles">;
   readonly storeBackups: StoreBackupHealth;
+  readonly firewall: Pick<WorkloadFirewall, "issues">;
 }
 
 /** Builds issue detection and diagnostics for operators. Nothing is checked until this host is running. */
@@ -45,7 +47,7 @@ export function openIssues(
     readonly authority: Pick<ClusterCa, "isUnreadable">;
   },
 ) {
-  const { databases, reports: instances, images, backups, storeBackups } = parts;
+  const { databases, reports: instances, images, backups, storeBackups, firewall } = parts;
   const path = join(config.dataDir, CERTIFICATE_FILE);
   const certificate = () => {
     const { notAfter, maker, forbidden } = parts.certificate;
@@ -61,6 +63,7 @@ export function openIssues(
     logins,
     backups,
     storeBackups,
+    firewall,
     log: part("issues"),
   };
   const options = settings.options(({ database }) => ({

@@ -19,6 +19,10 @@ import { Services } from "#agent/services/service-manager.ts";
 import { Databases } from "#agent/databases/host-databases.ts";
 import { EnvironmentResolver } from "#agent/instances/environment-resolver.ts";
 import { RegistryImages } from "#agent/instances/images/registry-images.ts";
+import type { Config } from "#agent/config/config.ts";
+import { WorkloadFirewall, type FirewallOptions } from "#agent/host/firewall/workload-firewall.ts";
+import type { LocalInstances } from "#agent/ports/instances.ts";
+import { FIREWALL_RULES_FILE } from "#agent/ports/privileged.ts";
 import type { ImageFiles } from "#agent/ports/images.ts";
 import { replicaCertificates } from "#agent/api/tls/replica-certificates.ts";
 import { InstanceHealthMonitor } from "#agent/services/instance-health-monitor.ts";
@@ -171,6 +175,30 @@ export async function openInstances(base: WiringContext, cluster: ClusterCompone
     imageFiles: images.files,
     storeBackups: archive,
   };
+}
+
+/** Creates the guard of instance and replica ports. Changes no rule yet. */
+export function openFirewall(
+  { settings, clock, part }: WiringContext,
+  { inventory }: Host,
+  { replica: registry, membership, mesh }: ClusterComponents,
+  instances: LocalInstances,
+): WorkloadFirewall {
+  const select = (config: Config): FirewallOptions => ({
+    networks: config.admittedNetworks,
+    ownPorts: [
+      ...config.api.listen,
+      ...config.mesh.listen,
+      ...config.sentinel.listen,
+      ...config.database.healthListen,
+    ].flatMap((at) => ("port" in at ? at.port : [])),
+    file: join(config.dataDir, "firewall.json"),
+    loadedFile: FIREWALL_RULES_FILE,
+  });
+  const deps = { registry, membership, inventory, instances, findPrivileged, clock, self: mesh.self };
+  const firewall = new WorkloadFirewall({ ...deps, log: part("firewall") }, settings.options(select));
+  settings.watch(select, () => firewall.refresh());
+  return firewall;
 }
 
 /** Creates the Sentinel server, through which Redis clients find the primary. Does not listen yet. */

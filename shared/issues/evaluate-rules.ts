@@ -7,6 +7,7 @@ import { databaseIssues } from "./databases.ts";
 import { ADVISORY_KINDS, ISSUE_KINDS, type IssueContext } from "./rule-types.ts";
 import { hostIssues } from "./hosts.ts";
 import { lostDataIssues } from "./lost-data.ts";
+import { portAdmissionIssues } from "./port-admission.ts";
 import { settingsIssues } from "./settings.ts";
 import { shardingIssues } from "./sharding.ts";
 import { workloadIssues } from "./workloads.ts";
@@ -21,6 +22,7 @@ const RULES = [
   shardingIssues,
   workloadIssues,
   settingsIssues,
+  portAdmissionIssues,
   backupGapIssues,
 ];
 const ORDER = Object.keys(ISSUE_KINDS);

@@ -34,6 +34,7 @@ export const ISSUE_KINDS = {
   certificate_expired: "critical",
   logins_unreadable: "critical",
   address_wrong: "warning",
+  firewall_failed: "warning",
   disk_filling: "warning",
   database_down: "warning",
   database_adrift: "warning",
@@ -68,6 +69,7 @@ export const ISSUE_KINDS = {
   versions_differ: "warning",
   host_drained: "warning",
   service_disabled: "warning",
+  workload_ports_public: "warning",
   backups_stay_on_hosts: "warning",
   backups_lack_login_keys: "warning",
   elastic_inherited_behavior: "warning",
@@ -76,6 +78,7 @@ type IssueKind = keyof typeof ISSUE_KINDS;
 
 /** The warnings about a lasting choice of the operator's. They fail no check and raise no alert. */
 export const ADVISORY_KINDS: ReadonlySet<string> = new Set<IssueKind>([
+  "workload_ports_public",
   "backups_stay_on_hosts",
   "backups_lack_login_keys",
   "elastic_inherited_behavior",

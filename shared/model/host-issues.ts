@@ -27,6 +27,8 @@ export type HostIssueKind =
   | "authority_unreadable"
   | "backup_failed"
   | "backup_gap"
+  | "firewall_failed"
+  | "ports_public"
   | "logins_unreadable"
   | "logins_lost"
   | "secret_lost"

@@ -97,6 +97,20 @@ const RULES: Readonly<Record<string, Rule>> = {
       to !== undefined &&
       requestedLoss("writes", `Sentinel on ${hosts} refuses clients without the password in ${String(to)}.`),
   },
+  workload_ports_from: {
+    matters: (state) => hasDatabases(state) || state.instances.size > 0,
+    lossOf({ from = [], to = [], hosts }) {
+      const [before, after] = [[from].flat(), [to].flat()];
+      const networks = after.filter((one) => one !== "members");
+      const isWider = before.length > 0 && before.every((one) => one === "members" || networks.includes(one));
+      if (after.length === 0 || isWider) return false;
+      const others = networks.length === 0 ? "" : ` and ${networks.join(", ")}`;
+      return requestedLoss(
+        "writes",
+        `Only members${others} can connect to instance and replica ports on ${hosts}. Sentinel's clients use replica ports.`,
+      );
+    },
+  },
   balancer_listen: {
     ...BALANCERS,
     lossOf({ from, to, hosts }, state) {

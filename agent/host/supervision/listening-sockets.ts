@@ -17,6 +17,8 @@ export interface Listener extends Socket {
   readonly uid: number;
 }
 
+type PortListener = Listener & { readonly port: number };
+
 const LISTENING = "0A";
 /** The SO_ACCEPTCON flag, which marks a listening socket in `/proc/net/unix`. */
 const ACCEPTS = "00010000";
@@ -24,8 +26,11 @@ const WILDCARDS = ["0.0.0.0", "[::]"];
 
 /** Returns the IPv4 and IPv6 listeners on a port. Empty for a redirected port, such as a container's. */
 export async function listenersOn(port: number): Promise<readonly Listener[]> {
-  const both = await Promise.all(["/proc/net/tcp", "/proc/net/tcp6"].map((path) => listenersIn(path, port)));
-  return both.flat();
+  return (await allListeners()).flatMap(({ port: at, ...listener }) => (at === port ? listener : []));
+}
+
+export async function allListeners(): Promise<readonly PortListener[]> {
+  return (await Promise.all(["/proc/net/tcp", "/proc/net/tcp6"].map(listenersIn))).flat();
 }
 
 /** Returns the listener that receives connections to `address` (the most specific match), or null. */
@@ -81,17 +86,22 @@ export async function holderOf(
 }
 
 /** Parses `/proc/net/tcp` (proc(5)), which lists listeners after the header and before all connections. */
-async function listenersIn(path: string, port: number): Promise<readonly Listener[]> {
+async function listenersIn(path: string): Promise<readonly PortListener[]> {
   await using file = await open(path).catch(() => null); // A host may have no IPv6.
   if (file === null) return [];
-  const found: Listener[] = [];
+  const found: PortListener[] = [];
   let isHeader = true;
   for await (const line of file.readLines()) {
     const [, local = "", , state, , , , uid, , inode = ""] = line.trim().split(/\s+/);
     if (!isHeader && state !== LISTENING) break;
     const [address = "", at = ""] = local.split(":");
-    if (!isHeader && Number.parseInt(at, 16) === port)
-      found.push({ address: parseHexAddress(address), uid: Number(uid), inode });
+    if (!isHeader)
+      found.push({
+        address: parseHexAddress(address),
+        port: Number.parseInt(at, 16),
+        uid: Number(uid),
+        inode,
+      });
     isHeader = false;
   }
   return found;

@@ -12,6 +12,7 @@ import {
   needsFastPolls,
   trackIssues,
   withStartTimes,
+  type IssueObservation,
   type TrackedIssue,
 } from "#shared/issues/issue-tracking.ts";
 import { detectAgentIssues, FULL, type LocalAgentStatus } from "#shared/issues/local-detection.ts";
@@ -39,6 +40,7 @@ interface Deps extends CheckDeps {
   readonly logins: Pick<Logins, "status">;
   readonly backups: Pick<BackupHealth, "failure">;
   readonly storeBackups?: StoreBackupHealth;
+  readonly firewall?: { readonly issues: readonly IssueObservation[] };
   readonly certificate: () => LocalAgentStatus["certificate"];
 }
 
@@ -122,6 +124,10 @@ export class HostIssueMonitor implements LocalHostIssues, Disposable {
       },
       this.#agentIssues,
       clock.now(),
+    );
+    // A trial's hosts share the addresses of a developer's machine.
+    seen.push(
+      ...(this.#deps.firewall?.issues ?? []).filter(({ kind }) => !this.#isTrial || kind !== "ports_public"),
     );
     // An empty list would claim that this host's databases work.
     const { engines = [] } = (this.#databaseCheck.firstMs === null && registry.state.members.get(self)) || {};

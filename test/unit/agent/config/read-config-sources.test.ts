@@ -95,6 +95,7 @@ describe("defaults", () => {
       disk: { reserveBytes: 64 * 1024 * 1024 },
       password: { scryptN: 32_768 },
       ganeti: { users: null, domainSecret: null },
+      admittedNetworks: null,
       senlin: { webhooksTo: [], deletesInUse: false },
       sentinel: {
         listen: [26_379, 8001].flatMap((port) => ["0.0.0.0", "::"].map((address) => ({ address, port }))),
@@ -117,6 +118,15 @@ test.each([
 ])("senlin.delete_in_use: %s", (word, deletesInUse) => {
   const outcome = readConfig([], { MUSTER_SENLIN_DELETE_IN_USE: word });
   expect(outcome).toMatchObject({ config: { senlin: { deletesInUse } } });
+});
+
+test.each([
+  ["members", { config: { admittedNetworks: [] } }],
+  ["members,10.8.0.0/24,fd00::1", { config: { admittedNetworks: ["10.8.0.0/24", "fd00::1/128"] } }],
+  ["member", { problems: [expect.stringContaining("member is neither `members` nor a network")] }],
+  ["fe80::1%eth0", { problems: [expect.stringContaining("is neither")] }],
+])("workload_ports_from: %s", (text, outcome) => {
+  expect(readConfig([], { MUSTER_WORKLOAD_PORTS_FROM: text })).toMatchObject(outcome);
 });
 
 describe("Sentinel listen addresses", () => {

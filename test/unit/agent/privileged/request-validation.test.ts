@@ -298,3 +298,27 @@ test("a container's own variables never reach its launcher, which runs as root",
   expect(variables).not.toHaveProperty("BASH_ENV");
   expect(variables["MUSTER_CONTAINER"]).toContain("BASH_ENV=/tmp/mine");
 });
+
+test("firewall rules hold only addresses, networks and the ports of workloads", () => {
+  const parse = (to: unknown) => parseHelperRequest(JSON.stringify({ do: "firewall", to }));
+  const rules = { sources: ["10.0.0.1", "10.8.0.0/24", "fd00::/8"], ports: [[15_000, 20_099]] };
+  for (const to of [rules, null]) expect(parse(to)).toEqual({ do: "firewall", to });
+  const sources = [
+    "",
+    "one.example",
+    "10.0.0.1/33",
+    "10.0.0.1/08",
+    "fe80::1%eth0",
+    "10.0.0.1 }",
+    "10.0.0.1\n",
+    1,
+  ];
+  const ranges = [[22, 22], [20_000, 30_000], [20_001, 20_000], [15_000], ["15000", "15001"], 15_000];
+  const invalid = [
+    undefined,
+    {},
+    ...sources.map((source) => ({ ...rules, sources: [source] })),
+    ...ranges.map((range) => ({ ...rules, ports: [range] })),
+  ];
+  for (const to of invalid) expect(() => parse(to), JSON.stringify(to)).toThrow("bad firewall rules");
+});

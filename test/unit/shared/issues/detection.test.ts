@@ -551,6 +551,27 @@ test.each([
   );
 });
 
+test("public workload ports are one advisory, which names a private address to move to", () => {
+  const facts = seedFacts();
+  const addresses = ["203.0.113.2", "100.64.0.2"].flatMap((address) =>
+    facts.static.addresses.slice(0, 1).map((seeded) => ({ ...seeded, address })),
+  );
+  const troubles = [hostIssue("ports_public")];
+  reportFrom(B, { troubles, facts: { ...facts, static: { ...facts.static, addresses } } });
+  reportFrom(C, { troubles });
+  change(B, { addr: "203.0.113.2" });
+  expect(issuesOf(known())).toMatchObject([
+    {
+      advisory: true,
+      hosts: ["b", "c"],
+      remedy: expect.stringContaining("`muster address b 100.64.0.2`") as string,
+      command: "muster config set workload_ports_from=members",
+    },
+  ]);
+  reportFrom(C, { troubles: [hostIssue("firewall_failed", "", "nft is not installed")] });
+  expect(kinds()).toEqual(["firewall_failed", "workload_ports_public"]);
+});
+
 test("an option that a safe database ignores is a warning", () => {
   const { nodes, replicaSets } = api.registry.state.configVersions.get(1) as ConfigVersion;
   Object.assign(nodes[1] ?? {}, { cfg: { appendfsync: "everysec", hz: 20 } });

@@ -1,0 +1,102 @@
+import { basename } from "node:path";
+
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+
+import { SystemdHosts } from "./hosts.ts";
+import { uncompressedPackage } from "./package-setup.ts";
+import { untilAlive } from "./wait-for-members.ts";
+
+// The setting `workload_ports_from` under the package. h1 runs the workloads, and h2 is a stranger until it joins. Both
+// are also on a public network. The tests are the steps of one story.
+
+const deb = uncompressedPackage();
+const PUBLIC = "198.51.100.1";
+const MANIFEST = `images:
+  web: { file: web.sh, command: [sh, /run/image/web.sh] }
+databases:
+  cache: { replicas: 1, memory: 64M }
+instances:
+  chosen: { image: web }
+  fixed: { image: web, params: { port: "15123" } }`;
+const FUNCTIONS = `
+  wait_for() { until eval "$1" &>/dev/null; do [ $SECONDS -lt 100 ] || { echo "never: $1"; muster status; exit 1; }; sleep 0.2; done; }
+  has_table() { nft list table inet muster_ports; }`;
+
+describe.skipIf(deb === "")("workload_ports_from on packaged hosts", { shuffle: false }, () => {
+  let hosts: SystemdHosts;
+  let chosen: number;
+  const run = (script: string, host = "h1") => hosts.run(host, `cd /srv; ${FUNCTIONS}\n${script}`);
+  /** Returns the ports of the workloads to which h2 can connect. */
+  async function openPorts(address = "10.88.0.1"): Promise<number[]> {
+    const script = `for port in 15123 ${chosen} 20000; do
+      timeout 2 bash -c ": </dev/tcp/${address}/$port" 2>/dev/null && echo $port || true; done`;
+    return (await run(script, "h2")).split("\n").filter(Boolean).map(Number);
+  }
+
+  beforeAll(async () => {
+    hosts = await SystemdHosts.boot(2);
+    for (const n of [1, 2]) {
+      await hosts.put(`h${n}`, deb, "/srv");
+      await run(
+        `ip address add 198.51.100.${n}/24 dev host0
+         mkdir -p /etc/muster; touch /etc/muster/allow-images; apt-get install -y ./${basename(deb)}`,
+        `h${n}`,
+      );
+    }
+    const output = await run(
+      `muster up --hosts 1 --address 10.88.0.1 >/dev/null
+       echo 'exec python3 -m http.server $PORT' >web.sh
+       cat >stack.yaml <<'END'\n${MANIFEST}\nEND
+       muster apply -f stack.yaml >/dev/null
+       wait_for '[ $(ss -Hltnp | grep -c python3) = 2 ]'
+       ss -Hltnp | grep python3 | grep -v :15123 | grep -oP ':\\K\\d{5}'`,
+    );
+    chosen = Number(output);
+  }, 600_000);
+  afterAll(() => hosts?.[Symbol.asyncDispose]());
+
+  test("is off by default, and status advises it", async () => {
+    expect(await openPorts(PUBLIC)).toEqual([15_123, chosen]);
+    await run("wait_for '(muster status || true) | grep workload_ports_from=members'; ! has_table");
+  });
+
+  test("closes the ports that muster chose, except to listed networks", async () => {
+    await run("muster config set workload_ports_from=members,198.51.100.0/24 --yes; wait_for has_table");
+    expect([await openPorts(), await openPorts(PUBLIC)]).toEqual([[15_123], [15_123, chosen]]);
+    await run(`muster config set workload_ports_from=members --yes
+      wait_for '! has_table | grep 198.51.100.0'; wait_for '! (muster status || true) | grep workload_ports_from'`);
+    expect(await openPorts(PUBLIC)).toEqual([15_123]);
+  });
+
+  test("outlasts the agent, a flush, ufw and a reboot", async () => {
+    await run(`systemctl stop muster; nft flush ruleset; wait_for has_table
+      ufw default allow incoming; ufw --force enable; systemctl start muster`);
+    expect(await openPorts()).toEqual([15_123]);
+    await run("ufw --force disable");
+    await hosts.reboot("h1");
+    await run(`for port in 15123 ${chosen} 20000; do wait_for "ss -Hltn | grep :$port"; done
+      since() { systemctl show --value --property=ActiveEnterTimestampMonotonic "$@" | grep . | sort -n | head -n 1; }
+      [ $(since muster-firewall) -lt $(since 'muster-database-*' 'muster-instance-????????-*') ]`);
+    expect(await openPorts()).toEqual([15_123]);
+  });
+
+  test("admits a host that joins, which says if it lacks nft, and keeps no rules when it leaves", async () => {
+    const [token] = /muster1\.\S+/.exec(await run("muster token create")) ?? [];
+    await run(`mv /usr/sbin/nft /srv; muster join ${token}`, "h2");
+    await untilAlive(hosts, 2);
+    expect(await openPorts()).toEqual([15_123, chosen, 20_000]);
+    await run("wait_for '(muster status || true) | grep \"h2 cannot apply.*nft is not installed\"'");
+    await run("mv nft /usr/sbin; wait_for 'has_table | grep 10.88.0.1'", "h2");
+    await run("muster leave --yes; wait_for '! has_table'", "h2");
+    await run("wait_for '! has_table | grep 10.88.0.2'");
+    expect(await openPorts()).toEqual([15_123]);
+  });
+
+  test("ends when it is unset, and with the package", async () => {
+    await run("muster config unset workload_ports_from; wait_for '! has_table'");
+    expect(await openPorts()).toEqual([15_123, chosen, 20_000]);
+    await run(`muster config set workload_ports_from=members --yes
+      wait_for 'systemctl is-active muster-firewall'; apt-get remove -y muster
+      if has_table || systemctl is-active muster-firewall; then exit 1; fi`);
+  });
+});
