@@ -29,6 +29,8 @@ export interface Config {
     readonly healthListen: readonly SocketAddress[];
     /** IP addresses on which this host serves the proxy ports of replica sets. */
     readonly portListen: readonly string[];
+    /** Whether no source sets those addresses. Only then are private ports narrower. */
+    readonly isPortListenDefault: boolean;
   };
   readonly services: readonly ServiceSetting[];
   readonly instances: {

@@ -36,10 +36,7 @@ export function withDefaultListeners(config: Config, given: EffectiveSettings): 
     database: {
       ...database,
       healthListen: forClients("database.health_listen", database.healthListen, [HEALTH_PORT]),
-      portListen:
-        given["database.port_listen"] === undefined
-          ? defaultProxyAddresses(expanded.api)
-          : database.portListen,
+      portListen: database.isPortListenDefault ? defaultProxyAddresses(expanded.api) : database.portListen,
     },
   };
 }

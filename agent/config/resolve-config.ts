@@ -106,6 +106,7 @@ export function resolveConfig(raw: RawSettings, hostname: string): ConfigResult 
       portListen: parseList("database.port_listen", (item) =>
         isIP(item) === 0 ? `${item} is not an IP address` : { address: item },
       ).map(({ address }) => address),
+      isPortListenDefault: values["database.port_listen"] === undefined,
       backups: {
         place: path("database.backup_path", join(persistent, "databases")),
         ...(bucket === null ? {} : { bucket }),

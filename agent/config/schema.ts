@@ -144,7 +144,8 @@ const TABLE = {
     schema: LIST,
     description:
       "IP addresses on which this host proxies each database's port to its primary; an empty list disables the proxy",
-    defaultText: "the addresses of api_listen, and loopback",
+    defaultText:
+      "the addresses of api_listen, and loopback; for a port that muster chose, the cluster address and loopback",
   },
   "database.end_with_agent": choice(
     "whether stopping the agent also stops the databases that it manages",

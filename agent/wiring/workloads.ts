@@ -192,6 +192,7 @@ export function openFirewall(
       ...config.sentinel.listen,
       ...config.database.healthListen,
     ].flatMap((at) => ("port" in at ? at.port : [])),
+    hasPrivatePorts: config.database.isPortListenDefault,
     file: join(config.dataDir, "firewall.json"),
     loadedFile: FIREWALL_RULES_FILE,
   });
@@ -265,7 +266,7 @@ export async function openProxy(
   }));
   const proxy = new ProxyManager(deps, options);
   settings.watch(
-    ({ database }) => database.portListen,
+    ({ database }) => [database.portListen, database.isPortListenDefault],
     () => proxy.refresh(),
   );
   timings.add(proxyMetrics(proxy));

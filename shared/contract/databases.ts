@@ -279,6 +279,8 @@ export const DatabaseAccess = Type.Object({
   ),
   /** Port on every host that proxies to the current primary; null for none. */
   port: Nullable(Type.Integer()),
+  /** Set if `port` listens only at each host's cluster address and loopback, unless `database.port_listen` is set. */
+  private_port: Type.Optional(Type.Literal(true)),
   /** Port on every host that proxies to a read-only replica; null for none. */
   read_port: Nullable(Type.Integer()),
   /** Hosts that are not listening on the database's proxy port. */

@@ -92,7 +92,7 @@ const DatabaseSpec = fields({
   memory: Size,
   port: about(
     Port,
-    "The port on every host that proxies to the primary. Default: a free one, else unchanged.",
+    "The port on all addresses of every host that proxies to the primary. Default: a free one on the cluster addresses and loopback, else unchanged.",
   ),
   read_port: about(Port, "A port on every host that proxies to a replica."),
   tls: Type.Enum(["off", "optional", "required"], {

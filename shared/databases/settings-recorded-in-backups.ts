@@ -35,6 +35,7 @@ export function settingsOf(
     copies: set.nodes.length,
     memory: parseMemorySize(cfg[limit ?? ""]) || null,
     port: set.port ?? null,
+    ...(set.isPortPrivate && { isPortPrivate: true }),
     readPort: set.readPort ?? null,
     ...(set.tls !== undefined && { tls: set.tls }),
     options: Object.fromEntries(names.filter(isPortable).map((name) => [name, cfg[name] ?? null])),

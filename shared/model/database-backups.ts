@@ -15,6 +15,7 @@ const BackupSettings = Type.Object({
   /** The backed-up database's memory limit, in bytes. */
   memory: Limit,
   port: Limit,
+  isPortPrivate: Type.Optional(Type.Literal(true)),
   readPort: Limit,
   tls: Type.Optional(Type.Enum(["optional", "required"])),
   /** Engine options that all replicas had in common, except the memory limit. */

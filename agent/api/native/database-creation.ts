@@ -7,6 +7,7 @@ import type { NewDatabase } from "#shared/contract/databases.ts";
 import { parseSourceUrl } from "#shared/databases/connection-url.ts";
 import { createFromBackup } from "#shared/databases/plans/create-from-backup.ts";
 import { databaseJobSpec } from "#shared/databases/plans/plan-dispatch.ts";
+import { portFieldsOf } from "#shared/databases/plans/port-allocation.ts";
 import { REPLICAS_DEFAULT, type SetSpec } from "#shared/databases/plans/provision-replica-set.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { EngineKind } from "#shared/model/engine-kinds.ts";
@@ -93,7 +94,7 @@ function setSpecOf(queries: Queries, body: Body, backup: FoundBackup | null): Se
     engine,
     promise,
     memory: size === undefined ? null : size * MIB,
-    port,
+    ...portFieldsOf(registry, port),
     copies: Array.from({ length: copies }, () => crypto.randomUUID()),
     ...(options !== undefined && { options }),
     ...(tls !== "off" && { tls }),

@@ -140,6 +140,7 @@ export async function databaseView(
         ? null
         : { newest_ms: backupMs, error: backups?.error ?? null, late: backups?.isAlarm ?? false },
     port,
+    ...(set.isPortPrivate && { private_port: true }),
     read_port: set.readPort ?? null,
     closed: views.flatMap(({ member, report }) =>
       (report?.closedPorts ?? []).flatMap((closed) =>

@@ -87,7 +87,10 @@ export function databaseLifecycleCommands(databases: Command): void {
       "--durability <mode>",
       "`fast` acknowledges writes immediately, `safe` only after they are replicated",
     )
-    .option("--port <number>", "port on every host that proxies to the primary (default: a free port)")
+    .option(
+      "--port <number>",
+      "port on every host that proxies to the primary (default: a free port, only on cluster addresses and loopback)",
+    )
     .addOption(tlsOption())
     .addOption(shardingOption())
     .addOption(weightOption())
@@ -218,7 +221,7 @@ export function databaseLifecycleCommands(databases: Command): void {
       "`fast` acknowledges writes immediately, `safe` only after they are replicated",
     )
     .option("--replicas <number>", "number of replicas including the primary, one per host")
-    .option("--port <number>", "port on every host that proxies to the primary")
+    .option("--port <number>", "port on all addresses of every host that proxies to the primary")
     .option(
       "--read-port <number>",
       "port on every host that proxies to a read-only replica; `none` disables it",

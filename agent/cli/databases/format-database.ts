@@ -33,6 +33,9 @@ export function formatDatabase(access: DatabaseAccess, nowMs: number): string {
   ];
   const connectionRows: (readonly [string, string])[] = [
     ...(port === null ? [] : [["port", `${port} on every host proxies to the primary`] as const]),
+    ...(access.private_port === true
+      ? [["", `it is private; \`muster databases change ${name} --port ${port}\` publishes it`] as const]
+      : []),
     ...(reads === null ? [] : [["", `${reads} on every host proxies to a read-only replica`] as const]),
     ...(user === null ? [] : [["user", user] as const]),
     ...(password === null ? [] : [["password", password] as const]),

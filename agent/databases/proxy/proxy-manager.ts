@@ -23,8 +23,10 @@ import {
   type PortReport,
   type Route,
 } from "#shared/databases/proxy/control-messages.ts";
+import { privateAddressesOf, privatePortsOf } from "#shared/databases/proxy/private-ports.ts";
 import { routesOf } from "#shared/databases/proxy/routing-table.ts";
 import type { ClosedPort } from "#shared/model/unavailable-database-port.ts";
+import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
 import type { Topic } from "#shared/registry/tables.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -64,6 +66,8 @@ interface Options {
   readonly directory: string;
   /** IP addresses to listen on. An empty list disables the proxy on this host. */
   readonly listen: readonly string[];
+  /** Whether `listen` is the setting's default, which private ports narrow. */
+  readonly isPortListenDefault?: boolean;
   /** Whether the proxy process stops with the agent. */
   readonly endWithAgent: boolean;
 }
@@ -163,6 +167,7 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
     const { quorum: hasQuorum } = this.#deps.registry.status();
     const config = {
       listen,
+      ...this.#privatePorts(),
       key,
       hasQuorum,
       routes: listen.length === 0 ? [] : routes,
@@ -175,6 +180,14 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
     this.#lifecycleQueue = this.#lifecycleQueue
       .then(() => this.#reconcileProcess(config))
       .catch((err: unknown) => this.#deps.log.warn({ err }, "failed to release the replica set ports"));
+  }
+
+  #privatePorts(): Pick<ProxyConfig, "private"> {
+    const { registry, self } = this.#deps;
+    const ports = privatePortsOf(appliedConfiguration(registry.state)?.replicaSets ?? []);
+    if (this.#options.isPortListenDefault !== true || ports.length === 0) return {};
+    const address = registry.state.members.get(self)?.addr ?? "127.0.0.1";
+    return { private: { ports, listen: privateAddressesOf(this.#options.listen, address) } };
   }
 
   #routes(): readonly Route[] {

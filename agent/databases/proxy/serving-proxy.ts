@@ -140,7 +140,12 @@ export class ServingProxy {
   /** Also retries the addresses that were in use. */
   #listen(): void {
     const nowMs = performance.now();
-    this.#ports.listen((route) => (this.#known.isOutdated(route, nowMs) ? [] : this.#config.listen));
+    const { listen, private: narrow } = this.#config;
+    const privatePorts = new Set(narrow?.ports);
+    this.#ports.listen((route) => {
+      if (this.#known.isOutdated(route, nowMs)) return [];
+      return narrow !== undefined && privatePorts.has(route.port) ? narrow.listen : listen;
+    });
   }
 
   #reportSoon(): void {

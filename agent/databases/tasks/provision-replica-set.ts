@@ -64,6 +64,7 @@ export class ReplicaSetCreator {
       ...(managesReplicaCount && nodes.length > 0 ? { copies: nodes.length } : {}),
       ...(before?.name === name || before === undefined ? { name } : {}),
       ...(port === null ? {} : { port }),
+      ...(spec.private_port && { private_port: true }),
       ...(uid === undefined ? {} : { uid }),
       ...(tls === undefined ? {} : { tls }),
       ...(source === undefined ? {} : { source: source.address }),

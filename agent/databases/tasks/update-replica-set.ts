@@ -104,6 +104,8 @@ export function changeSetHandler(deps: Deps): TaskHandler {
       ...(name === undefined ? {} : { name }),
       ...(promise === undefined ? {} : { promise }),
       ...(port === undefined ? {} : { port }),
+      // Naming a port publishes it, even under the same number.
+      ...(port !== undefined && set.isPortPrivate && { private_port: false }),
       ...(change.read_port === undefined ? {} : { read_port: change.read_port }),
       ...(change.tls === undefined ? {} : { tls: change.tls }),
       ...(change.direct_writes === undefined ? {} : { direct_writes: change.direct_writes }),

@@ -25,6 +25,7 @@ import {
   replicaPortsOf,
   sourcesOf,
 } from "#shared/cluster/firewall/port-admission.ts";
+import { privatePortsOf } from "#shared/databases/proxy/private-ports.ts";
 import type { IssueObservation } from "#shared/issues/issue-tracking.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -64,6 +65,7 @@ export interface FirewallOptions {
   /** The networks that are admitted besides the members, or null if the setting is off. */
   readonly networks: readonly string[] | null;
   readonly ownPorts: readonly number[];
+  readonly hasPrivatePorts: boolean;
   /** Where the agent stores its `Admission`. */
   readonly file: string;
   /** The root helper's file that exists while rules are loaded. */
@@ -133,10 +135,10 @@ export class WorkloadFirewall implements AsyncDisposable {
 
   async #run(signal: AbortSignal): Promise<number> {
     const { registry, membership, self } = this.#deps;
-    const { networks, ownPorts } = this.#options;
+    const { networks, ownPorts, hasPrivatePorts } = this.#options;
     this.#isCurrent ||= registry.status().ageMs !== null && registry.state.members.has(self);
     const isOn = networks !== null && (this.#wasMember || registry.state.members.has(self));
-    const context = { self, ownPorts, isCurrent: this.#isCurrent, before: this.#stored };
+    const context = { self, ownPorts, hasPrivatePorts, isCurrent: this.#isCurrent, before: this.#stored };
     const admission = isOn ? admissionOf({ registry: registry.state, membership }, context) : null;
     await this.#load(
       admission && { sources: sourcesOf(admission, networks ?? []), ports: admission.ports },
@@ -185,7 +187,8 @@ export class WorkloadFirewall implements AsyncDisposable {
     const used = new Set([
       ...instances.reports().instances.flatMap(({ port }) => port ?? []),
       ...replicaPortsOf(registry.state),
-    ]).intersection(guardedPortsOf(registry.state, self));
+      ...privatePortsOf(registry.state.replicaSets.values()),
+    ]).intersection(guardedPortsOf(registry.state, { ...this.#options, self }));
     if (used.size === 0) return false;
     return (await allListeners()).some(
       ({ address, port }) => used.has(port) && isPublicListener(address.replaceAll(/[[\]]/g, ""), addresses),

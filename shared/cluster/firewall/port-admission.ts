@@ -1,6 +1,7 @@
 import { Type, type Static } from "typebox";
 
 import { freePorts, NODE_PORTS, portOf } from "#shared/databases/plans/port-allocation.ts";
+import { privatePortsOf } from "#shared/databases/proxy/private-ports.ts";
 import { balancerOf } from "#shared/elastic/health-check.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { INSTANCE_PORTS, requestedPortOf } from "#shared/instances/fixed-ports.ts";
@@ -37,6 +38,8 @@ export interface AdmissionContext {
   readonly self: MemberId;
   /** The ports of the agent's own listeners, such as the API's. */
   readonly ownPorts: readonly number[];
+  /** False if the host's `database.port_listen` publishes all proxy ports. */
+  readonly hasPrivatePorts: boolean;
   /** Whether the registry has caught up since the agent started. Until then it may lack members and workloads. */
   readonly isCurrent: boolean;
   readonly before: Admission | null;
@@ -57,7 +60,7 @@ export function admissionOf({ registry, membership }: ClusterView, context: Admi
   const guests = [...registry.instances.values()].flatMap(({ kind, nics }) =>
     INSTANCE_KINDS[kind].isGuest ? nics.flatMap(({ ip }) => ip ?? []) : [],
   );
-  const ports = new Set(kept === null ? guardedPortsOf(registry, self) : kept.ports.flatMap(portsIn));
+  const ports = new Set(kept === null ? guardedPortsOf(registry, context) : kept.ports.flatMap(portsIn));
   for (const port of ownPorts) ports.delete(port);
   return { members, guests: kept?.guests ?? sourcesAmong(guests), ports: rangesOf(ports) };
 }
@@ -68,7 +71,10 @@ export function sourcesOf({ members, guests }: Admission, networks: readonly str
 }
 
 /** Returns the ports that muster chooses for workloads, without those that a user has published on this host. */
-export function guardedPortsOf(registry: State, self: MemberId): ReadonlySet<number> {
+export function guardedPortsOf(
+  registry: State,
+  { self, hasPrivatePorts }: Pick<AdmissionContext, "self" | "hasPrivatePorts">,
+): ReadonlySet<number> {
   const replicas = new Set(replicaPortsOf(registry));
   const ports = new Set([
     ...portsIn([INSTANCE_PORTS.first, INSTANCE_PORTS.last]),
@@ -81,6 +87,7 @@ export function guardedPortsOf(registry: State, self: MemberId): ReadonlySet<num
     ...registry.replicaSets.values().flatMap(({ port, readPort }) => [port, readPort]),
   ];
   for (const port of published) ports.delete(port ?? 0);
+  if (hasPrivatePorts) for (const port of privatePortsOf(registry.replicaSets.values())) ports.add(port);
   return ports;
 }
 

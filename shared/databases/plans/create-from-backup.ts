@@ -25,10 +25,15 @@ const COUNTS_REPLICAS = /^(?:min-(?:replicas|slaves)-to-write|replication_synchr
 /** Plans a database from a backup, with its settings as defaults. Throws `bad_request` if it does not fit. */
 export function createFromBackup(state: Readonly<RegistryState>, request: SetSpec, backup: Backup): JobSpec {
   const { replicaset, name } = request;
+  const { private_port: isChosen, ...spec } = request;
+  const former = formerPort(state, name, backup);
+  // A database that gets its former port back serves the same clients as before.
+  const isPrivate = isChosen === true && (former === null || backup.settings?.isPortPrivate === true);
   const set = {
-    ...request,
+    ...spec,
+    ...(isPrivate && { private_port: true as const }),
     memory: memoryFor(request, backup),
-    port: request.port ?? formerPort(state, name, backup),
+    port: request.port ?? former,
   };
   const restore = { replicaset, backup: backup.id, from: backup.peer };
   // Older agents can neither validate a backup's engine options nor roll back a failed database creation.

@@ -1,4 +1,5 @@
 import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.ts";
+import { PRIVATE_PORTS_SINCE } from "#shared/registry/queries/private-ports.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { HOST_TASK, JOIN_TASK, unfinishedTasks } from "./provisioning-tasks.ts";
@@ -19,6 +20,11 @@ export function usedPorts(registry: Readonly<RegistryState>): ReadonlySet<number
   for (const { params } of unfinishedTasks(registry, [HOST_TASK, JOIN_TASK]))
     used.add(Number(params["port"]));
   return used;
+}
+
+/** Returns a new database's port fields. Null leaves the choice to muster, whose port is private. */
+export function portFieldsOf({ level }: Pick<RegistryState, "level">, port: number | null) {
+  return { port, ...(port === null && level >= PRIVATE_PORTS_SINCE && { private_port: true as const }) };
 }
 
 interface PortRange {

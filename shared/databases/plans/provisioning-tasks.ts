@@ -42,6 +42,8 @@ export const JoinTaskParams = Type.Object({
   /** Memory limit per replica, in bytes. Null means the engine's default. */
   memory: Type.Union([Type.Integer({ minimum: 1 }), Type.Null()]),
   port: SetPort,
+  /** See `isPortPrivate` of `ReplicaSet`. */
+  private_port: Type.Optional(Type.Literal(true)),
   /** A uid reserved for the replica set. Defaults to the next free one. */
   uid: Type.Optional(Count),
   /** Engine options other than the memory limit. */

@@ -69,6 +69,8 @@ export type PrimaryQuery = { readonly node: string; readonly nonce: string } & (
 export interface ProxyConfig {
   /** IP addresses that the database proxy listens on. */
   readonly listen: readonly string[];
+  /** The ports that listen on other addresses than `listen`. Absent before 0.6.0. */
+  readonly private?: { readonly ports: readonly number[]; readonly listen: readonly string[] };
   readonly routes: readonly Route[];
   /** The key for datagrams to lease watchdogs. Absent before 0.5.0. */
   readonly key?: string | null;

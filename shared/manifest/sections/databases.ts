@@ -3,6 +3,7 @@ import { databaseSpec } from "#shared/databases/database-spec.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import { backupJobSpec, lockOf } from "#shared/databases/plans/backup-restore-reinitialize.ts";
 import { orderStep } from "#shared/databases/plans/plan-dispatch.ts";
+import { portFieldsOf } from "#shared/databases/plans/port-allocation.ts";
 import { REPLICAS_DEFAULT } from "#shared/databases/plans/provision-replica-set.ts";
 import { isKind } from "#shared/errors/app-error.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
@@ -45,7 +46,8 @@ function describe(state: State, set: ReplicaSet) {
     replicas: set.copies ?? set.nodes.length,
     durability: set.promise ?? ("fast" as const),
     memory: memory === null ? null : formatSize(Math.ceil(memory / MIB)),
-    port: set.port ?? null,
+    // A manifest that names a port publishes it.
+    port: set.isPortPrivate ? null : (set.port ?? null),
     read_port: set.readPort ?? null,
     tls: set.tls ?? null,
     sharding: role === "none" ? null : role,
@@ -98,6 +100,7 @@ function planCreation(draft: Draft, name: string, spec: DatabaseSpec): void {
   const replicaset = newUuid();
   const copies = Array.from({ length: replicas }, newUuid);
   const optional = {
+    ...portFieldsOf(draft.state, port),
     ...(tls !== null && { tls }),
     ...(Object.keys(options).length > 0 && { options }),
     ...shardingFieldsIn(spec),
@@ -114,7 +117,7 @@ function planCreation(draft: Draft, name: string, spec: DatabaseSpec): void {
     steps: [
       orderStep({
         what: "create_database",
-        set: { replicaset, name, engine, promise, memory: bytesOf(memory), port, copies, ...optional },
+        set: { replicaset, name, engine, promise, memory: bytesOf(memory), copies, ...optional },
       }),
     ],
     untriedSteps:

@@ -26,6 +26,8 @@ export const ReplicaSet = Type.Object({
   copies: Type.Optional(Count),
   /** Port on every host that proxies to the current primary, if any. Unique among replica sets. */
   port: Type.Optional(Count),
+  /** Set if muster chose `port`, which then listens only at the cluster address and loopback by default. */
+  isPortPrivate: Type.Optional(Type.Literal(true)),
   /** Port on every host that proxies to a read-only replica, if any. */
   readPort: Type.Optional(Count),
   /** If set, the replicas use only TLS. With `optional`, the proxy ports also accept plaintext clients. */

@@ -2,6 +2,7 @@ import { Type, type Static } from "typebox";
 
 import { REPLICA_SET_NODES_MAX, SET_NAME, SET_UID_MAX } from "#shared/registry/limits.ts";
 import { enginesByUuid, findNodeByName } from "#shared/registry/queries/database-nodes.ts";
+import { PRIVATE_PORTS_SINCE } from "#shared/registry/queries/private-ports.ts";
 import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
 import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
@@ -54,6 +55,8 @@ const SetFields = {
   name: Name,
   copies: Copies,
   port: Port,
+  /** If absent, a private port stays private until its number changes. */
+  private_port: newSince(PRIVATE_PORTS_SINCE, Type.Optional(Type.Boolean())),
   read_port: ReadPort,
   uid: Uid,
   tls: Tls,
@@ -186,6 +189,7 @@ function put(state: RegistryState, { uuid, nodes, ...given }: SetFields): Outcom
     return refuse("bad_request", { field: "sharding", rule: "needs Tarantool" });
   const uid = before?.uid ?? given.uid ?? nextUid(state);
   const { tls = before?.tls ?? "off", source = before?.source ?? null } = given;
+  const { private_port: isPortPrivate = before?.isPortPrivate === true && newPort === before.port } = given;
   const changed: ReplicaSet = {
     uuid,
     ...(uid === undefined ? {} : { uid }),
@@ -195,6 +199,7 @@ function put(state: RegistryState, { uuid, nodes, ...given }: SetFields): Outcom
     ...(newName === undefined ? {} : { name: newName }),
     ...(newCopies === undefined ? {} : { copies: newCopies }),
     ...(newPort === undefined ? {} : { port: newPort }),
+    ...(isPortPrivate && newPort !== undefined && { isPortPrivate }),
     ...(readPort === undefined ? {} : { readPort }),
     ...(tls === "off" ? {} : { tls }),
     ...(source === null ? {} : { source }),

@@ -55,7 +55,9 @@ function startProxy(): number {
 
 const untilExited = (pid: number) => vi.waitFor(() => expect(identify(pid)).toBeNull(), LONG);
 
-async function open(address: { readonly path: string } | { readonly port: number }): Promise<Socket> {
+async function open(
+  address: { readonly path: string } | { readonly port: number; readonly host?: string },
+): Promise<Socket> {
   const socket = connect({ host: HOST, allowHalfOpen: "port" in address, ...address });
   stack.defer(() => void socket.destroy());
   await once(socket, "connect");
@@ -138,6 +140,21 @@ test("a handover closes and refuses no connection, and the old proxy exits after
   kept.destroy();
   await untilExited(old);
   expect(await text((await open({ port })).end("PING\r\n"))).toBe("abye");
+});
+
+test("a private port listens only on its own addresses, and keeps its connections when it is published", async () => {
+  startProxy();
+  const routes = [{ replicaset: "set", port, target: await database("a"), term: 1, safe: null }];
+  const config = { listen: ["0.0.0.0"], routes };
+  const atOther = async () => ask(await open({ port, host: "127.0.0.2" }));
+  (await connectAgent()).send({ ...config, private: { ports: [port], listen: [HOST] } });
+  const client = await vi.waitFor(lastingClient, LONG);
+  await handOver();
+  await expect(atOther()).rejects.toThrow("ECONNREFUSED");
+  const later = await lastingClient();
+  (await connectAgent()).send(config);
+  expect(await vi.waitFor(atOther, LONG)).toBe("a");
+  expect([await ask(client), await ask(later)]).toEqual(["a", "a"]);
 });
 
 test("a failover during a handover reaches the successor", async () => {

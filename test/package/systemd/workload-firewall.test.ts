@@ -28,7 +28,7 @@ describe.skipIf(deb === "")("workload_ports_from on packaged hosts", { shuffle: 
   const run = (script: string, host = "h1") => hosts.run(host, `cd /srv; ${FUNCTIONS}\n${script}`);
   /** Returns the ports of the workloads to which h2 can connect. */
   async function openPorts(address = "10.88.0.1"): Promise<number[]> {
-    const script = `for port in 15123 ${chosen} 20000; do
+    const script = `for port in 15123 ${chosen} 20000 10000; do
       timeout 2 bash -c ": </dev/tcp/${address}/$port" 2>/dev/null && echo $port || true; done`;
     return (await run(script, "h2")).split("\n").filter(Boolean).map(Number);
   }
@@ -84,7 +84,7 @@ describe.skipIf(deb === "")("workload_ports_from on packaged hosts", { shuffle: 
     const [token] = /muster1\.\S+/.exec(await run("muster token create")) ?? [];
     await run(`mv /usr/sbin/nft /srv; muster join ${token}`, "h2");
     await untilAlive(hosts, 2);
-    expect(await openPorts()).toEqual([15_123, chosen, 20_000]);
+    expect(await openPorts()).toEqual([15_123, chosen, 20_000, 10_000]);
     await run("wait_for '(muster status || true) | grep \"h2 cannot apply.*nft is not installed\"'");
     await run("mv nft /usr/sbin; wait_for 'has_table | grep 10.88.0.1'", "h2");
     await run("muster leave --yes; wait_for '! has_table'", "h2");
@@ -92,9 +92,24 @@ describe.skipIf(deb === "")("workload_ports_from on packaged hosts", { shuffle: 
     expect(await openPorts()).toEqual([15_123]);
   });
 
+  test("a database's private port follows the cluster address, and is published by naming it", async () => {
+    const listens = (...addresses: readonly string[]) =>
+      `wait_for '[ "$(ss -Hltn sport = 10000 | awk "{ print \\$4 }" | sort | xargs)" = "${addresses.map((one) => `${one}:10000`).join(" ")}" ]'`;
+    await run(`${listens("10.88.0.1", "127.0.0.1", "[::1]")}
+      muster export >export.yaml; muster apply -f export.yaml | grep -i 'nothing to change'
+      muster databases create other --replicas 1 --memory 64M | grep 'other --port 10001.*publishes'
+      muster databases change other --port 10001; wait_for 'ss -Hltn | grep 0.0.0.0:10001'
+      wait_for '! has_table | grep 10001'
+      muster config set database.port_listen=0.0.0.0; ${listens("0.0.0.0")}
+      muster config unset database.port_listen --yes
+      ip address add 10.88.0.11/24 dev host0; wait_for 'muster address h1 10.88.0.11'
+      ${listens("10.88.0.11", "127.0.0.1", "[::1]")}
+      muster address h1 10.88.0.1; wait_for 'ss -Hltn | grep 10.88.0.1:20000'`);
+  });
+
   test("ends when it is unset, and with the package", async () => {
     await run("muster config unset workload_ports_from; wait_for '! has_table'");
-    expect(await openPorts()).toEqual([15_123, chosen, 20_000]);
+    expect(await openPorts()).toEqual([15_123, chosen, 20_000, 10_000]);
     await run(`muster config set workload_ports_from=members --yes
       wait_for 'systemctl is-active muster-firewall'; apt-get remove -y muster
       if has_table || systemctl is-active muster-firewall; then exit 1; fi`);

@@ -131,7 +131,7 @@ function endpointOf(queries: Queries, { set, settings }: Bdb): BdbView["endpoint
   const addresses = membersByUid(registry).flatMap(({ peer, addr, external_addrs: outer }) => {
     const isClosed = membership.view(peer).report?.closedPorts?.some((one) => one.port === port) ?? false;
     const isOpen = liveReportOf({ registry, membership }, peer) !== null && !isClosed;
-    return isOpen ? (outer.length > 0 ? outer : [addr]) : [];
+    return isOpen ? (outer.length > 0 && set?.isPortPrivate !== true ? outer : [addr]) : [];
   });
   return endpoint(uid, addresses, port);
 }

@@ -86,6 +86,7 @@ describe("defaults", () => {
         },
         healthListen: ["0.0.0.0", "::"].map((address) => ({ address, port: 8008 })),
         portListen: ["0.0.0.0", "::"],
+        isPortListenDefault: true,
       },
       serviceDownMs: 60_000,
       bootstrap: { allowFrom: [], socketOnly: false, openStatus: false, clockLimitMs: 5000 },

@@ -23,7 +23,7 @@ for (const [n, uuid] of ["a", "b"].entries()) {
 log.must({ type: "config.apply" });
 const saved = settingsOf(log.state, "a", "redis") as BackupSettings;
 
-function created(request: Partial<SetSpec>, { memoryBytes = MIB, level = 4 } = {}) {
+function created(request: Partial<SetSpec>, { memoryBytes = MIB, level = 4, settings = {} } = {}) {
   const origin = { at: 0, host: "h", node: "shop" };
   const backup = {
     ...origin,
@@ -39,7 +39,7 @@ function created(request: Partial<SetSpec>, { memoryBytes = MIB, level = 4 } = {
     checked: "opened",
     job: null,
     peer: "peer-1",
-    settings: { ...saved, name: "shop", port: 10_007 },
+    settings: { ...saved, name: "shop", port: 10_007, ...settings },
   } as const;
   const set: SetSpec = {
     replicaset: "s",
@@ -65,6 +65,15 @@ test("a backup records secret and per-host options by name only", () => {
     omitted: ["masterauth", "replica-priority", "tls-key-file-pass"],
   });
   expect(JSON.stringify(saved)).not.toContain("hidden");
+});
+
+test.each([
+  ["a published port that returns stays published", "shop", {}, undefined],
+  ["a private port that returns stays private", "shop", { isPortPrivate: true }, true],
+  ["a newly chosen port is private", "copy", {}, true],
+])("%s", (_what, name, settings, isPrivate) => {
+  const [order] = created({ name, private_port: true }, { level: 6, settings });
+  expect(order?.set?.private_port).toBe(isPrivate);
 });
 
 test("a restore names each difference", () => {

@@ -45,6 +45,7 @@ function open(log: RegistryLog, networks: readonly string[] | null, instancePort
   const options = {
     networks,
     ownPorts: [],
+    hasPrivatePorts: true,
     file: join(directory, "firewall.json"),
     loadedFile: join(directory, "rules.nft"),
   };

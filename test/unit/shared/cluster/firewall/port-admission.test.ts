@@ -15,7 +15,13 @@ import { makeFacts } from "#test/support/host-facts-builder.ts";
 import { clusterViewOf, makeInstanceSpec, withHosts } from "#test/support/instances/instance-builders.ts";
 import type { RegistryLog } from "#test/support/registry-log.ts";
 
-const CONTEXT: AdmissionContext = { self: "peer-1", ownPorts: [], isCurrent: true, before: null };
+const CONTEXT: AdmissionContext = {
+  self: "peer-1",
+  ownPorts: [],
+  hasPrivatePorts: true,
+  isCurrent: true,
+  before: null,
+};
 
 /** `ofSecond` are the addresses that the second host reports. */
 function admission(log: RegistryLog, context: Partial<AdmissionContext> = {}, ofSecond?: readonly string[]) {
@@ -77,6 +83,13 @@ describe("the guarded ports", () => {
     ]);
     const before = { members: {}, guests: [], ports };
     expect(admission(withHosts(1), { before, isCurrent: false }).ports).toEqual(ports);
+  });
+
+  test("include a private proxy port, unless the host's settings publish it", () => {
+    const log = withHosts(1, { level: 6 });
+    log.state.replicaSets.set("set", { port: 10_000, isPortPrivate: true } as ReplicaSet);
+    expect(admission(log).ports[0]).toEqual([10_000, 10_000]);
+    expect(admission(log, { hasPrivatePorts: false }).ports).toEqual([[15_000, 20_099]]);
   });
 
   test("exclude what is published on this host", () => {

@@ -1,0 +1,20 @@
+import { scopeOf } from "#shared/lib/ip-address.ts";
+import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
+
+/** Returns the proxy ports that stay off a host's other networks. */
+export function privatePortsOf(sets: Iterable<ReplicaSet>): number[] {
+  return [...sets].flatMap(({ port, isPortPrivate }) => (isPortPrivate === true ? (port ?? []) : []));
+}
+
+/**
+ * Narrows the proxy's default addresses to the cluster address and loopback. Addresses that lack the cluster address
+ * stay as they are, because the host's instances connect to the first of them.
+ */
+export function privateAddressesOf(listen: readonly string[], clusterAddress: string): readonly string[] {
+  const wildcard = clusterAddress.includes(":") ? "::" : "0.0.0.0";
+  if (!listen.includes(clusterAddress) && !listen.includes(wildcard)) return listen;
+  const loopback = listen
+    .map((address) => ({ "0.0.0.0": "127.0.0.1", "::": "::1" })[address] ?? address)
+    .filter((address) => scopeOf(address) === "loopback");
+  return [...new Set([clusterAddress, ...loopback])];
+}

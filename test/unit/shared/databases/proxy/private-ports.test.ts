@@ -1,0 +1,81 @@
+import { describe, expect, test } from "vitest";
+
+import type { Manifest } from "#shared/contract/manifest.ts";
+import { portFieldsOf } from "#shared/databases/plans/port-allocation.ts";
+import { privateAddressesOf, privatePortsOf } from "#shared/databases/proxy/private-ports.ts";
+import { Prng } from "#shared/lib/prng.ts";
+import { runToCompletion } from "#shared/lib/time-slicing.ts";
+import type { EpochMs } from "#shared/lib/time.ts";
+import { exportManifest, planManifest } from "#shared/manifest/manifest.ts";
+import { inClearText } from "#shared/registry/queries/database-login-encryption.ts";
+import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
+import { clusterViewOf, makeHostView } from "#test/support/instances/instance-builders.ts";
+
+test.each([
+  [["0.0.0.0", "::"], "10.0.0.1", ["10.0.0.1", "127.0.0.1", "::1"]],
+  [["0.0.0.0", "::"], "fd00::1", ["fd00::1", "127.0.0.1", "::1"]],
+  [["203.0.113.1", "10.0.0.1", "127.0.0.1"], "10.0.0.1", ["10.0.0.1", "127.0.0.1"]],
+  [["127.0.0.2"], "127.0.0.2", ["127.0.0.2"]],
+  [["127.0.0.1"], "10.0.0.1", ["127.0.0.1"]],
+])("of %j, a private port at %s listens on %j", (listen, address, expected) => {
+  expect(privateAddressesOf(listen, address)).toEqual(expected);
+});
+
+test.each([
+  [6, null, { port: null, private_port: true }],
+  [6, 10_000, { port: 10_000 }],
+  [5, null, { port: null }],
+])("at rules level %i, a new database with the port %s has %j", (level, port, fields) => {
+  expect(portFieldsOf({ level }, port)).toEqual(fields);
+});
+
+describe("a private port", () => {
+  function fixture() {
+    const set = { name: "shop", port: 10_000, copies: 1, private_port: true };
+    const log = withReplicaSet(["a"], { level: 6, engine: "redis", set });
+    const { liveness, report } = makeHostView();
+    const host = { liveness, report: report && { ...report, engines: ["redis"] } };
+    const clusterView = clusterViewOf(log, [host, host, host]);
+    const plan = (databases: NonNullable<Manifest["databases"]>) =>
+      runToCompletion(
+        planManifest(
+          { clusterView, at: 0 as EpochMs, random: new Prng(0) },
+          { databases },
+          {
+            by: "admin",
+            prunes: false,
+            newUuid: () => crypto.randomUUID(),
+            openLogins: inClearText,
+            parseSetting: () => expect.unreachable(),
+            reports: { statusOf: () => undefined, isInGrace: () => false },
+          },
+        ),
+      );
+    return { log, clusterView, plan };
+  }
+
+  test.each([
+    [{ port: 10_000, promise: "safe" }, [10_000]],
+    [{ port: 10_001 }, []],
+    [{ private_port: false }, []],
+  ] as const)("after the update %j, the private ports are %j", (fields, ports) => {
+    const { log } = fixture();
+    log.must({ type: "replicaset.update", uuid: SET, nodes: [{ uuid: "a", master: true }], ...fields });
+    expect(privatePortsOf(log.state.replicaSets.values())).toEqual(ports);
+  });
+
+  test("is not exported, so that the export changes nothing, and publishes nothing elsewhere", () => {
+    const { clusterView, plan } = fixture();
+    const options = { showsSecrets: true, openLogins: inClearText, namesOrigin: false };
+    const { shop = {} } = (exportManifest(clusterView, options).manifest as Manifest).databases ?? {};
+    expect(shop).toMatchObject({ replicas: 1 });
+    expect(plan({ shop }).changes).toEqual([]);
+    expect(JSON.stringify(plan({ copy: shop }))).toContain('"private_port":true');
+  });
+
+  test("is published by a manifest that names it", () => {
+    expect(fixture().plan({ shop: { port: 10_000 } }).changes).toMatchObject([
+      { action: "change", fields: [{ field: "port", to: 10_000 }] },
+    ]);
+  });
+});
