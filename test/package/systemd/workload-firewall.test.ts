@@ -1,6 +1,10 @@
-import { basename } from "node:path";
+import { mkdtempDisposable } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { basename, join } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
+
+import { makeRootArchive } from "#test/support/instances/container-image.ts";
 
 import { SystemdHosts } from "./hosts.ts";
 import { uncompressedPackage } from "./package-setup.ts";
@@ -39,7 +43,7 @@ describe.skipIf(deb === "")("workload_ports_from on packaged hosts", { shuffle: 
       await hosts.put(`h${n}`, deb, "/srv");
       await run(
         `ip address add 198.51.100.${n}/24 dev host0
-         mkdir -p /etc/muster; touch /etc/muster/allow-images; apt-get install -y ./${basename(deb)}`,
+         mkdir -p /etc/muster; touch /etc/muster/allow-{images,containers}; apt-get install -y ./${basename(deb)}`,
         `h${n}`,
       );
     }
@@ -105,6 +109,24 @@ describe.skipIf(deb === "")("workload_ports_from on packaged hosts", { shuffle: 
       ip address add 10.88.0.11/24 dev host0; wait_for 'muster address h1 10.88.0.11'
       ${listens("10.88.0.11", "127.0.0.1", "[::1]")}
       muster address h1 10.88.0.1; wait_for 'ss -Hltn | grep 10.88.0.1:20000'`);
+  });
+
+  test("guards a container's port, and admits the container to its host's ports", async () => {
+    await using directory = await mkdtempDisposable(join(tmpdir(), "muster-root-"));
+    await hosts.put("h1", makeRootArchive(directory.path), "/srv");
+    const serve = `until nc -w 2 10.88.0.1 ${chosen} </dev/null; do sleep 1; done; httpd -f -p 80 -h /etc`;
+    const images = { box: { kind: "container", file: "root.tar.gz", command: ["sh", "-c", serve] } };
+    const manifest = { images, instances: { box: { image: "box", container_port: 80 } } };
+    const url = await run(`cat >box.json <<'END'\n${JSON.stringify(manifest)}\nEND
+      mknod /dev/loop-control c 10 237; for n in $(seq 0 127); do mknod /dev/loop$n b 7 $n; done
+      systemctl restart muster; wait_for 'muster apply -f box.json'
+      url() { echo "http://$(ss -Hltnp | awk '/"nft"/ { print $4 }')/note"; }
+      wait_for 'curl -f -m 2 $(url)'; url`);
+    const request = `curl -fsS -m 3 ${url.trim()}`;
+    await expect(run(request, "h2")).rejects.toThrow(/timed out|Timeout/);
+    await run("muster config set workload_ports_from=members,10.88.0.2");
+    await run(`wait_for '${request}'`, "h2");
+    expect(await run("systemctl show --value --property=NRestarts muster-firewall")).toBe("0\n");
   });
 
   test("ends when it is unset, and with the package", async () => {

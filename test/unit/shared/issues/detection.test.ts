@@ -556,9 +556,9 @@ test("public workload ports are one advisory, which names a private address to m
   const addresses = ["203.0.113.2", "100.64.0.2"].flatMap((address) =>
     facts.static.addresses.slice(0, 1).map((seeded) => ({ ...seeded, address })),
   );
-  const troubles = [hostIssue("ports_public")];
-  reportFrom(B, { troubles, facts: { ...facts, static: { ...facts.static, addresses } } });
-  reportFrom(C, { troubles });
+  const issues = [hostIssue("ports_public")];
+  reportFrom(B, { troubles: issues, facts: { ...facts, static: { ...facts.static, addresses } } });
+  reportFrom(C, { troubles: issues });
   change(B, { addr: "203.0.113.2" });
   expect(issuesOf(known())).toMatchObject([
     {
