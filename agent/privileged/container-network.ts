@@ -51,7 +51,11 @@ export function natChainsOf({ ports, names }: ContainerNetwork): string {
     admitted: [
       // The kernel runs a NAT chain after the filters, and only for a connection's first packet.
       "type nat hook input priority 90",
-      ...forwarded.map(({ match }) => `${match} dup to $address device $veth drop`),
+      // Only a SYN counts, because a stateless firewall passes all other packets.
+      ...forwarded.map(
+        ({ match }) =>
+          `${match} tcp flags & (syn | ack | rst | fin) == syn dup to $address device $veth drop`,
+      ),
       // A name server on loopback serves only clients on loopback.
       "iifname $veth ip daddr $resolver th dport 53 snat to 127.0.0.1",
     ],

@@ -51,6 +51,7 @@ export const ISSUE_KINDS = {
   instance_unmirrored: "warning",
   instance_backup_failed: "warning",
   instance_exposed: "warning",
+  containers_cannot_restart: "warning",
   instance_secret_outdated: "warning",
   elastic_degraded: "warning",
   service_failing: "warning",

@@ -1,4 +1,4 @@
-import { cliNameOrId } from "#shared/lib/human-readable-format.ts";
+import { cliNameOrId, formatNameList } from "#shared/lib/human-readable-format.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { membersByUid, withHostNames } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -24,6 +24,7 @@ import {
 } from "./remedies.ts";
 import { failureCauseOf, instanceRunId } from "./local-detection.ts";
 import { outdatedSecretIssues } from "./outdated-secrets.ts";
+import { hasOwnNetwork } from "#shared/model/container-network.ts";
 
 /** Returns the issues of instances, elastic clusters and services. */
 export function workloadIssues(context: IssueContext): DetectedIssue[] {
@@ -35,6 +36,7 @@ export function workloadIssues(context: IssueContext): DetectedIssue[] {
       ...instanceIssues(context, member),
       ...backupIssues(context, member),
       ...exposureIssues(context, member),
+      ...containerNetworkIssues(context, member),
       ...serviceIssues(context, member),
     ]),
     ...unmirroredIssues(context),
@@ -150,6 +152,33 @@ function exposureIssues(
       ];
     },
   );
+}
+
+/** Reports a host that runs containers with their own network, but has not got the programs to create another. */
+function containerNetworkIssues(
+  { registry, membership }: IssueContext,
+  { peer, name }: Member,
+): DetectedIssue[] {
+  const offer = membership.view(peer).report?.instances;
+  if (offer === undefined || offer.forwardsPorts) return [];
+  const names = offer.instances.flatMap(({ uuid, state }) => {
+    const instance = registry.instances.get(uuid);
+    return state === "up" && instance && hasOwnNetwork(instance) ? instance.name : [];
+  });
+  if (names.length === 0) return [];
+  return [
+    {
+      kind: "containers_cannot_restart",
+      subject: name,
+      hosts: [name],
+      since: null,
+      summary: `Host ${name} could not start ${formatNameList(names)} again`,
+      meaning: "A container with container_port or uses needs programs that the host lacks.",
+      remedy: "Install them:",
+      command: "apt-get install nftables iproute2",
+      on: name,
+    },
+  ];
 }
 
 /** Reports failing services, except agents and databases, which have their own issue kinds. */

@@ -5,7 +5,7 @@ import { Type, type Static } from "typebox";
 /** The first rules level with `uses`, several container ports, and the parts of an address as variables. */
 export const NAMES_SINCE = 6;
 export const CONTAINER_PORTS_MAX = 16;
-export const USES_MAX = 64;
+const USES_MAX = 64;
 
 /** The addresses of containers with their own network. agent/privileged/container-network.sh assigns them. */
 export const CONTAINER_SUBNET = "169.254.64.0/18";

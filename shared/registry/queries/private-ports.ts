@@ -5,17 +5,13 @@ import { elasticNodeOf } from "./elastic-clusters.ts";
 /** The first rules level at which the ports that muster chooses for a new workload stay off other networks. */
 export const PRIVATE_PORTS_SINCE = 6;
 
-/** Whether a workload was created under that rule. An older one keeps listening on all of its host's addresses. */
-export function isPrivateByDefault(
-  { level, cluster }: Pick<RegistryState, "level" | "cluster">,
-  { createdAt }: { readonly createdAt: number },
-): boolean {
-  return level >= PRIVATE_PORTS_SINCE && createdAt > (cluster?.openPortsUntil ?? -1);
-}
-
-/** Whether the ports that muster chooses for an instance are private. `uses` or a list of ports opts an older one in. */
+/**
+ * Whether the ports that muster chooses for an instance are private. A workload from before that level keeps listening
+ * on all of its host's addresses, until it gets `uses` or a list of ports.
+ */
 export function hasPrivatePorts(state: Readonly<RegistryState>, instance: Instance): boolean {
   if (Array.isArray(instance.container_port) || instance.uses !== undefined) return true;
   const group = state.elasticClusters.get(elasticNodeOf(state, instance.uuid)?.cluster ?? "");
-  return isPrivateByDefault(state, { createdAt: group?.initAt ?? instance.createdAt });
+  const createdAt = group?.initAt ?? instance.createdAt;
+  return state.level >= PRIVATE_PORTS_SINCE && createdAt > (state.cluster?.openPortsUntil ?? -1);
 }

@@ -65,6 +65,13 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
       expect(await run("muster apply -f shop.yaml")).toContain("nothing to change");
     });
 
+    test("are named by status while their host lacks nftables", async () => {
+      await run("mv /usr/sbin/nft .");
+      await eventually("muster status || true").toMatch(/could not start (old, user|user, old) again/);
+      await run("mv nft /usr/sbin");
+      await eventually("muster status || true").not.toContain("could not start");
+    });
+
     test("stay at all addresses after a restart, unlike a new container's", async () => {
       await eventually(`echo 'instances: { new: { ${SERVER}, uses: [old] } }' | muster apply -f -`).toContain(
         "applied",

@@ -6,6 +6,8 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
 import { makeRootArchive } from "#test/support/instances/container-image.ts";
 
+import { printed } from "#test/support/manual/doc-commands.ts";
+
 import { SystemdHosts } from "./hosts.ts";
 import { uncompressedPackage } from "./package-setup.ts";
 import { untilAlive } from "./wait-for-members.ts";
@@ -65,7 +67,8 @@ describe.skipIf(deb === "")("workload_ports_from on packaged hosts", { shuffle: 
   });
 
   test("closes the ports that muster chose, except to listed networks", async () => {
-    await run("muster config set workload_ports_from=members,198.51.100.0/24 --yes; wait_for has_table");
+    const setting = printed("NETWORKS", "muster config set").replace("10.8.0.0", "198.51.100.0").trim();
+    await run(`${setting} --yes; wait_for has_table`);
     expect([await openPorts(), await openPorts(PUBLIC)]).toEqual([[15_123], [15_123, chosen]]);
     await run(`muster config set workload_ports_from=members --yes
       wait_for '! has_table | grep 198.51.100.0'; wait_for '! (muster status || true) | grep workload_ports_from'`);

@@ -11,7 +11,6 @@ const { state } = new LocalRegistry();
 /** Strings in the sources that look like the name of a job operation, but are none. */
 const OTHER_NAMES = [
   "OP_ID",
-  "INSTANCE_ADDRESS",
   "INSTANCE_BE",
   "INSTANCE_HV",
   "INSTANCE_NAME",
