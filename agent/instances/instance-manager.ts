@@ -82,12 +82,13 @@ import { provisioningOf, type Provisioning } from "./provisioning.ts";
 import type { BackupStoreSetting } from "#agent/ports/backup-store.ts";
 import { InstanceBackups } from "./backups/instance-backups.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
-import { hasNetworkTools } from "#agent/host/programs/container-runtimes.ts";
+import { hasNetworkTools, NETWORK_TOOLS } from "#agent/host/programs/container-runtimes.ts";
 import { NextImages } from "./images/next-images.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { fitInstanceReports } from "#shared/model/fit-instance-reports.ts";
 import { INSTANCE_SCAN_MS } from "#shared/lib/limits.ts";
+import { watchProgram } from "#agent/host/programs/find-program.ts";
 
 const InstanceTaskParams = Type.Object({ uuid: PlainUuid });
 const RecreateDisksParams = Type.Object({
@@ -369,6 +370,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       }),
     );
     if (this.#hostDrivers.hasFailedProbe) probes.start();
+    for (const name of NETWORK_TOOLS) this.#stack.use(watchProgram(name, () => this.#changes.schedule()));
     this.#stack.use(await this.#haproxy.watch(() => this.#changes.schedule()));
     if (!this.#haproxy.isFound && ![null, BALANCERS_OFF].includes(this.#balancers.setting))
       this.#deps.log.warn({}, "load balancing is disabled on this host until haproxy is installed");

@@ -8,9 +8,11 @@ import { hasProgram } from "./find-program.ts";
 /** Programs required to run containers, keyed by package name. */
 const REQUIRED_PROGRAMS = { catatonit: CONTAINER_INIT, e2fsprogs: "/sbin/mke2fs" };
 
+export const NETWORK_TOOLS = ["nft", "ip"];
+
 /** Whether this host has the programs that give a container its own network. */
 export const hasNetworkTools = (): boolean =>
-  ["nft", "ip"].every((name) =>
+  NETWORK_TOOLS.every((name) =>
     ["/usr/sbin", "/usr/bin", "/sbin"].some((path) => existsSync(`${path}/${name}`)),
   );
 
