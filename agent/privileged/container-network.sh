@@ -14,7 +14,7 @@ refuse() {
 	exit 125
 }
 
-# Arguments: a number that no other container of this host has, and the name server on the host's loopback.
+# Arguments: a number that no other container of this host has, and the name server on the host's loopback, if any.
 # Sets $address, and $keeper to the process that holds the container's ports and rules.
 createNetwork() {
 	local device=musterveth$1
@@ -25,7 +25,7 @@ createNetwork() {
 	passIptables
 	warnOfDroppingChains
 	createLink "$device"
-	loadRules "$device" "$2"
+	loadRules "$device" "${2:-${SUBNET%/*}}" # No device has that default.
 }
 
 # Replies to a container are forwarded from the NIC at which they arrive. A host that is no router must not become one,
@@ -80,7 +80,7 @@ warnOfDroppingChains() {
 		while read -r table; do
 			[[ $table != @(ip\ filter|ip6*|bridge*|arp*) && $(nft list table "$table") != *musterveth* ]] || continue
 			echo "muster: the nftables table $table drops by default, which may cut this container off; accept \"musterveth*\" there" >&2
-		done
+		done || true
 }
 
 # The namespace belongs to the host's root user, so the container cannot reconfigure it.

@@ -102,8 +102,8 @@ if [ -n "$MUSTER_NAT" ]; then
 	. "${0%/*}/container-network.sh"
 	# systemd-resolved listens only on the loopback device, so the container asks its servers. Others are forwarded.
 	if grep -qE '^\s*nameserver\s+127\.0\.0\.53\b' <<<"$resolver" && [[ $upstream == *$'\n'nameserver* ]]; then resolver=$upstream; fi
-	loopback=$(sed -nE 's/^\s*nameserver\s+(127\.[0-9.]+).*/\1/p;T;q' <<<"$resolver")
-	createNetwork "$range" "${loopback:-127.0.0.1}"
+	loopback=$(sed -nE 's/^\s*nameserver\s+(127\.[0-9.]+|0\.0\.0\.0).*/\1/p;T;q' <<<"$resolver")
+	createNetwork "$range" "${loopback/#0.0.0.0/127.0.0.1}"
 	resolver=$(sed -E "s/^(\s*nameserver\s+)(127\.[0-9.]+|0\.0\.0\.0)\b/\1$GATEWAY/" <<<"$resolver")
 	hosts=${hosts/127.0.1.1/$address}
 	config=${config/\"INSTANCE_ADDRESS=\"/\"INSTANCE_ADDRESS=$address\"}

@@ -117,10 +117,11 @@ describe.skipIf(lacksTools || netnsSkipReason() !== null)("a container's own net
     expect(await run(host, "cat /proc/sys/net/ipv4/ip_forward")).toBe("0");
   });
 
-  test("leaves a router's forwarding alone", async () => {
+  test("leaves a router's forwarding alone, except to the container", async () => {
     await run(host, "echo 1 >/proc/sys/net/ipv4/ip_forward");
     await Promise.all([startContainer(), serve(member, 22)]);
     expect(await greeting(stranger, MEMBER, 22)).toBe(`22 ${STRANGER}`);
+    expect(await greeting(stranger, ADDRESS, 82)).toBe("none");
   });
 
   test("reaches other hosts, its names and the host's name server, but not the host's loopback", async () => {

@@ -127,6 +127,14 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
       },
     );
 
+    test("behind systemd-resolved, a container asks its upstream servers", async () => {
+      await run(`mkdir -p /run/systemd/resolve; printf '# upstream\\nnameserver 10.88.0.53\\n' >/run/systemd/resolve/resolv.conf
+        muster instances restart b`);
+      await get("b", "key");
+      expect(await inside("b", "grep ^nameserver /etc/resolv.conf")).toBe("nameserver 10.88.0.53");
+      await run("rm -r /run/systemd/resolve; muster instances restart b");
+    });
+
     test("a host whose test container has failed tries again", async () => {
       const offers = "journalctl -u muster --since=@$(cat /srv/since) | grep 'containers are unavailable'";
       await run(
