@@ -1,10 +1,12 @@
 #!/bin/bash
-# Builds full Debian images as the OCI layout DIR/layout, with the tags nginx, postgres and python. They share their
-# first layer, and start like Docker's official images of those programs. Usage: debian-images.sh DIR
+# Builds full Debian images as the OCI layout DIR/layout. They share their first layer, and start like Docker's official
+# images of those programs. Usage: debian-images.sh DIR TAG…, with the tags nginx, postgres, python, mariadb and wordpress
 set -euo pipefail
-mkdir -p "$1" && cd "$1"
-exec 9>lock && flock 9
 version=$(cksum <"$0")
+mkdir -p "$1" && cd "$1"
+shift
+tags=" $* "
+exec 9>lock && flock 9
 [ "$(cat version 2>/dev/null)" != "$version" ] || exit 0
 rm -rf layout bundle version
 
@@ -18,6 +20,7 @@ rm base.tar
 build() {
 	local tag=$1 packages=$2
 	shift 2
+	[[ $tags = *" $tag "* ]] || return 0
 	umoci unpack --image layout:base bundle
 	printf '#!/bin/sh\nexit 101\n' | install -m 755 /dev/stdin bundle/rootfs/usr/sbin/policy-rc.d
 	cp /etc/hosts /etc/resolv.conf bundle/rootfs/etc/
@@ -64,4 +67,71 @@ SCRIPT
 END
 
 build python "python3 python3-psycopg2 python3-redis" --config.cmd python3 </dev/null
+
+build mariadb mariadb-server --config.entrypoint /entrypoint --config.cmd mariadbd --config.volume /var/lib/mysql <<'END'
+rm -r /var/lib/mysql
+install -d -o mysql -g mysql /var/lib/mysql
+install -d -o mysql -g mysql -m 1777 /run/mysqld
+sed -i '/^bind-address/d' /etc/mysql/mariadb.conf.d/50-server.cnf
+printf '[mariadbd]\nhost-cache-size=0\nskip-name-resolve\n' >/etc/mysql/mariadb.conf.d/05-skipcache.cnf
+install -m 755 /dev/null /entrypoint && cat >/entrypoint <<'SCRIPT'
+#!/bin/bash -e
+if [ "$(id -u)" = 0 ]; then
+	chown -R mysql: /var/lib/mysql
+	exec setpriv --reuid mysql --regid mysql --init-groups "$0" "$@"
+fi
+if [ ! -d /var/lib/mysql/mysql ]; then
+	: "${MARIADB_ROOT_PASSWORD:?}"
+	mariadb-install-db --datadir=/var/lib/mysql --auth-root-authentication-method=normal --skip-test-db
+	"$@" --skip-networking &
+	until mariadb-admin --user=root --silent ping; do kill -0 $! && sleep 0.2 || exit 1; done
+	mariadb --user=root <<SQL
+CREATE DATABASE $MARIADB_DATABASE;
+GRANT ALL ON $MARIADB_DATABASE.* TO '$MARIADB_USER'@'%' IDENTIFIED BY '$MARIADB_PASSWORD';
+DELETE FROM mysql.global_priv WHERE user = 'root' AND host != 'localhost';
+SET PASSWORD FOR root@localhost = PASSWORD('$MARIADB_ROOT_PASSWORD');
+SHUTDOWN;
+SQL
+	wait
+fi
+exec "$@"
+SCRIPT
+END
+
+# The extension php-redis, which the official image lacks, lets tests query Redis from the container.
+build wordpress "wordpress wordpress-theme-twentytwentythree apache2 libapache2-mod-php php-xml php-redis" \
+	--config.entrypoint /entrypoint --config.cmd apache2-foreground --config.stopsignal SIGWINCH \
+	--config.workingdir /var/www/html --config.volume /var/www/html <<'END'
+cp -rL /usr/share/wordpress /usr/src/wordpress
+cp -rL /var/lib/wordpress/wp-content /usr/src/wordpress/
+rm -r /usr/src/wordpress/wp-config.php /usr/src/wordpress/.htaccess /var/www/html
+install -d -o www-data -g www-data -m 1777 /var/www/html /run/apache2 /run/lock/apache2
+ln -sf /dev/stdout /var/log/apache2/access.log
+ln -sf /dev/stderr /var/log/apache2/error.log
+cat >/usr/src/wordpress/wp-config-docker.php <<'SCRIPT'
+<?php
+define('DB_HOST', getenv('WORDPRESS_DB_HOST') ?: 'mysql');
+define('DB_NAME', getenv('WORDPRESS_DB_NAME') ?: 'wordpress');
+define('DB_USER', getenv('WORDPRESS_DB_USER') ?: 'example username');
+define('DB_PASSWORD', getenv('WORDPRESS_DB_PASSWORD') ?: 'example password');
+define('DB_CHARSET', 'utf8');
+$table_prefix = 'wp_';
+eval(getenv('WORDPRESS_CONFIG_EXTRA') ?: '');
+defined('ABSPATH') || define('ABSPATH', __DIR__ . '/');
+require_once ABSPATH . 'wp-settings.php';
+SCRIPT
+install -m 755 /dev/null /usr/local/bin/apache2-foreground && cat >/usr/local/bin/apache2-foreground <<'SCRIPT'
+#!/bin/sh -e
+. /etc/apache2/envvars
+mkdir -p "$APACHE_RUN_DIR" "$APACHE_LOCK_DIR"
+rm -f "$APACHE_PID_FILE"
+exec apache2 -DFOREGROUND "$@"
+SCRIPT
+install -m 755 /dev/null /entrypoint && cat >/entrypoint <<'SCRIPT'
+#!/bin/bash -e
+[ -e index.php ] || tar -c -C /usr/src/wordpress --owner www-data --group www-data . | tar -x --no-overwrite-dir
+[ -s wp-config.php ] || cp wp-config-docker.php wp-config.php
+exec "$@"
+SCRIPT
+END
 echo "$version" >version

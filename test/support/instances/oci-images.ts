@@ -78,9 +78,13 @@ export async function startRegistry(
   };
 }
 
-/** Returns an OCI layout with the tags `nginx`, `postgres` and `python`. The first call on a machine takes minutes. */
-export async function debianImages(): Promise<string> {
-  const directory = "/var/tmp/muster-images";
-  await promisify(execFile)(join(import.meta.dirname, "debian-images.sh"), [directory]);
+type DebianImage = "nginx" | "postgres" | "python" | "mariadb" | "wordpress";
+
+/** Returns an OCI layout with the given tags. The first call for them on a machine takes minutes. */
+export async function debianImages(
+  tags: readonly DebianImage[] = ["nginx", "postgres", "python"],
+): Promise<string> {
+  const directory = join("/var/tmp/muster-images", tags.join("-"));
+  await promisify(execFile)(join(import.meta.dirname, "debian-images.sh"), [directory, ...tags]);
   return join(directory, "layout");
 }
