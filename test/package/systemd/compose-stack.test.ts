@@ -7,10 +7,11 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
 import { issueTestCertificate } from "#test/support/certificates.ts";
 import { CONTAINER_SKIP_REASON } from "#test/support/instances/container-image.ts";
-import { debianImages, OCI_SKIP_REASON, REGISTRY_PROGRAM } from "#test/support/instances/oci-images.ts";
+import { debianImages, OCI_SKIP_REASON } from "#test/support/instances/oci-images.ts";
 import { blocksIn, printed, readPage } from "#test/support/manual/doc-commands.ts";
 
 import { SystemdHosts } from "./hosts.ts";
+import { pushScript, serveImages } from "./image-registry.ts";
 import { uncompressedPackage } from "./package-setup.ts";
 import { NAMES, untilAlive } from "./wait-for-members.ts";
 
@@ -27,16 +28,6 @@ const IMAGES = {
   2: "shop:2",
   broken: "shop:broken",
 };
-const REGISTRY = {
-  version: 0.1,
-  http: { addr: "127.0.0.1:5000" },
-  storage: { filesystem: { rootdirectory: "/srv/registry" } },
-};
-const MIRRORS = ["docker.io", "registry.example.com"]
-  .map((prefix) => `[[registry]]\nprefix = "${prefix}"\nlocation = "127.0.0.1:5000"\ninsecure = true`)
-  .join("\n");
-const push = (tag: string, name: string): string =>
-  `skopeo copy --quiet --dest-tls-verify=false --format v2s2 oci:layout:${tag} docker://127.0.0.1:5000/${name}`;
 const curl = (host: string): string =>
   `curl -sS -m 30 --cacert ca.pem --connect-to ::${host}: https://shop.example.com`;
 const PIDS = "systemctl show --value --property=MainPID 'muster-instance-*' | sed /^0*$/d | sort";
@@ -78,20 +69,13 @@ describe
       const script = `cp -r ${await debianImages()} layout
         umoci insert --image layout:python ${SHOP} /usr/local/bin/shop
         umoci config --image layout:python --config.user nobody --config.cmd shop --config.cmd serve
-        for tag in 1 2 broken; do echo $tag >release; umoci insert --image layout:python --tag $tag release /release; done
-        tar -cf layout.tar layout`;
+        for tag in 1 2 broken; do echo $tag >release; umoci insert --image layout:python --tag $tag release /release; done`;
       try {
         await promisify(execFile)("sh", ["-ec", script], { cwd: directory });
-        for (const file of [REGISTRY_PROGRAM, join(directory, "layout.tar")])
-          await hosts.put("h1", file, "/srv");
+        await serveImages(hosts, join(directory, "layout"), IMAGES);
       } finally {
         await rm(directory, { recursive: true });
       }
-      const pushes = Object.entries(IMAGES).map(([tag, name]) => push(tag, name));
-      await run(`tar -xf layout.tar; chmod +x docker-registry; echo '${JSON.stringify(REGISTRY)}' >registry.yml
-        echo '${MIRRORS}' >/etc/containers/registries.conf.d/mirrors.conf
-        systemd-run --quiet --unit=registry /srv/docker-registry serve /srv/registry.yml
-        curl -s --retry 30 --retry-delay 1 --retry-all-errors 127.0.0.1:5000/v2/; ${pushes.join("\n")}`);
     }
 
     beforeAll(async () => {
@@ -165,7 +149,7 @@ describe
     test("PostgreSQL keeps its rows through a new image and a drain of its host", async () => {
       await expectShop("release 2, migrations 1,2");
       await run(`umoci insert --image layout:postgres --tag next nginx.conf /note
-        ${push("next", IMAGES.postgres)}; muster apply -f shop.yaml`);
+        ${pushScript("next", IMAGES.postgres)}; muster apply -f shop.yaml`);
       expect(await run("muster instances exec postgres -- cat /note")).toContain("proxy_pass");
       await expectShop("release 2, migrations 1,2");
       const hostOf = () => run("muster instances show postgres | sed -n 's/^host  *//p'");

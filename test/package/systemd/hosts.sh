@@ -3,13 +3,14 @@
 #
 # - hosts.sh probe DIR: report why this machine cannot boot hosts
 # - hosts.sh tree DIR [RELEASE]: build the base system once and print its path. The default is this machine's Debian release
-# - hosts.sh hold DIR N: run N hosts (h1 at 10.88.0.1 and so on) until this process exits
+# - hosts.sh hold DIR N [public]: run N hosts (h1 at 10.88.0.1 and so on) until this process exits. With `public`, they are
+#   also on a second network (h1 at 203.0.113.1 and so on), and the host `outside` is only there, at 203.0.113.100
 # - hosts.sh enter DIR HOST …: run a command on a host
 # - hosts.sh reboot DIR HOST [slow]: reboot a host, returning once it is down. A slow host runs a quarter of the time
 # - hosts.sh destroy DIR HOST: kill a host and delete its disk
 # - hosts.sh clear DIR: clean up after the `hold` process has exited
 #
-# The hosts share an isolated bridge in the `hold` process's namespaces and end with that process. Each has its own
+# Each network is an isolated bridge in the `hold` process's namespaces. The hosts end with that process. Each has its own
 # overlay on the base system. Requires root, cgroup v2, mmdebstrap and systemd-container.
 set -euo pipefail
 
@@ -56,26 +57,40 @@ group() {
 	echo "$mounted${own%/}/${dir##*/}"
 }
 
+# Prints a systemd.network file. Arguments: interface, address.
+network() {
+	# Otherwise network-online.target, and thus the agent, waits about 12 s after each boot for an IPv6 router.
+	printf '[Match]\nName=%s\n\n[Network]\nAddress=%s/24\nIPv6AcceptRA=no\n' "$1" "$2"
+}
+
+# Connects a host's second interface to the public bridge once it exists. systemd-nspawn connects only the first.
+plug() {
+	until ip link set "public-$1" master public up 2>/dev/null; do sleep 0.1; done
+}
+
+# Arguments: name, address on the first interface, that interface's bridge, optional address on a second, public interface.
 boot() {
-	local name=$1 address=$2 root=$dir/disks/$1 layer=$dir/layers/$1 code=133
+	local name=$1 address=$2 bridge=$3 public=${4:-} root=$dir/disks/$1 layer=$dir/layers/$1 code=133
 	mkdir -p "$layer/new/etc/systemd/network" "$layer/work" "$root"
 	echo "$name" >"$layer/new/etc/hostname"
 	printf '127.0.0.1 localhost\n%s' "$names" >"$layer/new/etc/hosts"
-	# Otherwise network-online.target, and thus the agent, waits about 12 s after each boot for an IPv6 router.
-	printf '[Match]\nName=host0\n\n[Network]\nAddress=%s/24\nIPv6AcceptRA=no\n' "$address" >"$layer/new/etc/systemd/network/10-lan.network"
+	network host0 "$address" >"$layer/new/etc/systemd/network/10-lan.network"
+	[ -z "$public" ] || network public0 "$public" >"$layer/new/etc/systemd/network/10-public.network"
 	mount -t overlay "$name" -o "lowerdir=$dir/tree,upperdir=$layer/new,workdir=$layer/work" "$root"
 	mkdir "$groups/$name"
 	echo "$BASHPID" >"$groups/$name/cgroup.procs"
 	while [ "$code" -eq 133 ]; do # systemd-nspawn exits with 133 on reboot.
 		code=0
+		[ -z "$public" ] || plug "$name" &
 		SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1 systemd-nspawn --quiet --boot --directory="$root" --machine="$name" \
-			--register=no --keep-unit --system-call-filter=bpf --network-bridge=lan --resolv-conf=off --timezone=off --link-journal=no \
+			--register=no --keep-unit --system-call-filter=bpf --resolv-conf=off --timezone=off --link-journal=no \
+			--network-bridge="$bridge" ${public:+"--network-veth-extra=public-$name:public0"} \
 			</dev/null >>"$dir/$name.console" 2>&1 || code=$?
 	done
 }
 
 hold() {
-	local n=$1 i
+	local n=$1 public=${2:-} i
 	mount -t tmpfs run /run
 	ip link set lo up
 	ip link add lan address 02:00:00:88:00:00 type bridge
@@ -85,7 +100,12 @@ hold() {
 	groups=$(group)
 	mkdir -p "$groups"
 	names=$(for i in $(seq "$n"); do echo "10.88.0.$i h$i"; done)$'\n'
-	for i in $(seq "$n"); do boot "h$i" "10.88.0.$i" & done
+	if [ -n "$public" ]; then
+		ip link add public address 02:00:00:88:00:01 type bridge
+		ip link set public up
+		boot outside 203.0.113.100 public &
+	fi
+	for i in $(seq "$n"); do boot "h$i" "10.88.0.$i" lan ${public:+"203.0.113.$i"} & done
 	echo "$groups" >"$dir/groups"
 	wait
 }

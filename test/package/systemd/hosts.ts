@@ -47,19 +47,29 @@ export class SystemdHosts implements AsyncDisposable {
     this.#holder = holder;
   }
 
-  /** @param release A Debian codename. The default is `MUSTER_TEST_DEBIAN`, or this machine's release. */
-  static async boot(count: number, release?: string): Promise<SystemdHosts> {
+  /**
+   * @param release A Debian codename. The default is `MUSTER_TEST_DEBIAN`, or this machine's release.
+   * @param options.hasPublicNetwork Whether the hosts are also on a second network, `h1` at 203.0.113.1 and so on. The
+   *   additional host `outside` is only on that network.
+   */
+  static async boot(
+    count: number,
+    release?: string,
+    { hasPublicNetwork = false }: { readonly hasPublicNetwork?: boolean } = {},
+  ): Promise<SystemdHosts> {
     const tree = await baseSystem(release);
     const dir = await mkdtemp("/var/tmp/muster-hosts-");
     await symlink(tree, join(dir, "tree"));
     writeFileSync(join(dir, "cgroup"), readFileSync("/proc/self/cgroup"));
     const unshareFlags = ["--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
-    const holder = spawn("unshare", [...unshareFlags, SCRIPT, "hold", dir, String(count)], {
+    const hold = [SCRIPT, "hold", dir, String(count), hasPublicNetwork ? "public" : ""];
+    const holder = spawn("unshare", [...unshareFlags, ...hold], {
       stdio: ["ignore", "inherit", "inherit"],
     });
     const hosts = new SystemdHosts(dir, holder);
     try {
       for (let n = 1; n <= count; n += 1) await hosts.untilUp(`h${n}`);
+      if (hasPublicNetwork) await hosts.untilUp("outside");
       return hosts;
     } catch (error) {
       await hosts[Symbol.asyncDispose]();
