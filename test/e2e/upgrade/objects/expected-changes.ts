@@ -15,6 +15,8 @@ export const EXPECTED_CHANGES: readonly ExpectedChange[] = [
   { pattern: /^changed port .*\/watchdog, socket \d+$/ },
   // So does the database proxy of these releases, which cannot hand its sockets over.
   { until: "0.5.0", pattern: /^changed port .*\/forwarder, socket \d+$/ },
+  // The HAProxy of an address gets a new worker on the same sockets, which refuses other hosts.
+  { until: "0.5.0", pattern: /^(?:added|removed) process \d+: haproxy in \S+\/balancers\/address-\d+$/ },
   // The registry records until when new workloads listened on all addresses.
   { until: "0.5.0", pattern: /^added record cluster openPortsUntil:/ },
   // The watchdog renews leases without agents, over UDP on the mesh's port.
