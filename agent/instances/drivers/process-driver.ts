@@ -54,6 +54,7 @@ import { SECRETS_MOUNT_POINT } from "#agent/ports/privileged.ts";
 import { removeSecretFiles, writeSecretFiles } from "./secret-files.ts";
 import { containerOf } from "./container/own-network.ts";
 import { Delivery } from "./delivered-secrets.ts";
+import { runningStatusOf } from "./running-status.ts";
 
 const LAUNCH_FILE = fileURLToPath(new URL("./launch.sh", import.meta.url));
 const OUTPUT_SCRIPT = "keep-output.sh";
@@ -141,25 +142,8 @@ export class ProcessDriver implements Runner {
   async inspect(uuid: string): Promise<DriverStatus> {
     const tracked = await this.#find(uuid);
     if (tracked === null) return { state: "absent" };
-    const {
-      run,
-      memory,
-      vcpus,
-      port,
-      furtherPorts,
-      delivery,
-      boot = tracked.identity.bootId,
-    } = tracked.started;
-    if (isAlive(tracked.identity))
-      return {
-        state: "up",
-        run,
-        memory,
-        vcpus,
-        port,
-        ...(furtherPorts && { furtherPorts }),
-        ...(delivery && { delivery }),
-      };
+    if (isAlive(tracked.identity)) return runningStatusOf(tracked.started);
+    const { run, memory, boot = tracked.identity.bootId } = tracked.started;
     // Ignore the exit code after a reboot: a host shutdown stops all programs, and most then exit with 0.
     if (!isThisBoot(boot)) return { state: "ended", run, well: false, why: HOST_RESTARTED };
     const code = (await readFile(this.#path(uuid, "exit"), "utf8").catch(() => "")).trim();
@@ -192,7 +176,8 @@ export class ProcessDriver implements Runner {
     await mkdir(join(directory, uuid), { recursive: true, mode: 0o700 });
     const limits = { memory, vcpus };
     const assigned = await this.#ports.assign(launch);
-    const [{ port }, container] = [assigned, containerOf(launch, assigned)];
+    const { port } = assigned;
+    const container = containerOf(launch, assigned);
     // During a migration another agent on this host may run the same VM, so the cgroup name is per agent.
     const group = launch.program === undefined ? uuid : `${uuid}.${fnv1a52(directory).toString(36)}`;
     const cgroups = groups === null ? [] : await groups.ensure(group, limits);

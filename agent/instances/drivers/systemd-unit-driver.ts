@@ -35,6 +35,7 @@ import { exists } from "./file-exists.ts";
 import { SECRETS_MOUNT_POINT, UNIT_RESTARTED, type SharedDirectory } from "#agent/ports/privileged.ts";
 import { containerOf } from "./container/own-network.ts";
 import { Delivery } from "./delivered-secrets.ts";
+import { runningStatusOf } from "./running-status.ts";
 
 const BEGIN_FILE = fileURLToPath(new URL("./begin.sh", import.meta.url));
 const CGROUP_ROOT = "/sys/fs/cgroup";
@@ -105,17 +106,8 @@ export class IsolatedDriver implements Runner {
   async inspect(uuid: string): Promise<DriverStatus> {
     const record = await this.#loadRecord(uuid);
     if (record === null) return this.#deps.unisolated.inspect(uuid);
-    const { run, memory, vcpus, port, furtherPorts, delivery } = record;
-    if (isAlive(record))
-      return {
-        state: "up",
-        run,
-        memory,
-        vcpus,
-        port,
-        ...(furtherPorts && { furtherPorts }),
-        ...(delivery && { delivery }),
-      };
+    if (isAlive(record)) return runningStatusOf(record);
+    const { run } = record;
     const known = this.#ended.get(uuid);
     if (known !== undefined) return known;
     const ended = this.#exitStatusOf(uuid, record).then(
@@ -144,7 +136,8 @@ export class IsolatedDriver implements Runner {
     const isLocal = isUnder(own, local);
     if (untilMs !== null) await privileged({ do: "fence", unit: "fence-instances", folder: directory });
     const until = untilMs === null ? "-" : String(Math.floor(untilMs / 1000));
-    const [isMachine, container] = [launch.program?.isMachine, containerOf(launch, assigned)];
+    const isMachine = launch.program?.isMachine;
+    const container = containerOf(launch, assigned);
     await writeFile(this.#path(uuid, START_MARKER), "", { mode: 0o600 });
     const { pid = 0 } = await privileged({
       do: "start",

@@ -17,7 +17,7 @@ type ReferencesOf = (workload: {
   readonly env: Environment;
   readonly uses: Uses;
 }) => readonly string[];
-type User = Pick<Instance, "env" | "uses">;
+type User = Pick<Instance, "env"> & { readonly uses?: Uses };
 
 /** The names of the workloads and the databases that an instance connects to. */
 export interface Targets {
@@ -49,8 +49,7 @@ export const possibleAddressesOf = ({ env, uses = [] }: User = {}): readonly str
 export const usersOfImages = (state: State) => usersBy(state, ({ image }) => [image]);
 export const usersOfDatabases = (state: State) =>
   usersBy(state, ({ env, uses }) => [...databasesIn(env), ...uses]);
-export const usersOfAddresses = (state: State) =>
-  usersBy(state, ({ env, uses }) => [...addressesIn(env), ...uses]);
+export const usersOfAddresses = (state: State) => usersBy(state, possibleAddressesOf);
 export const usersOfNames = (state: State) => usersBy(state, ({ uses }) => uses);
 
 export function usersOfSecrets(state: State): ReadonlyMap<string, readonly string[]> {

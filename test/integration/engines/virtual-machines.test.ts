@@ -46,6 +46,17 @@ let guest: Awaited<ReturnType<typeof makeGuest>>;
 const systemOf = (name: string, more: object = {}): SystemSetting =>
   parseSystem({ name, ...guest, ...more }, 1) as SystemSetting;
 
+async function openVmDriver(dataDir: string, level: number) {
+  const deps = {
+    clock: new SystemClock(),
+    log: new RecordingLog(),
+    onEnd: () => undefined,
+    rulesLevel: () => level,
+  };
+  const options = { self: SELF, dataDir, systems: [systemOf("small")], local: dataDir, homeMb: 0 };
+  return (await openDrivers(deps, options)).drivers.vm;
+}
+
 describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", () => {
   beforeAll(async () => {
     directory = await mkdtemp(join(tmpdir(), "muster-machines-"));
@@ -57,17 +68,7 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
     driverSuite(async () => {
       const dataDir = await mkdtemp(join(directory, "host-"));
       await mkdir(join(dataDir, "instances"));
-      const deps = {
-        clock: new SystemClock(),
-        log: new RecordingLog(),
-        onEnd: () => undefined,
-        rulesLevel: () => 4,
-      };
-      const options = { self: SELF, dataDir, systems: [systemOf("small")], local: dataDir, homeMb: 0 };
-      const [driver, next] = [await openDrivers(deps, options), await openDrivers(deps, options)].map(
-        (one) => one.drivers.vm,
-      );
-      if (driver === undefined || next === undefined) throw new Error("there are two");
+      const [driver, next] = [await openVmDriver(dataDir, 4), await openVmDriver(dataDir, 4)];
       return {
         driver,
         reopen: () => next,
@@ -107,14 +108,7 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
     const dataDir = await mkdtemp(join(directory, "host-"));
     const home = join(dataDir, "home");
     await mkdir(home);
-    const deps = {
-      clock: new SystemClock(),
-      log: new RecordingLog(),
-      onEnd: () => undefined,
-      rulesLevel: () => 6,
-    };
-    const options = { self: SELF, dataDir, systems: [systemOf("small")], local: dataDir, homeMb: 0 };
-    const { vm } = (await openDrivers(deps, options)).drivers;
+    const vm = await openVmDriver(dataDir, 6);
     const uuid = `vm-${process.pid}-forwarding`;
     const nic = {
       uuid: "n-1",
