@@ -2,6 +2,7 @@ import { createPrivateKey, X509Certificate, type KeyObject } from "node:crypto";
 import { createSecureContext } from "node:tls";
 
 import { errorCode } from "#shared/lib/system-error-code.ts";
+import { isWildcard } from "#shared/model/https.ts";
 
 const CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----/g;
 const RSA_BITS_MIN = 2048;
@@ -15,8 +16,11 @@ export interface ServerCertificate {
   readonly expiresAt: Date;
 }
 
-/** Parses a PEM chain with its key. Returns why it cannot serve `host` if so, in words that never quote the text. */
-export function parseServerCertificate(text: string, host: string): ServerCertificate | string {
+/** Parses a PEM chain with its key. Returns why it cannot serve the names if so, in words that never quote the text. */
+export function parseServerCertificate(
+  text: string,
+  ...names: readonly string[]
+): ServerCertificate | string {
   const chain = attempt(() => (text.match(CERTIFICATE) ?? []).map((one) => new X509Certificate(one)));
   const [own] = chain ?? [];
   if (chain === null || own === undefined) return "it has no valid certificate in PEM";
@@ -25,7 +29,8 @@ export function parseServerCertificate(text: string, host: string): ServerCertif
   if (!own.checkPrivateKey(key)) return "its private key does not belong to its first certificate";
   if (!isSupported(key)) return `its key must be RSA with at least ${RSA_BITS_MIN} bits, or ECDSA`;
   if (chain.some(hasWeakSignature)) return "its chain has a signature with SHA-1 or MD5";
-  if (own.checkHost(host) === undefined) return `its certificate is not valid for ${host}`;
+  const unfit = names.find((name) => !covers(own, name));
+  if (unfit !== undefined) return `its certificate is not valid for ${unfit}`;
   const pem = [...chain, key.export({ type: "pkcs8", format: "pem" })].join("");
   try {
     // Debian's OpenSSL has this security level, at which HAProxy refuses weak keys in a chain.
@@ -34,6 +39,12 @@ export function parseServerCertificate(text: string, host: string): ServerCertif
     return `OpenSSL refuses it (${errorCode(error)})`;
   }
   return { pem, fingerprint: chain.map((one) => one.fingerprint256).join(" "), expiresAt: own.validToDate };
+}
+
+/** A wildcard needs the same wildcard in the certificate. */
+function covers(certificate: X509Certificate, name: string): boolean {
+  const matched = certificate.checkHost(name.replace("*", "any"))?.toLowerCase();
+  return isWildcard(name) ? matched === name : matched !== undefined;
 }
 
 function isSupported({ asymmetricKeyType: type, asymmetricKeyDetails: details }: KeyObject): boolean {

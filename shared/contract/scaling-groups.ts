@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { Https } from "#shared/model/https.ts";
+import { HttpsSpec } from "#shared/model/https.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import * as limits from "#shared/registry/limits.ts";
 import { about, byName, fields, FREE_FORM_ENTRIES, Name, TEMPLATE_SPEC } from "./manifest-fields.ts";
@@ -28,7 +28,7 @@ const SCALING_GROUP_SPEC = {
     maximum: 65_535,
     description: "The port at which the load balancers serve the group over HTTP.",
   }),
-  https: Https,
+  https: HttpsSpec,
   health: about(HealthPath, "a path such as /health, at which a healthy instance returns 2xx or 3xx"),
   update: UpdateSettings,
   exclusive: Type.Boolean({
@@ -85,7 +85,7 @@ export const ScalingGroupDetail = Type.Object({
   /** These two are absent for a group that Senlin's actions manage, and before 0.6.0. */
   restart: Type.Optional(RestartPolicy),
   auto_replace: Type.Optional(Type.Boolean()),
-  /** The host name under which the load balancers serve the group on port 443. */
+  /** The first host name under which the load balancers serve the group on port 443. */
   https_host: Type.Optional(Nullable(Text)),
   /** `HOST:PORT` of the group's load balancers. */
   addresses: Type.Array(Text),

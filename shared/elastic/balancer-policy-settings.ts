@@ -30,7 +30,20 @@ export interface HealthMonitor {
   readonly fall: number;
   readonly isTls: boolean;
   /** The health check's HTTP request and expected statuses. Null if a successful connection counts as healthy. */
-  readonly http: { readonly method: string; readonly path: string; readonly codes: string } | null;
+  readonly http: HttpCheck | null;
+}
+
+export interface HttpCheck {
+  readonly method: string;
+  readonly path: string;
+  readonly codes: string;
+  /** The name of the workload's site, if it has one. */
+  readonly site?: string;
+}
+
+/** Returns the headers of a check, for agents and load balancers alike. `authority` is the instance's `HOST:PORT`. */
+export function checkHeadersOf({ site }: HttpCheck, authority: string): Readonly<Record<string, string>> {
+  return site === undefined ? { Host: authority } : { Host: site, "X-Forwarded-Proto": "https" };
 }
 
 const METHODS = { LEAST_CONNECTIONS: "leastconn", ROUND_ROBIN: "roundrobin", SOURCE_IP: "source" } as const;

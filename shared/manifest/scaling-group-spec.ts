@@ -12,7 +12,7 @@ import { checkSizeLimits } from "#shared/elastic/resize-calculation.ts";
 import { SpecValidationError } from "#shared/elastic/spec-property-resolver.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { isSecret, withoutSecrets } from "#shared/lib/mask-secrets.ts";
-import { HTTPS_PORT, HTTPS_SINCE } from "#shared/model/https.ts";
+import { HTTPS_PORT } from "#shared/model/https.ts";
 import { type Environment } from "#shared/model/instance-environment.ts";
 import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
@@ -39,6 +39,7 @@ import { asPolicies, shortened, withPortPolicy } from "./group-shorthand.ts";
 import { defineBehavior, describeBehavior, requireScriptedBehavior } from "./inherited-behavior.ts";
 import { isSet } from "#shared/model/instance-fields.ts";
 import { defaultVcpus } from "#shared/model/vcpus.ts";
+import { defineSite } from "./site-spec.ts";
 
 // Converts between an elastic cluster with its profile and policies, and its description as a scaling group.
 
@@ -161,7 +162,7 @@ export function defineScalingGroup(
   const short = {
     ...describeProfile(view, typed),
     ...compact({ port: spec.port, health: spec.health, update: spec.update }),
-    ...(spec.https && { https: { ...spec.https, host: spec.https.host.toLowerCase() } }),
+    ...(spec.https && { https: defineSite(view.registry, path, spec.https, before?.https) }),
     ...(reconciles && defineBehavior(view.registry, spec, before)),
     size,
     min,
@@ -176,7 +177,6 @@ export function defineScalingGroup(
     if (spec[field] !== undefined && short.image !== undefined && pinImage(view, short.image).kind === "vm")
       throw invalid([...path, field], "is for programs and containers, since a VM has no port on its host");
   if (spec.https !== undefined) {
-    requireRulesLevel(view.registry, HTTPS_SINCE, "https");
     if (!reconciles) throw invalid([...path, "https"], "is not for a group that Senlin's actions manage");
     if (spec.port === HTTPS_PORT)
       throw invalid([...path, "port"], `must not be ${HTTPS_PORT}, which https uses`);

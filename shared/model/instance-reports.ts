@@ -1,6 +1,7 @@
 import { Type, type Static } from "typebox";
 
 import { CONTAINER_PORTS_MAX } from "./container-network.ts";
+import { BalancerReport } from "./balancer-report.ts";
 
 // Gossiped reports of each host's instances and capabilities, written only by that host. Sizes are in MiB.
 
@@ -221,6 +222,7 @@ export const HostInstances = Type.Object({
   balancer: Type.Optional(Text),
   /** The same on a host that runs load balancers without a setting; see `Binding.usesDefaultHosts`. */
   defaultBalancer: Type.Optional(Text),
+  balancing: Type.Optional(BalancerReport),
   exports: Type.Optional(Type.Array(InstanceExport, { maxItems: EXPORTS_PER_HOST_MAX })),
   instances: Type.Array(InstanceReport, { maxItems: INSTANCES_PER_HOST_MAX }),
 });

@@ -44,6 +44,7 @@ import { healthCheckOf } from "#shared/elastic/health-check.ts";
 import { groupReasonOf, nodeReasonOf } from "#shared/elastic/plain-reasons.ts";
 import { creationJob, recoveryJob, resizeJob, restartJob, rollbackJob } from "#shared/manifest/group-jobs.ts";
 import { isLeaving, isReconcilable, isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
+import { namesOf } from "#shared/model/https.ts";
 
 const READ_GROUPS: FastifyContextConfig = {
   ...READ_CLUSTER,
@@ -270,7 +271,7 @@ function toDetail(queries: Queries, group: ElasticCluster): ScalingGroupDetail {
     previous_image: imageOf(queries, group.previous),
     health: healthCheckOf(registry, { cluster: group.id, profile: group.profile })?.http?.path ?? null,
     ...(isReconciled(group) ? behaviorOf(group) : { exclusive: false }),
-    https_host: group.desiredState?.https?.host ?? null,
+    https_host: group.desiredState?.https ? (namesOf(group.desiredState.https)[0] ?? null) : null,
     addresses: balancerAddressesOf(queries, group).map(
       ({ address, port }) => `${hostInUrl(address)}:${port}`,
     ),

@@ -14,7 +14,7 @@ import {
 } from "#shared/elastic/https-config.ts";
 import { CONFIG_FILE } from "#shared/elastic/haproxy-config.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
-import type { Https } from "#shared/model/https.ts";
+import { sampleNameOf, type Https } from "#shared/model/https.ts";
 import { secretContext } from "#shared/registry/records/secret.ts";
 import { PLAIN_UUID } from "#shared/registry/records/shared-field-schemas.ts";
 import type { HaproxySetup } from "./haproxy-setup.ts";
@@ -56,7 +56,8 @@ export class HttpsSites {
     this.#loaded = loaded;
     const sites = groups
       .toSorted((a, b) => byText(a.id, b.id))
-      .flatMap(({ id, https: { host }, port }) => {
+      .flatMap(({ id, https, port }) => {
+        const host = sampleNameOf(https);
         const { certificate = null } = loaded.get(id) ?? {};
         return certificate === null
           ? []
@@ -75,20 +76,20 @@ export class HttpsSites {
 
   async #load({ id, name, https }: { id: string; name: string; https: Https }): Promise<Loaded> {
     const { registry, secrets, log } = this.#deps;
-    const { secret } = https.certificate;
+    const { secret = "" } = https.certificate ?? {};
     const { ciphertext = "" } = registry.state.secrets.get(secret) ?? {};
-    const subject = `${https.host} ${ciphertext}`;
+    const subject = `${sampleNameOf(https)} ${ciphertext}`;
     const known = this.#loaded.get(id);
     if (known?.subject === subject && !known.isKeyMissing) return known;
     const value = ciphertext === "" ? "" : secrets.open(ciphertext, secretContext(secret));
     const isKeyMissing = value === null;
     const parsed = isKeyMissing
       ? "this host lacks the secret's key, and is requesting it"
-      : await this.#parse(Buffer.from(value, "base64").toString(), https.host);
+      : await this.#parse(Buffer.from(value, "base64").toString(), sampleNameOf(https));
     if (typeof parsed !== "string") return { subject, certificate: parsed, isKeyMissing };
     if (known?.subject === subject && isKeyMissing) return known;
     const file = WorkloadPath.entry(join(this.#directory, certificateFileOf({ id })));
-    const former = await this.#parse(await file.readText().catch(() => ""), https.host);
+    const former = await this.#parse(await file.readText().catch(() => ""), sampleNameOf(https));
     const certificate = typeof former === "string" ? null : former;
     log.warn(
       { group: name, secret, reason: parsed, keepsFormer: certificate !== null },

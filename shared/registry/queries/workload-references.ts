@@ -6,6 +6,7 @@ import { withSecretFiles, type ContainerFiles } from "#shared/model/container-mo
 import { defineIndex } from "#shared/lib/indexed-map.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
+import { sitesOf } from "./sites.ts";
 
 // Which instances and scaling groups need an image, a secret, a database or an address. Reducers use these functions: they are
 // rules of level 4.
@@ -54,8 +55,8 @@ export const usersOfNames = (state: State) => usersBy(state, ({ uses }) => uses)
 
 export function usersOfSecrets(state: State): ReadonlyMap<string, readonly string[]> {
   const users = new Map(usersBy(state, ({ env }) => secretsIn(env)));
-  for (const { name, desiredState } of state.elasticClusters.values()) {
-    const secret = desiredState?.https?.certificate.secret;
+  for (const { name, https } of sitesOf(state)) {
+    const secret = https.certificate?.secret;
     if (secret !== undefined) users.set(secret, [...new Set(users.get(secret)).add(name)].toSorted(byText));
   }
   return users;

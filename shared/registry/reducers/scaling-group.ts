@@ -25,7 +25,6 @@ import { Address, Count, UserName, Uuid } from "#shared/registry/records/shared-
 import type { RegistryState } from "#shared/registry/state.ts";
 import { beginTransaction } from "#shared/registry/state-transaction.ts";
 import { Nullable } from "#shared/model/nullable.ts";
-import { Https } from "#shared/model/https.ts";
 import { updateAddresses } from "./address-ports.ts";
 import { ruleSince, type EntryContext } from "./define-command.ts";
 import {
@@ -41,6 +40,7 @@ import { checkFreeFormSize, profileRules } from "./elastic-profile-and-policy.ts
 import { putNode, runInstanceCommand } from "./elastic-state-updates.ts";
 import { newSince } from "./level-gated-fields.ts";
 import { done, refuse, type Done, type Refused, type Touched } from "./result-types.ts";
+import { GatedHttps, validateSite } from "./site-rules.ts";
 
 // Users' changes of a native scaling group. Each only records the desired state, and that a job waits for it.
 // ./scaling-group-step.ts applies what the reconciler does about it.
@@ -75,7 +75,7 @@ const define = ruleSince(
       BEHAVIOR_SINCE,
       Type.Optional(Type.Array(BehaviorField, { maxItems: BEHAVIOR_FIELDS.length })),
     ),
-    https: Type.Optional(Https),
+    https: Type.Optional(GatedHttps),
     policies: Type.Array(
       Type.Object({
         id: Uuid,
@@ -155,7 +155,9 @@ const define = ruleSince(
         },
       );
       const error =
-        checkFreeFormSize({ metadata, config }) ?? validateSizes(group) ?? validateHttps(state, group);
+        checkFreeFormSize({ metadata, config }) ??
+        validateSizes(group) ??
+        validateSite(state, id, command.https);
       if (error !== null) return error;
       const release = { ...releaseOf(group), profile, health };
       const rollsOut = isNew || command.rolls_out || !isSameRelease(release, releaseOf(group));
@@ -262,21 +264,6 @@ export const scalingGroupRules = {
   "scalinggroup.recover": recover,
   "scalinggroup.adopt": adopt,
 };
-
-function validateHttps(
-  state: RegistryState,
-  { id, desiredState: { https } }: ReconciledGroup,
-): Refused | null {
-  if (https === undefined) return null;
-  const { secret } = https.certificate;
-  if (!state.secrets.has(secret)) return refuse("not_found", { what: `the secret ${secret}` });
-  for (const other of state.elasticClusters.values())
-    if (other.id !== id && other.desiredState?.https?.host === https.host)
-      return refuse("elastic_refused", {
-        reason: `scaling group ${other.name} already serves ${https.host}`,
-      });
-  return null;
-}
 
 export function changeableGroup({ elasticClusters }: RegistryState, id: string): ReconciledGroup | Refused {
   const group = elasticClusters.get(id);
