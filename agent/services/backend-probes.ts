@@ -12,6 +12,7 @@ import type { Check } from "./checks/check-interface.ts";
 import { httpCheck } from "./checks/http.ts";
 import { tcpCheck, type TcpTarget } from "./checks/tcp.ts";
 import { healthCheckOf, type HealthCheck } from "#shared/elastic/health-check.ts";
+import { checkHeadersOf } from "#shared/elastic/balancer-policy-settings.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 const PROBE_EVERY_MS = 250;
@@ -101,6 +102,8 @@ function checkOf(monitor: HealthCheck, target: TcpTarget): Check {
     const [first = 0, last = first] = range.split("-").map(Number);
     return Array.from({ length: Math.max(0, last - first + 1) }, (_, i) => first + i);
   });
-  const url = `${monitor.isTls ? "https" : "http"}://${hostInUrl(host)}:${port}${path}`;
-  return httpCheck({ url, insecure: true, method, headers: {}, body: null, expected });
+  const authority = `${hostInUrl(host)}:${port}`;
+  const url = `${monitor.isTls ? "https" : "http"}://${authority}${path}`;
+  const headers = checkHeadersOf(monitor.http, authority);
+  return httpCheck({ url, insecure: true, method, headers, body: null, expected });
 }

@@ -1,4 +1,6 @@
 import { canonicalJson } from "#shared/lib/canonical-json.ts";
+import { pickFields } from "#shared/lib/pick-fields.ts";
+import { sampleNameOf } from "#shared/model/https.ts";
 import { fnv1a52 } from "#shared/registry/fnv-hash.ts";
 import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
@@ -35,7 +37,8 @@ export function healthCheckOf(
   const isOutdated = hasMixedChecks(cluster) && node.profile !== cluster.profile;
   if (!isBalanced(state, cluster) && (monitor === null || isOutdated)) return null;
   const { http, isTls, ...timing } = monitor === null || isOutdated ? CONNECT : monitor;
-  const id = fnv1a52(canonicalJson([http, isTls]));
+  // Agents of 0.5.0 compute the same ID, and know no site.
+  const id = fnv1a52(canonicalJson([http && pickFields(http, ["method", "path", "codes"]), isTls]));
   return { ...timing, http, isTls, id, isContinuous: isReconciled(cluster) && monitor !== null };
 }
 
@@ -59,7 +62,9 @@ function monitorOf(
   balancing: BalancerSettings | null,
 ): HealthMonitor | null {
   const [path, monitor] = [desiredState?.health ?? null, balancing?.monitor ?? null];
-  return path === null ? monitor : { ...(monitor ?? CONNECT), http: { ...(monitor?.http ?? GET), path } };
+  const http = path === null ? monitor?.http : { ...(monitor?.http ?? GET), path };
+  const site = desiredState?.https && { site: sampleNameOf(desiredState.https) };
+  return http ? { ...(monitor ?? CONNECT), http: { ...http, ...site } } : monitor;
 }
 
 const hasMixedChecks = ({ desiredState }: ElasticCluster): boolean =>

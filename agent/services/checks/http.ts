@@ -25,8 +25,23 @@ export function httpCheck({ url, insecure, method, headers: own, body, expected 
     if (expected !== null)
       return expected.includes(statusCode)
         ? pass(statusLine)
-        : fail(`${statusLine}, expected ${expected.join(" or ")}`);
+        : fail(`${statusLine}, expected ${describeStatuses(expected)}`);
     if (statusCode === TOO_MANY_REQUESTS) return { state: "warning", output: statusLine };
     return statusCode >= 200 && statusCode < 400 ? pass(statusLine) : fail(statusLine);
   };
+}
+
+/** Names a whole class of statuses as `2xx`, and any other run of more than two as `200-204`. */
+function describeStatuses(statuses: readonly number[]): string {
+  const runs: [first: number, last: number][] = [];
+  for (const status of statuses) {
+    const run = runs.at(-1);
+    if (run?.[1] === status - 1 && status % 100 !== 0) run[1] = status;
+    else runs.push([status, status]);
+  }
+  const describe = ([first, last]: (typeof runs)[number]): string => {
+    if (last - first === 99) return `${first / 100}xx`;
+    return first === last ? String(first) : `${first}${last - first === 1 ? " or " : "-"}${last}`;
+  };
+  return runs.map(describe).join(" or ");
 }
