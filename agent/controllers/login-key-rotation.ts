@@ -10,6 +10,8 @@ import {
   loginKeyOf,
   LOGINS_LEVEL,
 } from "#shared/registry/queries/database-login-encryption.ts";
+import { acmeKeysOf } from "#shared/registry/queries/site-certificates.ts";
+import { secretContext } from "#shared/registry/records/secret.ts";
 import type { LoginKey } from "#shared/registry/records/database-login-encryption-key.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -28,6 +30,7 @@ interface Deps {
 }
 
 type EncryptCommand = CommandOf<"logins.seal">;
+type ReencryptCommand = CommandOf<"secret.reencrypt"> | CommandOf<"acme.reencrypt">;
 
 /**
  * Creates the cluster's login encryption key, and rotates it when a removed host may hold it or it is lost. Encrypts
@@ -116,19 +119,18 @@ export class LoginEncryption implements Controller {
     await this.#submit({ type: "login_key.use", id, instead_of: former?.id ?? null, as_of: asOf });
   }
 
-  async #submit(
-    command: EncryptCommand | CommandOf<"login_key.use"> | CommandOf<"secret.reencrypt">,
-  ): Promise<void> {
+  async #submit(command: EncryptCommand | CommandOf<"login_key.use"> | ReencryptCommand): Promise<void> {
     await this.#deps.registry.submit(command, { by: "agent" });
   }
 
-  /** Returns what to encrypt next: logins of staged nodes, of frozen configurations, then secrets. Null if all use `key`. */
+  /** Returns what to encrypt next: logins of staged nodes and frozen configurations, secrets, ACME keys. Null if all use `key`. */
   #nextEncryptCommand(
     state: Readonly<RegistryState>,
     key: LoginKey,
-  ): EncryptCommand | CommandOf<"secret.reencrypt"> | null {
-    const { nodes, configVersions, secrets } = state.topicVersions;
-    const fingerprint = [key.id, nodes, configVersions, secrets, this.#deps.keys.held.size].join(" ");
+  ): EncryptCommand | ReencryptCommand | null {
+    const { nodes, configVersions, secrets, acmeAccounts, siteCertificates } = state.topicVersions;
+    const versions = [nodes, configVersions, secrets, acmeAccounts, siteCertificates];
+    const fingerprint = [key.id, ...versions, this.#deps.keys.held.size].join(" ");
     if (fingerprint === this.#completedFingerprint) return null;
     const staged = this.#encryptBatch(state.nodes.values(), key, (uuid) => versionOf(state, "nodes", uuid));
     if (staged.length > 0) return { type: "logins.seal", nodes: staged };
@@ -137,9 +139,13 @@ export class LoginEncryption implements Controller {
       if (found.length > 0) return { type: "logins.seal", version, nodes: found };
     }
     for (const [name, secret] of state.secrets) {
-      const ciphertext = this.#deps.keys.reencryptSecret(secret, key.id);
+      const ciphertext = this.#deps.keys.reencryptSecret({ ...secret, context: secretContext(name) }, key.id);
       if (ciphertext !== null)
         return { type: "secret.reencrypt", name, ciphertext, as_of: versionOf(state, "secrets", name) };
+    }
+    for (const stored of acmeKeysOf(state)) {
+      const to = this.#deps.keys.reencryptSecret(stored, key.id);
+      if (to !== null) return { type: "acme.reencrypt", name: stored.name, from: stored.ciphertext, to };
     }
     this.#completedFingerprint = fingerprint;
     return null;

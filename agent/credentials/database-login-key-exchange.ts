@@ -14,7 +14,7 @@ import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { LoginKeyFiles } from "./database-login-key-files.ts";
 import { LoginKey } from "./database-login-cipher.ts";
 import { requiredKeyIds, reencryptLogins, reencryptSecret } from "./database-node-login-encryption.ts";
-import type { Secret } from "#shared/registry/records/secret.ts";
+import type { EncryptedValue } from "#shared/registry/queries/site-certificates.ts";
 
 const refuseKey = peerRefused(
   "the member sent an invalid or unexpected encryption key for database credentials",
@@ -116,7 +116,7 @@ export class LoginKeyExchange implements LoginKeys, AsyncDisposable {
     return { id, holders };
   }
 
-  reencryptSecret(secret: Secret, id: string): string | null {
+  reencryptSecret(secret: EncryptedValue, id: string): string | null {
     return reencryptSecret(secret, this.#deps.files.keys, id);
   }
 

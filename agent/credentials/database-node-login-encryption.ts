@@ -11,7 +11,7 @@ import {
 } from "#shared/registry/records/database-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { keyIdOf, type LoginKey, type LoginLocation } from "./database-login-cipher.ts";
-import { secretContext, type Secret } from "#shared/registry/records/secret.ts";
+import { acmeKeysOf, type EncryptedValue } from "#shared/registry/queries/site-certificates.ts";
 
 type Keys = ReadonlyMap<string, LoginKey>;
 
@@ -56,9 +56,13 @@ export function reencryptLogins(node: RegisteredNode, keys: Keys, id: string): R
 }
 
 /** Returns a secret's ciphertext under key `id`, or null if it is current or unreadable. */
-export function reencryptSecret({ name, ciphertext }: Secret, keys: Keys, id: string): string | null {
+export function reencryptSecret(
+  { context, ciphertext }: EncryptedValue,
+  keys: Keys,
+  id: string,
+): string | null {
   if (keyIdOf(ciphertext) === id) return null;
-  const location = secretLocation(secretContext(name));
+  const location = secretLocation(context);
   const value = keys.get(keyIdOf(ciphertext))?.decrypt(ciphertext, location) ?? null;
   return value === null ? null : (keys.get(id)?.encrypt(value, location) ?? null);
 }
@@ -92,7 +96,8 @@ export function requiredKeyIds(state: Readonly<RegistryState>): Set<string> {
   for (const nodes of [state.nodes.values(), appliedConfiguration(state)?.nodes ?? []]) {
     for (const node of nodes) for (const id of keyIdsOf(node)) needed.add(id);
   }
-  for (const { ciphertext } of state.secrets.values()) needed.add(keyIdOf(ciphertext));
+  for (const { ciphertext } of [...state.secrets.values(), ...acmeKeysOf(state)])
+    needed.add(keyIdOf(ciphertext));
   return needed;
 }
 

@@ -2,7 +2,7 @@ import type { Registry } from "./registry.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
 import type { LoginField, RegisteredNode, EncryptedLogin } from "#shared/registry/records/database-node.ts";
-import type { Secret } from "#shared/registry/records/secret.ts";
+import type { EncryptedValue } from "#shared/registry/queries/site-certificates.ts";
 
 export interface LoginsStatus {
   /** Whether database logins are stored encrypted. False while any agent is too old to support that. */
@@ -76,7 +76,7 @@ export interface LoginKeys {
    */
   reencrypt(node: RegisteredNode, id: string): ReencryptedLogins;
   /** Returns a secret's ciphertext under key `id`, or null if it uses that key or this host cannot decrypt it. */
-  reencryptSecret(secret: Secret, id: string): string | null;
+  reencryptSecret(secret: EncryptedValue, id: string): string | null;
 }
 
 /** This host's login keys as text, for encrypted backups. */

@@ -37,6 +37,7 @@ import { zoneRules } from "#shared/registry/reducers/zone.ts";
 import { settingRules } from "#shared/registry/reducers/setting.ts";
 import { imageRules } from "#shared/registry/reducers/image.ts";
 import { secretRules } from "#shared/registry/reducers/secret.ts";
+import { siteCertificateRules } from "#shared/registry/reducers/site-certificate.ts";
 import { shardingRules } from "#shared/registry/reducers/sharding.ts";
 import { scalingGroupRules } from "#shared/registry/reducers/scaling-group.ts";
 import { scalingGroupStepRules } from "#shared/registry/reducers/scaling-group-step.ts";
@@ -87,6 +88,7 @@ export const RULES = {
   ...settingRules,
   ...imageRules,
   ...secretRules,
+  ...siteCertificateRules,
   ...levelRules,
 };
 

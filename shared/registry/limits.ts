@@ -175,3 +175,12 @@ export const IMAGE_VERSIONS_MAX = 4096;
 export const REMOVED_IMAGE_VERSIONS_MAX = 4096;
 export const SECRETS_MAX = 1024;
 export const ENCRYPTED_SECRET_CHARS_MAX = 64 * 1024;
+
+/** Maximum host names with a certificate by ACME, including those that are no longer in use. */
+export const SITE_CERTIFICATES_MAX = 1024;
+export const ACME_URL_CHARS_MAX = 512;
+export const ACME_REASON_CHARS_MAX = 400;
+/** Let's Encrypt allows an account 300 new orders in 3 hours. The difference is for orders that were never recorded. */
+export const ORDER_LIMIT = { burst: 250, refillMs: 40_000 };
+/** Let's Encrypt allows an account 5 failed validations of a name in an hour, and returns one every 12 minutes. */
+export const VALIDATION_LIMIT = { burst: 4, refillMs: 15 * 60_000 };

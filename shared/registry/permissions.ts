@@ -24,7 +24,7 @@ export function changesUsers(data: string): boolean {
  * tokens carry no login and skip this check.
  */
 const ADMIN_ONLY =
-  /^(?:user|token|receiver|cluster|authority|level|login_key|login_token|logins|group|network|profile|policy|job_filter|settings|image|secret)\.|^member\.(?:add|remove)$|^scalinggroup\.(?:define|roll_back|adopt|step)$/;
+  /^(?:user|token|receiver|cluster|authority|level|login_key|login_token|logins|group|network|profile|policy|job_filter|settings|image|secret)\.|^acme\.(?!retry$)|^member\.(?:add|remove)$|^scalinggroup\.(?:define|roll_back|adopt|step)$/;
 
 /**
  * Whether the registry accepts this command type from this user. The API restricts operators further; see

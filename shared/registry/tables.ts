@@ -34,6 +34,8 @@ import {
   ImageVersion,
 } from "#shared/registry/records/image.ts";
 import { Secret, SECRETS_SINCE } from "#shared/registry/records/secret.ts";
+import { AcmeAccount, SiteCertificate } from "#shared/registry/records/site-certificate.ts";
+import { SITES_SINCE } from "#shared/model/https.ts";
 
 interface Table {
   /** Schema of a registry table's records, in memory and in snapshots. */
@@ -137,6 +139,8 @@ const TABLES = {
   jobStages: { record: JobStages, key: "job", unique: [], since: STAGES_SINCE },
   removedImages: { record: RemovedImageVersion, key: "id", unique: [], since: REMOVED_IMAGES_SINCE },
   addresses: { record: WorkloadAddress, key: "name", unique: ["port"], since: ADDRESSES_SINCE },
+  acmeAccounts: { record: AcmeAccount, key: "id", unique: [], since: SITES_SINCE },
+  siteCertificates: { record: SiteCertificate, key: "name", unique: [], since: SITES_SINCE },
 } as const satisfies Record<string, Table>;
 
 type Tables = typeof TABLES;

@@ -20,6 +20,8 @@ const NEEDED_FOR_RECOVERY: readonly Topic[] = [
   "settings",
   "loginKeys",
   "secrets",
+  "acmeAccounts",
+  "siteCertificates",
   "images",
   "configVersions",
   "masters",

@@ -9,7 +9,7 @@ import { versionOf } from "#shared/registry/record-versions.ts";
 import { ruleSince } from "./define-command.ts";
 import { done, recordDeleted, recordSet, refuse } from "./result-types.ts";
 
-const Ciphertext = Type.String({ maxLength: ENCRYPTED_SECRET_CHARS_MAX, pattern: "^[\\w.-]+$" });
+export const Ciphertext = Type.String({ maxLength: ENCRYPTED_SECRET_CHARS_MAX, pattern: "^[\\w.-]+$" });
 
 /** Encryption is deterministic, so setting the same value again changes nothing. */
 const setSecret = ruleSince(

@@ -27,6 +27,9 @@ const TABLES = [INSTANCE_OBJECTS, GROUP_OBJECTS, DATABASE_OBJECTS, CLUSTER_OBJEC
 const EMPTY_TABLES: readonly { table: TableName; until?: string }[] = [
   // A manifest's job has stages only while it runs, and it blocks other manifests meanwhile.
   { table: "jobStages" },
+  // These need a CA. test/e2e/instances/site-certificates.test.ts fills them.
+  { table: "acmeAccounts" },
+  { table: "siteCertificates" },
   // Only the Keystone API, which is off by default, issues login tokens in this release.
   { table: "loginTokens", until: "0.2.0" },
 ];

@@ -992,6 +992,14 @@ export class RegistryOracle {
       case "secret.remove":
       case "secret.reencrypt":
         throw new Error("it is checked in test/contract/native/images-and-secrets.test.ts");
+      case "acme.set_account":
+      case "acme.track_names":
+      case "acme.ordered":
+      case "acme.issued":
+      case "acme.failed":
+      case "acme.retry":
+      case "acme.reencrypt":
+        throw new Error("it is checked in test/unit/shared/acme/");
       case "user.declare":
         throw new Error("it is checked in test/contract/native/manifest.test.ts");
       case "config.move_nodes":
