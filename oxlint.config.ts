@@ -54,6 +54,7 @@ export const WALLS: Walls = {
     "shared",
     [
       "issues",
+      "acme",
       "cluster/firewall",
       "cluster/bootstrap",
       "planner",
@@ -122,6 +123,8 @@ export const WALLS: Walls = {
   "agent/config": [...PART, ...TYPEBOX, "ipaddr.js"],
   "agent/cluster/membership": [...PART, ...TYPEBOX],
   "agent/controllers": PART,
+  "agent/acme": [...PART, OUTBOUND],
+  "agent/acme/ca-session.ts": [...PART, "acme-client"],
   "agent/host/supervision": [...PART, ...TYPEBOX, "p-queue"],
   ...inOrder("agent/services", ["checks", "commands"], [...PART, ...TYPEBOX, SUPERVISION]),
   ...inOrder("agent/instances", ["definitions", "images", "drivers"], INSTANCES),

@@ -19,6 +19,7 @@ const ENTRIES = {
   main: "agent/main.ts",
   "slow-child": "agent/host/inventory/slow-child.ts",
   "certificate-child": "agent/api/tls/certificate-child.ts",
+  "acme-child": "agent/acme/acme-child.ts",
   "forwarder-child": "agent/databases/proxy/forwarder-child.ts",
   "watchdog-child": "agent/databases/engines/watchdog/watchdog-child.ts",
   "verify-worker": "agent/cluster/backup/verify-worker.ts",

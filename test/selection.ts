@@ -16,6 +16,7 @@ const SLOW = [
   "contract/server/{blocking-reads,certificate,certificate-chain,data-loss-checks,listeners,openapi}",
   "contract/server/planted-passwords",
   "{sim,tidy}/**/*",
+  "unit/agent/acme/*",
   "unit/agent/api/tls/cluster-ca",
   "unit/agent/cli/{commands,help/help}",
   "unit/agent/cluster/backup/backup-directory",
@@ -38,7 +39,7 @@ const DRIVERS = [
   "integration/engines/tarantool-shard*",
   "integration/engines/{instance-drivers,process-supervisor,proxy-process}",
   "integration/mesh/{transport-suite,byte-streams}",
-  "integration/programs/container-network",
+  "integration/programs/{acme-orders,container-network}",
 ];
 
 const JOURNEYS = [

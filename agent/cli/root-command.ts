@@ -61,6 +61,7 @@ import { weightCommands } from "./orchestrator/zone-weights.ts";
 import { zoneCommands } from "./orchestrator/zones.ts";
 import { manifestCommands } from "./configuration/apply-and-export.ts";
 import { imageCommands } from "./images/images.ts";
+import { certificateCommands } from "./instances/certificates.ts";
 import { secretCommands } from "./configuration/secrets.ts";
 import { warnOfRepeatedFlags } from "./command/repeated-values.ts";
 import { DEFAULT_DEV_DIR } from "./dev/agent-setup.ts";
@@ -209,6 +210,7 @@ export function musterCommand(): Command {
   manifestCommands(program);
   imageCommands(program);
   secretCommands(program);
+  certificateCommands(program);
   elasticCommands(program);
   networkCommands(program);
   tagCommands(program);

@@ -83,6 +83,8 @@ export interface Config {
   };
   /** Paths of the Ganeti API's users file and of the secret for moves between clusters; null if not configured. */
   readonly ganeti: { readonly users: string | null; readonly domainSecret: string | null };
+  /** The other ACME settings are read from the registry: see `acmeSettingsOf`. */
+  readonly acme: { readonly caFile: string | null };
   readonly openstack: { readonly identity: boolean };
 }
 

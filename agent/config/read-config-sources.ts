@@ -15,6 +15,7 @@ import { resolveConfig } from "./resolve-config.ts";
 import { helpText } from "./help-text.ts";
 import type { LocalSettings, RawSetting } from "./raw-settings.ts";
 import { flagOf, OLD_NAMES, SETTING_KEYS, SETTINGS, variableOf, type SettingKey } from "./schema.ts";
+import { TRAITS } from "./setting-traits.ts";
 
 const DEFAULT_CONFIG_FILE = "/etc/muster/muster.json";
 /** Where systemd passes secrets to the service: systemd.exec(5), `LoadCredential=`. */
@@ -62,8 +63,15 @@ export function readConfig(
   };
   const local = withFile(readFile(path, named === null));
   if ("problems" in local) return { type: "refused", problems: local.problems };
-  if (flags.action === "print-config") return { type: "print", text: unflatten(local.resolved.effective) };
+  if (flags.action === "print-config")
+    return { type: "print", text: unflatten(ownSettings(local.resolved.effective)) };
   return { type: "run", config: local.resolved.config, local };
+}
+
+/** The printed settings are a valid settings file. */
+function ownSettings(effective: EffectiveSettings): EffectiveSettings {
+  const keys = SETTING_KEYS.filter((key) => key in effective && TRAITS[key].isClusterOnly !== true);
+  return Object.fromEntries(keys.map((key) => [key, effective[key]]));
 }
 
 /** Whether the path can be read only once, like a pipe or a terminal. */

@@ -24,6 +24,7 @@ import type { RawSettings, Resolved } from "./raw-settings.ts";
 import { parseServiceEntry } from "./monitored-service-settings.ts";
 import { parseSystem } from "./guest-os-settings.ts";
 import { SETTING_KEYS, SETTINGS, type SettingKey } from "./schema.ts";
+import { TRAITS } from "./setting-traits.ts";
 
 export type ConfigResult = Resolved | { readonly problems: readonly string[] };
 
@@ -43,6 +44,8 @@ export function resolveConfig(raw: RawSettings, hostname: string): ConfigResult 
     const violation = firstSchemaError(key, value);
     if (violation === null) values[key] = value;
     else addProblem(key, violation);
+    if (TRAITS[key].isClusterOnly && (raw.get(key)?.source ?? "cluster") !== "cluster")
+      addProblem(key, "can be set only for the whole cluster, with `muster config set` or a manifest");
   }
   if (problems.length > 0) return { problems };
 
@@ -160,6 +163,7 @@ export function resolveConfig(raw: RawSettings, hostname: string): ConfigResult 
       deletesInUse: values["senlin.delete_in_use"] === "detach",
     },
     ganeti: { users: optionalPath("ganeti.users"), domainSecret: optionalPath("ganeti.domain_secret") },
+    acme: { caFile: optionalPath("acme.ca_file") },
     openstack: { identity: values["openstack.identity"] === "on" },
   };
   if (problems.length > 0) return { problems };
@@ -178,6 +182,8 @@ export function firstSchemaError(key: SettingKey, value: unknown): string | null
   }
   if (first.keyword === "pattern" && key === "name")
     return `${formatted} is not a valid host name; set one with --name or \`hostnamectl\``;
+  const { description } = SETTINGS[key].schema as { readonly description?: string };
+  if (first.keyword === "pattern" && description !== undefined) return `${formatted} is not ${description}`;
   return `${formatted} ${first.message}`;
 }
 
@@ -242,6 +248,7 @@ function effectiveSettings(values: EffectiveSettings, config: Config): Effective
     shared_path: config.instances.shared ?? undefined,
     volume_group: config.instances.volumeGroup ?? undefined,
     "sentinel.password_file": config.sentinel.passwordFile ?? undefined,
+    "acme.ca_file": config.acme.caFile ?? undefined,
     "ganeti.users": config.ganeti.users ?? undefined,
     "ganeti.domain_secret": config.ganeti.domainSecret ?? undefined,
   };

@@ -1,10 +1,11 @@
 import { Type, type TSchema } from "typebox";
 
+import { DEFAULT_DIRECTORY } from "#shared/acme/settings.ts";
 import { S3_DEFAULTS } from "#shared/model/registry-backups.ts";
 import { JOIN_CLOCK_OFFSET_MS_MAX } from "#shared/lib/limits.ts";
 import { SYSTEMS_PER_HOST_MAX } from "#shared/model/instance-reports.ts";
 import { SERVICES_PER_HOST_MAX } from "#shared/model/service-reports.ts";
-import { ENGINES_PER_HOST_MAX } from "#shared/registry/limits.ts";
+import { ACME_URL_CHARS_MAX, ENGINES_PER_HOST_MAX } from "#shared/registry/limits.ts";
 import { BACKUP_KEEP_DAYS_DEFAULT } from "#shared/model/settings.ts";
 
 const LIST_ITEMS_MAX = 32;
@@ -196,6 +197,33 @@ const TABLE = {
   ),
   workload_ports_from: list(
     "who may connect to instance and replica ports: members, and further networks (CIDR); an empty list admits everyone; see docs/guides/NETWORKS.md",
+  ),
+  "acme.accept_terms": choice(
+    "whether you accept the terms of service of the CA at acme.directory, which lets muster order certificates for sites; only for the whole cluster; see docs/guides/SITES.md",
+    ["on", "off"],
+    "off",
+  ),
+  "acme.directory": {
+    kind: "text",
+    schema: Type.String({
+      maxLength: ACME_URL_CHARS_MAX,
+      pattern: String.raw`^https://[\w.:[\]-]+(?:/[!-~]*)?$`,
+      description: "an https URL without a login",
+    }),
+    description: "URL of the ACME directory of the CA for sites; only for the whole cluster",
+    fallback: DEFAULT_DIRECTORY,
+  },
+  "acme.email": optionalText(
+    "contact address for the CA; only for the whole cluster",
+    Type.String({
+      maxLength: 254,
+      pattern: String.raw`^[\w.+'-]+@[\w-]+(?:\.[\w-]+)+$`,
+      description: "one e-mail address",
+    }),
+  ),
+  "acme.ca_file": path(
+    "file with the PEM certificates to trust for acme.directory, instead of the public CAs",
+    "none",
   ),
   service_down_s: integer(
     "seconds without a heartbeat after which a service with a heartbeat check counts as down",

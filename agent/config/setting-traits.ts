@@ -4,6 +4,8 @@ import type { SettingKey } from "./schema.ts";
 interface Traits {
   /** Why the setting cannot be stored in the registry. */
   readonly hostOnly?: string;
+  /** No host or host group may have a value of its own. */
+  readonly isClusterOnly?: true;
   /** The agent applies a change while it runs. agent/wiring/ must pass such a setting on through `LiveSettings`. */
   readonly isLive?: true;
   /** A difference between hosts is an issue, unless the registry assigns it to a group or host. */
@@ -17,6 +19,7 @@ const PROGRAMS: Traits = { hostOnly: "it names programs to run, which only root 
 const BEFORE_JOIN: Traits = { hostOnly: "it applies only before a host has joined a cluster" };
 const RESTART: Traits = {};
 const LIVE: Traits = { isLive: true };
+const CLUSTER_ONLY: Traits = { isLive: true, isClusterOnly: true };
 const UNIFORM: Traits = { isLive: true, isUniform: true };
 
 export const TRAITS: Readonly<Record<SettingKey, Traits>> = {
@@ -56,6 +59,10 @@ export const TRAITS: Readonly<Record<SettingKey, Traits>> = {
   volume_group: RESTART,
   balancer_listen: RESTART,
   workload_ports_from: LIVE,
+  "acme.accept_terms": CLUSTER_ONLY,
+  "acme.directory": CLUSTER_ONLY,
+  "acme.email": CLUSTER_ONLY,
+  "acme.ca_file": { ...UNIFORM, path: "file" },
   service_down_s: UNIFORM,
   "bootstrap.allow_from": BEFORE_JOIN,
   "bootstrap.callers": BEFORE_JOIN,

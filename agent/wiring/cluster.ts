@@ -1,4 +1,7 @@
 import { loginKeysIn, type WiringContext, type Host } from "./host.ts";
+import { CertificateController } from "#agent/acme/certificate-controller.ts";
+import { childProcessAcmeClient } from "#agent/acme/child-client.ts";
+import { keyIdOf } from "#agent/credentials/database-login-cipher.ts";
 import { openLoginKeys } from "#agent/credentials/wiring.ts";
 import { buildMemberComponents, type MemberDeps } from "./member.ts";
 import { Mesh } from "#agent/cluster/mesh/mesh-transport.ts";
@@ -26,10 +29,21 @@ export async function startClusterComponents(
   const failsafeLeases = new FailsafeLeaseRpc({ transport: mesh });
   const databaseBackups = new MeshDatabaseBackups({ transport: mesh });
   const keys = await openLoginKeys({ transport: mesh, clock, log: part("credentials") }, loginKeysIn(config));
+  const acmeClient = childProcessAcmeClient(settings.options(({ acme }) => acme));
   const deps: MemberDeps = {
     transport: mesh,
     engines,
     loginKeys: keys.exchange,
+    certificates: (registry, membership) =>
+      new CertificateController({
+        registry,
+        membership,
+        secrets: keys.loginsIn(registry).secrets,
+        isLost: (ciphertext) => keys.exchange.isLost(keyIdOf(ciphertext)),
+        client: acmeClient,
+        clock,
+        log: part("certificates"),
+      }),
     stores: { ...stores, log: timings.timedLog(stores.log, clock) },
     clock,
     random: () => Math.random(),

@@ -15,6 +15,9 @@ import { LeasedPrimaries } from "#agent/telemetry/issues/leased-primaries.ts";
 import { HistoryRecorder } from "#agent/telemetry/issues/metric-history-recorder.ts";
 import { HostIssueMonitor } from "#agent/telemetry/issues/host-issue-monitor.ts";
 import { issueMetrics } from "#agent/telemetry/metrics/issue-metrics.ts";
+import { siteCertificateMetrics } from "#agent/telemetry/metrics/site-certificate-metrics.ts";
+import { secretExpiryReader } from "#agent/lib/secret-expiry.ts";
+import { certificateStatusesOf } from "#shared/acme/certificate-status.ts";
 import type { BackupHealth, StoreBackupHealth } from "#agent/ports/registry-backup.ts";
 import type { LocalInstances } from "#agent/ports/instances.ts";
 import type { WorkloadLogQuery } from "#agent/ports/issues-and-diagnostics.ts";
@@ -77,13 +80,20 @@ export function openIssues(
     new LeasedPrimaries({ ...known, log: own.log, datagramKey: logins.datagramKey, probePorts }),
   );
   leased.start();
+  const secretExpiry = secretExpiryReader(logins.secrets);
   const issues = new IssueList({
     ...known,
+    secretExpiry,
     split: () => split.current,
     leased: () => leased.current,
     refresh: () => hostIssues.refresh(),
   });
   timings.add(issueMetrics(issues));
+  timings.add(
+    siteCertificateMetrics(() =>
+      certificateStatusesOf({ registry: registry.state, membership }, clock.now(), secretExpiry),
+    ),
+  );
 
   const programOf = ({ kind, uuid }: WorkloadLogQuery) => {
     if (kind === "database") {

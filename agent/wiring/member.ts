@@ -59,6 +59,8 @@ export interface MemberDeps extends Pick<RegistryNodeDeps, "createCore" | "compr
   readonly engines?: EngineReports;
   /** Encryption keys for the logins of database nodes. If omitted, logins are not encrypted. */
   readonly loginKeys?: LoginKeys;
+  /** Creates the controller that obtains the certificates of sites. If omitted, none are obtained. */
+  readonly certificates?: (registry: Registry, membership: MembershipDriver) => Controller;
   /** Returns a random number in [0, 1). */
   readonly random: () => number;
   /** Records how long controllers take. If omitted, they are not measured. */
@@ -93,7 +95,7 @@ export function buildMemberComponents(
   },
 ): MemberComponents {
   const { part, ...shared } = deps;
-  const { transport, clock, engines, loginKeys: keys } = deps;
+  const { transport, clock, engines, loginKeys: keys, certificates } = deps;
   const { starts, joiningMs } = options;
   const membership = new MembershipDriver({ ...shared, log: part("membership") }, { starts });
   const log = part("registry");
@@ -148,6 +150,9 @@ export function buildMemberComponents(
       ...(keys === undefined
         ? []
         : [controller("login_encryption", (registry) => new LoginEncryption({ registry, keys, log }))]),
+      ...(certificates === undefined
+        ? []
+        : [controller("certificates", (registry) => certificates(registry, membership))]),
     ];
   };
   const replica = new RegistryNode(

@@ -1,6 +1,7 @@
 import type { TSchema } from "typebox";
 
 import { ACCESS_ROUTES } from "./routes/access.ts";
+import { CERTIFICATE_ROUTES } from "./routes/certificates.ts";
 import { CLUSTER_ROUTES } from "./routes/cluster.ts";
 import { DATABASE_ROUTES } from "./routes/databases.ts";
 import { DIAGNOSTIC_ROUTES } from "./routes/diagnostics.ts";
@@ -31,6 +32,7 @@ export const NATIVE_ROUTES = {
   ...INSTANCE_ROUTES,
   ...NETWORK_ROUTES,
   ...SCALING_GROUP_ROUTES,
+  ...CERTIFICATE_ROUTES,
   ...DIAGNOSTIC_ROUTES,
 } satisfies Readonly<Record<string, RouteSchemas>>;
 

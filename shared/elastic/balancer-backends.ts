@@ -11,7 +11,9 @@ import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { Policy } from "#shared/registry/records/elastic-profile-and-policy.ts";
 import { IMAGES_OPT_IN_FILE } from "#shared/model/images.ts";
 import { addressOfGroup } from "#shared/registry/queries/addresses.ts";
-import { HTTPS_PORT } from "#shared/model/https.ts";
+import { acmeNamesOf } from "#shared/registry/queries/site-certificates.ts";
+import { describeSite, sitesOf } from "#shared/registry/queries/sites.ts";
+import { HTTP_PORT, HTTPS_PORT } from "#shared/model/https.ts";
 import { ANY_HOSTS, balancerBindingOf, listenAddressOf } from "./balancer-hosts.ts";
 import { effectivePolicies } from "./effective-policies.ts";
 import { parseBalancerSettings, type BalancerSettings } from "./balancer-policy-settings.ts";
@@ -111,11 +113,13 @@ export function resolveVipAddress(
   }
   const address = registry.addresses.values().find(({ port }) => port === balancing.port);
   if (address !== undefined) return `Port ${address.port} is the address of ${address.name}; choose another.`;
-  const site = registry.elasticClusters
-    .values()
-    .find((one) => one.id !== cluster.id && one.desiredState?.https);
+  const sites = sitesOf(registry).filter(({ id }) => id !== cluster.id);
+  const [site] = sites;
   if (site !== undefined && balancing.port === HTTPS_PORT)
-    return `Port ${HTTPS_PORT} is already used for the https of scaling group ${site.name}; choose another.`;
+    return `Port ${HTTPS_PORT} is already used for the https of ${describeSite(site)}; choose another.`;
+  const [validated] = balancing.port === HTTP_PORT ? acmeNamesOf(sites) : [];
+  if (validated !== undefined)
+    return `Port ${HTTP_PORT} is needed to obtain the certificate of ${validated}; choose another.`;
   // A changed load balancer stays on the hosts that it has.
   const former = balancerBindingOf(registry.elasticClusters.get(cluster.id));
   const isDefault = former === undefined ? registry.level >= DEFAULT_HOSTS_SINCE : former.usesDefaultHosts;

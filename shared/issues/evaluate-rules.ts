@@ -10,6 +10,7 @@ import { lostDataIssues } from "./lost-data.ts";
 import { portAdmissionIssues } from "./port-admission.ts";
 import { settingsIssues } from "./settings.ts";
 import { shardingIssues } from "./sharding.ts";
+import { siteCertificateIssues } from "./site-certificates.ts";
 import { workloadIssues } from "./workloads.ts";
 
 const RULES = [
@@ -21,6 +22,7 @@ const RULES = [
   databaseIssues,
   shardingIssues,
   workloadIssues,
+  siteCertificateIssues,
   settingsIssues,
   portAdmissionIssues,
   backupGapIssues,

@@ -222,3 +222,11 @@ export function enableServices(
     { method: "PATCH", path: `${NATIVE}/service-clusters/${id}`, body: { disabled: false } },
   );
 }
+
+export function retryCertificate(name: string): Remedy {
+  return remedy(
+    `certificates retry ${shellQuote(name)}`,
+    { label: "Try again", done: `The certificate of ${name} is ordered as soon as the CA's limits allow` },
+    { method: "POST", path: `${NATIVE}/certificates/${encodeURIComponent(name)}/retry` },
+  );
+}

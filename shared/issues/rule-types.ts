@@ -1,3 +1,4 @@
+import type { SecretExpiry } from "#shared/acme/certificate-status.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import type { ClosedPort } from "#shared/model/unavailable-database-port.ts";
@@ -32,6 +33,8 @@ export const ISSUE_KINDS = {
   instance_disks_lost: "critical",
   instance_failing: "critical",
   certificate_expired: "critical",
+  site_certificate_missing: "critical",
+  site_certificate_expired: "critical",
   logins_unreadable: "critical",
   address_wrong: "warning",
   firewall_failed: "warning",
@@ -59,6 +62,7 @@ export const ISSUE_KINDS = {
   host_behind: "warning",
   clock_off: "warning",
   certificate_expiring: "warning",
+  site_certificate_expiring: "warning",
   authority_unreadable: "warning",
   authority_constrained: "warning",
   certificate_self_signed: "warning",
@@ -143,6 +147,7 @@ export interface IssueContext {
   };
   /** The primaries on silent hosts, by replica set. Known only without a quorum. */
   readonly leased?: ReadonlyMap<string, LeasedPrimary> | undefined;
+  readonly secretExpiry?: SecretExpiry | undefined;
   readonly split: { readonly incarnation: number; readonly peer: MemberId } | null;
 }
 

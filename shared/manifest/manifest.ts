@@ -10,6 +10,7 @@ import type { Steps } from "#shared/lib/time-slicing.ts";
 import { sideEffectLoss } from "#shared/model/data-loss-warning.ts";
 import type { PlanningContext } from "#shared/planner/job-planner.ts";
 import { Draft, type ApplyOptions } from "./draft.ts";
+import { certificateNotes, requireChallengePort } from "./site-certificates.ts";
 import { outdatedSecretNotes } from "./outdated-secret-notes.ts";
 import { retentionNotes } from "./retention-notes.ts";
 import { compact, type ExportContext, type Section, type Values } from "./section.ts";
@@ -74,7 +75,8 @@ export function* planManifest(
     if (options.prunes && manifest[section.key] !== undefined) yield* section.prune?.(draft, manifest) ?? [];
   if (options.prunes) requireTargetsStay(draft);
   guardOtherCluster(draft, manifest);
-  draft.notes.push(...retentionNotes(draft), ...outdatedSecretNotes(draft));
+  requireChallengePort(draft);
+  draft.notes.push(...retentionNotes(draft), ...outdatedSecretNotes(draft), ...certificateNotes(draft));
   if (draft.locks.size <= LOCKS_MAX) return draft;
   const reason = `it changes more than ${LOCKS_MAX} existing objects; apply it in parts`;
   throw new AppError("change_refused", { what: "apply the manifest", reason });

@@ -43,6 +43,7 @@ import { tokenRoutes } from "./join-tokens.ts";
 import { usageRoutes } from "./instance-usage.ts";
 import { userRoutes } from "./users.ts";
 import { secretRoutes } from "./secrets.ts";
+import { siteCertificateRoutes } from "./site-certificates.ts";
 import { imageRoutes } from "./images.ts";
 import { manifestRoutes } from "./manifest.ts";
 import { instanceRoutes } from "./instances.ts";
@@ -90,6 +91,7 @@ export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }>
   await app.register(serviceRoutes, options);
   await app.register(userRoutes, options);
   await app.register(secretRoutes, options);
+  await app.register(siteCertificateRoutes, options);
   await app.register(imageRoutes, options);
   await app.register(manifestRoutes, options);
   await app.register(instanceRoutes, options);

@@ -105,6 +105,9 @@ muster secrets list
 muster secrets set api-key --file key.txt
 muster secrets remove api-key
 
+muster certificates list
+muster certificates retry shop.example.com
+
 muster config set database.backup_path=/mnt/backups
 muster config set log.level=debug --host two
 muster config unset log.level --host two

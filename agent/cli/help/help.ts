@@ -10,7 +10,7 @@ import { examplesOf } from "./help-examples.ts";
 /** The top-level commands by task, in the order of `muster --help` and of the manual page. */
 export const COMMAND_GROUPS: Readonly<Record<string, readonly string[]>> = {
   "Daily work": ["status", "watch", "databases", "instances", "scaling-groups", "logs", "events", "jobs"],
-  Configuration: ["apply", "export", "config", "images", "secrets"],
+  Configuration: ["apply", "export", "config", "images", "secrets", "certificates"],
   Hosts: [
     "members",
     "host",

@@ -38,6 +38,7 @@ import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import { isRecord } from "#shared/lib/json.ts";
 
 import { patchAsManifest } from "./instance-changes.ts";
+import { certificatesOfSite } from "./certificates.ts";
 
 const GROUP_HELP = "scaling group name or ID";
 const size = wholeNumber(0, 1000);
@@ -290,10 +291,10 @@ async function show(target: Target, text: string, options: ConnectionOptions): P
     const cells = [one.image, one.host, one.address].map((cell) => cell ?? "-");
     return [one.observed?.name ?? one.name, word, ...cells, reason];
   });
+  const instanceTable = tableWithReasons(["INSTANCE", "STATUS", "IMAGE", "HOST", "ADDRESS"], rows);
+  const certificates = group.https_host ? await certificatesOfSite(target, name) : [];
   print(options, group, () =>
-    rows.length === 0
-      ? head
-      : `${head}\n\n${tableWithReasons(["INSTANCE", "STATUS", "IMAGE", "HOST", "ADDRESS"], rows)}`,
+    [head, ...certificates, ...(rows.length === 0 ? [] : [instanceTable])].join("\n\n"),
   );
 }
 

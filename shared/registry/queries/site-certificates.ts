@@ -6,6 +6,7 @@ import {
   type AcmeAccount,
 } from "#shared/registry/records/site-certificate.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { certificateSourcesOf, type Site } from "./sites.ts";
 
 type Accounts = Pick<RegistryState, "acmeAccounts">;
 
@@ -13,6 +14,12 @@ type Accounts = Pick<RegistryState, "acmeAccounts">;
 export interface EncryptedValue {
   readonly ciphertext: string;
   readonly context: string;
+}
+
+/** Returns the host names that need a certificate by ACME. */
+export function acmeNamesOf(sites: readonly Site[]): ReadonlySet<string> {
+  const sources = [...certificateSourcesOf(sites)];
+  return new Set(sources.flatMap(([name, secret]) => (secret === null ? name : [])));
 }
 
 export function acmeAccountOf({ acmeAccounts }: Accounts): AcmeAccount | null {

@@ -23,8 +23,11 @@ const Names = Type.Array(Name, { maxItems: SITE_CERTIFICATES_MAX });
 const Url = Type.String({ minLength: 1, maxLength: ACME_URL_CHARS_MAX });
 /** Load balancers put it into their configuration. */
 const Thumbprint = Type.String({ pattern: "^[\\w-]{43}$" });
-/** Identifies an attempt to obtain a certificate. */
-const ATTEMPT = { name: Name, attempt: Count, thumbprint: Thumbprint };
+/**
+ * Identifies an attempt to obtain a certificate. `at` is the leader's clock, with which the schedule is compared: log
+ * time stays ahead for good once a leader's clock has been.
+ */
+const ATTEMPT = { name: Name, attempt: Count, thumbprint: Thumbprint, at: Timestamp };
 
 /** Replaces the account, and discards its orders and failures. Certificates stay in use until they are replaced. */
 const setAccount = ruleSince(
@@ -53,8 +56,8 @@ const setAccount = ruleSince(
 /** Records which names sites need. It adds no more than the table has room for. */
 const trackNames = ruleSince(
   SITES_SINCE,
-  { used: Names, unused: Names, dropped: Names },
-  (state, { used, unused, dropped }, { at }) => {
+  { used: Names, unused: Names, dropped: Names, at: Timestamp },
+  (state, { used, unused, dropped, at }) => {
     const { siteCertificates: records } = state;
     const touched: Touched[] = [];
     for (const name of dropped)
@@ -77,7 +80,7 @@ const trackNames = ruleSince(
 const recordOrder = ruleSince(
   SITES_SINCE,
   { ...ATTEMPT, url: Url, ciphertext: Ciphertext },
-  (state, { url, ciphertext, ...attempt }, { at }) => {
+  (state, { url, ciphertext, at, ...attempt }) => {
     const { account, record } = currentAttempt(state, attempt) ?? {};
     if (account === undefined || record === undefined || record.order !== undefined) return outdated(attempt);
     const ordersRefilledAt = takeToken(ORDER_LIMIT, account.ordersRefilledAt, at);
@@ -90,7 +93,7 @@ const recordOrder = ruleSince(
 const recordCertificate = ruleSince(
   SITES_SINCE,
   { ...ATTEMPT, ciphertext: Ciphertext, expires_at: Timestamp },
-  (state, { ciphertext, expires_at, ...attempt }, { at }) => {
+  (state, { ciphertext, expires_at, at, ...attempt }) => {
     const current = currentAttempt(state, attempt);
     if (current === null) return outdated(attempt);
     const { order: _order, failure: _failure, ...rest } = current.record;
@@ -113,7 +116,7 @@ const recordFailure = ruleSince(
     retry_after: Count,
     has_order_ended: Type.Boolean(),
   },
-  (state, { reason, retry_after, has_order_ended, ...attempt }, { at }) => {
+  (state, { reason, retry_after, has_order_ended, at, ...attempt }) => {
     const record = currentAttempt(state, attempt)?.record;
     if (record === undefined) return outdated(attempt);
     const { order: _order, ...rest } = record;

@@ -90,6 +90,10 @@ beforeEach(async () => {
 
   await muster("muster scaling-groups create farm --image dummy+one --size 0");
   const farm = { name: "farm", uuid: [...registry.state.elasticClusters.keys()][0] ?? "" };
+  const group = registry.state.elasticClusters.get(farm.uuid);
+  if (group?.desiredState === undefined) throw new Error("the group is not reconciled");
+  const desiredState = { ...group.desiredState, https: { host: "shop.example.com" } };
+  registry.state.elasticClusters.set(farm.uuid, { ...group, desiredState });
   for (const one of [web, host, own, farm]) uuids.set(one.name, one.uuid);
   all = {
     yieldTo: remedies.yieldTo("elsewhere"),
@@ -107,6 +111,7 @@ beforeEach(async () => {
     catchUp: remedies.catchUp(web),
     rebuildDiskReplica: remedies.rebuildDiskReplica(web),
     restartGroup: remedies.restartGroup(farm),
+    retryCertificate: remedies.retryCertificate("shop.example.com"),
     recoverNodes: remedies.recoverNodes(farm),
     enableServices: remedies.enableServices({ name: "batch", id: batch?.id ?? 0 }, "worker"),
   };

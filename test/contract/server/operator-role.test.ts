@@ -18,6 +18,7 @@ const OPERATOR_ROUTES = [
   "POST /muster/v1/leader",
   "DELETE /muster/v1/jobs/:id",
   "PATCH /muster/v1/service-clusters/:id",
+  "POST /muster/v1/certificates/:name/retry",
   "POST /muster/v1/databases/:node/backup",
   "POST /muster/v1/instances/:instance/snapshot",
   "POST /muster/v1/databases/:node/renew",

@@ -41,10 +41,18 @@ function printed(argv: readonly string[], env: Record<string, string> = {}): str
   return outcome.text;
 }
 
+test("a host cannot have its own CA for sites", () => {
+  expect(readConfig(["--config", "/dev/null"], { MUSTER_ACME_ACCEPT_TERMS: "on" })).toEqual({
+    type: "refused",
+    problems: [expect.stringContaining("can be set only for the whole cluster")],
+  });
+});
+
 describe("defaults", () => {
   test("an empty configuration yields all defaults", () => {
     expect(config([])).toEqual({
       name: hostname(),
+      acme: { caFile: null },
       dataDir: "/var/lib/muster",
       api: {
         listen: [

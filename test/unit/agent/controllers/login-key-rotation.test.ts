@@ -15,6 +15,10 @@ import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
 import { secretContext, SECRETS_SINCE } from "#shared/registry/records/secret.ts";
+import { epochMs } from "#shared/lib/time.ts";
+import { SITES_SINCE } from "#shared/model/https.ts";
+import { acmeKeysOf } from "#shared/registry/queries/site-certificates.ts";
+import { ACCOUNT_CONTEXT, certificateContext } from "#shared/registry/records/site-certificate.ts";
 
 const VOTERS = ["peer-1", "peer-2", "peer-3"];
 
@@ -175,4 +179,30 @@ test("re-encrypts secrets under the new key after a host is removed", async () =
   const rotated = registry.state.secrets.get("api-key")?.ciphertext ?? "";
   expect(rotated).not.toBe(ciphertext);
   expect(keys.get(activeKeyId() ?? "")?.decrypt(rotated, location)).toBe("value");
+});
+
+test("re-encrypts the keys of the ACME account, of certificates and of orders", async () => {
+  await runUntilStable();
+  const former = keys.get(activeKeyId() ?? "");
+  const encrypted = (context: string) => former?.encrypt(context, secretLocation(context)) ?? "";
+  registry.replace({ ...registry.state, level: SITES_SINCE });
+  const [name, thumbprint, at, url] = ["a.test", "t".repeat(43), epochMs(1), "https://ca"];
+  const ciphertext = encrypted(ACCOUNT_CONTEXT);
+  await submit({ type: "acme.set_account", directory: url, thumbprint, ciphertext, instead_of: null });
+  await submit({ type: "acme.track_names", used: [name], unused: [], dropped: [], at });
+  const partOf = (part: "issued" | "order") => ({
+    name,
+    thumbprint,
+    at,
+    ciphertext: encrypted(certificateContext(name, part)),
+  });
+  await submit({ type: "acme.issued", ...partOf("issued"), attempt: 0, expires_at: at });
+  await submit({ type: "acme.ordered", ...partOf("order"), attempt: 1, url });
+  await submit({ type: "member.remove", peer: "peer-3" });
+  await runUntilStable();
+  const key = keys.get(activeKeyId() ?? "");
+  expect(key).not.toBe(former);
+  expect(
+    [...acmeKeysOf(registry.state)].map((one) => key?.decrypt(one.ciphertext, secretLocation(one.context))),
+  ).toEqual(["acme account", "acme issued a.test", "acme order a.test"]);
 });

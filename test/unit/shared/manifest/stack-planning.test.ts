@@ -397,6 +397,24 @@ describe("https", () => {
     expect(() => clusterWith({ scaling_groups: groups })).toThrow(message);
   });
 
+  test.each([
+    [
+      { a: { ...APP, https: "a.test" }, b: { ...APP, port: 80 } },
+      "needed to obtain the certificate of a.test",
+    ],
+    [{ a: { ...APP, port: 80 }, b: { ...APP, https: "b.test" } }, "that is the port of scaling group a"],
+    [{ a: { ...APP, port: 80, https: "a.test" } }, "that is the port of scaling group a"],
+  ])("without a certificate cannot share port 80 in %j", (groups, message) => {
+    expect(() => clusterWith({ scaling_groups: groups }, { level: 6 })).toThrow(message);
+  });
+
+  test("may replace a group's port 80, and the plan says how to get the certificate", () => {
+    const view = clusterWith({ scaling_groups: { a: { ...secured("a.test"), port: 80 } } }, { level: 6 });
+    expect(plan(view, { scaling_groups: { a: { ...APP, https: "a.test" } } }).notes).toContain(
+      "HTTPS for a.test has no certificate yet. To accept the terms of service of Let's Encrypt and get one, run `muster config set acme.accept_terms=on`.",
+    );
+  });
+
   test("needs a load balancer", () => {
     expect(() => clusterWith({ scaling_groups: { a: secured("a.test") } }, { host: NO_HAPROXY })).toThrow(
       "no host has a load balancer",

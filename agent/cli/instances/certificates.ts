@@ -1,0 +1,68 @@
+import type { Command } from "commander";
+
+import { callApi, ResponseError, type Target } from "#agent/cli/client/api-client.ts";
+import {
+  clientCommand,
+  defaultCommand,
+  print,
+  targetOf,
+  type ConnectionOptions,
+} from "#agent/cli/command/connection-options.ts";
+import { formatTime, table } from "#agent/cli/output/format-table.ts";
+import type { SiteCertificate } from "#shared/contract/certificates.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
+import { formatNameList } from "#shared/lib/human-readable-format.ts";
+
+export function certificateCommands(program: Command): void {
+  const certificates = program.command("certificates").description("show the certificates of sites");
+
+  defaultCommand(certificates, "list", "list each host name's certificate, and why an order fails").action(
+    async (options: ConnectionOptions) => {
+      const found = await callApi(await targetOf(options), "GET /certificates");
+      print(options, found, () =>
+        found.certificates.length === 0
+          ? "no certificates; a scaling group or an instance with `https` gets one"
+          : formatCertificates(found.certificates),
+      );
+    },
+  );
+
+  clientCommand(certificates, "retry", "repeat a failed order as soon as the CA's limits allow")
+    .argument("<name>", "host name")
+    .action(async (name: string, options: ConnectionOptions) => {
+      const found = await callApi(await targetOf(options), "POST /certificates/:name/retry", { name });
+      const { next_order_at_ms: at, problem } = found;
+      const next =
+        at === null ? `waits: ${problem ?? "the leader has yet to act"}` : `is at ${formatTime(at)}`;
+      print(options, found, () => escapeControls(`the next order for ${found.name} ${next}`));
+    });
+}
+
+/** Returns the table of a workload's certificates, or nothing if the agent is too old to list them. */
+export async function certificatesOfSite(target: Target, site: string): Promise<string[]> {
+  try {
+    const { certificates } = await callApi(target, "GET /certificates");
+    const own = certificates.filter(({ sites }) => sites.includes(site));
+    return own.length === 0 ? [] : [formatCertificates(own)];
+  } catch (error) {
+    if (error instanceof ResponseError && error.status === 404) return [];
+    throw error;
+  }
+}
+
+function formatCertificates(all: readonly SiteCertificate[]): string {
+  const time = (ms: number | null): string => (ms === null ? "-" : formatTime(ms));
+  const rows = all.map((one) => [
+    one.name,
+    one.state,
+    time(one.expires_at_ms),
+    one.secret === null ? "ACME" : `secret ${one.secret}`,
+    time(one.next_order_at_ms),
+    formatNameList(one.sites),
+  ]);
+  const problems = all.flatMap(({ name, problem }) =>
+    problem === null ? [] : escapeControls(`${name}: ${problem}`),
+  );
+  const head = ["NAME", "CERTIFICATE", "EXPIRES", "FROM", "NEXT ORDER", "SERVED BY"];
+  return [table(head, rows), ...(problems.length > 0 ? ["", ...problems] : [])].join("\n");
+}
