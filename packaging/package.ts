@@ -49,7 +49,7 @@ const DROP_INS = {
     "proxy.service",
     "watchdog.service",
   ],
-  "balancer-stop.conf": ["balancer-.service"],
+  "balancer.conf": ["balancer-.service"],
 };
 
 /** The staging directory for the Debian package's files. */

@@ -49,6 +49,13 @@ export interface Config {
   };
   /** Listen address of the load balancers for elastic clusters, `BALANCERS_OFF`, or null for the default. */
   readonly balancer: string | null;
+  readonly balancing: {
+    /** 0 chooses by the number of cores. */
+    readonly threads: number;
+    readonly ipv6: "new" | "on" | "off";
+    /** The networks (CIDR) of `trusted_proxies`. */
+    readonly trusted: readonly string[];
+  };
   /** The networks (CIDR) that may connect to instance and replica ports besides the members. Null admits everyone. */
   readonly admittedNetworks: readonly string[] | null;
   /** Sentinel-protocol listeners where Redis clients discover the primary; an empty list disables them. */

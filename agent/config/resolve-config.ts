@@ -131,6 +131,11 @@ export function resolveConfig(raw: RawSettings, hostname: string): ConfigResult 
       volumeGroup: (values.volume_group as string | undefined) ?? null,
     },
     balancer: (values.balancer_listen as string | undefined) ?? null,
+    balancing: {
+      threads: integer("balancer_threads"),
+      ipv6: values.balancer_ipv6 as Config["balancing"]["ipv6"],
+      trusted: parseList("trusted_proxies", parseCidr).flat(),
+    },
     admittedNetworks:
       list("workload_ports_from").length === 0
         ? null
@@ -193,10 +198,15 @@ function isErrorList(parsed: object): parsed is readonly string[] {
 
 /** Returns the networks that an item of `workload_ports_from` adds to the members, or an error message. */
 function parseAdmitted(item: string): readonly string[] | string {
-  if (item === "members") return [];
+  const parsed = item === "members" ? [] : parseCidr(item);
+  return typeof parsed === "string" ? `${item} is neither \`members\` nor a network like 10.0.0.0/8` : parsed;
+}
+
+/** Returns a list of the one network in the form that nftables and HAProxy read, or an error message. */
+function parseCidr(item: string): readonly string[] | string {
   const network = item.includes("%") ? null : parseNetwork(item);
   return network === null
-    ? `${item} is neither \`members\` nor a network like 10.0.0.0/8`
+    ? `${item} is not a network like 10.0.0.0/8`
     : [`${network.address}/${network.prefixLength}`];
 }
 

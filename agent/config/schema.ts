@@ -192,8 +192,17 @@ const TABLE = {
     Type.String({ pattern: String.raw`^[\w+][\w+.-]{0,63}$` }),
   ),
   balancer_listen: optionalText(
-    "IP address on which this host's load balancer for scaling groups listens, 0.0.0.0 for all addresses, or off; by default, a host that allows images uses an address of api_listen; see docs/reference/INSTANCE-BEHAVIOR.md",
+    "IP address on which this host's load balancer listens, 0.0.0.0 for all IPv4 addresses, :: for all addresses, or off; by default, a host that allows images uses an address of api_listen; see docs/reference/INSTANCE-BEHAVIOR.md",
     Type.String({ minLength: 1, maxLength: 45 }),
+  ),
+  balancer_ipv6: choice(
+    "which ports and sites the load balancer also serves at all IPv6 addresses, unless balancer_listen is set; new means those of workloads created with 0.6.0 or later",
+    ["new", "on", "off"],
+    "new",
+  ),
+  balancer_threads: integer("the load balancer's threads; 0 means one per core, and at most 4", 0, 64, 0),
+  trusted_proxies: list(
+    "networks (CIDR) whose forwarding headers, such as X-Forwarded-For, the load balancer passes on; see docs/guides/SITES.md",
   ),
   workload_ports_from: list(
     "who may connect to instance and replica ports: members, and further networks (CIDR); an empty list admits everyone; see docs/guides/NETWORKS.md",

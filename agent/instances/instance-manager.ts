@@ -76,6 +76,7 @@ import { usageOnHost, type NamedUsage } from "./usage-sampling.ts";
 import type { EnvironmentResolver } from "./environment-resolver.ts";
 import { HaproxyInstallation } from "./balancers/haproxy-installation.ts";
 import { BALANCERS_OFF, balancerOfferOf, type BalancerOffer } from "#shared/elastic/balancer-hosts.ts";
+import type { BalancerReport } from "#shared/model/balancer-report.ts";
 import { watchOptIns } from "./images/image-opt-in.ts";
 import type { RegistryImages } from "./images/registry-images.ts";
 import { provisioningOf, type Provisioning } from "./provisioning.ts";
@@ -182,6 +183,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
   #diskCapacity: number | null = null;
   #exported: readonly InstanceExport[] = [];
   readonly #changes: Debouncer;
+  #balancing: BalancerReport | undefined;
   readonly #nextImages: NextImages;
   readonly #cleaner: LeftoverCleaner;
 
@@ -396,6 +398,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     return {
       ...this.#capabilities,
       ...this.balancerOffer,
+      ...(this.#balancing && { balancing: this.#balancing }),
       ...(registryImages && { registryImages }),
       ...(hasNetworkTools() && { forwardsPorts: true }),
       systems: this.#hostDrivers.systems.filter(({ kind }) => this.#mayOffer(kind)),
@@ -427,6 +430,11 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     const { data } = await this.#drivers.process.readOutput(uuid, null);
     const instance = requireInstance(this.#deps.registry, uuid);
     return trimOutputTail(this.#provisioning.redact(instance, data.toString()));
+  }
+
+  reportBalancing(report: BalancerReport | undefined): void {
+    this.#balancing = report;
+    this.#changes.schedule();
   }
 
   get balancerOffer(): BalancerOffer {

@@ -96,3 +96,15 @@ export interface LocalInstances {
   /** Subscribes to changes in this host's instance reports, except changes in memory usage. */
   onChange(listener: () => void): Disposable;
 }
+
+/** What this host's load balancer has passed to a workload since it last reloaded. */
+export interface BalancerTraffic {
+  readonly name: string;
+  readonly entrance: string;
+  readonly requests: number;
+  readonly errors: number;
+  /** The number of HTTP responses by class of status, such as `2xx`. */
+  readonly responses: Readonly<Record<string, number>>;
+  /** Null unless the workload speaks HTTP. */
+  readonly responseMs: { readonly mean: number; readonly max: number } | null;
+}

@@ -138,11 +138,14 @@ export interface OwnServiceRequest {
   readonly to: { readonly command: readonly string[]; readonly workDir: string } | null;
 }
 
+export const UNIT_SIGNALS = ["SIGTERM", "SIGKILL", "SIGUSR1"] as const;
+export type UnitSignal = (typeof UNIT_SIGNALS)[number];
+
 /** Signals all processes of a unit. A container is stopped gracefully through its init process. */
 interface SignalUnitRequest {
   readonly do: "signal";
   readonly unit: string;
-  readonly signal: "SIGTERM" | "SIGKILL";
+  readonly signal: UnitSignal;
 }
 
 /**
@@ -203,6 +206,15 @@ export const FIREWALL_RULES_FILE = "/run/muster-firewall/rules.nft";
 export interface FirewallRequest {
   readonly do: "firewall";
   readonly to: FirewallRules | null;
+}
+
+/**
+ * Drops new connections to the ports on which these load balancers listen, for at most a few seconds. The clients
+ * repeat them. An empty list ends that.
+ */
+export interface HoldRequest {
+  readonly do: "hold";
+  readonly units: readonly string[];
 }
 
 /** Lists or modifies LVM volumes. */
@@ -269,6 +281,7 @@ export type PrivilegedRequest =
   | SetLimitsRequest
   | FenceRequest
   | FirewallRequest
+  | HoldRequest
   | TapRequest
   | VolumeRequest
   | LvmRequest;

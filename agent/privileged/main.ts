@@ -25,7 +25,7 @@ import {
   grantDirectory,
   reclaimDirectory,
 } from "./directory-ownership.ts";
-import { setFirewall } from "./firewall.ts";
+import { holdConnections, setFirewall } from "./firewall.ts";
 import { setOwnService } from "./own-services.ts";
 import { serveConnection } from "./connection.ts";
 import { createSignalPipes, removeSignalPipes } from "./signal-pipes.ts";
@@ -83,6 +83,7 @@ async function handleRequest(request: PrivilegedRequest): Promise<PrivilegedResp
   }
   if (request.do === "service") return setOwnService(request);
   if (request.do === "firewall") return setFirewall(request);
+  if (request.do === "hold") return holdConnections(request);
   const { uid, gid } = lstatSync(SOCKET);
   if (request.do === "volume") {
     const unitOf = (unit: string) => [userOf(unit), serviceOf(unit)] as const;
@@ -153,7 +154,7 @@ async function handleRequest(request: PrivilegedRequest): Promise<PrivilegedResp
       );
       return {};
     case "signal": {
-      const who = request.signal === "SIGTERM" && state["KillMode"] === "mixed" ? "main" : "all";
+      const who = request.signal !== "SIGKILL" && state["KillMode"] === "mixed" ? "main" : "all";
       if (isRunning)
         await run("systemctl", ["kill", `--signal=${request.signal}`, `--kill-who=${who}`, service]);
       return {};

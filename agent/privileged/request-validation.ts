@@ -3,8 +3,10 @@ import { dirname } from "node:path";
 
 import {
   OWN_SERVICES,
+  UNIT_SIGNALS,
   type BridgePort,
   type FirewallRequest,
+  type HoldRequest,
   type InstallOsRequest,
   type LvmRequest,
   type OwnService,
@@ -31,12 +33,12 @@ const KINDS = [
   "limit",
   "fence",
   "firewall",
+  "hold",
   "lvm",
   "volume",
   "tap",
   "install",
 ];
-const SIGNALS = ["SIGTERM", "SIGKILL"];
 /** Unit names the agent may use. Others, like `install-…` and `fence-…`, are for the helper's own root units. */
 const UNIT = /^(?:database|instance|balancer|sandbox)-[A-Za-z0-9][A-Za-z0-9._-]{0,99}$/;
 const VARIABLE = /^(?:PATH|LANG|LC_ALL|TZ|HOME|PORT|MUSTER_INSTANCE|(?:INSTANCE|DISK|NIC|OSP)_[A-Z0-9_]*)$/;
@@ -82,6 +84,7 @@ export function parseHelperRequest(text: string): PrivilegedRequest | InstallOsR
   if (kind === "install") return readInstall(request);
   if (kind === "service") return readOwnService(request);
   if (kind === "firewall") return readFirewall(request);
+  if (kind === "hold") return readHold(request);
   if (kind === "fence") {
     check(
       unit === "fence-instances" && isSharedDirectory({ path: request["folder"] }, ANY_PATH),
@@ -93,7 +96,10 @@ export function parseHelperRequest(text: string): PrivilegedRequest | InstallOsR
   check(typeof unit === "string" && (isOwn || UNIT.test(unit)), "bad unit name");
   // A sandbox's paths do not appear in its systemd unit settings, so they may contain any character.
   const pathPattern = isSandbox(unit) ? ANY_PATH : PATH;
-  check(SIGNALS.includes(signal as string), "unsupported signal");
+  check(
+    UNIT_SIGNALS.some((one) => one === signal),
+    "unsupported signal",
+  );
   check(
     Array.isArray(directories) &&
       directories.every((one: UntrustedFields) => isSharedDirectory(one, pathPattern)),
@@ -174,6 +180,13 @@ function readOwnService({ unit, to }: UntrustedFields): OwnServiceRequest {
 function readFirewall({ to }: UntrustedFields): FirewallRequest {
   check(to === null || areFirewallRules(to), "bad firewall rules");
   return { do: "firewall", to };
+}
+
+function readHold({ units }: UntrustedFields): HoldRequest {
+  const isBalancer = (unit: unknown) =>
+    typeof unit === "string" && UNIT.test(unit) && unit.startsWith("balancer-");
+  check(Array.isArray(units) && units.every(isBalancer), "bad unit name");
+  return { do: "hold", units };
 }
 
 function readTap({ name, to, unit }: UntrustedFields): TapRequest {

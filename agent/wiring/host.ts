@@ -29,7 +29,7 @@ import type { LiveSettings } from "#agent/config/live-settings.ts";
 // - firewall.json: whom `workload_ports_from` last admitted, and to which ports.
 // - hardware.json: processor and hypervisor, read once per boot.
 // - engines/: each database's local state.
-// - balancers/: each HAProxy's output and `admin` socket.
+// - balancers/host/: HAProxy's configuration, certificates, output and sockets.
 // - persist/backups/.
 
 /** Dependencies shared by all components. Resources on `stack` are disposed in reverse order. */

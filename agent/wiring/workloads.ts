@@ -1,3 +1,4 @@
+import { availableParallelism } from "node:os";
 import { join } from "node:path";
 
 import { Balancers } from "#agent/instances/balancers/host-balancers.ts";
@@ -8,6 +9,8 @@ import type { ClusterComponents } from "./cluster.ts";
 import type { WiringContext, Host } from "./host.ts";
 import { openStoreBackups } from "./registry-backups.ts";
 import type { ApiComponents } from "./api.ts";
+import { balancerMetrics } from "#agent/telemetry/metrics/balancer-metrics.ts";
+import { DEFAULT_THREADS_MAX } from "#shared/elastic/haproxy/config.ts";
 import { proxyMetrics } from "#agent/telemetry/metrics/proxy-metrics.ts";
 import { instanceMetrics } from "#agent/telemetry/metrics/instance-metrics.ts";
 import { ProxyManager } from "#agent/databases/proxy/proxy-manager.ts";
@@ -93,9 +96,9 @@ export async function openServices(
   return services;
 }
 
-/** Opens this host's load balancers without starting them. */
-export function openBalancers(
-  { config, clock, part }: WiringContext,
+/** Opens this host's load balancer without starting it. */
+export async function openBalancers(
+  { config, settings, clock, part, timings }: WiringContext,
   { replica, membership, mesh, openRequests, logins }: ClusterComponents,
   host: InstanceManager,
 ): Promise<Balancers> {
@@ -109,7 +112,21 @@ export function openBalancers(
     log: part("balancers"),
     self: mesh.self,
   };
-  return Balancers.open(deps, { directory: join(config.dataDir, "balancers") });
+  // By default, the load balancer is reachable only where the API is.
+  const hasIpv6 = config.api.listen.some((at) => at.type === "tcp" && at.address === "::");
+  const options = settings.options(({ dataDir, balancing: { threads, ipv6, trusted } }) => ({
+    directory: join(dataDir, "balancers"),
+    threads: threads || Math.min(availableParallelism(), DEFAULT_THREADS_MAX),
+    ipv6: hasIpv6 || ipv6 === "on" ? ipv6 : "off",
+    trusted,
+  }));
+  const balancers = await Balancers.open(deps, options);
+  settings.watch(
+    ({ balancing }) => balancing,
+    () => balancers.refresh(),
+  );
+  timings.add(balancerMetrics(() => balancers.traffic()));
+  return balancers;
 }
 
 /** Opens this host's instance subsystem without starting or touching any instance. */

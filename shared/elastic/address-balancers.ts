@@ -8,17 +8,14 @@ import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { backendsOf, type Backend } from "./balancer-backends.ts";
-import type { BalancerSettings } from "./balancer-policy-settings.ts";
+import type { HealthMonitor } from "./balancer-policy-settings.ts";
 import { effectivePolicies } from "./effective-policies.ts";
 import { balancerMonitorOf } from "./health-check.ts";
-import type { HaproxySpec } from "./haproxy-config.ts";
+import type { ReconciledGroup } from "#shared/registry/queries/reconciled-groups.ts";
 import { CONTAINER_SUBNET, containerPortsOf } from "#shared/model/container-network.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 
-// The load balancer behind `{ address: NAME }` and `uses`. A host runs it for its own instances, and for a group's `https`.
-
-/** Nearly the longest timeout that HAProxy accepts. TCP keepalives find the connections whose peer is gone. */
-const IDLE_MS = 24 * 86_400_000;
+// Where `{ address: NAME }`, `uses` and `https` lead. A host serves an address only for its own instances.
 
 export interface Routes {
   readonly backends: readonly Backend[];
@@ -26,73 +23,75 @@ export interface Routes {
   readonly unheard?: string;
 }
 
-export function addressBalancerOf(
-  view: ClusterView,
-  port: number,
-  target: AddressTarget | null,
-): Routes & Pick<HaproxySpec, "balancing" | "targetPorts"> {
-  const plain: BalancerSettings = {
-    port,
-    address: null,
-    connectionsMax: -1,
-    clientMs: IDLE_MS,
-    nodeMs: IDLE_MS,
-    isHttp: false,
-    method: "roundrobin",
-    cookie: null,
-    monitor: null,
-    startS: 0,
-    zone: null,
-  };
-  if (target === null) return { balancing: plain, backends: [] };
-  if ("instance" in target)
-    return {
-      balancing: plain,
-      ...withContainerPorts(view, [target.instance], routesTo(view, target.instance)),
-    };
-  const { group } = target;
-  const instances = nodesOfCluster(view.registry, group.id).flatMap(
-    ({ instance }) => view.registry.instances.get(instance) ?? [],
-  );
-  const { health, https } = group.desiredState;
-  const { balancing } = effectivePolicies(view.registry, group);
-  // Balancing requests lets an instance leave although a client keeps its connection open.
-  const isHttp = https !== undefined || (balancing?.isHttp ?? health !== null);
-  const monitor = balancerMonitorOf(group, balancing);
-  const routes = withContainerPorts(view, instances, { backends: backendsOf(view, group) });
-  return { balancing: { ...plain, isHttp, monitor }, ...routes };
+export interface AddressRoutes {
+  readonly isHttp: boolean;
+  readonly monitor: HealthMonitor | null;
+  /** The number of instances to expect. */
+  readonly size: number;
+  readonly first: Routes;
+  /** The ports of the target's containers that lead to `first`. They differ during a release. Null means any. */
+  readonly firstPorts: readonly number[] | null;
+  /** The containers' other ports. */
+  readonly further: ReadonlyMap<number, Routes>;
 }
 
-/** Adds the ports of a target's containers, which differ during a release, and the backends for their further ports. */
-function withContainerPorts(
+/** Returns the backends of a group or an instance, and how load balancers check them. */
+export function routesOfTarget(view: ClusterView, target: AddressTarget | null) {
+  if (target === null) return { monitor: null, size: 0, routes: { backends: [] } };
+  if ("instance" in target) return { monitor: null, size: 1, routes: routesTo(view, target.instance) };
+  const { group } = target;
+  const monitor = balancerMonitorOf(group, effectivePolicies(view.registry, group).balancing);
+  return { monitor, size: group.desired, routes: { backends: backendsOf(view, group) } };
+}
+
+export function addressRoutesOf(view: ClusterView, target: AddressTarget | null): AddressRoutes {
+  const { routes: first, ...checked } = routesOfTarget(view, target);
+  const instances = instancesOf(view, target);
+  const lists = instances.map(containerPortsOf);
+  const sorted = (ports: readonly number[]) => [...new Set(ports)].toSorted((a, b) => a - b);
+  const hasAnyPort = lists.length === 0 || lists.some(({ length }) => length === 0);
+  const further = sorted(lists.flatMap((one) => one.slice(1))).map(
+    (port) => [port, { ...first, backends: backendsAt(view, instances, first, port) }] as const,
+  );
+  return {
+    ...checked,
+    isHttp: target !== null && "group" in target && isBalancedByRequest(view, target.group),
+    first,
+    firstPorts: hasAnyPort ? null : sorted(lists.flatMap((one) => one.slice(0, 1))),
+    further: new Map(further),
+  };
+}
+
+function instancesOf({ registry }: ClusterView, target: AddressTarget | null): readonly Instance[] {
+  if (target === null) return [];
+  if ("instance" in target) return [target.instance];
+  return nodesOfCluster(registry, target.group.id).flatMap(
+    ({ instance }) => registry.instances.get(instance) ?? [],
+  );
+}
+
+/** Balancing requests lets an instance leave although a client keeps its connection open. */
+function isBalancedByRequest({ registry }: ClusterView, group: ReconciledGroup): boolean {
+  const { health, https } = group.desiredState;
+  return https !== undefined || (effectivePolicies(registry, group).balancing?.isHttp ?? health !== null);
+}
+
+/** Returns where a container port is served by those instances that `routes` lead to. */
+function backendsAt(
   { registry, membership }: ClusterView,
   instances: readonly Instance[],
   routes: Routes,
-): Routes & Pick<HaproxySpec, "targetPorts"> {
-  const lists = instances.map(containerPortsOf);
-  if (lists.every(({ length }) => length === 0)) return routes;
-  const sorted = (ports: readonly number[]) => [...new Set(ports)].toSorted((a, b) => a - b);
-  const first = lists.some(({ length }) => length === 0)
-    ? null
-    : sorted(lists.flatMap((one) => one.slice(0, 1)));
-  const further = sorted(lists.flatMap((one) => one.slice(1)));
+  containerPort: number,
+): readonly Backend[] {
   const routed = new Set(routes.backends.map(({ address, port }) => `${address} ${port}`));
-  const more = (further.length === 0 ? [] : instances).flatMap((instance) => {
+  return instances.flatMap((instance) => {
     const { peer = "", addr: address = "" } = registry.members.get(assignedHostOf(instance) ?? "") ?? {};
     const reports = membership.view(peer).report?.instances?.instances;
     const { port, furtherPorts } = reports?.find(({ uuid }) => uuid === instance.uuid) ?? {};
     if (port === undefined || !routed.has(`${address} ${port}`)) return [];
-    const own: Readonly<Record<number, number>> = {
-      [containerPortsOf(instance)[0] ?? 0]: port,
-      ...furtherPorts,
-    };
-    return further.flatMap((furtherPort) =>
-      own[furtherPort] ? { address, port: own[furtherPort], furtherPort } : [],
-    );
+    const own = containerPortsOf(instance)[0] === containerPort ? port : furtherPorts?.[containerPort];
+    return own ? { address, port: own } : [];
   });
-  // Leaving instances keep their slots for a while. The count changes seldom, since each change reloads HAProxy.
-  const slots = further.length === 0 ? 0 : 2 ** Math.ceil(Math.log2(2 * instances.length + 16));
-  return { ...routes, backends: [...routes.backends, ...more], targetPorts: { first, further, slots } };
 }
 
 /**

@@ -29,8 +29,6 @@ type Hosts = Pick<Binding, "usesDefaultHosts">;
 export interface Backend {
   readonly address: string;
   readonly port: number;
-  /** The container's port that it leads to, unless that is the first. */
-  readonly furtherPort?: number;
 }
 
 export function acceptsRequests(cluster: Pick<ElasticCluster, "id" | "action">, node: ElasticNode): boolean {

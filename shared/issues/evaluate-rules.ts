@@ -1,6 +1,7 @@
 import type { Issue } from "#shared/model/issues.ts";
 
 import { backupGapIssues } from "./backup-gaps.ts";
+import { balancerIssues } from "./balancers.ts";
 import { authorityIssues, constraintIssues } from "./certificate-authority.ts";
 import { clusterIssues } from "./cluster.ts";
 import { databaseIssues } from "./databases.ts";
@@ -23,6 +24,7 @@ const RULES = [
   shardingIssues,
   workloadIssues,
   siteCertificateIssues,
+  balancerIssues,
   settingsIssues,
   portAdmissionIssues,
   backupGapIssues,

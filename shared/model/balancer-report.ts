@@ -1,6 +1,7 @@
 import { Type, type Static } from "typebox";
 
 export const BALANCER_PROBLEMS_MAX = 16;
+export const BALANCER_FAILURE_CHARS_MAX = 300;
 
 /** What a host's load balancer does at present. Absent before 0.6.0, and if there is nothing to report. */
 export const BalancerReport = Type.Object({
@@ -13,6 +14,6 @@ export const BalancerReport = Type.Object({
   /** The IDs of the groups that have instances to serve, of which none passes the load balancer's check. */
   unserved: Type.Array(Type.String({ maxLength: 64 }), { maxItems: BALANCER_PROBLEMS_MAX }),
   /** Why the load balancer does not run its current configuration. */
-  failure: Type.Optional(Type.String({ maxLength: 300 })),
+  failure: Type.Optional(Type.String({ maxLength: BALANCER_FAILURE_CHARS_MAX })),
 });
 export type BalancerReport = Readonly<Static<typeof BalancerReport>>;

@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { Loop } from "#agent/lib/clock/loop.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
-import { OWN_SERVICES } from "#agent/ports/privileged.ts";
+import { OWN_SERVICES, type UnitSignal } from "#agent/ports/privileged.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { activityOf, isAlive, type Activity, type ProcessIdentity } from "./process-identity.ts";
 import { rotateOutput } from "./output-log.ts";
@@ -89,6 +89,13 @@ export class Supervisor implements AsyncDisposable {
     return identity === null || !isAlive(identity) ? null : activityOf(identity.pid);
   }
 
+  /** Sends SIGUSR1, on which HAProxy finishes its connections and exits. For a process that is not supervised. */
+  async signalSoftStop(workDir: string): Promise<void> {
+    const identity = await readOwnPidFile(workDir);
+    if (identity !== null && (identity.unit !== undefined || isAlive(identity)))
+      await this.#signal(identity, "SIGUSR1");
+  }
+
   /** Kills the directory's process, which is then restarted as usual. Rejects if it does not exit in time. */
   async kill(workDir: string, { timeoutMs }: { readonly timeoutMs: number }): Promise<void> {
     const identity = await readOwnPidFile(workDir);
@@ -143,7 +150,7 @@ export class Supervisor implements AsyncDisposable {
     await removePidFile(directory);
   }
 
-  async #signal({ pid, unit }: ProcessIdentity, signal: "SIGTERM" | "SIGKILL"): Promise<void> {
+  async #signal({ pid, unit }: ProcessIdentity, signal: UnitSignal): Promise<void> {
     if (unit === undefined) signalGroup(pid, signal);
     else await this.#deps.privileged?.({ do: "signal", unit, signal });
   }

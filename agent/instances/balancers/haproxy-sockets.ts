@@ -1,22 +1,26 @@
 import { addAbortSignal } from "node:stream";
 
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
+import { ADMIN_SOCKET, MASTER_SOCKET, UNUSED_PORT, type Bind } from "#shared/elastic/haproxy/config.ts";
 import {
-  ADMIN_SOCKET,
-  MASTER_SOCKET,
-  parseBusySlots,
+  keyOfSlot,
+  parseBinds,
   parseDescription,
   parseServerSlots,
+  parseSessions,
+  parseStatistics,
   parseWorkerPids,
-  slotStatCommands,
   type Slot,
-} from "#shared/elastic/haproxy-config.ts";
+  type Statistics,
+} from "#shared/elastic/haproxy/replies.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
 
 const COMMAND_TIMEOUT_MS = 2000;
-/** HAProxy reads at most 16 kB per command line. */
+/** HAProxy reads a command line into one buffer, which has 16 kB by default. */
 const COMMANDS_PER_LINE = 100;
-const REPLY_BYTES_MAX = 8 * 1024 * 1024;
+const REPLY_BYTES_MAX = 32 * 1024 * 1024;
+/** The kinds of rows that `show stat` can select. */
+const ROWS = { backends: 2, servers: 4, listeners: 8 };
 
 /** An HAProxy process that handles requests. */
 export class Worker {
@@ -33,19 +37,39 @@ export class Worker {
     return parseDescription(await this.send(["show info"]));
   }
 
-  /** Rejects if the worker has exited. */
+  /** Returns the slots of all pools. Rejects if the worker has exited. */
   async slots(): Promise<readonly Slot[]> {
-    const slots = parseServerSlots(await this.send(["show servers state"]));
-    if (slots.length === 0) throw new Error("HAProxy did not list its backends");
-    return slots;
+    const output = await this.send(["show servers state"]);
+    if (!output.includes("be_name")) throw new Error("HAProxy did not list its backends");
+    return parseServerSlots(output);
   }
 
+  async binds(): Promise<ReadonlyMap<string, readonly Bind[]>> {
+    return parseBinds(await this.send([`show stat -1 ${ROWS.listeners} -1`]));
+  }
+
+  async poolStatistics(): Promise<readonly Statistics[]> {
+    return parseStatistics(await this.send([`show stat -1 ${ROWS.backends} -1`]));
+  }
+
+  /** Returns the keys of these slots that have requests or connections. An old worker has no such statistics. */
   async busyAmong(slots: readonly Slot[]): Promise<ReadonlySet<string>> {
-    return parseBusySlots(await this.send(slotStatCommands(slots)));
+    const pools = new Set(slots.flatMap(({ pool, port }) => (port === UNUSED_PORT ? [] : pool)));
+    const rows = parseStatistics(
+      await this.send([...pools].map((pool) => `show stat ${pool} ${ROWS.servers} -1`)),
+    );
+    const busy = rows.filter(({ scur }) => Number(scur) > 0);
+    return new Set(busy.map(({ pxname = "", svname = "" }) => keyOfSlot({ pool: pxname, name: svname })));
   }
 
-  busyAmongClosed(slots: readonly Slot[]): Promise<ReadonlySet<string>> {
-    return this.busyAmong(slots.filter(({ isOpen }) => !isOpen));
+  async sessions(): Promise<ReturnType<typeof parseSessions>> {
+    return parseSessions(await this.send(["show sess"]));
+  }
+
+  /** Closes the connections of those slots whose keys match. An old worker refuses to do that by slot. */
+  async closeSessions(matches: (slot: string) => boolean): Promise<void> {
+    const sessions = (await this.sessions()).filter(({ slot }) => matches(slot));
+    await this.send(sessions.map(({ id }) => `shutdown session ${id}`));
   }
 
   async send(commands: readonly string[]): Promise<string> {
@@ -59,6 +83,12 @@ export class Worker {
   }
 }
 
+/** A worker, and those of its slots that get requests or still have some. */
+export interface BusySlots {
+  readonly worker: Worker;
+  readonly slots: readonly Slot[];
+}
+
 /** Returns an HAProxy's workers, the current one first; none if it does not run. Rejects during a reload. */
 export async function findWorkers(directory: string): Promise<readonly Worker[]> {
   const processes = await askMaster(directory, "show proc").catch(ifNotListening);
@@ -67,10 +97,15 @@ export async function findWorkers(directory: string): Promise<readonly Worker[]>
     if (pids.length > 0) return pids.map((pid) => new Worker(directory, pid));
   }
   // The master's socket is closed during a reload, but the workers' socket is not.
-  const info = await sendLine(directory, ADMIN_SOCKET, "show info").catch(ifNotListening);
+  const info = await askCurrentWorker(directory);
   if (info === null) return [];
   if (info.startsWith("Name:") && parseDescription(info) === null) return [new Worker(directory, null)];
   throw new Error("HAProxy is reloading or not responding");
+}
+
+/** Returns `show info`, or null if no worker accepts connections. */
+export function askCurrentWorker(directory: string): Promise<string | null> {
+  return sendLine(directory, ADMIN_SOCKET, "show info").catch(ifNotListening);
 }
 
 export function askMaster(directory: string, command: "show proc" | "reload"): Promise<string> {

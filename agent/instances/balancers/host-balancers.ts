@@ -1,19 +1,26 @@
-import { readdir } from "node:fs/promises";
+import { existsSync } from "node:fs";
+import { join } from "node:path";
 
+import { findPrivileged, type Privileged } from "#agent/host/supervision/root-helper-client.ts";
+import { Supervisor } from "#agent/host/supervision/supervisor.ts";
+import { Loop } from "#agent/lib/clock/loop.ts";
+import type { BalancerTraffic } from "#agent/ports/instances.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Secrets } from "#agent/ports/database-logins.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { findPrivileged, type Privileged } from "#agent/host/supervision/root-helper-client.ts";
-import { Supervisor } from "#agent/host/supervision/supervisor.ts";
-import { PLAIN_UUID } from "#shared/registry/records/shared-field-schemas.ts";
+import { poolsOfGroup } from "#shared/elastic/haproxy/host-plan.ts";
+import { isKind } from "#shared/errors/app-error.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import type { Topic } from "#shared/registry/tables.ts";
-import { Balancer } from "./balancer.ts";
-import { DesiredBalancers, type BalancerOptions, type DesiredBalancerDeps } from "./desired-balancers.ts";
+import { BalancerStatus, type StatusDeps } from "./balancer-status.ts";
+import { DesiredSetup, type BalancerOptions, type DesiredSetupDeps } from "./desired-setup.ts";
+import { FormerBalancers, OWN_KEY } from "./former-balancers.ts";
+import { Haproxy } from "./haproxy.ts";
 import { watchLostBackends } from "./lost-backends.ts";
 import type { OpenRequests } from "./open-requests.ts";
 
-/** Registry topics that determine the balancers and their backends. */
+/** Registry topics that determine HAProxy's configuration and backends. */
 const TOPICS: readonly Topic[] = [
   "elasticClusters",
   "elasticNodes",
@@ -21,31 +28,52 @@ const TOPICS: readonly Topic[] = [
   "members",
   "addresses",
   "secrets",
+  "acmeAccounts",
+  "siteCertificates",
 ];
+/** How often HAProxy is compared with a setup that has not changed. */
+const RESYNC_MS = 10_000;
+const READ_BARRIER_TIMEOUT_MS = 2500;
 
-interface Deps extends DesiredBalancerDeps {
+interface Deps extends DesiredSetupDeps {
   readonly clock: Clock;
   readonly secrets: Pick<Secrets, "open" | "onKey">;
   readonly registry: Registry;
   readonly membership: Membership;
-  readonly host: DesiredBalancerDeps["host"] & { onChange(listener: () => void): Disposable };
+  readonly host: DesiredSetupDeps["host"] &
+    StatusDeps["host"] & { onChange(listener: () => void): Disposable };
   readonly openRequests: Pick<OpenRequests, "local">;
 }
 
-/** Reconciles this host's load balancers. */
+/** Reconciles this host's load balancer. Disposal leaves HAProxy running. */
 export class Balancers implements AsyncDisposable {
-  readonly #deps: Deps & { readonly supervisor: Supervisor; readonly desired: DesiredBalancers };
-  readonly #options: BalancerOptions;
-  readonly #balancers = new Map<string, Balancer>();
+  readonly #deps: Deps;
   readonly #stack = new AsyncDisposableStack();
+  readonly #former: FormerBalancers;
+  readonly #desired: DesiredSetup;
+  readonly #haproxy: Haproxy;
+  readonly #status: BalancerStatus;
+  readonly #loop: Loop;
+  #mayRun: boolean;
+  #hasCaughtUp = false;
+  /** The plan that HAProxy was last given, as JSON, and when it is given again. */
+  #given: { readonly plan: string; readonly dueMs: number } | null = null;
 
   private constructor(deps: Deps & { readonly privileged: Privileged | null }, options: BalancerOptions) {
-    this.#deps = {
-      ...deps,
-      desired: new DesiredBalancers(deps, options),
-      supervisor: this.#stack.use(new Supervisor(deps)),
+    const [directory, supervisor] = [join(options.directory, OWN_KEY), this.#stack.use(new Supervisor(deps))];
+    const former = new FormerBalancers({ ...deps, supervisor }, options);
+    const onStart = (): void => {
+      this.#given = null;
+      this.refresh();
     };
-    this.#options = options;
+    this.#deps = deps;
+    this.#former = former;
+    this.#desired = new DesiredSetup({ ...deps, former }, options);
+    this.#haproxy = new Haproxy({ ...deps, supervisor, former, onStart }, { directory });
+    this.#status = new BalancerStatus(deps);
+    this.#mayRun = existsSync(directory);
+    const onError = (err: unknown): void => deps.log.error({ err }, "failed to reconcile the load balancer");
+    this.#loop = this.#stack.use(new Loop(deps, () => this.#reconcile(), { onError }));
   }
 
   static async open(deps: Deps, options: BalancerOptions): Promise<Balancers> {
@@ -53,57 +81,93 @@ export class Balancers implements AsyncDisposable {
   }
 
   async start(): Promise<void> {
-    const { registry, membership, host, secrets, desired } = this.#deps;
-    const reconcile = (): void => this.#reconcile();
-    desired.noteInstances(null);
+    const { registry, membership, host, secrets, openRequests } = this.#deps;
+    const refresh = (): void => this.refresh();
+    await this.#former.find();
+    this.#desired.noteInstances(null);
     this.#stack.use(
       registry.watch(TOPICS, (changes) => {
-        desired.noteInstances(changes?.flatMap(({ topic, id }) => (topic === "instances" ? id : [])) ?? null);
-        reconcile();
+        const instances = changes?.flatMap(({ topic, id }) => (topic === "instances" ? id : []));
+        this.#desired.noteInstances(instances ?? null);
+        refresh();
       }),
     );
-    this.#stack.use(secrets.onKey(reconcile));
-    this.#stack.use(membership.onChange(() => this.#wake()));
-    this.#stack.use<Disposable>(watchLostBackends({ ...this.#deps, balancers: this.#balancers }));
-    let offer = JSON.stringify(host.balancerOffer);
-    this.#stack.use(
-      host.onChange(() => {
-        const former = offer;
-        offer = JSON.stringify(host.balancerOffer);
-        if (offer !== former) reconcile();
-      }),
-    );
-    // Adopt the balancers of the previous agent run, including those that are no longer needed.
-    for (const key of await readdir(this.#options.directory).catch(() => [])) this.#ensureBalancer(key);
-    reconcile();
-    this.#deps.openRequests.local = async (cluster) => {
-      const balancers = desired.keysOfGroup(cluster).flatMap((key) => this.#balancers.get(key) ?? []);
-      return (await Promise.all(balancers.map((one) => one.busyBackends()))).flat();
+    this.#stack.use(secrets.onKey(refresh));
+    this.#stack.use(membership.onChange(refresh));
+    this.#stack.use(host.onChange(refresh));
+    this.#stack.use<Disposable>(watchLostBackends({ ...this.#deps, haproxy: this.#haproxy }));
+    this.#loop.start();
+    openRequests.local = async (group) => {
+      const isOwn = poolsOfGroup(registry.state, group);
+      const busy = await this.#haproxy.busySlots(({ pool }) => isOwn(pool));
+      return busy.flatMap(({ slots }) => slots.map(({ address, port }) => ({ address, port })));
     };
+  }
+
+  /** Applies changed settings. */
+  refresh(): void {
+    this.#loop.wake();
+  }
+
+  /** Returns each pool's counters since the last reload. Never rejects. */
+  async traffic(): Promise<readonly BalancerTraffic[]> {
+    const worker = this.#mayRun ? this.#haproxy.currentWorker() : undefined;
+    const rows = await Promise.resolve(worker)
+      .then((one) => one?.poolStatistics())
+      .catch(() => []);
+    return this.#status.trafficOf(rows ?? []);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    await Promise.all([...this.#balancers.values()].map((balancer) => balancer[Symbol.asyncDispose]()));
     await this.#stack.disposeAsync();
   }
 
-  #reconcile(): void {
-    for (const key of this.#deps.desired.keysBesides(this.#balancers)) this.#ensureBalancer(key);
-    this.#wake();
+  async #reconcile(): Promise<number> {
+    const { clock } = this.#deps;
+    try {
+      // After an agent restart, catch up first so that a stale registry does not undo working routing.
+      if (!this.#hasCaughtUp && (this.#mayRun || this.#former.exist))
+        await this.#catchUp().catch(() => undefined);
+      this.#hasCaughtUp = true;
+      const setup = await this.#desired.setup();
+      if (setup === null) return await this.#stop();
+      const [plan, nowMs] = [JSON.stringify(setup.plan), clock.monotonicMs()];
+      if (plan === this.#given?.plan && nowMs < this.#given.dueMs) return this.#given.dueMs - nowMs;
+      const given = { plan, dueMs: nowMs };
+      [this.#given, this.#mayRun] = [given, true];
+      this.#status.noteServed(await this.#haproxy.serve(setup), setup.thumbprint);
+      const delayMs = this.#delayMs();
+      given.dueMs = clock.monotonicMs() + delayMs;
+      return delayMs;
+    } catch (error) {
+      this.#status.noteFailure(errorMessage(error), await this.#haproxy.outputTail());
+      return this.#delayMs();
+    }
   }
 
-  #wake(): void {
-    for (const balancer of this.#balancers.values()) balancer.wake();
+  #delayMs(): number {
+    return Math.min(this.#status.recheckMs, RESYNC_MS);
   }
 
-  #ensureBalancer(key: string): void {
-    // The key becomes a directory name, and a member could have written anything to the registry.
-    if (this.#balancers.has(key) || !PLAIN_UUID.test(key)) return;
-    const onGone = (): void => {
-      const balancer = this.#balancers.get(key);
-      this.#balancers.delete(key);
-      void balancer?.[Symbol.asyncDispose]();
-    };
-    this.#balancers.set(key, new Balancer({ ...this.#deps, onGone }, this.#options, key));
+  /** Stops what runs, once the registry is known to be current. */
+  async #stop(): Promise<number> {
+    const former = await this.#former.listening();
+    if (this.#mayRun || former.length > 0) {
+      await this.#catchUp();
+      if ((await this.#desired.setup()) !== null) return 0;
+      this.#given = null;
+      await this.#former.retire(former);
+      await this.#haproxy.stop();
+      this.#mayRun = false;
+    }
+    this.#status.noteServed(null, null);
+    return RESYNC_MS;
+  }
+
+  /** Waits until the local registry is current. Rejects without quorum, unless the host has left its cluster. */
+  async #catchUp(): Promise<void> {
+    await this.#deps.registry.readBarrier({ timeoutMs: READ_BARRIER_TIMEOUT_MS }).catch((error: unknown) => {
+      if (!isKind(error, "not_in_cluster")) throw error;
+    });
   }
 }

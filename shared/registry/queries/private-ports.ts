@@ -12,6 +12,10 @@ export const PRIVATE_PORTS_SINCE = 6;
 export function hasPrivatePorts(state: Readonly<RegistryState>, instance: Instance): boolean {
   if (Array.isArray(instance.container_port) || instance.uses !== undefined) return true;
   const group = state.elasticClusters.get(elasticNodeOf(state, instance.uuid)?.cluster ?? "");
-  const createdAt = group?.initAt ?? instance.createdAt;
+  return isCreatedAtLevelSix(state, group?.initAt ?? instance.createdAt);
+}
+
+/** Whether the cluster had rules level 6 when a workload was created. Defaults of that level reach no older one. */
+export function isCreatedAtLevelSix(state: Readonly<RegistryState>, createdAt: number): boolean {
   return state.level >= PRIVATE_PORTS_SINCE && createdAt > (state.cluster?.openPortsUntil ?? -1);
 }

@@ -26,6 +26,9 @@ import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
 import type { BusyBackends } from "#agent/instances/balancers/open-requests.ts";
+import type { BalancerReport } from "#shared/model/balancer-report.ts";
+import { askCurrentWorker } from "#agent/instances/balancers/haproxy-sockets.ts";
+import { OLD_WORKERS_MAX } from "#agent/instances/balancers/old-workers.ts";
 
 // Tests that a real HAProxy routes to the registry's nodes despite agent, HAProxy and node failures.
 
@@ -44,6 +47,8 @@ const openRequests: { local: BusyBackends | null } = { local: null };
 const host = {
   balancerOffer: {} as BalancerOffer,
   notify: (): void => {},
+  report: undefined as BalancerReport | undefined,
+  reportBalancing: (report: BalancerReport | undefined): void => void (host.report = report),
   onChange(listener: () => void): Disposable {
     host.notify = listener;
     return new DisposableStack();
@@ -74,6 +79,7 @@ beforeEach(async () => {
   port = await freePort();
   host.balancerOffer = { balancer: "127.0.0.1" };
   registry = new LocalRegistry();
+  host.report = undefined;
   log = new RecordingLog();
   membership = new FakeMembership(SELF);
   const member = makeMember(1, { peer: SELF, addr: "127.0.0.1", software_version: "0.2.0" });
@@ -120,11 +126,11 @@ afterEach(async () => {
   await rm(directory, { recursive: true });
 });
 
-async function start(): Promise<void> {
-  const deps = { registry, membership, clock: new NoResyncClock(), log, self: SELF, openRequests };
+async function start(clock: SystemClock = new NoResyncClock()): Promise<void> {
+  const deps = { registry, membership, clock, log, self: SELF, openRequests };
   balancers = await Balancers.open(
     { ...deps, host, secrets: { open: () => null, onKey: () => new DisposableStack() } },
-    { directory },
+    { directory, threads: 2, trusted: [], ipv6: "off" },
   );
   await balancers.start();
 }
@@ -166,7 +172,8 @@ function reportStates(...states: readonly InstanceReport["state"][]): void {
   membership.receive({ peer: SELF, name: "host", apiUrls: [], meshAddrs: [], ...report });
 }
 
-const pid = async (): Promise<number | undefined> => (await readPidFile(join(directory, "farm")))?.pid;
+const pid = async (): Promise<number | undefined> => (await readPidFile(join(directory, "host")))?.pid;
+const portOf = (node: number): number => ((servers[node] as Server).address() as AddressInfo).port;
 const sendRequest = async (): Promise<string> => (await call(`http://127.0.0.1:${port}/`)).text;
 
 /** Waits until exactly the given backends receive requests. */
@@ -247,24 +254,23 @@ test("follows the host's offer without a restart", async () => {
   await untilServedBy("0", "1", "2");
 });
 
-test("logs a port conflict, and listens once the port is free", async () => {
+test("reports a port conflict, and listens once the port is free", async () => {
   const other = createServer().listen(port, "127.0.0.1");
   await once(other, "listening");
   await attach();
-  await vi.waitFor(() => expect(log.matching("failed to configure a load balancer")).toHaveLength(1), LONG);
-  expect(JSON.stringify(log.matching("failed to configure a load balancer"))).toContain(
-    "Address already in use",
-  );
+  await vi.waitFor(() => expect(log.matching("failed to configure the load balancer")).toHaveLength(1), LONG);
+  await vi.waitFor(() => expect(host.report?.blocked).toEqual([{ port, code: "EADDRINUSE" }]), LONG);
   other.close();
   await untilServedBy("0", "1", "2");
+  await vi.waitFor(() => expect(host.report).toBeUndefined(), LONG);
 });
 
 const COOKIE = { pool: { session_persistence: { type: "HTTP_COOKIE" } } };
 const CHECKED = { health_monitor: { type: "HTTP", url_path: "/health", delay: 1, max_retries: 1 } };
 
-function request(path: string, agent: Agent | false = false): Promise<IncomingMessage> {
+function request(path: string, agent: Agent | false = false, method = "GET"): Promise<IncomingMessage> {
   return new Promise((resolve, reject) => {
-    get({ host: "127.0.0.1", port, path, agent }, resolve).on("error", reject);
+    get({ host: "127.0.0.1", port, path, agent, method }, resolve).on("error", reject);
   });
 }
 
@@ -321,7 +327,7 @@ test("changed settings drop no request and keep the backends' health, also after
   await untilServedBy("0", "1", "2");
 });
 
-test("a removed backend is busy while an old worker may send it a request", async () => {
+test("an old worker relays further requests, and keeps only the backends busy that have one", async () => {
   await attach();
   await untilServedBy("0", "1", "2");
   const idle = new Agent({ keepAlive: true });
@@ -335,11 +341,11 @@ test("a removed backend is busy while an old worker may send it a request", asyn
   await untilServedBy("0");
   const busyCount = async (): Promise<number> =>
     new Set((await openRequests.local?.("farm"))?.map((backend) => backend.port)).size;
-  expect(await busyCount()).toBe(3);
+  expect(await busyCount()).toBe(held[0]?.socket?.localPort === portOf(0) ? 1 : 2);
 
   const last = await request("/", idle);
   expect([last.socket.localPort, last.headers.connection]).toEqual([localPort, "close"]);
-  await text(last);
+  expect([await text(last), "set-cookie" in last.headers]).toEqual(["0", true]);
   held[0]?.end("finished");
   expect(await slow.body).toBe("finished");
   await vi.waitFor(async () => expect(await busyCount()).toBe(1), LONG);
@@ -354,7 +360,7 @@ test("the old port serves until the new one is free, and then finishes its reque
   const other = createServer().listen(next, "127.0.0.1");
   await once(other, "listening");
   await change({ vip: { protocol_port: next } });
-  await vi.waitFor(() => expect(log.matching("failed to configure a load balancer")).toHaveLength(1), LONG);
+  await vi.waitFor(() => expect(log.matching("failed to configure the load balancer")).toHaveLength(1), LONG);
   expect(await stopLoad()).toEqual(["200 0", "200 1", "200 2"]);
   reportStates("up", "failed");
   await untilServedBy("0", "2");
@@ -396,28 +402,81 @@ backend nodes
   server-template n 1000 127.0.0.1:1 disabled check inter 10s fastinter 1s downinter 1s fall 3 rise 1
 `;
 
-test("an HAProxy that 0.4.0 started keeps running until its settings change", async () => {
+test("replaces an HAProxy that 0.4.0 started, which finishes its requests", async () => {
   await balancers[Symbol.asyncDispose]();
   const workDir = join(directory, "farm");
   await mkdir(workDir);
-  await writeFile(join(workDir, "haproxy.cfg"), releasedConfig());
+  await writeFile(join(workDir, "haproxy.cfg"), `${releasedConfig()}  server n0 127.0.0.1:${portOf(0)}\n`);
   {
     await using supervisor = new Supervisor({ clock: new SystemClock(), log });
     supervisor.run({ command: ["haproxy", "-db", "-f", "haproxy.cfg"], workDir });
-    await vi.waitFor(async () => expect((await request("/")).resume().statusCode).toBe(503), LONG);
+    await untilServedBy("0");
   }
-  const before = await pid();
+  const slow = await startSlowRequest();
   await attach();
   await start();
-  await untilServedBy("0", "1", "2");
-  reportStates("up", "failed");
-  await untilServedBy("0", "2");
-  expect(await openRequests.local?.("farm")).toHaveLength(2);
-  expect(await pid()).toBe(before);
+  await vi.waitFor(() => expect(log.matching("replaced the load balancers")).toHaveLength(1), LONG);
+  reportStates("failed");
+  await untilServedBy("1", "2");
+  held[0]?.end("finished");
+  expect(await slow.body).toBe("finished");
+  await vi.waitFor(async () => {
+    await balancers[Symbol.asyncDispose]();
+    await start();
+    expect(await readdir(directory)).toEqual(["host"]);
+  }, LONG);
+});
 
-  await change(COOKIE);
-  await untilCookie(true);
-  await untilServedBy("0", "2");
+test("a health check has a Host header, and the host reports a group that fails it", async () => {
+  await attach(CHECKED);
+  const [{ headers }] = (await once(servers[0] as Server, "request")) as [IncomingMessage];
+  expect(headers.host).toBe(`127.0.0.1:${portOf(0)}`);
+  unhealthy = new Set([0, 1, 2]);
+  await balancers[Symbol.asyncDispose]();
+  await start(new SystemClock());
+  await vi.waitFor(() => expect(host.report?.unserved).toEqual(["farm"]), { ...LONG, timeout: 60_000 });
+});
+
+test("counts requests, and asks HAProxy nothing while its setup stays the same", async () => {
+  await attach();
+  await untilServedBy("0", "1", "2");
+  await expect.poll(() => balancers.traffic(), LONG).toHaveLength(1);
+  const [before] = await balancers.traffic();
+  await sendRequest();
+  const { requests = 0, responses = {} } = before ?? {};
+  expect(await balancers.traffic()).toMatchObject([
+    {
+      name: "farm",
+      entrance: "port",
+      requests: requests + 1,
+      responses: { "2xx": (responses["2xx"] ?? 0) + 1 },
+    },
+  ]);
+
+  const calls = async () =>
+    Number(/CumReq: (\d+)/.exec((await askCurrentWorker(join(directory, "host"))) ?? "")?.[1]);
+  const first = await calls();
+  for (let i = 0; i < 20; i += 1) {
+    reportStates();
+    await calls();
+  }
+  expect(await calls()).toBe(first + 21);
+});
+
+test("bounds the old workers by closing the connections of the oldest", async () => {
+  await attach();
+  await untilServedBy("0", "1", "2");
+  const bodies: Promise<string>[] = [];
+  for (let i = 0; i <= OLD_WORKERS_MAX; i += 1) {
+    // HAProxy would repeat a GET on another backend.
+    bodies.push(request("/slow", false, "POST").then(text, String));
+    await vi.waitFor(() => expect(held).toHaveLength(i + 1), LONG);
+    await change(i % 2 === 0 ? COOKIE : {});
+    await untilCookie(i % 2 === 0);
+  }
+  expect(await bodies[0]).toMatch(/502|hang up/);
+  for (const response of held) response.end("finished");
+  expect(new Set(await Promise.all(bodies.slice(1)))).toEqual(new Set(["finished"]));
 });
 
 test("a health check closes its connection without a reset", async () => {

@@ -7,7 +7,9 @@ import { afterAll, expect, test } from "vitest";
 
 import { isRefusedByHaproxy } from "#agent/instances/balancers/certificate-trial.ts";
 import { issueTestCertificate } from "#test/support/certificates.ts";
-import { haproxyConfig } from "#shared/elastic/haproxy-config.ts";
+import { haproxyConfig, REPLACED_FILE, type Pool } from "#shared/elastic/haproxy/config.ts";
+import { poolSection } from "#shared/elastic/haproxy/pool-settings.ts";
+import { portFrontend } from "#shared/elastic/haproxy/port-frontends.ts";
 import { sessionPersistence, parseBalancingPolicy } from "#test/support/instances/load-balancing-policy.ts";
 
 // Checks that real HAProxy accepts the configuration generated from load-balancing policies.
@@ -43,13 +45,16 @@ test.each([
   const { fault, balancing } = parseBalancingPolicy(properties);
   expect(fault).toBeNull();
   if (balancing === null) throw new Error("nothing to balance");
-  const config = haproxyConfig({ balancing, listen: "::", key: "farm" }, [
-    null,
-    { address: "::1", port: 15_000 },
-  ]);
+  const frontend = portFrontend("farm", balancing, { binds: [{ address: "::", port: 80 }], trusted: [] });
+  const pool = { name: "farm", ...poolSection(balancing, "key") } as Pool;
+  const config = haproxyConfig(
+    { threads: 1, frontends: [frontend], pools: [pool], filesId: "" },
+    new Map([["farm", [null, { address: "::1", port: 15_000 }]]]),
+  );
+  writeFileSync(join(directory, REPLACED_FILE), "");
   expect(config).toContain(line);
   writeFileSync(join(directory, "haproxy.cfg"), config);
-  execFileSync("haproxy", ["-c", "-q", "-f", join(directory, "haproxy.cfg")]);
+  execFileSync("haproxy", ["-c", "-q", "-f", "haproxy.cfg"], { cwd: directory });
 });
 
 test("a trial finds the certificate that HAProxy would not start with", async () => {

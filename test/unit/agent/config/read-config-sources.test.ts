@@ -104,6 +104,7 @@ describe("defaults", () => {
       disk: { reserveBytes: 64 * 1024 * 1024 },
       password: { scryptN: 32_768 },
       ganeti: { users: null, domainSecret: null },
+      balancing: { threads: 0, ipv6: "new", trusted: [] },
       admittedNetworks: null,
       senlin: { webhooksTo: [], deletesInUse: false },
       sentinel: {

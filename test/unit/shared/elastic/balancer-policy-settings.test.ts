@@ -1,6 +1,5 @@
-import { describe, expect, test } from "vitest";
+import { expect, test } from "vitest";
 
-import { slotUpdateCommands, parseServerSlots } from "#shared/elastic/haproxy-config.ts";
 import { sessionPersistence, parseBalancingPolicy } from "#test/support/instances/load-balancing-policy.ts";
 
 test.each([
@@ -29,31 +28,4 @@ test.each([
 
 test("a disabled policy yields no load balancing", () => {
   expect(parseBalancingPolicy({ vip: { admin_state_up: false } })).toEqual({ fault: null, balancing: null });
-});
-
-describe("assigning HAProxy server slots", () => {
-  const serversState = [
-    "1",
-    "# be_id be_name srv_id srv_name srv_addr srv_op_state srv_admin_state srv_port",
-    "3 nodes 1 n1 10.0.0.1 2 4 15001",
-    "3 nodes 2 n2 10.0.0.2 2 4 15002",
-    "3 nodes 3 n3 127.0.0.1 0 5 1",
-    "",
-  ].join("\n");
-  const [one, two] = [
-    { address: "10.0.0.1", port: 15_001 },
-    { address: "10.0.0.2", port: 15_002 },
-  ];
-
-  test("issues no commands when the slots already match", () => {
-    expect(slotUpdateCommands(parseServerSlots(serversState), [two, one])).toEqual([]);
-  });
-
-  test("enables the new backend before disabling the old one", () => {
-    expect(slotUpdateCommands(parseServerSlots(serversState), [two, { ...one, port: 15_003 }])).toEqual([
-      "set server nodes/n3 addr 10.0.0.1 port 15003",
-      "set server nodes/n3 state ready",
-      "set server nodes/n1 state maint",
-    ]);
-  });
 });

@@ -1,8 +1,6 @@
 import { describe, expect, test } from "vitest";
 
-import { checkDocument } from "#shared/contract/check-document.ts";
-import { Manifest } from "#shared/contract/manifest.ts";
-import { addressBalancerOf } from "#shared/elastic/address-balancers.ts";
+import { addressRoutesOf } from "#shared/elastic/address-balancers.ts";
 import { balancerHostsOf } from "#shared/elastic/balancer-backends.ts";
 import { healthCheckOf } from "#shared/elastic/health-check.ts";
 import { updatePlan } from "#shared/elastic/plans/cluster-actions.ts";
@@ -11,8 +9,7 @@ import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { deleteInstance, renameInstance } from "#shared/instances/operation-plans.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
-import { invalid, type Draft } from "#shared/manifest/draft.ts";
-import { exportManifest, planManifest } from "#shared/manifest/manifest.ts";
+import { exportManifest } from "#shared/manifest/manifest.ts";
 import type { HostInstances } from "#shared/model/instance-reports.ts";
 import { settingLosses } from "#shared/planner/setting-losses.ts";
 import { ruleOf } from "#shared/registry/command-catalog.ts";
@@ -20,23 +17,11 @@ import { cloneState } from "#shared/registry/state-transaction.ts";
 import { addressTargetOf } from "#shared/registry/queries/addresses.ts";
 import { instanceNamed } from "#shared/registry/queries/instances.ts";
 import { usersOfSecrets } from "#shared/registry/queries/workload-references.ts";
-import { clusterViewOf, makeHostView, withHosts } from "#test/support/instances/instance-builders.ts";
+import { makeHostView } from "#test/support/instances/instance-builders.ts";
 import { listeningOf } from "#shared/instances/listen-addresses.ts";
+import { clusterWith, HOST, NO_HAPROXY, openLogins, plan } from "#test/support/instances/planned-clusters.ts";
 
 // How `{ address: NAME }`, `uses`, `before_release` and `https` are planned. test/e2e/instances/stack.test.ts runs them.
-
-const FILE = { checksum: "a".repeat(64) };
-const IMAGES = {
-  app: { command: ["/app"] },
-  box: { kind: "container", file: FILE },
-  os: { kind: "vm", file: FILE },
-};
-const NO_HAPROXY: Partial<HostInstances> = {
-  registryImages: [{ kind: "process" }, { kind: "vm" }, { kind: "container" }],
-  forwardsPorts: true,
-};
-const HOST = { ...NO_HAPROXY, defaultBalancer: "0.0.0.0" };
-const openLogins = () => expect.unreachable();
 
 const APP = { image: "app" };
 const using = (...names: string[]) => ({
@@ -45,30 +30,6 @@ const using = (...names: string[]) => ({
 });
 const migrating = (spec: object) => ({ ...spec, before_release: ["/app", "migrate"] });
 const secured = (host: string) => ({ ...APP, https: { host, certificate: { secret: "cert" } } });
-
-function plan(clusterView: ClusterView, document: unknown, prunes = false, at = 0 as EpochMs): Draft {
-  const checked = checkDocument(Manifest, document);
-  if ("problems" in checked) throw invalid(checked.problems[0]?.path ?? [], checked.problems[0]?.rule ?? "");
-  const steps = planManifest({ clusterView, at, random: new Prng(0) }, checked.value, {
-    by: "admin",
-    prunes,
-    newUuid: () => crypto.randomUUID(),
-    openLogins,
-    parseSetting: () => expect.unreachable(),
-    reports: { statusOf: () => expect.unreachable(), isInGrace: () => false },
-  });
-  for (let step = steps.next(); ; step = steps.next()) if (step.done) return step.value;
-}
-
-function clusterWith(
-  manifest: object = {},
-  { host = HOST, level = 5 }: { readonly host?: Partial<HostInstances>; readonly level?: 4 | 5 | 6 } = {},
-) {
-  const log = withHosts(2, { level });
-  log.must({ type: "secret.set", name: "cert", ciphertext: "x" });
-  const { view } = plan(clusterViewOf(log, [makeHostView(host), makeHostView(host)]), { images: IMAGES });
-  return plan(view, manifest).view;
-}
 
 const stagesOf = (view: ClusterView, manifest: object) =>
   plan(view, manifest).stages.map(({ text }) => text.replace(/ (?:scaling group|instance)/, ""));
@@ -162,20 +123,20 @@ describe("an address", () => {
     expect(plan(clusterWith(taking), manifest).state.addresses.get("db")?.port).not.toBe(port);
   });
 
-  test("of an instance lets connections idle, and keeps its backend while the host says nothing", () => {
+  test("of an instance keeps its backend while the host says nothing", () => {
     const view = clusterWith({ instances: { db: APP } });
     const instance = instanceNamed(view.registry, "db") ?? expect.unreachable();
     const { addr } = view.registry.members.get(instance.host ?? "") ?? expect.unreachable();
     const given = (state: "up" | "stopping") => {
       const instances = [{ uuid: instance.uuid, state, port: 15_000, memory: 0, vcpus: 1, why: "" }];
-      return addressBalancerOf({ ...view, membership: { view: () => makeHostView({ instances }) } }, 1, {
-        instance,
-      });
+      return addressRoutesOf(
+        { ...view, membership: { view: () => makeHostView({ instances }) } },
+        { instance },
+      ).first;
     };
-    const { balancing, backends } = given("up");
+    const { backends } = given("up");
     expect([backends, given("stopping").backends]).toEqual([[{ address: addr, port: 15_000 }], []]);
-    expect(Math.min(balancing.clientMs, balancing.nodeMs)).toBeGreaterThan(7 * 86_400_000);
-    expect(addressBalancerOf(view, 1, { instance })).toMatchObject({ backends: [], unheard: addr });
+    expect(addressRoutesOf(view, { instance }).first).toMatchObject({ backends: [], unheard: addr });
   });
 
   test.each([
@@ -283,12 +244,10 @@ describe("a name in uses", () => {
     const ports = { port: 15_000, furtherPorts: { 33_060: 15_007 } };
     const instances = [{ uuid: instance.uuid, state: "up" as const, ...ports, memory: 0, vcpus: 1, why: "" }];
     const reporting = { ...view, membership: { view: () => makeHostView({ instances }) } };
-    expect(addressBalancerOf(reporting, 1, { instance })).toMatchObject({
-      targetPorts: { first: [3306], further: [33_060] },
-      backends: [
-        { address, port: 15_000 },
-        { address, port: 15_007, furtherPort: 33_060 },
-      ],
+    expect(addressRoutesOf(reporting, { instance })).toMatchObject({
+      firstPorts: [3306],
+      first: { backends: [{ address, port: 15_000 }] },
+      further: new Map([[33_060, { backends: [{ address, port: 15_007 }] }]]),
     });
   });
 });

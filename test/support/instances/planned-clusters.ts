@@ -1,0 +1,50 @@
+import { expect } from "vitest";
+
+import { checkDocument } from "#shared/contract/check-document.ts";
+import { Manifest } from "#shared/contract/manifest.ts";
+import type { ClusterView } from "#shared/instances/cluster-view.ts";
+import { Prng } from "#shared/lib/prng.ts";
+import type { EpochMs } from "#shared/lib/time.ts";
+import { invalid, type Draft } from "#shared/manifest/draft.ts";
+import { planManifest } from "#shared/manifest/manifest.ts";
+import type { HostInstances } from "#shared/model/instance-reports.ts";
+import { clusterViewOf, makeHostView, withHosts } from "./instance-builders.ts";
+
+// Clusters of two hosts, as the dry run of a manifest leaves them. They have the secret `cert` and three images.
+
+const FILE = { checksum: "a".repeat(64) };
+const IMAGES = {
+  app: { command: ["/app"] },
+  box: { kind: "container", file: FILE },
+  os: { kind: "vm", file: FILE },
+};
+export const NO_HAPROXY: Partial<HostInstances> = {
+  registryImages: [{ kind: "process" }, { kind: "vm" }, { kind: "container" }],
+  forwardsPorts: true,
+};
+export const HOST = { ...NO_HAPROXY, defaultBalancer: "0.0.0.0" };
+export const openLogins = () => expect.unreachable();
+
+export function plan(clusterView: ClusterView, document: unknown, prunes = false, at = 0 as EpochMs): Draft {
+  const checked = checkDocument(Manifest, document);
+  if ("problems" in checked) throw invalid(checked.problems[0]?.path ?? [], checked.problems[0]?.rule ?? "");
+  const steps = planManifest({ clusterView, at, random: new Prng(0) }, checked.value, {
+    by: "admin",
+    prunes,
+    newUuid: () => crypto.randomUUID(),
+    openLogins,
+    parseSetting: () => expect.unreachable(),
+    reports: { statusOf: () => expect.unreachable(), isInGrace: () => false },
+  });
+  for (let step = steps.next(); ; step = steps.next()) if (step.done) return step.value;
+}
+
+export function clusterWith(
+  manifest: object = {},
+  { host = HOST, level = 5 }: { readonly host?: Partial<HostInstances>; readonly level?: 4 | 5 | 6 } = {},
+) {
+  const log = withHosts(2, { level });
+  log.must({ type: "secret.set", name: "cert", ciphertext: "x" });
+  const { view } = plan(clusterViewOf(log, [makeHostView(host), makeHostView(host)]), { images: IMAGES });
+  return plan(view, manifest).view;
+}
