@@ -2,7 +2,7 @@ import type { Controller, ControllerView } from "#agent/ports/controllers.ts";
 import { challengeHostsOf } from "#shared/acme/challenge-hosts.ts";
 import { dueOrders, mayValidate, needsNewAccount, usableAccountOf } from "#shared/acme/next-orders.ts";
 import { acmeSettingsOf } from "#shared/acme/settings.ts";
-import { trackNames } from "#shared/acme/tracked-names.ts";
+import { trackLostKeys, trackNames } from "#shared/acme/tracked-names.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
 import { SITES_SINCE } from "#shared/model/https.ts";
@@ -48,7 +48,7 @@ export class CertificateController implements Controller {
     if (this.#isSubmitting || nowMs < this.#notBeforeMs) return;
     this.#notBeforeMs = nowMs + INTERVAL_MS;
     const { clock, isLost } = this.#deps;
-    const tracking = trackNames(state, clock.now(), isLost);
+    const tracking = trackNames(state, clock.now()) ?? trackLostKeys(state, isLost);
     if (tracking !== null) this.#submitting(commit(this.#deps, tracking));
     else if (needsNewAccount(state, isLost)) this.#submitting(this.#replaceAccount(state));
     else if (account !== null) this.#startAttempts(state, account, nowMs);

@@ -6,14 +6,14 @@ import { acmeAccountOf } from "#shared/registry/queries/site-certificates.ts";
 import { certificateSourcesOf, sitesOf } from "#shared/registry/queries/sites.ts";
 import type { Secret } from "#shared/registry/records/secret.ts";
 import { challengeHostsOf, whyNoChallenges } from "./challenge-hosts.ts";
-import { dueTimeOf, nextAttemptAt } from "./order-schedule.ts";
+import { dueTimeOf, nextAttemptAt, readableCertificateOf, renewalTimeOf } from "./order-schedule.ts";
 import { acmeSettingsOf, describeCa } from "./settings.ts";
 
 /** Returns when the certificate in a secret expires, or null if this host cannot read one there. */
 export type SecretExpiry = (secret: Secret) => number | null;
 
 /** What keeps the cluster from getting a certificate that is due. */
-export interface Obstacle {
+interface Obstacle {
   readonly kind: "terms" | "limit" | "challenge" | "failure";
   readonly reason: string;
 }
@@ -26,7 +26,7 @@ export interface SiteCertificateStatus {
   readonly secret: string | null;
   /** Null if there is no certificate. */
   readonly expiresAt: number | null;
-  /** Since or from when the name needs a new certificate. */
+  /** When the certificate is to be renewed, or since when there is none. */
   readonly dueAt?: number;
   readonly nextAttemptAt?: number;
   readonly obstacle?: Obstacle;
@@ -62,9 +62,10 @@ function acmeStatus({ registry }: ClusterView, name: string, now: number, common
     return { expiresAt: null, ...(obstacle && { obstacle }) };
   }
   const { directory } = acmeSettingsOf(registry);
-  const dueAt = dueTimeOf(record, directory);
-  const status = { expiresAt: record.issued?.expiresAt ?? null, dueAt };
-  if (common !== undefined && dueAt <= now) return { ...status, obstacle: common };
+  const issued = readableCertificateOf(record);
+  const dueAt = issued === undefined ? record.changedAt : renewalTimeOf(issued);
+  const status = { expiresAt: issued?.expiresAt ?? null, dueAt };
+  if (common !== undefined && dueTimeOf(record, directory) <= now) return { ...status, obstacle: common };
   const { ordersRefilledAt = 0 } = acmeAccountOf(registry) ?? {};
   const obstacle: Obstacle | undefined = record.failure && { kind: "failure", reason: record.failure.reason };
   const nextAt = Math.max(now, nextAttemptAt(record, { directory, ordersRefilledAt }));

@@ -7,7 +7,7 @@ import { acmeSettingsOf } from "./settings.ts";
 
 const ATTEMPTS_MAX = 2;
 /** How long orders wait for the remaining hosts once one serves challenges. */
-export const CHALLENGE_WAIT_MS = 20_000;
+const CHALLENGE_WAIT_MS = 20_000;
 
 type State = Readonly<RegistryState>;
 

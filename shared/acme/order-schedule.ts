@@ -21,9 +21,14 @@ export function renewalTimeOf({ obtainedAt, expiresAt }: Issued): number {
   return Math.round(obtainedAt + lifeMs * (lifeMs < SHORT_LIFE_MS ? 1 / 2 : 2 / 3));
 }
 
-/** Returns since when a name needs a new certificate from the CA at `directory`. */
-export function dueTimeOf({ issued, changedAt }: SiteCertificate, directory: string): number {
-  return issued?.directory === directory ? renewalTimeOf(issued) : changedAt;
+export function readableCertificateOf({ issued, isKeyLost }: SiteCertificate): Issued | undefined {
+  return isKeyLost === true ? undefined : issued;
+}
+
+/** Returns from when a name needs a new certificate from the CA at `directory`; 0 if it has none from there. */
+export function dueTimeOf(record: SiteCertificate, directory: string): number {
+  const issued = readableCertificateOf(record);
+  return issued?.directory === directory ? renewalTimeOf(issued) : 0;
 }
 
 /** Returns the earliest time of the next attempt. The limits apply to new orders, not to resuming one. */
@@ -31,11 +36,11 @@ export function nextAttemptAt(
   record: SiteCertificate,
   { directory, ordersRefilledAt }: Pick<AcmeAccount, "directory" | "ordersRefilledAt">,
 ): number {
-  const { failure, issued, order } = record;
-  const retryAt = failure === undefined ? 0 : retryTimeOf(failure, issued);
+  const { failure, order } = record;
+  const retryAt = failure === undefined ? 0 : retryTimeOf(failure, readableCertificateOf(record));
   if (order !== undefined) return retryAt;
   return Math.max(
-    issued?.directory === directory ? renewalTimeOf(issued) : 0,
+    dueTimeOf(record, directory),
     retryAt,
     nextTokenAt(VALIDATION_LIMIT, record.validationsRefilledAt),
     nextTokenAt(ORDER_LIMIT, ordersRefilledAt),

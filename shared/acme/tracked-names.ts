@@ -10,13 +10,12 @@ export const UNUSED_MS_MAX = 30 * 86_400_000;
 const NAMES_PER_COMMAND_MAX = 256;
 
 /**
- * Returns the command that brings the certificates' records in line with the sites, or null if they are. A record whose
- * key `isLost` is dropped, and so starts over. If the table is full, the longest unused records make room.
+ * Returns the command that brings the certificates' records in line with the sites, or null if they are. If the
+ * table is full, the longest unused records make room.
  */
 export function trackNames(
   state: Readonly<RegistryState>,
   now: EpochMs,
-  isLost: (ciphertext: string) => boolean,
 ): CommandOf<"acme.track_names"> | null {
   const names = acmeNamesOf(sitesOf(state));
   const { siteCertificates: records } = state;
@@ -27,10 +26,7 @@ export function trackNames(
     .filter(({ name, isUsed }) => !isUsed && !names.has(name))
     .toSorted((a, b) => a.changedAt - b.changedAt)
     .filter(({ changedAt }, i) => i < excess || now - changedAt >= UNUSED_MS_MAX);
-  const lost = all.filter(({ issued, order }) =>
-    [issued, order].some((one) => one && isLost(one.ciphertext)),
-  );
-  const dropped = namesIn([...obsolete, ...lost]);
+  const dropped = namesIn(obsolete);
   const unused = namesIn(all.filter(({ name, isUsed }) => isUsed && !names.has(name)));
   const used = [
     ...namesIn(all.filter(({ name, isUsed }) => !isUsed && names.has(name))),
@@ -38,6 +34,21 @@ export function trackNames(
   ].slice(0, NAMES_PER_COMMAND_MAX);
   const isEmpty = used.length + unused.length + dropped.length === 0;
   return isEmpty ? null : { type: "acme.track_names", used, unused, dropped, at: now };
+}
+
+/** Returns the command that records the loss or the return of one certificate's key, or null if there is none. */
+export function trackLostKeys(
+  { siteCertificates }: Readonly<RegistryState>,
+  isLost: (ciphertext: string) => boolean,
+): CommandOf<"acme.mark_key"> | null {
+  for (const { name, issued, order, isKeyLost = false } of siteCertificates.values()) {
+    const [isIssuedLost, isOrderLost] = [issued, order].map(
+      (one) => one !== undefined && isLost(one.ciphertext),
+    );
+    if (isOrderLost === true) return { type: "acme.mark_key", name, is_lost: true };
+    if (isIssuedLost !== isKeyLost) return { type: "acme.mark_key", name, is_lost: !isKeyLost };
+  }
+  return null;
 }
 
 function namesIn(records: readonly { readonly name: string }[]): string[] {

@@ -34,6 +34,8 @@ export const SiteCertificate = Type.Object({
   issued: Type.Optional(
     Type.Object({ ciphertext: Id, directory: Id, obtainedAt: Timestamp, expiresAt: Timestamp }),
   ),
+  /** Set while no member can decrypt `issued`. It stays until it is replaced, since an operator may restore the key. */
+  isKeyLost: Type.Optional(Type.Literal(true)),
   /** The current account's unfinished order, with the key for it. Both are stored before the CA may issue anything. */
   order: Type.Optional(Type.Object({ ciphertext: Id, url: Id })),
   /** The current account's last attempt, if it failed. */

@@ -76,6 +76,19 @@ const trackNames = ruleSince(
   },
 );
 
+/** Records whether the key that decrypts a name's certificate or order is lost. Such an order cannot be finalized. */
+const markKey = ruleSince(
+  SITES_SINCE,
+  { name: Name, is_lost: Type.Boolean() },
+  (state, { name, is_lost }) => {
+    const record = state.siteCertificates.get(name);
+    if (record === undefined) return done([]);
+    const { isKeyLost: _isKeyLost, ...found } = record;
+    const { order: _order, ...withoutOrder } = found;
+    return done([store(state, is_lost ? { ...withoutOrder, isKeyLost: true } : found)]);
+  },
+);
+
 /** Records a new order. If two leaders have each placed one, only the first is accepted, and so finalized. */
 const recordOrder = ruleSince(
   SITES_SINCE,
@@ -96,7 +109,7 @@ const recordCertificate = ruleSince(
   (state, { ciphertext, expires_at, at, ...attempt }) => {
     const current = currentAttempt(state, attempt);
     if (current === null) return outdated(attempt);
-    const { order: _order, failure: _failure, ...rest } = current.record;
+    const { order: _order, failure: _failure, isKeyLost: _isKeyLost, ...rest } = current.record;
     const issued = {
       ciphertext,
       directory: current.account.directory,
@@ -175,6 +188,7 @@ function store(state: RegistryState, record: SiteCertificate): Touched {
 export const siteCertificateRules = {
   "acme.set_account": setAccount,
   "acme.track_names": trackNames,
+  "acme.mark_key": markKey,
   "acme.ordered": recordOrder,
   "acme.issued": recordCertificate,
   "acme.failed": recordFailure,

@@ -15,7 +15,7 @@ const HARMLESS = [
   ...prefixRoutes(
     ["/muster/v1"],
     `POST /certificates/:name/retry,
-    POST /groups, PATCH /groups/:name, DELETE /groups/:name, PATCH /cluster, POST /leader,
+     POST /groups, PATCH /groups/:name, DELETE /groups/:name, PATCH /cluster, POST /leader,
      POST /tokens, DELETE /tokens/:id, POST /login-tokens, DELETE /login-tokens/:id, POST /users/:name/revoke,
      PUT /authority, PATCH /authority, DELETE /jobs/:id, POST /databases, POST /databases/:node/backup,
      POST /instances/:instance/snapshot,

@@ -994,6 +994,7 @@ export class RegistryOracle {
         throw new Error("it is checked in test/contract/native/images-and-secrets.test.ts");
       case "acme.set_account":
       case "acme.track_names":
+      case "acme.mark_key":
       case "acme.ordered":
       case "acme.issued":
       case "acme.failed":

@@ -3,7 +3,7 @@ import { beforeEach, describe, expect, test } from "vitest";
 import { dueOrders, mayValidate, needsNewAccount, usableAccountOf } from "#shared/acme/next-orders.ts";
 import { nextAttemptAt, renewalTimeOf } from "#shared/acme/order-schedule.ts";
 import { DEFAULT_DIRECTORY } from "#shared/acme/settings.ts";
-import { trackNames, UNUSED_MS_MAX } from "#shared/acme/tracked-names.ts";
+import { trackLostKeys, trackNames, UNUSED_MS_MAX } from "#shared/acme/tracked-names.ts";
 import type { IssueContext } from "#shared/issues/rule-types.ts";
 import { siteCertificateIssues } from "#shared/issues/site-certificates.ts";
 import { epochMs } from "#shared/lib/time.ts";
@@ -23,8 +23,8 @@ const NONE = new Set<string>();
 let log: ReturnType<typeof withHosts>;
 let now: number;
 
-function track(isLost = (_ciphertext: string) => false): void {
-  for (let next; (next = trackNames(log.state, epochMs(now), isLost)) !== null;) log.must(next);
+function track(): void {
+  for (let next; (next = trackNames(log.state, epochMs(now))) !== null;) log.must(next);
 }
 function setAccount(thumbprint: string, directory = DEFAULT_DIRECTORY): void {
   const instead_of = challengeThumbprintOf(log.state);
@@ -174,10 +174,16 @@ describe("the records", () => {
     ]);
   });
 
-  test("what is encrypted with a lost key starts over", () => {
+  test("a certificate whose key is lost is ordered again, unless the key is restored first", () => {
     issue(DAY);
-    track((ciphertext) => ciphertext === "pem");
-    expect(recordOf().issued).toBeUndefined();
+    log.must(ordering());
+    const before = recordOf().issued;
+    const withLost = (...lost: string[]) => {
+      for (let next; (next = trackLostKeys(log.state, (one) => lost.includes(one))) !== null;) log.must(next);
+      return [recordOf().issued, recordOf().order, nextAt() <= now];
+    };
+    expect(withLost("pem", "key")).toEqual([before, undefined, true]);
+    expect(withLost()).toEqual([before, undefined, false]);
     expect(needsNewAccount(log.state, (ciphertext) => ciphertext === "account")).toBe(true);
   });
 
@@ -243,6 +249,13 @@ describe("the issues", () => {
     expect(issues()).toEqual(only(/^site_certificate_expiring: .* cannot be renewed: no route/));
     now += 3 * DAY + 1;
     expect(issues()).toEqual(only(/^site_certificate_expired/));
+  });
+
+  test("a change of the CA is no issue while the certificate is fresh", () => {
+    issue(90 * DAY);
+    now += DAY;
+    log.must(setAcme({ directory: "https://other/dir" }));
+    expect(issues({ report: {} })).toEqual([]);
   });
 
   test("at the limit, unused certificates make room, and further names are reported", () => {
