@@ -106,6 +106,10 @@ describe.runIf(process.getuid?.() === 0 && HAS_PEBBLE)("certificates by ACME", (
       );
       expect((await run(first, mentioned("muster certificates"))).out).toMatch(/^blog\.example\.com +valid/m);
 
+      expect((await first.get("/muster/v1/metrics")).text).toMatch(
+        /^muster_site_certificate_expiry\w+\{source="acme"\} \d+$/m,
+      );
+
       const before = await certificatesAt(first);
       const backup = join(fleet.root, "registry.backup");
       expect(await run(first, `muster backup save ${backup}`)).toMatchObject({
