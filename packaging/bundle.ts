@@ -221,6 +221,7 @@ export async function bundle(
     "drivers/launch.sh",
     "drivers/keep-output.sh",
     "drivers/begin.sh",
+    "drivers/accept-checks.pl",
     "drivers/qemu/machine.sh",
   ])
     await copyFile(join(ROOT, "agent/instances", name), join(out, basename(name)));
@@ -234,6 +235,7 @@ export async function bundle(
     "pin.sh",
     "idmap.pl",
     "exec.pl",
+    "check.pl",
     "signal-pipes.pl",
   ])
     await copyFile(join(ROOT, "agent/privileged", name), join(out, name));

@@ -25,7 +25,13 @@ import { UnpackedImages } from "./drivers/container/unpacked-images.ts";
 import { expandOsVariants, type OsVariant } from "./definitions/os-variants.ts";
 import { IsolatedDriver } from "./drivers/systemd-unit-driver.ts";
 import { ControlGroups } from "./drivers/control-groups.ts";
-import type { DesiredInstance, Driver, Drivers, Runner } from "./drivers/driver-interface.ts";
+import type {
+  CheckConnection,
+  DesiredInstance,
+  Driver,
+  Drivers,
+  Runner,
+} from "./drivers/driver-interface.ts";
 import { FakeDriver } from "./drivers/fake-driver.ts";
 import { InstancePortAllocator } from "./drivers/port-allocator.ts";
 import { ProcessDriver } from "./drivers/process-driver.ts";
@@ -39,6 +45,7 @@ import type { RegistryImages } from "./images/registry-images.ts";
 import type { Container } from "#agent/ports/privileged.ts";
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { cpuModelsFor, EMULATED_CPU_MODELS } from "#shared/model/cpu-models.ts";
+import type { HealthMap } from "#shared/model/health.ts";
 
 const KILL_TIMEOUT_MS = 10_000;
 const PRUNE_EVERY_MS = 600_000;
@@ -81,6 +88,13 @@ export interface HostDrivers extends Pick<HostInstances, "systems" | "limits">, 
   readonly hasFailedProbe: boolean;
   /** Connects to a container to run a command. That is code of an API user's choice, so it needs root's opt-in. */
   connectForExec(uuid: string): Promise<Duplex>;
+  /** Connects to an instance to run a health check's command. Returns null if nothing listens there. */
+  connectForCheck(
+    instance: Instance,
+    command: readonly string[],
+    origin: { readonly isImagesOwn: boolean },
+  ): Promise<CheckConnection | null>;
+  imageCheckOf(instance: Instance, signal: AbortSignal): Promise<HealthMap>;
 }
 
 /** Creates the drivers and probes which configured systems this host can run. Touches no instance. */
@@ -239,6 +253,16 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
       const reason = `its host runs only the commands in its settings; as root, create ${IMAGES_OPT_IN_FILE}`;
       throw new AppError("change_refused", { what: "run a command in the container", reason });
     },
+    async connectForCheck({ uuid, kind, system }, command, { isImagesOwn }) {
+      if (!isImagesOwn && (registryImages === undefined || systems.some(({ name }) => name === system)))
+        throw new Error(`this host takes no other command for the image ${system}`);
+      const connection =
+        kind === "container"
+          ? containers.connectForExec(uuid).then((socket) => ({ socket, command }))
+          : runner.connectForCheck(uuid, command);
+      return connection.catch(() => null);
+    },
+    imageCheckOf: ({ system }, signal) => containers.imageCheckOf(system, signal),
     async [Symbol.asyncDispose]() {
       pruning[Symbol.dispose]();
       cache[Symbol.dispose]();

@@ -9,7 +9,14 @@ import { Loop } from "#agent/lib/clock/loop.ts";
 import { Debouncer } from "#agent/lib/clock/debounce.ts";
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import type { ConsoleKind, Consoles, LocalInstances, SystemSetting, Usages } from "#agent/ports/instances.ts";
+import type {
+  ConsoleKind,
+  Consoles,
+  InsideChecks,
+  LocalInstances,
+  SystemSetting,
+  Usages,
+} from "#agent/ports/instances.ts";
 import type { HostTask, TaskHandler } from "#agent/ports/jobs.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Timings } from "#agent/ports/metrics.ts";
@@ -90,6 +97,7 @@ import { errorMessage } from "#shared/lib/error-message.ts";
 import { fitInstanceReports } from "#shared/model/fit-instance-reports.ts";
 import { INSTANCE_SCAN_MS } from "#shared/lib/limits.ts";
 import { watchProgram } from "#agent/host/programs/find-program.ts";
+import { insideChecksOf } from "./inside-checks.ts";
 
 const InstanceTaskParams = Type.Object({ uuid: PlainUuid });
 const RecreateDisksParams = Type.Object({
@@ -150,6 +158,7 @@ type HostCapabilities = Pick<HostInstances, "shared" | "limits">;
 export class InstanceManager implements LocalInstances, AsyncDisposable {
   readonly consoles: Consoles;
   readonly usages: Usages;
+  readonly insideChecks: InsideChecks;
   readonly backups: InstanceBackups;
   readonly retainedFiles: MeshRetainedFiles;
   readonly #deps: Deps;
@@ -259,7 +268,8 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     this.#hostDrivers = this.#stack.use(hostDrivers);
     this.#drivers = hostDrivers.drivers;
     this.#provisioning = provisioningOf(deps, hostDrivers);
-    const { provide } = this.#provisioning;
+    const { provide, redact } = this.#provisioning;
+    this.insideChecks = insideChecksOf({ registry, redact, drivers: hostDrivers });
     this.#osInstaller = new OsInstaller({ registry, clock, self }, hostDrivers.definitions);
     const { vm: driver } = hostDrivers.drivers;
     const reconcilerOf = (uuid: string): InstanceReconciler => this.#ensureReconciler(uuid);

@@ -66,6 +66,7 @@ export function provisioningOf({ registry, images, environment }: Deps, host: Ho
         ...withFiles(resolved.secretFiles, files),
         ...environment?.networkOf(instance),
         needsIsolation,
+        takesCommands: isStored,
         ...(imageDirectory !== undefined && { imageDirectory }),
       };
     },

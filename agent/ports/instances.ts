@@ -3,6 +3,7 @@ import type { RetainedFiles } from "#shared/model/retained-files.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { HostInstances, InstanceKind } from "#shared/model/instance-reports.ts";
 import type { ImageFile } from "#shared/model/images.ts";
+import type { HealthMap } from "#shared/model/health.ts";
 
 /** Initial content of a guest's first disk: raw or qcow2 for a VM, a file archive for a container. */
 export interface Image {
@@ -107,4 +108,12 @@ export interface BalancerTraffic {
   readonly responses: Readonly<Record<string, number>>;
   /** Null unless the workload speaks HTTP. */
   readonly responseMs: { readonly mean: number; readonly max: number } | null;
+}
+
+/** Runs health checks inside this host's instances. Both methods reject with a message for operators. */
+export interface InsideChecks {
+  /** Returns the `HEALTHCHECK` of a container's image. It has no command if the image says `NONE`. */
+  imageCheckOf(uuid: string, signal: AbortSignal): Promise<HealthMap>;
+  /** Runs a check's command. Returns why it has failed, with secrets masked, or null. Aborting kills its processes. */
+  run(uuid: string, check: HealthMap, signal: AbortSignal): Promise<string | null>;
 }

@@ -15,6 +15,7 @@ import { bridgePortCommands } from "./tap-devices.ts";
 // from the agent runs outside the container.
 
 const LAUNCHER = fileURLToPath(new URL("./container.sh", import.meta.url));
+export const CHECK_SCRIPT = fileURLToPath(new URL("./check.pl", import.meta.url));
 export const RUNTIMES = ["runc", "crun"] as const;
 /** Host path of the containers' init process, which forwards signals and reaps orphans. */
 export const CONTAINER_INIT = "/usr/bin/catatonit";
@@ -123,6 +124,7 @@ function configOf(container: Container, { command, variables, environment: own }
     ociVersion: "1.0.2",
     hostname,
     root: { path: "disk0" },
+    // exec.pl reads the text from `env` up to `mounts`.
     process: {
       args: ["/dev/init", "--", ...command],
       env: Object.entries(environment).map(([name, value]) => `${name}=${value}`),

@@ -8,10 +8,11 @@ use warnings;
 use Socket;
 
 my ($directory, @runtime) = @ARGV;
-my ($STDIN, $STDOUT, $STDERR, $EXIT, $SIZE, $START) = 0 .. 5;
+my ($STDIN, $STDOUT, $STDERR, $EXIT, $SIZE, $START, $CHECK) = 0 .. 6;
 # The numbers of these requests are the same on amd64 and arm64.
 my ($TIOCSPTLCK, $TIOCGPTN, $TIOCSWINSZ) = (0x40045431, 0x80045430, 0x5414);
 my $FRAME_BYTES_MAX = 1 << 20;
+my $LOCK_EXCLUSIVE_AT_ONCE = 2 | 4;
 
 chdir $directory or die "muster: $directory: $!\n";
 my $owner = (stat '.')[4];
@@ -65,6 +66,7 @@ sub resize {
 sub serve {
 	my ($client) = @_;
 	my ($type, $start) = readFrame($client) or return;
+	return check($client, split /\0/, $start, -1) if $type == $CHECK;
 	return if $type != $START;
 	my ($size, $words) = unpack 'a4 a*', $start;
 	my $isTerminal = $size ne "\0" x 4;
@@ -110,6 +112,21 @@ sub serve {
 	waitpid $command, 0;
 	writeAll($client, pack('CN/a*', $EXIT, chr($? & 127 ? 128 + ($? & 127) : $? >> 8)));
 	waitpid $reader, 0;
+}
+
+# Runs one health check at a time, so that none piles up behind one that cannot be killed.
+sub check {
+	my ($client, @command) = @_;
+	open(my $config, '<', '/run/config.json') or return;
+	flock($config, $LOCK_EXCLUSIVE_AT_ONCE) or return writeAll($client, chr(125) . 'the previous check is still running');
+	# The check is the container's own process, from its `env` on. With options instead, crun would drop its settings.
+	my ($settings) = <$config> =~ /"env":\[(.*?),"mounts":\[/ or return;
+	my $arguments = join ',', map { '"' . s/["\\\0-\x1f]/sprintf '\\u%04x', ord $&/ger . '"' } @command;
+	my $marker = 'MUSTER_HEALTH_CHECK=1';
+	open(my $process, '>', '/run/check.json') or return;
+	print $process qq({"args":[$arguments],"env":["$marker",$settings);
+	close($process) && open(STDIN, '<&', $client) && open(STDOUT, '>&', $client) or return;
+	system $^X, $0 =~ s/exec\.pl$/check.pl/r, $marker, @runtime, 'exec', '--process=/run/check.json', 'guest';
 }
 
 # A command's process ID may be reused once it has exited.

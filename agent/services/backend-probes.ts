@@ -78,18 +78,26 @@ async function probeLocally(
 }
 
 /** Checks a port of this host once. Returns why that fails, or null. Never rejects. */
-export async function runHealthCheck(
+export function runHealthCheck(
   check: HealthCheck,
   target: TcpTarget,
   ...stopped: readonly AbortSignal[]
 ): Promise<string | null> {
-  const timeout = AbortSignal.timeout(check.timeoutS * 1000);
-  const failure = await checkOf(
-    check,
-    target,
-  )({ signal: AbortSignal.any([timeout, ...stopped]), begin: () => {} }).then(
-    (verdict) => (verdict.state === "pass" ? null : verdict.output),
-    (error: unknown) => (timeout.aborted ? "timed out" : errorMessage(error)),
+  return failureWithin(check.timeoutS, stopped, async (signal) => {
+    const { state, output } = await checkOf(check, target)({ signal, begin: () => {} });
+    return state === "pass" ? null : output;
+  });
+}
+
+/** Runs a check that returns why it fails, or null. The result is safe to report and to print. Never rejects. */
+export async function failureWithin(
+  timeoutS: number,
+  stopped: readonly AbortSignal[],
+  run: (signal: AbortSignal) => Promise<string | null>,
+): Promise<string | null> {
+  const timeout = AbortSignal.timeout(timeoutS * 1000);
+  const failure = await run(AbortSignal.any([timeout, ...stopped])).catch((error: unknown) =>
+    timeout.aborted ? "timed out" : errorMessage(error),
   );
   return failure && escapeControls(failure).slice(0, FAILURE_CHARS_MAX).toWellFormed();
 }

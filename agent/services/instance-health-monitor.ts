@@ -1,29 +1,42 @@
 import { Loop } from "#agent/lib/clock/loop.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import type { LocalInstances } from "#agent/ports/instances.ts";
+import type { InsideChecks, LocalInstances } from "#agent/ports/instances.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { healthCheckOf, type HealthCheck } from "#shared/elastic/health-check.ts";
+import {
+  instanceCheckOf,
+  startLimitOf,
+  withImageCheck,
+  type HealthCheck,
+} from "#shared/elastic/health-check.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { HostInstances, InstanceHealth, InstanceReport } from "#shared/model/instance-reports.ts";
-import { elasticNodeOf } from "#shared/registry/queries/elastic-clusters.ts";
-import { runHealthCheck } from "./backend-probes.ts";
+import { failureWithin, runHealthCheck } from "./backend-probes.ts";
 import type { TcpTarget } from "./checks/tcp.ts";
 import { Debouncer } from "#agent/lib/clock/debounce.ts";
 import { INSTANCE_SCAN_MS } from "#shared/lib/limits.ts";
 import { hasPrivatePorts } from "#shared/registry/queries/private-ports.ts";
+import { afterCheck, UNCHECKED } from "#shared/instances/health-progress.ts";
+import { runsInside, START_S_DEFAULT } from "#shared/model/health.ts";
+import { isStandalone } from "#shared/registry/queries/instances.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
 
 /** How often an instance is checked until it has passed. The interval then grows to the check's own. */
-const STARTING_EVERY_MS = 200;
+const STARTING_EVERY_MS = { port: 200, command: 1000 };
 const STARTING_SLOWDOWN = 1.1;
+/** Time for reading an image's `HEALTHCHECK`, which may copy its archive. */
+const IMAGE_READ_S_MAX = 600;
 
 interface Deps {
   readonly registry: Pick<Registry, "state" | "watch">;
   readonly instances: LocalInstances;
+  readonly inside: InsideChecks;
   readonly clock: Clock;
   readonly log: Log;
   readonly self: MemberId;
 }
+
+type Target = TcpTarget & { readonly instance: Instance };
 
 interface Watch {
   /** The process, its port and its check. The watch starts over when one of them changes. */
@@ -32,7 +45,7 @@ interface Watch {
   health?: InstanceHealth;
 }
 
-/** Runs the health checks of this host's scaling group instances, and adds the results to the host's reports. */
+/** Runs the health checks of this host's instances, and adds the results to the host's reports. */
 export class InstanceHealthMonitor implements LocalInstances, Disposable {
   readonly #deps: Deps;
   readonly #watches = new Map<string, Watch>();
@@ -51,10 +64,12 @@ export class InstanceHealthMonitor implements LocalInstances, Disposable {
         this.#notify();
       }),
     );
-    const groupChanges = this.#stack.use(
+    const specChanges = this.#stack.use(
       new Debouncer(this.#deps, () => this.#updateWatches(), { everyMs: INSTANCE_SCAN_MS }),
     );
-    this.#stack.use(registry.watch(["elasticClusters", "addresses"], () => groupChanges.schedule()));
+    this.#stack.use(
+      registry.watch(["elasticClusters", "addresses", "instances"], () => specChanges.schedule()),
+    );
   }
 
   reports(): HostInstances {
@@ -80,45 +95,62 @@ export class InstanceHealthMonitor implements LocalInstances, Disposable {
   #updateWatches(): void {
     const { registry, instances, self } = this.#deps;
     const host = registry.state.members.get(self)?.addr;
-    const checks = new Map<string, HealthCheck | null>();
     const unneeded = new Set(this.#watches.keys());
     for (const report of instances.reports().instances) {
       const { uuid, state, port } = report;
-      const node = elasticNodeOf(registry.state, uuid);
-      if (state !== "up" || port === undefined || host === undefined || node === undefined) continue;
-      const key = `${node.cluster} ${node.profile}`;
-      if (!checks.has(key)) checks.set(key, healthCheckOf(registry.state, node));
-      const check = checks.get(key) ?? null;
+      const instance = registry.state.instances.get(uuid);
+      if (state !== "up" || port === undefined || host === undefined || instance === undefined) continue;
+      const check = instanceCheckOf(registry.state, instance);
       if (check === null) continue;
       unneeded.delete(uuid);
       const subject = `${processOf(report)}${host} ${JSON.stringify(check)}`;
       if (this.#watches.get(uuid)?.subject === subject) continue;
       this.#watches.get(uuid)?.checks[Symbol.dispose]();
-      const instance = registry.state.instances.get(uuid);
-      const isForwarded = Boolean(instance?.container_port && !hasPrivatePorts(registry.state, instance));
-      this.#watches.set(uuid, this.#startWatch(subject, check, { host, port, isForwarded }));
+      const isForwarded = Boolean(instance.container_port && !hasPrivatePorts(registry.state, instance));
+      this.#watches.set(uuid, this.#startWatch(subject, check, { instance, host, port, isForwarded }));
     }
     for (const uuid of unneeded) {
       this.#watches.get(uuid)?.checks[Symbol.dispose]();
       this.#watches.delete(uuid);
     }
+    // The result of a check that was removed must not stay in the report.
+    if (unneeded.size > 0) this.#notify();
   }
 
-  #startWatch(subject: string, check: HealthCheck, at: TcpTarget): Watch {
-    let [failures, hasPassed, startingMs] = [0, false, STARTING_EVERY_MS];
+  #startWatch(subject: string, given: HealthCheck, at: Target): Watch {
+    const { clock, inside } = this.#deps;
+    const [{ uuid }, sinceMs] = [at.instance, clock.monotonicMs()];
+    const isInside = runsInside(given.spec ?? {});
+    let [check, progress] = [given, UNCHECKED];
+    let startingMs = STARTING_EVERY_MS[isInside ? "command" : "port"];
+    const readImage = async (signal: AbortSignal): Promise<null> => {
+      check = withImageCheck(given, await inside.imageCheckOf(uuid, signal));
+      return null;
+    };
+    const failureOf = async (stopped: AbortSignal): Promise<string | null> => {
+      if (!isInside) return runHealthCheck(check, at, stopped);
+      const lacksCommand = check === given && given.spec?.image === true;
+      return (
+        (lacksCommand ? await failureWithin(IMAGE_READ_S_MAX, [stopped], readImage) : null) ??
+        failureWithin(check.timeoutS, [stopped], (signal) => inside.run(uuid, check.spec ?? {}, signal))
+      );
+    };
     const checkOnce = async (signal: AbortSignal): Promise<number> => {
-      const why = await runHealthCheck(check, at, signal);
+      const why = await failureOf(signal);
       signal.throwIfAborted();
-      failures = why === null ? 0 : failures + 1;
-      hasPassed ||= why === null;
-      const state = !hasPassed ? "starting" : failures < check.fall ? "passing" : "failing";
-      const health = { state, check: check.id, why: why ?? "" } as const;
-      if (health.state !== watch.health?.state || health.why !== watch.health.why) {
+      const startS = startLimitOf(check);
+      // The leader decides when an instance of a scaling group has had its time.
+      const isOverdue = isStandalone(at.instance) && clock.monotonicMs() - sinceMs >= startS * 1000;
+      progress = afterCheck(progress, { hasPassed: why === null, fall: check.fall, isOverdue });
+      const { state } = progress;
+      const isSlow = state === "starting" && startS > START_S_DEFAULT;
+      const health = { state, check: check.id, why: why ?? "", ...(isSlow && { startS }) };
+      if (JSON.stringify(health) !== JSON.stringify(watch.health)) {
         watch.health = health;
         this.#notify();
       }
       startingMs *= STARTING_SLOWDOWN;
-      return Math.min(hasPassed ? Infinity : startingMs, check.everyS * 1000);
+      return Math.min(state === "starting" ? startingMs : Infinity, check.everyS * 1000);
     };
     const checks = new Loop(this.#deps, checkOnce, {
       onError: (err) => this.#deps.log.error({ err }, "failed to check an instance's health"),

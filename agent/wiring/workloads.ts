@@ -29,6 +29,7 @@ import { FIREWALL_RULES_FILE } from "#agent/ports/privileged.ts";
 import type { ImageFiles } from "#agent/ports/images.ts";
 import { replicaCertificates } from "#agent/api/tls/replica-certificates.ts";
 import { InstanceHealthMonitor } from "#agent/services/instance-health-monitor.ts";
+import { healthWaitHandler } from "#agent/instances/health-wait-task.ts";
 
 /** Opens this host's database subsystem without starting or touching any database. */
 export async function openDatabases(
@@ -174,7 +175,12 @@ export async function openInstances(base: WiringContext, cluster: ClusterCompone
     (backups) => opened.backups.configure(backups),
   );
   timings.add(instanceMetrics(() => opened.usage));
-  const reports = new InstanceHealthMonitor({ ...common, instances: opened, self: mesh.self });
+  const reports = new InstanceHealthMonitor({
+    ...common,
+    instances: opened,
+    inside: opened.insideChecks,
+    self: mesh.self,
+  });
   const releaseTasks = beforeReleaseHandlers({
     ...common,
     membership,
@@ -187,7 +193,7 @@ export async function openInstances(base: WiringContext, cluster: ClusterCompone
   return {
     instances: opened,
     reports,
-    releaseTasks,
+    releaseTasks: [...releaseTasks, healthWaitHandler({ ...common, membership })],
     images,
     imageFiles: images.files,
     storeBackups: archive,

@@ -1,8 +1,11 @@
 // A command that runs in a container exchanges frames with its client: a type byte, the length of the data as four
 // bytes in network order, and the data. agent/privileged/exec.pl is the other end.
 
-/** Empty `stdin` data ends the input. `exit` holds one byte. `size` holds rows and columns, two bytes each. */
-export const FRAME = { stdin: 0, stdout: 1, stderr: 2, exit: 3, size: 4, start: 5 } as const;
+/**
+ * Empty `stdin` data ends the input. `exit` holds one byte. `size` holds rows and columns, two bytes each.
+ * `check` replaces `start` for a health check, and holds only the command; agent/privileged/check.pl replies.
+ */
+export const FRAME = { stdin: 0, stdout: 1, stderr: 2, exit: 3, size: 4, start: 5, check: 6 } as const;
 const FRAME_HEAD_BYTES = 5;
 
 export interface Frame {

@@ -31,6 +31,8 @@ import { BackupInterval } from "#shared/model/instance-backups.ts";
 import { byMountPath, FILE_CONTENTS, FILES_MAX } from "#shared/model/container-mounts.ts";
 import { Vcpus } from "#shared/model/vcpus.ts";
 import { ContainerPort } from "#shared/model/container-network.ts";
+import { Health } from "#shared/model/health.ts";
+import { HttpsSpec } from "#shared/model/https.ts";
 
 // The descriptions of images, instances and scaling groups. A manifest and the native API share them.
 
@@ -162,6 +164,8 @@ const INSTANCE_SPEC = {
       description: "Parameters of the image. A program gets them as OSP_NAME.",
     },
   ),
+  health: Health,
+  https: HttpsSpec,
   backup_interval_h: about(BackupInterval, "Hours between a VM's scheduled backups. Default: 0, for none."),
   tags: Tags,
   auto_balance: Type.Boolean({
@@ -182,7 +186,7 @@ const TRAITS: Readonly<Record<keyof InstanceSpec, FieldTraits>> = FIELD_TRAITS;
 
 export const WHY_NOT_IN_GROUPS: ReadonlyMap<string, string> = new Map(
   Object.entries(TRAITS).flatMap(([field, { inGroup }]) =>
-    inGroup === true ? [] : [[field, inGroup] as const],
+    typeof inGroup === "string" ? [[field, inGroup] as const] : [],
   ),
 );
 const NOT_IN_GROUPS = Object.fromEntries(

@@ -5,7 +5,8 @@ import { Nullable } from "#shared/model/nullable.ts";
 import * as limits from "#shared/registry/limits.ts";
 import { about, byName, fields, FREE_FORM_ENTRIES, Name, TEMPLATE_SPEC } from "./manifest-fields.ts";
 import { InstanceDetail } from "./workloads.ts";
-import { HealthPath, RestartPolicy, UpdateSettings } from "#shared/registry/records/desired-state.ts";
+import { RestartPolicy, UpdateSettings, WhenAllUnhealthy } from "#shared/registry/records/desired-state.ts";
+import { Health } from "#shared/model/health.ts";
 
 // Scaling groups in a manifest and in the native API (docs/reference/api/native.md).
 
@@ -29,7 +30,7 @@ const SCALING_GROUP_SPEC = {
     description: "The port at which the load balancers serve the group over HTTP.",
   }),
   https: HttpsSpec,
-  health: about(HealthPath, "a path such as /health, at which a healthy instance returns 2xx or 3xx"),
+  health: Health,
   update: UpdateSettings,
   exclusive: Type.Boolean({
     description: "Whether a host without quorum stops the instances, so that none runs beside its successor.",
@@ -39,6 +40,7 @@ const SCALING_GROUP_SPEC = {
     description:
       "Whether instances that keep crashing, fail their health check or crowd a host are replaced. Default: true.",
   }),
+  when_all_unhealthy: WhenAllUnhealthy,
   size: about(GroupSize, "The number of instances. Default: 1 for a new group, else unchanged."),
   min: GroupSize,
   max: about(GroupSize, "Default: no limit."),
@@ -80,6 +82,8 @@ export const ScalingGroupDetail = Type.Object({
   previous_image: Nullable(Text),
   /** The path of the health check; null if instances are only connected to, or not checked. */
   health: Type.Optional(Nullable(Text)),
+  /** What is checked, in words. Since 0.6. */
+  health_check: Type.Optional(Nullable(Text)),
   /** Whether the group asks for its instances to be fenced. */
   exclusive: Type.Optional(Type.Boolean()),
   /** These two are absent for a group that Senlin's actions manage, and before 0.6.0. */

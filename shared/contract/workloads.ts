@@ -18,7 +18,7 @@ export const InstanceSummary = Type.Object({
   status: Text,
   /** Whether the instance has crashed or cannot start, also during the short runs of a crash loop. Since 0.5. */
   is_failing: Type.Optional(Type.Boolean()),
-  /** The result of its scaling group's health check, if any: `starting`, `passing` or `failing`. Since 0.5. */
+  /** The result of its health check, if any: `starting`, `passing` or `failing`. Since 0.5. */
   health: Type.Optional(Text),
   /** The desired state: `up`, `down` or `offline`. */
   state: Text,
@@ -52,6 +52,10 @@ export const InstanceDetail = Type.Object({
   /** A VM's CPU model from its next start on. */
   cpu_model: Nullable(Text),
   backup_interval_h: Nullable(Type.Integer()),
+  /** What a standalone instance's health check tests, in words. Since 0.6. */
+  health_check: Type.Optional(Nullable(Text)),
+  /** The first host name under which the load balancers serve a standalone instance on port 443. Since 0.6. */
+  https_host: Type.Optional(Nullable(Text)),
   tags: Type.Array(Text),
   /** The last unexpected exit, with the end of the output. */
   last_exit: Nullable(Type.Object({ reason: Text, at_ms: Type.Number(), output: Type.Array(Text) })),

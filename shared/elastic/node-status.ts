@@ -205,7 +205,7 @@ function overdueReason(
   { nowMs, probationMs }: { readonly nowMs: number; readonly probationMs: number },
 ): string | undefined {
   if (registry.level < RECONCILED_SINCE) return undefined;
-  const { startS } = updateTimingOf(registry, cluster);
+  const { startS } = updateTimingOf(registry, cluster, healthOf(view, check));
   const ranMs = nowMs - (seen.firstRunMs ?? nowMs);
   const crash = seen.hasCrashed ? lastExitOf(view) : null;
   const isOverdue =

@@ -12,6 +12,7 @@ const ACTIVITIES: Readonly<Record<Exclude<GroupReason, "settled">, string>> = {
   moving: "moving an instance",
   spreading: "spreading the instances over more hosts",
   no_capacity: "no host fits a new instance",
+  all_unhealthy: "all instances failed their health check at once, so muster waits instead of replacing them",
 };
 
 const SCRIPTS: Readonly<Record<string, string>> = {

@@ -5,6 +5,8 @@ import { addressTargetOf } from "#shared/registry/queries/addresses.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 import { routesTo } from "./address-balancers.ts";
 import { acceptsRequests, backendOf, type Backend } from "./balancer-backends.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import { standaloneHealthOf } from "./health-check.ts";
 
 // What a job waits for before it starts a workload that uses an address or a database.
 
@@ -20,8 +22,9 @@ export function addressReadiness(view: ClusterView, name: string): Readiness {
   if ("instance" in target) {
     const { instance } = target;
     const { backends } = routesTo(view, instance);
-    if (instance.wanted !== "up" || backends.length > 0) return { backends };
-    return { why: problemOf(registry, instanceView(view, instance)) ?? "it does not run" };
+    if (instance.wanted !== "up") return { backends };
+    const unready = unreadinessOf(view, instance);
+    return unready ?? (backends.length > 0 ? { backends } : { why: "it does not run" });
   }
   const { group } = target;
   const ready = nodesOfCluster(registry, group.id).filter((node) => acceptsRequests(group, node));
@@ -30,6 +33,20 @@ export function addressReadiness(view: ClusterView, name: string): Readiness {
   const { stable, waiting, failures } = group.desiredState;
   const failure = stable === null && waiting.length === 0 ? failures.at(-1)?.reason : undefined;
   return { why: failure ?? "it has no ready instance", isFinal: failure !== undefined };
+}
+
+/** Returns why a standalone instance does not run or pass its health check, or null if it does. */
+export function unreadinessOf(
+  view: ClusterView,
+  instance: Instance,
+): { readonly why: string; readonly isFinal: boolean; readonly startS?: number | undefined } | null {
+  const seen = instanceView(view, instance);
+  const health = standaloneHealthOf(instance, seen.report);
+  if (seen.report?.state !== "up")
+    return { why: problemOf(view.registry, seen) ?? "it does not run", isFinal: false };
+  if (health === null || health?.state === "passing") return null;
+  const why = `its health check fails: ${health?.why ?? "no response yet"}`;
+  return { why, isFinal: health?.state === "failing", startS: health?.startS };
 }
 
 /** `address` is that of the asking host's database proxy. */

@@ -1,19 +1,25 @@
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { effectivePolicies } from "./effective-policies.ts";
+import { START_S_DEFAULT } from "#shared/model/health.ts";
+import type { InstanceHealth } from "#shared/model/instance-reports.ts";
 
-const DEFAULTS = { minHealthyS: 10, startS: 60, drainS: 60 };
+const DEFAULTS = { minHealthyS: 10, startS: START_S_DEFAULT, drainS: 60 };
 
-/** The times that govern how a cluster's instances enter and leave service. See `UpdateSettings`. */
+/**
+ * The times that govern how a cluster's instances enter and leave service. See `UpdateSettings`. An instance's
+ * `health` may ask for a longer start. Only its host knows that, because the times may be its image's.
+ */
 export function updateTimingOf(
   state: Pick<RegistryState, "policies">,
   cluster: ElasticCluster,
+  health?: InstanceHealth,
 ): typeof DEFAULTS {
   const { balancing } = effectivePolicies(state, cluster);
   const { update = {} } = cluster.desiredState ?? {};
   return {
     minHealthyS: update.min_healthy_s ?? DEFAULTS.minHealthyS,
-    startS: update.start_timeout_s ?? balancing?.startS ?? DEFAULTS.startS,
+    startS: update.start_timeout_s ?? Math.max(balancing?.startS ?? DEFAULTS.startS, health?.startS ?? 0),
     drainS: update.drain_timeout_s ?? DEFAULTS.drainS,
   };
 }

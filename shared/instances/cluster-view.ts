@@ -5,6 +5,7 @@ import type { Member } from "#shared/registry/records/member.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { ShutdownNotice } from "#shared/model/shutdown-notice.ts";
 import type { EngineRelease } from "#shared/model/engine-status.ts";
+import { membersByUid } from "#shared/registry/queries/members.ts";
 
 interface HostView {
   readonly report: {
@@ -41,4 +42,9 @@ export function whyUnschedulable(view: ClusterView, { peer, status, outOfService
   const report = liveReportOf(view, peer);
   if (report === null) return "is not responding";
   return report.shutdown === undefined ? null : "is shutting down";
+}
+
+/** Returns a host for a task that any can run. */
+export function anySchedulableHost(view: ClusterView): Member | undefined {
+  return membersByUid(view.registry).find((one) => whyUnschedulable(view, one) === null);
 }

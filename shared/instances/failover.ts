@@ -101,7 +101,7 @@ export function problemOf(
     return "the instance is stopped while a job uses its disks, and restarts afterwards";
   const isLost = status === "ERROR_nodedown" && instance.wanted === "up" && instance.host !== null;
   const waits = isLost ? whyNoFailover(registry, instance) : null;
-  return (
-    (report?.why ?? (waits && `the instance is waiting for its host to return because ${waits}`)) || null
-  );
+  if (waits !== null) return `the instance is waiting for its host to return because ${waits}`;
+  const { state = "passing", why } = report?.health ?? {};
+  return report?.why || (state === "passing" ? null : `the health check fails: ${why}`);
 }

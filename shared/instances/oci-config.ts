@@ -1,6 +1,9 @@
 import { Type, type Static } from "typebox";
 import { Value } from "typebox/value";
 
+import { tryParseJson } from "#shared/lib/json.ts";
+import { START_S_MAX, type HealthMap } from "#shared/model/health.ts";
+
 // Converts an image's configuration to its container's process (OCI Image Format Specification, "Conversion").
 
 const orNull = <T extends Parameters<typeof Type.Array>[0]>(schema: T) =>
@@ -55,6 +58,39 @@ export function imageProcessOf(files: ImageFiles, architecture: string): ImagePr
     user,
     cwd: `/${(WorkingDir ?? "").replace(/^\/+/, "")}`,
     stopSignal: (StopSignal || "TERM").toUpperCase().replace(/^SIG/, ""),
+  };
+}
+
+const Nanoseconds = orNull(Type.Number());
+const ConfigWithCheck = Type.Object({
+  config: Type.Object({
+    Healthcheck: Type.Object({
+      Test: Type.Array(Type.String({ maxLength: 65_536 }), { minItems: 1, maxItems: 256 }),
+      Interval: Nanoseconds,
+      Timeout: Nanoseconds,
+      StartPeriod: Nanoseconds,
+      Retries: orNull(Type.Integer()),
+    }),
+  }),
+});
+
+/** Reads the `HEALTHCHECK` in the text of an image's configuration, as Docker stores it. Throws if there is none. */
+export function imageCheckOf(config: string): HealthMap {
+  const image = tryParseJson(config);
+  if (!Value.Check(ConfigWithCheck, image))
+    throw new Error(
+      "the image has no HEALTHCHECK, or lost it when muster 0.5.0 or earlier pulled it; set health.command",
+    );
+  const { Test, Interval, Timeout, StartPeriod, Retries } = image.config.Healthcheck;
+  // Zero means Docker's default.
+  const seconds = (ns: number | null | undefined, usual: number, max: number): number =>
+    ns && ns > 0 ? Math.min(Math.ceil(ns / 1e9), max) : usual;
+  return {
+    ...(Test[0] !== "NONE" && { command: Test }),
+    interval_s: seconds(Interval, 30, 3600),
+    timeout_s: seconds(Timeout, 30, 3600),
+    start_period_s: seconds(StartPeriod, 0, START_S_MAX),
+    retries: Retries && Retries > 0 ? Retries : 3,
   };
 }
 

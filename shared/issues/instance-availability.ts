@@ -14,7 +14,7 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 
 import { START_AGENT } from "./cluster.ts";
 import { instanceRunId } from "./local-detection.ts";
-import { recoverNodes, recreateDisks } from "./remedies.ts";
+import { recoverNodes, recreateDisks, restart } from "./remedies.ts";
 import {
   hasCurrentFacts,
   hostIssuesAt,
@@ -33,6 +33,8 @@ type Fault = "removed" | "silent" | "starting" | "failing";
 interface Availability {
   readonly isServing: boolean;
   readonly hasFinished?: boolean;
+  /** Why its health check fails, if it does. */
+  readonly checkFailure?: string;
   readonly fault: Fault | null;
   readonly why: string | null;
   readonly since: number | null;
@@ -119,7 +121,10 @@ function observerOf(context: IssueContext): (instance: Instance) => Availability
     const { state, end, isHeld } = reports.get(instance.uuid) ?? {};
     const issue = issues.find(({ of }) => of === instanceRunId(instance));
     if (issue?.kind === "instance_unhealthy")
-      return faulty("failing", `the instance on ${name} fails its health check (${issue.why})`, issue.since);
+      return {
+        ...faulty("failing", `the instance on ${name} fails its health check (${issue.why})`, issue.since),
+        checkFailure: issue.why,
+      };
     if (issue !== undefined)
       return faulty("failing", `the instance on ${name} does not stay up`, issue.since);
     if (state === "ended")
@@ -145,11 +150,25 @@ function unreachableIssues(
   instance: Instance,
   availability: Availability,
 ): DetectedIssue[] {
-  const { host, fault, why, since } = availability;
-  // A failing instance has an issue of its own.
-  if (fault === null || fault === "failing" || host === null) return [];
+  const { host, fault, why, since, checkFailure } = availability;
+  if (fault === null || host === null) return [];
   const { name, uuid } = instance;
   const hostName = nameOf(context.registry, host);
+  if (checkFailure !== undefined)
+    return [
+      {
+        kind: "instance_unhealthy",
+        subject: name,
+        hosts: [hostName],
+        since,
+        summary: `Instance ${name} on ${hostName} fails its health check: ${checkFailure}`,
+        meaning: "The instance keeps running, but its address and its site get no requests until it passes.",
+        remedy: `See \`muster logs ${cliNameOrId(name, uuid)}\`. If the instance is stuck, restart it:`,
+        ...restart(instance),
+      },
+    ];
+  // A crashing instance has an issue of its own.
+  if (fault === "failing") return [];
   const issue = {
     kind: "instance_unreachable",
     subject: name,
@@ -215,12 +234,19 @@ function groupIssues(
     ({ node, fault }) => node.status === "error" && fault !== "failing" && fault !== "removed",
   );
   const mayReplace = hasFailed && !isReturning && hasCurrentFacts(context, hosts);
+  const waits = group.desiredState?.reason === "all_unhealthy";
+  const remedy = waits
+    ? "Fix what the instances depend on, and they recover by themselves. If they are stuck, replace them:"
+    : "Replace the failed instances:";
+  const waiting = waits
+    ? " All failed their health check at once, so muster waits instead of replacing them."
+    : "";
   const about = {
     subject: name,
     hosts: hosts.map((peer) => nameOf(registry, peer)),
     since,
     ...(mayReplace
-      ? { remedy: "Replace the failed instances:", ...recoverNodes({ name, uuid: id }) }
+      ? { remedy, ...recoverNodes({ name, uuid: id }) }
       : {
           remedy:
             "Instances of a lost host are replaced or restarted elsewhere, unless their disks are there. To see each instance:",
@@ -236,7 +262,7 @@ function groupIssues(
         summary: `Scaling group ${name} has no instance that is known to serve: ${cause ?? groupReasonOf(group, nodes)}`,
         meaning: isRegistryStale(context.consensus)
           ? "Requests to the application fail, unless only this host is cut off."
-          : "Requests to the application fail.",
+          : `Requests to the application fail.${waiting}`,
       },
     ];
   return [
@@ -244,7 +270,7 @@ function groupIssues(
       ...about,
       kind: "elastic_degraded",
       summary: `Scaling group ${name} is degraded: ${cause ?? groupReasonOf(group, nodes)}`,
-      meaning: `Instances known to serve: ${serving} of ${desired}.`,
+      meaning: `Instances known to serve: ${serving} of ${desired}.${waiting}`,
     },
   ];
 }

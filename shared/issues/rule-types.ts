@@ -33,6 +33,7 @@ export const ISSUE_KINDS = {
   instance_unreachable: "critical",
   instance_disks_lost: "critical",
   instance_failing: "critical",
+  instance_unhealthy: "critical",
   certificate_expired: "critical",
   site_certificate_missing: "critical",
   site_certificate_expired: "critical",

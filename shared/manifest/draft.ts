@@ -19,6 +19,7 @@ import type { ImageSpec } from "#shared/contract/manifest-fields.ts";
 import { runToCompletion, type Steps } from "#shared/lib/time-slicing.ts";
 import { deletingInstances } from "#shared/registry/queries/instances.ts";
 import { busyNodesOf } from "#shared/registry/queries/elastic-clusters.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
 
 export interface ApplyOptions {
   /** The user who applies the manifest. */
@@ -71,6 +72,8 @@ export class Draft {
   readonly listedGroups = new Map<string, string | undefined>();
   /** The names of the changed scaling groups that the job must wait for, by ID. They roll out side by side. */
   readonly awaitedGroups = new Map<string, string>();
+  /** The changed instances that must pass their health check before the job ends. */
+  readonly awaitedInstances: Pick<Instance, "uuid" | "name">[] = [];
   readonly #planning: PlanningContext;
 
   constructor(planning: PlanningContext, options: ApplyOptions) {

@@ -39,6 +39,7 @@ export function asPolicies(short: ShortGroup): ScalingGroup | "health" | "update
     ...group
   } = withPortPolicy(short);
   if (Object.keys(others).length > 0) return "update";
+  if (typeof healthPath === "object") return "health";
   try {
     return { ...group, policies: policiesWith(group.policies, compact({ healthPath, startTimeout })) };
   } catch (error) {

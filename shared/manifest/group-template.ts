@@ -23,7 +23,12 @@ import { compact, formatSize, mibOf, type Values } from "./section.ts";
 import { findGroup } from "./sections/cluster-and-hosts.ts";
 import { whyInvalidFiles } from "#shared/model/container-mounts.ts";
 import type { Https } from "#shared/model/https.ts";
-import type { BehaviorField, UpdateSettings } from "#shared/registry/records/desired-state.ts";
+import type {
+  BehaviorField,
+  UpdateSettings,
+  WhenAllUnhealthy,
+} from "#shared/registry/records/desired-state.ts";
+import type { Health } from "#shared/model/health.ts";
 
 // Converts between a profile, and the fields of a scaling group that describe its instances.
 
@@ -41,13 +46,14 @@ export type GroupTemplate = Readonly<Pick<InstanceSpec, FieldWith<"inGroup", tru
 };
 
 export type ScalingGroup = GroupTemplate & {
-  readonly health?: string;
+  readonly health?: Health;
   readonly update?: UpdateSettings;
   readonly exclusive?: true;
   readonly restart?: "on-failure";
   readonly auto_replace?: false;
   /** No field of a spec: those of the three above that the group inherits. See ./inherited-behavior.ts. */
   readonly inherited?: readonly BehaviorField[];
+  readonly when_all_unhealthy?: WhenAllUnhealthy;
   readonly https?: Https;
   readonly size: number;
   readonly min: number;

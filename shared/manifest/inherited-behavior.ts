@@ -16,17 +16,19 @@ import { invalid } from "./draft.ts";
 import type { ScalingGroup } from "./group-template.ts";
 
 // The fields `exclusive`, `restart` and `auto_replace` of a scaling group. A group from 0.4.0 inherits their values,
-// and keeps each until a spec names it. Its old manifest therefore changes nothing.
+// and keeps each until a spec names it. Its old manifest therefore changes nothing. So does a group from 0.5.0 or
+// earlier with `when_all_unhealthy`.
 
 type State = Readonly<RegistryState>;
-type Behavior = Pick<ScalingGroup, BehaviorField | "inherited">;
+type Behavior = Pick<ScalingGroup, BehaviorField | "inherited" | "when_all_unhealthy">;
 
 export function describeBehavior({ desiredState }: ElasticCluster): Behavior {
-  const { isExclusive, restart, autoReplace, inherited = [] } = desiredState ?? {};
+  const { isExclusive, restart, autoReplace, inherited = [], whenAllUnhealthy } = desiredState ?? {};
   return {
     ...(isExclusive && { exclusive: true }),
     ...(restart && { restart }),
     ...(autoReplace === false && { auto_replace: false }),
+    ...(whenAllUnhealthy && { when_all_unhealthy: whenAllUnhealthy }),
     ...(inherited.length > 0 && { inherited }),
   };
 }
@@ -36,7 +38,11 @@ export function defineBehavior(registry: State, spec: ScalingGroupSpec, before: 
   const inherited = before?.inherited?.filter((field) => spec[field] === undefined) ?? [];
   if (spec.restart === "on-failure") requireRulesLevel(registry, BEHAVIOR_SINCE, "restart: on-failure");
   if (spec.auto_replace === false) requireRulesLevel(registry, BEHAVIOR_SINCE, "auto_replace: false");
+  if (spec.when_all_unhealthy) requireRulesLevel(registry, BEHAVIOR_SINCE, "when_all_unhealthy");
+  const isOlder = before === null ? registry.level < BEHAVIOR_SINCE : before.when_all_unhealthy === undefined;
+  const whenAllUnhealthy = spec.when_all_unhealthy ?? (isOlder ? undefined : "wait");
   return {
+    ...(whenAllUnhealthy && { when_all_unhealthy: whenAllUnhealthy }),
     ...(spec.exclusive === true && { exclusive: true }),
     ...(spec.restart === "on-failure" && { restart: spec.restart }),
     ...(spec.auto_replace === false && { auto_replace: false }),
@@ -52,6 +58,10 @@ export function requireScriptedBehavior(registry: State, path: DocumentPath, spe
     .some(({ software_version: version }) => levelOfVersion(version) === RECONCILED_SINCE);
   if (spec.exclusive === true && mayBeReset)
     requireRulesLevel(registry, RECONCILED_SINCE, "exclusive scaling groups");
+  if (spec.when_all_unhealthy !== undefined) {
+    requireRulesLevel(registry, BEHAVIOR_SINCE, "when_all_unhealthy");
+    throw invalid([...path, "when_all_unhealthy"], "is not for a group that Senlin's actions manage");
+  }
   for (const field of ["restart", "auto_replace"] as const) {
     if (spec[field] === undefined) continue;
     const isScripted = spec[field] === SCRIPTED_BEHAVIOR[field];

@@ -25,11 +25,11 @@ import {
   type InstanceOptions,
 } from "#shared/registry/records/instance.ts";
 import { sortedTags } from "#shared/registry/records/shared-field-schemas.ts";
-import { requireRulesLevelFor } from "#shared/registry/rules-level-requirements.ts";
+import { requireRulesLevel, requireRulesLevelFor } from "#shared/registry/rules-level-requirements.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { matchDevices } from "./device-matching.ts";
 import { invalid } from "./draft.ts";
-import { compact, formatSize, mibOf, unmask } from "./section.ts";
+import { compact, formatSize, isSame, mibOf, unmask } from "./section.ts";
 import { findGroup, findHost } from "./sections/cluster-and-hosts.ts";
 import { requireVariablesFit } from "./workload-sizes.ts";
 import { findNetwork } from "./sections/networks.ts";
@@ -42,6 +42,10 @@ import {
   type VolumeSizes,
 } from "#shared/registry/queries/instance-volumes.ts";
 import { defaultVcpus, vcpusFor } from "#shared/model/vcpus.ts";
+import { whyNoHttps } from "#shared/elastic/balancer-backends.ts";
+import { HEALTH_MAPS_SINCE, storedHealthOf } from "#shared/model/health.ts";
+import { SITES_SINCE } from "#shared/model/https.ts";
+import { defineSite } from "./site-spec.ts";
 
 // Converts between an instance's record and its description, for manifests and for the native API.
 
@@ -59,6 +63,8 @@ export type DefinedInstance = Pick<
   | "diskTemplate"
   | "diskFormat"
   | "params"
+  | "health"
+  | "https"
   | "backupIntervalH"
   | "tags"
   | "autoBalance"
@@ -116,6 +122,8 @@ export function describeInstance(
     ...EMPTY_OPTIONS,
     ...optionsOf(instance),
     params,
+    health: instance.health ?? null,
+    https: instance.https ?? null,
     backup_interval_h: instance.backupIntervalH ?? null,
     tags,
     auto_balance: instance.autoBalance,
@@ -192,6 +200,7 @@ export function defineInstance(
   const [problem] = invalidFields(view.registry, { kind, system, disks }, { ...spec, ...secrets, volumes });
   if (problem !== undefined) throw invalid([...path, problem.field], problem.rule);
   requireVariablesFit(view.registry, path, kind, secrets, existing ?? null);
+  const serving = defineServing(context, { ...spec, ...secrets }, existing);
   const uuid = existing?.uuid ?? newUuid();
   // `invalidFields` has refused the paths of local files.
   const options = optionsOf({ ...spec, ...secrets, hvparams } as InstanceOptions);
@@ -213,11 +222,27 @@ export function defineInstance(
     nics: defineNics(context, spec.nics ?? [{}], existing?.nics ?? []),
     params,
     ...options,
+    ...serving,
     ...compact({ backupIntervalH: spec.backup_interval_h || undefined }),
     tags: sortedTags(spec.tags ?? []),
     autoBalance: spec.auto_balance ?? true,
     wanted: spec.state ?? existing?.wanted ?? "up",
   });
+}
+
+function defineServing(
+  { view, path }: Context,
+  spec: InstanceSpec,
+  existing: Instance | undefined,
+): Pick<Instance, "health" | "https"> {
+  const health = spec.health && isSet(spec.health) ? storedHealthOf(spec.health) : undefined;
+  if (health) requireRulesLevel(view.registry, HEALTH_MAPS_SINCE, "health checks of standalone instances");
+  if (spec.https) requireRulesLevel(view.registry, SITES_SINCE, "https of standalone instances");
+  const https = spec.https && defineSite(view.registry, path, spec.https, existing?.https);
+  const rule =
+    https && !isSame(https, existing?.https) ? whyNoHttps(view, { id: existing?.uuid ?? "" }) : null;
+  if (rule !== null) throw invalid([...path, "https"], rule);
+  return { ...(health && { health }), ...(https && { https }) };
 }
 
 /** Whether a container gets its first volume or loses its last, and with it the template `file`. */

@@ -33,6 +33,7 @@ import { groupWaitOf } from "#shared/registry/queries/reconciled-groups.ts";
 import { hasEnded, type Job } from "#shared/registry/records/job.ts";
 import { addPulledImages } from "./pulled-images.ts";
 import { withCreationBatches } from "#shared/planner/creation-batches.ts";
+import { healthWaitStages } from "#shared/instances/health-wait.ts";
 
 // Turns a manifest into one job, whose stages hold the same commands and orders that the APIs submit one by one.
 
@@ -71,6 +72,7 @@ export function* planManifest(
       text: `wait for ${formatNameList([...groups.values()])}`,
       steps: [waitStep(action, [...groups.keys()])],
     });
+  draft.stages.push(...healthWaitStages(draft.view, draft.awaitedInstances));
   for (const section of SECTIONS.toReversed())
     if (options.prunes && manifest[section.key] !== undefined) yield* section.prune?.(draft, manifest) ?? [];
   if (options.prunes) requireTargetsStay(draft);

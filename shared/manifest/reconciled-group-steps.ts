@@ -22,6 +22,7 @@ import {
   type Owner,
 } from "./scaling-group-spec.ts";
 import { isSame } from "./section.ts";
+import { healthPathOf } from "#shared/model/health.ts";
 
 export interface GroupRequest {
   readonly view: ClusterView;
@@ -45,7 +46,7 @@ export function definitionSteps(
   const known = existing === undefined ? undefined : profileLike(view, existing, desired);
   const bindings = bindingsOf(request, desired, existing);
   // A policy that is replaced takes its health path with it, and a rollback needs that path.
-  const formerHealth = existing && shortened(describeScalingGroup(view, existing)).health;
+  const formerHealth = existing && healthPathOf(shortened(describeScalingGroup(view, existing)).health);
   const movesHealth =
     health !== null && formerHealth !== undefined && existing?.desiredState?.health === null;
   const named = namedFields(existing?.desiredState, desired);
@@ -67,6 +68,7 @@ export function definitionSteps(
       ...(desired.exclusive && { exclusive: true }),
       ...(desired.restart && { restart: desired.restart }),
       ...(desired.auto_replace === false && { auto_replace: false }),
+      ...(desired.when_all_unhealthy && { when_all_unhealthy: desired.when_all_unhealthy }),
       ...(named.length > 0 && { named }),
       ...(desired.https && { https: desired.https }),
       policies: bindings.map(({ binding }) => binding),

@@ -37,9 +37,10 @@ import { RECONCILED_SINCE } from "#shared/registry/records/desired-state.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import { asPolicies, shortened, withPortPolicy } from "./group-shorthand.ts";
 import { defineBehavior, describeBehavior, requireScriptedBehavior } from "./inherited-behavior.ts";
-import { isSet } from "#shared/model/instance-fields.ts";
+import { invalidFields, isSet } from "#shared/model/instance-fields.ts";
 import { defaultVcpus } from "#shared/model/vcpus.ts";
 import { defineSite } from "./site-spec.ts";
+import { HEALTH_MAPS_SINCE, storedHealthOf, type HealthMap } from "#shared/model/health.ts";
 
 // Converts between an elastic cluster with its profile and policies, and its description as a scaling group.
 
@@ -47,7 +48,12 @@ const TIMEOUT_S_DEFAULT = 3600;
 
 /** The values that a description may leave out. `had` is for an older client, whose default is one vCPU. */
 export function scalingGroupDefaults({ registry }: ClusterView, had?: number) {
-  return { vcpus: defaultVcpus(registry.level, { had }), min: 0, timeout_s: TIMEOUT_S_DEFAULT };
+  return {
+    vcpus: defaultVcpus(registry.level, { had }),
+    min: 0,
+    timeout_s: TIMEOUT_S_DEFAULT,
+    when_all_unhealthy: "wait",
+  };
 }
 
 function typedSpecOf({ type, spec }: Pick<Profile, "type" | "spec">): TypedSpec {
@@ -161,7 +167,7 @@ export function defineScalingGroup(
   const timeout_s = spec.timeout_s ?? TIMEOUT_S_DEFAULT;
   const short = {
     ...describeProfile(view, typed),
-    ...compact({ port: spec.port, health: spec.health, update: spec.update }),
+    ...compact({ port: spec.port, health: spec.health && storedHealthOf(spec.health), update: spec.update }),
     ...(spec.https && { https: defineSite(view.registry, path, spec.https, before?.https) }),
     ...(reconciles && defineBehavior(view.registry, spec, before)),
     size,
@@ -176,6 +182,7 @@ export function defineScalingGroup(
   for (const field of ["health", "https"] as const)
     if (spec[field] !== undefined && short.image !== undefined && pinImage(view, short.image).kind === "vm")
       throw invalid([...path, field], "is for programs and containers, since a VM has no port on its host");
+  if (typeof short.health === "object") requireHealthMapFits(view, path, short, short.health);
   if (spec.https !== undefined) {
     if (!reconciles) throw invalid([...path, "https"], "is not for a group that Senlin's actions manage");
     if (spec.port === HTTPS_PORT)
@@ -193,6 +200,22 @@ export function defineScalingGroup(
     [...path, group],
     "needs a policy instead, because Senlin's actions manage the scaling group",
   );
+}
+
+/** A mere path is not checked like this, so that what 0.5.0 has accepted stays valid. */
+function requireHealthMapFits(
+  view: ClusterView,
+  path: DocumentPath,
+  group: ScalingGroup,
+  health: HealthMap,
+): void {
+  requireRulesLevel(view.registry, HEALTH_MAPS_SINCE, "health as a map");
+  const template = instanceTemplateOf(view, group);
+  if (typeof template === "string") return;
+  const problem = invalidFields(view.registry, template, { health, nics: group.nics }).find(
+    ({ field }) => field === "health",
+  );
+  if (problem !== undefined) throw invalid([...path, "health"], problem.rule);
 }
 
 /** Keeps the stored policies, health check and update settings if the new ones only say the same in another form. */

@@ -1,13 +1,12 @@
 import type { Manifest } from "#shared/contract/manifest.ts";
 import type { InstanceSpec } from "#shared/contract/manifest-fields.ts";
 import { awaitReferencesStep } from "#shared/instances/before-release-plans.ts";
-import { whyUnschedulable } from "#shared/instances/cluster-view.ts";
+import { anySchedulableHost } from "#shared/instances/cluster-view.ts";
 import { pinImage } from "#shared/instances/image-offers.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import type { Steps } from "#shared/lib/time-slicing.ts";
 import { isSet } from "#shared/model/instance-fields.ts";
 import { addressTargetOf } from "#shared/registry/queries/addresses.ts";
-import { membersByUid } from "#shared/registry/queries/members.ts";
 import {
   isDatabaseName,
   possibleAddressesOf,
@@ -99,7 +98,7 @@ function inPostorder<T>(roots: readonly T[], needsOf: (node: T) => readonly T[])
 function waitStages({ view }: Draft, { name }: Workload, targets: readonly Workload[]): readonly Stage[] {
   const addresses = [...new Set(targets.map((one) => one.name))];
   if (addresses.length === 0) return [];
-  const host = membersByUid(view.registry).find((one) => whyUnschedulable(view, one) === null);
+  const host = anySchedulableHost(view);
   if (host === undefined) return [];
   const step = awaitReferencesStep(host, { name, addresses, databases: [], timeout_ms: TARGET_WAIT_MS });
   return [{ text: `wait for ${formatNameList(addresses)}`, steps: [{ ...step, lenient: true }] }];

@@ -5,6 +5,7 @@ import { whyNoBackups } from "./instance-backups.ts";
 import { maskedEnvironment } from "./instance-environment.ts";
 import { INSTANCE_KINDS, type InstanceKind } from "./instance-reports.ts";
 import { whyInvalidVcpus } from "./vcpus.ts";
+import { argumentsOf, healthMapOf, maskedHealth, whyInvalidHealth, type Health } from "./health.ts";
 
 // How manifests, scaling groups, exports and backups treat each field of an instance's spec. The fields' schemas are in
 // shared/contract/manifest-fields.ts, which does not compile unless it has exactly these fields.
@@ -35,8 +36,8 @@ export interface FieldTraits {
    * be small and not secret. `files`: it arrives with the disks. A backup keeps the same fields.
    */
   readonly exported: "report" | "files" | false;
-  /** True if a scaling group may have the field, or else why not. */
-  readonly inGroup: true | string;
+  /** True if a scaling group's instances may have the field, false if the group has it itself, or else why neither may. */
+  readonly inGroup: boolean | string;
   /** Returns why an instance cannot have the value, or null if it can. */
   readonly rule?: (subject: Subject, value: never, spec: Related) => string | null;
 }
@@ -79,6 +80,23 @@ function whyNoNames({ kind }: Subject, _names: unknown, spec: Related): string |
   return kind !== "container" || isBridged(spec)
     ? "only a container that is on no bridge has names; use variables such as { database: NAME, field: host } or { address: NAME }"
     : null;
+}
+
+function whyNoHostPort({ kind }: Subject, _value: unknown, spec: Related): string | null {
+  if (INSTANCE_KINDS[kind].isVm) return "is for programs and containers, since a VM has no port on its host";
+  return kind === "container" && isBridged(spec)
+    ? "needs a port on the host, which a container in a network or on a bridge does not have"
+    : null;
+}
+
+function whyNoHealth(subject: Subject, health: Health, spec: Related): string | null {
+  const { command, image } = healthMapOf(health);
+  const rule = whyInvalidHealth(health);
+  if (rule !== null) return rule;
+  if (image) return subject.kind === "container" ? null : "only a container's image has a HEALTHCHECK";
+  return command === undefined
+    ? whyNoHostPort(subject, health, spec)
+    : whyNoCommand(subject, argumentsOf(command));
 }
 
 const COMMAND = {
@@ -131,6 +149,9 @@ export const FIELD_TRAITS = {
     inGroup: true,
     rule: ({ kind }) => (INSTANCE_KINDS[kind].isVm ? null : "only a VM has hypervisor parameters"),
   },
+  health: { change: "live", secret: maskedHealth, exported: "files", inGroup: false, rule: whyNoHealth },
+  // A copy of an instance must not take over its site.
+  https: { change: "live", secret: false, exported: false, inGroup: false, rule: whyNoHostPort },
   backup_interval_h: { change: "live", secret: false, exported: "files", inGroup: true, rule: whyNoBackups },
   tags: { change: "live", secret: false, exported: "files", inGroup: true },
   auto_balance: { change: "live", secret: false, exported: "report", inGroup: true },

@@ -2,6 +2,7 @@ import { Type, type Static } from "typebox";
 
 import { CONTAINER_PORTS_MAX } from "./container-network.ts";
 import { BalancerReport } from "./balancer-report.ts";
+import { START_S_MAX } from "./health.ts";
 
 // Gossiped reports of each host's instances and capabilities, written only by that host. Sizes are in MiB.
 
@@ -113,14 +114,19 @@ export function exitReasonOf({ why, said: outputTail }: InstanceExit): string {
   return last === "" ? why : `${why}: ${last}`;
 }
 
-/** The result of a scaling group's health check on the instance's current process. */
+/** The result of a health check on the instance's current process. */
 const InstanceHealth = Type.Object({
-  /** `starting`: the check has not passed yet. `failing`: it has passed, and then failed several times in a row. */
+  /**
+   * `starting`: the check has not passed yet. `failing`: it has passed, and then failed several times in a row, or a
+   * standalone instance has not passed it in time.
+   */
   state: Type.Enum(["starting", "passing", "failing"]),
   /** Identifies the check, so that the result of an earlier one is recognized. */
   check: Count,
   /** Why the latest check failed, even while the instance counts as `passing`. Empty if it passed. */
   why: Type.String({ maxLength: INSTANCE_WHY_CHARS_MAX }),
+  /** While `starting`: how long the check allows for its first pass, if that is longer than the default. */
+  startS: Type.Optional(Type.Integer({ minimum: 0, maximum: START_S_MAX })),
 });
 export type InstanceHealth = Readonly<Static<typeof InstanceHealth>>;
 

@@ -14,7 +14,7 @@ import { isOlder } from "#shared/lib/compare-versions.ts";
 // Level 5: direct writes for `safe` Redis databases from level 3; removed image versions keep their numbers;
 // native scaling groups as a desired state.
 // Level 6: scaling groups' `restart` and `auto_replace`; deletions that retain an instance's files; containers'
-// `uses` and lists of ports; private ports; certificates by ACME.
+// `uses` and lists of ports; `health` as a map; standalone instances' `health` and `https`; private ports; certificates by ACME.
 
 /** The muster version that introduced each rules level from 2 on. 0.1.0 supports only level 1. */
 const INTRODUCED_IN = ["0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"] as const;

@@ -166,7 +166,7 @@ function Details(group: ScalingGroupDetail) {
               ))}
             </span>
           ),
-          "Health check": group.health,
+          "Health check": group.health_check ?? group.health,
           HTTPS: group.https_host,
           Address:
             addresses.length === 0 ? (

@@ -44,6 +44,12 @@ import { INSTANCE_BACKUPS_SINCE, whyNoBackups, type InstanceBackup } from "#shar
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import { hasClusterTag } from "#shared/registry/queries/backup-ids.ts";
 import { cpuLimitOf } from "#shared/model/vcpus.ts";
+import { healthWaitStages } from "#shared/instances/health-wait.ts";
+import { describeHealth } from "#shared/model/health.ts";
+import { namesOf, type Https } from "#shared/model/https.ts";
+import { whySiteIsTaken } from "#shared/registry/queries/sites.ts";
+import { requireCertificate } from "./https-certificates.ts";
+import type { NativeDeps } from "./native-deps.ts";
 
 const READ_INSTANCES: FastifyContextConfig = {
   ...READ_CLUSTER,
@@ -85,6 +91,7 @@ export const instanceRoutes = defineRoutes("Instances", (route, deps) => {
       requireAddressTargets(queries, [], spec);
       const context = { view: queries, path: [], newUuid: () => randomUUID() };
       const instance = defineInstance(context, name, spec);
+      if (instance.https !== undefined) requireFreeSite(deps, instance.uuid, instance.https);
       const order = creationOrder(context, instance, spec);
       const rule = backup && (whyNoBackups(instance) ?? whyDisksDiffer(backup, instance));
       if (rule !== null) throw new AppError("change_refused", { what: `create ${name}`, reason: rule });
@@ -101,6 +108,7 @@ export const instanceRoutes = defineRoutes("Instances", (route, deps) => {
       const creation = jobOfStages({ name: "OP_INSTANCE_CREATE", params }, [
         { text: `run before_release of ${name}`, steps: beforeReleaseSteps(context, name, spec) },
         { text: `create instance ${name}`, steps },
+        ...healthWaitStages(queries, instance.health && instance.wanted === "up" ? [instance] : []),
       ]);
       requireJobFits(creation);
       endIfDryRun(request);
@@ -120,6 +128,13 @@ export const instanceRoutes = defineRoutes("Instances", (route, deps) => {
       return applyManifest(deps, request, { manifest: { instances: { [instance.name]: spec } } });
     });
 });
+
+/** Throws at once for a site that the job would refuse. */
+function requireFreeSite(deps: NativeDeps, uuid: string, https: Https): void {
+  const reason = whySiteIsTaken(deps.queries.registry, uuid, https);
+  if (reason !== null) throw new AppError("bad_request", { field: "https", rule: reason });
+  requireCertificate(deps, [], https);
+}
 
 export function requireInstance({ registry }: Queries, text: string): Instance {
   const instance = resolveInstance(registry, text);
@@ -220,6 +235,8 @@ function toDetail(queries: Queries, instance: Instance, showsSecrets: boolean): 
     hvparams: visibleHvparamsOf(instance, showsSecrets),
     cpu_model: INSTANCE_KINDS[instance.kind].isVm ? parametersOf(hvparamsInEffect(instance)).cpu_type : null,
     backup_interval_h: instance.backupIntervalH ?? null,
+    health_check: instance.health ? describeHealth(instance.health) : null,
+    https_host: instance.https ? (namesOf(instance.https)[0] ?? null) : null,
     tags,
     last_exit: end
       ? { reason: end.why, at_ms: end.at, output: end.said === "" ? [] : end.said.split("\n") }

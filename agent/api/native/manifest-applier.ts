@@ -24,6 +24,7 @@ import { requireCertificate } from "./https-certificates.ts";
 import { missingFiles, requireFiles } from "./images.ts";
 import type { NativeDeps } from "./native-deps.ts";
 import type { ImageSpec } from "#shared/contract/manifest-fields.ts";
+import { sitesOf } from "#shared/registry/queries/sites.ts";
 
 const BARRIER_MS_MAX = 10_000;
 /** How often a submission is repeated because another job took its ID. */
@@ -88,9 +89,10 @@ async function plan(deps: Deps, { by }: WriteContext, input: Input): Promise<Dra
   });
   const draft = await runTimeSliced(steps, clock);
   requireJobFits(applyJobSpec(draft));
-  for (const { id, name, desiredState: { https } = {} } of draft.state.elasticClusters.values())
-    if (https && !isSame(https, draft.before.registry.elasticClusters.get(id)?.desiredState?.https))
-      requireCertificate(deps, ["scaling_groups", name], https);
+  const former = new Map(sitesOf(draft.before.registry).map(({ id, https }) => [id, https]));
+  for (const { id, name, https, target } of sitesOf(draft.state))
+    if (!isSame(https, former.get(id)))
+      requireCertificate(deps, ["group" in target ? "scaling_groups" : "instances", name], https);
   await validateSettingsIn(
     deps,
     { before: draft.before.registry, after: draft.state },

@@ -45,6 +45,7 @@ import { groupReasonOf, nodeReasonOf } from "#shared/elastic/plain-reasons.ts";
 import { creationJob, recoveryJob, resizeJob, restartJob, rollbackJob } from "#shared/manifest/group-jobs.ts";
 import { isLeaving, isReconcilable, isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import { namesOf } from "#shared/model/https.ts";
+import { describeHealth } from "#shared/model/health.ts";
 
 const READ_GROUPS: FastifyContextConfig = {
   ...READ_CLUSTER,
@@ -270,6 +271,7 @@ function toDetail(queries: Queries, group: ElasticCluster): ScalingGroupDetail {
     image: imageOf(queries, registry.profiles.get(group.profile)),
     previous_image: imageOf(queries, group.previous),
     health: healthCheckOf(registry, { cluster: group.id, profile: group.profile })?.http?.path ?? null,
+    health_check: group.desiredState?.health ? describeHealth(group.desiredState.health) : null,
     ...(isReconciled(group) ? behaviorOf(group) : { exclusive: false }),
     https_host: group.desiredState?.https ? (namesOf(group.desiredState.https)[0] ?? null) : null,
     addresses: balancerAddressesOf(queries, group).map(

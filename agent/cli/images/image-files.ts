@@ -90,7 +90,7 @@ export class LocalImageFiles implements AsyncDisposable {
       return pulledSpecOf(known);
     if (known === undefined ? !storesLayers : known.blobs === undefined)
       return { file: await this.describe({ path: await pullArchive(pinned, directory) }) };
-    const { manifest, paths, ...layered } = await pullLayers(pinned, directory, has);
+    const { manifest, paths, ...layered } = await pullLayers(pinned, directory, has, known?.file?.checksum);
     for (const [checksum, path] of paths) this.#paths.set(checksum, path);
     return pulledSpecOf({ file: { name: known?.file?.name ?? pinned.name, checksum: manifest }, ...layered });
   }

@@ -1,7 +1,7 @@
 import { execFile } from "node:child_process";
 import { createHash } from "node:crypto";
 import { existsSync } from "node:fs";
-import { mkdir, open, readFile, rm } from "node:fs/promises";
+import { mkdir, open, readFile, rm, writeFile } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { promisify } from "node:util";
 
@@ -9,6 +9,7 @@ import { CliError } from "#agent/cli/client/api-client.ts";
 import { withProgress } from "#agent/cli/output/progress-line.ts";
 import { IMAGE_REFERENCE } from "#shared/contract/images-and-secrets.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
+import { tryParseJson } from "#shared/lib/json.ts";
 
 // The CLI pulls a container image once, with the user's own registry logins. Hosts then copy it from each other.
 
@@ -33,7 +34,10 @@ interface ImageManifest {
 }
 interface ImageConfig {
   readonly architecture?: string;
-  readonly config?: { readonly Volumes?: Readonly<Record<string, unknown>> | null } | null;
+  readonly config?: {
+    readonly Volumes?: Readonly<Record<string, unknown>> | null;
+    readonly Healthcheck?: unknown;
+  } | null;
 }
 
 export interface PinnedImage {
@@ -96,11 +100,15 @@ async function saveFromDocker(reference: string, directory: string): Promise<str
   return `docker-archive:${archive}`;
 }
 
-/** Writes an image's files into `directory`. A layer for which `isStored` holds is not downloaded. */
+/**
+ * Writes an image's files into `directory`. A layer for which `isStored` holds is not downloaded. `known` is the checksum
+ * of the manifest that an earlier pull has stored.
+ */
 export async function pullLayers(
   image: PinnedImage,
   directory: string,
   isStored: (checksum: string) => Promise<boolean>,
+  known?: string,
 ): Promise<PulledLayers> {
   const layout = join(directory, "layout");
   const pathOf = (checksum: string): string => join(layout, "blobs", "sha256", checksum);
@@ -116,7 +124,8 @@ export async function pullLayers(
   }
   await copyTo(image, layout);
   const { manifests: [entry] = [] } = await read<ImageManifest>(join(layout, "index.json"));
-  const manifest = checksumOf(entry);
+  const copied = checksumOf(entry);
+  const manifest = copied === known ? copied : await withHealthcheck(image, copied, pathOf);
   const { config, layers = [] } = await read<ImageManifest>(pathOf(manifest));
   const settings = await read<ImageConfig>(pathOf(checksumOf(config)));
   const blobs = [...new Set([config, ...layers].map(checksumOf))];
@@ -128,6 +137,30 @@ export async function pullLayers(
     volumes: Object.keys(settings.config?.Volumes ?? {}).toSorted(),
   };
 }
+
+/** skopeo drops `Healthcheck` when it converts an image from Docker's format. Returns a manifest that has it again. */
+async function withHealthcheck(
+  image: PinnedImage,
+  checksum: string,
+  pathOf: (checksum: string) => string,
+): Promise<string> {
+  const manifest = JSON.parse(await readFile(pathOf(checksum), "utf8")) as ImageManifest;
+  const settings = JSON.parse(await readFile(pathOf(checksumOf(manifest.config)), "utf8")) as ImageConfig;
+  const raw = await skopeo([...platformOf(image), "inspect", "--raw", "--config"], image.reference);
+  const { Healthcheck } = (tryParseJson(String(raw)) as ImageConfig | undefined)?.config ?? {};
+  if (!Healthcheck || settings.config?.Healthcheck) return checksum;
+  const store = async (value: object): Promise<Descriptor> => {
+    const data = Buffer.from(JSON.stringify(value));
+    const hash = createHash("sha256").update(data).digest("hex");
+    await writeFile(pathOf(hash), data);
+    return { digest: `sha256:${hash}`, size: data.length };
+  };
+  const config = await store({ ...settings, config: { ...settings.config, Healthcheck } });
+  return checksumOf(await store({ ...manifest, config: { ...manifest.config, ...config } }));
+}
+
+const platformOf = ({ architecture }: PinnedImage): readonly string[] =>
+  architecture === undefined ? [] : ["--override-arch", architecture];
 
 async function sourceLayersOf({ reference, digest, manifest, architecture }: PinnedImage) {
   const chosen = manifest.manifests?.find(
@@ -162,11 +195,11 @@ export async function pullArchive(image: PinnedImage, directory: string): Promis
   return archive;
 }
 
-async function copyTo({ reference, name, architecture }: PinnedImage, layout: string): Promise<void> {
-  const platform = architecture === undefined ? [] : ["--override-arch", architecture];
+async function copyTo(image: PinnedImage, layout: string): Promise<void> {
+  const { reference, name } = image;
   await withProgress((report) => {
     report(`pulling ${name.replace(/@.*/, "")}`);
-    return skopeo([...platform, "copy", "--quiet"], reference, `oci:${layout}`);
+    return skopeo([...platformOf(image), "copy", "--quiet"], reference, `oci:${layout}`);
   });
 }
 

@@ -279,7 +279,7 @@ async function show(target: Target, text: string, options: ConnectionOptions): P
       "instances",
       `${group.running_count} of ${group.size} running${min === 0 ? "" : `; at least ${min}`}${max === null ? "" : `; at most ${max}`}`,
     ],
-    ...(group.health ? [["health check", group.health]] : []),
+    ...[group.health_check ?? group.health].flatMap((check) => (check ? [["health check", check]] : [])),
     ...(group.https_host ? [["https", group.https_host]] : []),
     ...(group.exclusive ? [["exclusive", "yes"]] : []),
     ...(group.restart === "on-failure" ? [["restart", group.restart]] : []),

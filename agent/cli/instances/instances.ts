@@ -316,6 +316,8 @@ function instanceTable(one: InstanceDetail, usageReport: UsageOfInstance | null)
     ...ifSet("problem", one.problem),
     ["host", one.host ?? "-"],
     ...ifSet("port", one.port),
+    ...ifSet("https", one.https_host ?? null),
+    ...ifSet("health check", one.health_check ?? null),
     ["image", one.image],
     ["memory", bytes(one.memory_mb * MIB)],
     ["vcpus", String(one.vcpus)],

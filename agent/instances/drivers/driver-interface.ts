@@ -1,3 +1,5 @@
+import type { Duplex } from "node:stream";
+
 import type { InstanceUsage } from "#agent/ports/instances.ts";
 import type { Container, ContainerNetwork } from "#agent/ports/privileged.ts";
 import type { ResolvedNic } from "#shared/instances/nics.ts";
@@ -11,6 +13,15 @@ import type { Listening } from "#shared/instances/listen-addresses.ts";
 export const SCRATCH_PREFIX = "scratch-";
 /** Prefix of the root file system of a container without a root disk. Each host makes its own, so it is never archived. */
 export const ROOT_FILE_PREFIX = "root-";
+
+/** The socket at which a program takes the commands of health checks. It is never archived. */
+export const CHECK_SOCKET = "check.sock";
+
+/** A connection that runs one health check, and the command to send on it. */
+export interface CheckConnection {
+  readonly socket: Duplex;
+  readonly command: readonly string[];
+}
 
 /** An instance's resource limits. Memory is in MiB. */
 export interface Limits {
@@ -72,6 +83,8 @@ export interface Provisions extends Partial<Listening> {
   readonly imageDirectory?: string;
   /** Set if API users chose code that the instance runs, so it must never run as the agent's or a configured user. */
   readonly needsIsolation: boolean;
+  /** Set if API users may choose the instance's commands, because its image is from the registry. */
+  readonly takesCommands?: boolean;
 }
 
 export type Provide = (instance: Instance, signal: AbortSignal) => Promise<Provisions>;
@@ -183,6 +196,8 @@ export interface Runner extends Driver {
   ownerOf(of: Pick<LaunchSpec, "uuid" | "home">, user: string | null): Promise<Owner>;
   /** Reads an instance's output after a cursor from an earlier call or, given null, from shortly before its end. */
   readOutput(uuid: string, after: string | null): Promise<OutputChunk>;
+  /** Connects to a program to run a health check's command. Rejects if it takes none. */
+  connectForCheck(uuid: string, command: readonly string[]): Promise<CheckConnection>;
   /** Adds a `Delivery` to a process that was started without one. The next start discards it. */
   recordDelivery(uuid: string, delivery: Delivery): Promise<void>;
 }

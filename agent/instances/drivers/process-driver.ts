@@ -34,6 +34,7 @@ import { asUser, userOf, type SystemUser } from "#agent/host/supervision/run-as-
 import { fnv1a52 } from "#shared/registry/fnv-hash.ts";
 import { hasOomKill, joinGroups, removeGroups, type ControlGroups } from "./control-groups.ts";
 import type {
+  CheckConnection,
   ExitedStatus,
   LaunchSpec,
   Limits,
@@ -55,6 +56,8 @@ import { removeSecretFiles, writeSecretFiles } from "./secret-files.ts";
 import { containerOf } from "./container/own-network.ts";
 import { Delivery } from "./delivered-secrets.ts";
 import { runningStatusOf } from "./running-status.ts";
+import { ProgramChecks } from "./program-checks.ts";
+import { pickFields } from "#shared/lib/pick-fields.ts";
 
 const LAUNCH_FILE = fileURLToPath(new URL("./launch.sh", import.meta.url));
 const OUTPUT_SCRIPT = "keep-output.sh";
@@ -122,11 +125,13 @@ export class ProcessDriver implements Runner {
   /** The processes of the instances whose memory the agent limits, and of those whose usage no cgroup counts. */
   readonly #trees = { limited: new ProcessTrees(), measured: new ProcessTrees() };
   readonly #memoryChecks: Loop;
+  readonly #checks: ProgramChecks;
 
   constructor(deps: Deps, options: Options) {
     this.#deps = deps;
     this.#options = options;
     this.#ports = options.ports ?? new InstancePortAllocator();
+    this.#checks = new ProgramChecks(options.directory);
     this.#memoryChecks = new Loop(deps, () => this.#enforceMemoryLimits(), {
       everyMs: MEMORY_POLL_MS,
       onError: (err) => deps.log.debug({ err }, "failed to enforce the memory limits of instances"),
@@ -199,7 +204,13 @@ export class ProcessDriver implements Runner {
       container === undefined
         ? own
         : containerLaunchCommand(container, { ...launch, ...own, environment: {}, secretFiles }, null);
-    const program = [...(user === null ? [] : asUser(user)), ...command];
+    const access = {
+      directory: join(directory, uuid),
+      variables: instanceVariables,
+      ...pickFields(launch, ["imageDirectory"]),
+    };
+    const listener = await this.#checks.prepare(launch, access);
+    const program = [...(user === null ? [] : asUser(user)), ...listener, ...command];
     const child = spawn("bash", [...launcher, ...program], {
       cwd: home,
       detached: true,
@@ -242,6 +253,10 @@ export class ProcessDriver implements Runner {
 
   readOutput(uuid: string, after: string | null): Promise<OutputChunk> {
     return readOutputLog(join(this.#options.directory, uuid), after);
+  }
+
+  connectForCheck(uuid: string, command: readonly string[]): Promise<CheckConnection> {
+    return this.#checks.connect(uuid, command);
   }
 
   async requestStop(uuid: string): Promise<void> {
@@ -305,6 +320,7 @@ export class ProcessDriver implements Runner {
     const tracked = await this.#find(uuid);
     this.#tracked.delete(uuid);
     this.#ports.release(uuid);
+    await this.#checks.forget(uuid);
     if (tracked !== null) await removeGroups(tracked.started.groups);
     await removeSecretFiles(this.#path(uuid, "secrets"));
     for (const name of ["muster.pid", "started.json", "asked", "exit", "groups", "greedy", "reason"])

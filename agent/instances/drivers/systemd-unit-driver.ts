@@ -17,6 +17,7 @@ import type { Privileged } from "#agent/host/supervision/root-helper-client.ts";
 import { collectUnitExit } from "#agent/host/supervision/start-or-adopt-process.ts";
 import { isUnder } from "#shared/lib/file-path-checks.ts";
 import type {
+  CheckConnection,
   ExitedStatus,
   LaunchSpec,
   Limits,
@@ -36,6 +37,7 @@ import { SECRETS_MOUNT_POINT, UNIT_RESTARTED, type SharedDirectory } from "#agen
 import { containerOf } from "./container/own-network.ts";
 import { Delivery } from "./delivered-secrets.ts";
 import { runningStatusOf } from "./running-status.ts";
+import { ProgramChecks } from "./program-checks.ts";
 
 const BEGIN_FILE = fileURLToPath(new URL("./begin.sh", import.meta.url));
 const CGROUP_ROOT = "/sys/fs/cgroup";
@@ -91,10 +93,12 @@ export class IsolatedDriver implements Runner {
   readonly #trees = new ProcessTrees();
   readonly #traffic = new UnitTraffic();
   readonly #shutdown = new AbortController();
+  readonly #checks: ProgramChecks;
 
   constructor(deps: Deps, options: Options) {
     this.#deps = deps;
     this.#options = options;
+    this.#checks = new ProgramChecks(options.directory);
   }
 
   async list(): Promise<readonly string[]> {
@@ -138,14 +142,20 @@ export class IsolatedDriver implements Runner {
     const until = untilMs === null ? "-" : String(Math.floor(untilMs / 1000));
     const isMachine = launch.program?.isMachine;
     const container = containerOf(launch, assigned);
+    const variables = instanceEnvironment(launch, { directory: join(directory, uuid), port });
+    const listener = await this.#checks.prepare(launch, { directory: own, variables });
     await writeFile(this.#path(uuid, START_MARKER), "", { mode: 0o600 });
     const { pid = 0 } = await privileged({
       do: "start",
       unit: unitOf(uuid),
-      command: [...(container ? [] : ["/bin/sh", BEGIN_FILE, until]), ...command(port, SECRETS_MOUNT_POINT)],
+      command: [
+        ...(container ? [] : ["/bin/sh", BEGIN_FILE, until]),
+        ...listener,
+        ...command(port, SECRETS_MOUNT_POINT),
+      ],
       workDir: home,
       folders: directories,
-      variables: instanceEnvironment(launch, { directory: join(directory, uuid), port }),
+      variables,
       environment: ownVariables(launch, SECRETS_MOUNT_POINT),
       secretFiles,
       ...(imageDirectory !== undefined && { imageDirectory }),
@@ -199,6 +209,10 @@ export class IsolatedDriver implements Runner {
     const from = after ?? "";
     const { output = "", cursor = from } = await privileged({ do: "tell", unit: unitOf(uuid), after: from });
     return { data: Buffer.from(output), next: cursor };
+  }
+
+  connectForCheck(uuid: string, command: readonly string[]): Promise<CheckConnection> {
+    return this.#checks.connect(uuid, command);
   }
 
   async requestStop(uuid: string): Promise<void> {
@@ -304,6 +318,7 @@ export class IsolatedDriver implements Runner {
     this.#ended.delete(uuid);
     this.#reclaimed.delete(uuid);
     this.#deps.ports.release(uuid);
+    await this.#checks.forget(uuid);
     await this.#deps.unisolated.clearState(uuid);
     for (const name of ["apart.json", "reason", START_MARKER])
       await rm(this.#path(uuid, name), { force: true });

@@ -18,6 +18,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
 import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import { elasticNodeOf } from "#shared/registry/queries/elastic-clusters.ts";
+import { instanceCheckOf } from "#shared/elastic/health-check.ts";
 
 /** Minimum and maximum intervals for listing manual backups, which only jobs create. */
 const LIST_EVERY_MS = { afterJob: 900, idle: 3_600_000 };
@@ -63,9 +64,12 @@ export function unhealthyInstances({ registry: { state }, self, instances }: Che
   return instances.reports().instances.flatMap(({ uuid, health }) => {
     const instance = state.instances.get(uuid);
     if (health === undefined || instance?.host !== self) return [];
-    // Status starts to confirm an issue at the first failed check. Three timeouts would exceed its 15 s.
     if (health.state === "passing" && health.why === "") return [];
-    if (elasticNodeOf(state, uuid)?.work !== null) return [];
+    const node = elasticNodeOf(state, uuid);
+    if (node === undefined ? health.state !== "failing" : node.work !== null) return [];
+    // With the default times, status starts to confirm an issue at the first failed check, since three timeouts would
+    // exceed its 15 s. Other checks get all their retries.
+    if (health.state === "passing" && instanceCheckOf(state, instance)?.spec !== undefined) return [];
     return [{ kind: "instance_unhealthy", of: instanceRunId(instance), why: health.why }];
   });
 }

@@ -15,6 +15,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import type { GroupSpec, Member } from "./reconcile-group.ts";
 import { nextImageOf } from "#shared/elastic/next-image.ts";
+import type { CheckHistory } from "./common-failure.ts";
 
 // Describes a group's nodes as the members that the reconciler compares with its spec.
 
@@ -94,6 +95,7 @@ export function observedMember(
     failedForMs: isInGracePeriod ? 0 : nowMs - (seen.failedSinceMs ?? nowMs),
     failure: health === "stranded" ? "Its host does not respond." : detail || recorded.failure,
     isRunning: runs,
+    ...checkHistoryOf(condition, nowMs),
     ...(view !== undefined &&
       health === "ready" &&
       recorded.phase === "serving" &&
@@ -102,6 +104,12 @@ export function observedMember(
     // A new health check is tried on the instances that already run.
     isAwaited: recorded.isAwaited || (isOnTrial && rollout.hasMixedChecks),
   };
+}
+
+function checkHistoryOf({ view, check, seen }: NodeCondition, nowMs: number): Omit<CheckHistory, "id"> {
+  const forMs = nowMs - seen.stateSinceMs;
+  if (seen.state === "unready") return { failingForMs: forMs };
+  return seen.state === "runs" && !healthOf(view, check)?.why ? { passingForMs: forMs } : {};
 }
 
 function pendingImageOf(registry: State, { instance, report }: InstanceView): Pick<Member, "nextImage"> {
@@ -131,7 +139,7 @@ function healthFrom(
   if (view.instance.wanted !== "up" || view.report?.state === "ended") return "stopped";
   if (awaitsAgent || seen.state === "runs") return "unknown";
   // After a failover, a reboot or a change of its check, an instance has as long as a new one.
-  const isWarmingUp =
-    seen.state === "down" || (seen.state === "unready" && healthOf(view, check)?.state !== "failing");
-  return isWarmingUp && forMs < updateTimingOf(registry, group).startS * 1000 ? "starting" : "failed";
+  const health = healthOf(view, check);
+  const isWarmingUp = seen.state === "down" || (seen.state === "unready" && health?.state !== "failing");
+  return isWarmingUp && forMs < updateTimingOf(registry, group, health).startS * 1000 ? "starting" : "failed";
 }

@@ -13,6 +13,7 @@ import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { NodeTemplate } from "#shared/registry/records/instance-template.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { STEP_SIZE, type GroupSpec } from "./reconcile-group.ts";
+import { updateTimingOf } from "#shared/elastic/update-timing.ts";
 
 /** By default, a rollout has this many batches. */
 const BATCHES = 4;
@@ -38,15 +39,20 @@ export function groupSpecOf(
   const mayOverlap = isBalanced(registry, group) || (size > 1 && !hasFixedPort && inherited === undefined);
   const isReturning = isSameRelease(releaseOf(group), stable);
   const backoff = backoffMs(retries, HEAL_AFTER_MS.first, HEAL_AFTER_MS.max);
+  const autoReplaces = behaviorOf(group).auto_replace;
+  // A release that is still unproven may itself be the cause. A health policy says by itself what is done.
+  const waitsIfAllFail =
+    desiredState.whenAllUnhealthy === "wait" && size > 1 && isReturning && autoReplaces && health === null;
   return {
     size,
     batch: batchOf(registry, group),
     stepSize: STEP_SIZE,
     // A second instance would serve from empty disks, and what clients wrote to the first would be deleted with it.
     surges: !hasDisks && (update.surge ?? mayOverlap),
-    autoReplaces: behaviorOf(group).auto_replace,
+    autoReplaces,
     recovery: health && RECOVERIES[health.recovery],
     healAfterMs: waiting.length > 0 ? HEAL_AFTER_MS.first : backoff,
+    recoveryMs: waitsIfAllFail ? updateTimingOf(registry, group).startS * 1000 : null,
     gracePeriodMs: (health?.gracePeriodS ?? 0) * 1000,
     rollout: rollout && (isReturning ? "rolling_back" : "rolling_out"),
   };

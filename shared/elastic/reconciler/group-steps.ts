@@ -9,7 +9,7 @@ import {
   ownsProfile,
   type ReconciledGroup,
 } from "#shared/registry/queries/reconciled-groups.ts";
-import { BEHAVIOR_SINCE } from "#shared/registry/records/desired-state.ts";
+import { BEHAVIOR_SINCE, isAtEnd } from "#shared/registry/records/desired-state.ts";
 import { beginTransaction } from "#shared/registry/state-transaction.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import { observedMember } from "./group-members.ts";
@@ -159,5 +159,5 @@ function isAtRest(group: ReconciledGroup, conditions: readonly NodeCondition[]):
 function changesSomething(group: ReconciledGroup, step: StepCommand): boolean {
   const { reason, stable, waiting } = group.desiredState;
   if (step.commands.length > 0 || step.failure !== undefined || step.reason !== reason) return true;
-  return step.reason === "settled" && (waiting.length > 0 || (stable === null && group.status === "active"));
+  return isAtEnd(step.reason) && (waiting.length > 0 || (stable === null && group.status === "active"));
 }

@@ -1,6 +1,7 @@
 import type { GroupReason } from "#shared/registry/records/desired-state.ts";
 import type { NodeDue } from "#shared/registry/records/elastic-node.ts";
 import type { GroupCommand, Spot } from "#shared/registry/reducers/scaling-group-step.ts";
+import { withCommonFailure, type CheckHistory } from "./common-failure.ts";
 
 // Compares a scaling group's spec with its instances, and decides the next step. Creating, resizing, healing, moving,
 // rolling out and rolling back are all this one comparison. It has no memory, so any leader can take the next step, and
@@ -11,6 +12,7 @@ import type { GroupCommand, Spot } from "#shared/registry/reducers/scaling-group
 // - If a container must stop before its successor starts, its host first unpacks the new image.
 // - It creates instances only up to `size`, plus one `batch` if the group surges.
 // - It discards a disk only for a new release, a smaller size, `recover`, or a health policy.
+// - It heals no instance for a health check that all fail, unless the group asks for that.
 // - It replaces an instance with volumes on its own host, which keeps them, unless it heals one whose host is down.
 
 /** Bounds a step's log entry and the time spent on placement. */
@@ -30,6 +32,8 @@ export interface GroupSpec {
   readonly recovery: Exclude<NodeDue, "spread"> | null;
   /** How long an instance stays failed before it is healed. */
   readonly healAfterMs: number;
+  /** How long members may lag behind the first that recovers from a common failure. Null if they are healed anyway. */
+  readonly recoveryMs: number | null;
   /** How long after its creation or update a health policy leaves an instance alone. */
   readonly gracePeriodMs: number;
   /** Why outdated instances are replaced; null if there is no rollout. */
@@ -37,8 +41,7 @@ export interface GroupSpec {
 }
 
 /** One instance of a group, with its health. */
-export interface Member {
-  readonly id: string;
+export interface Member extends CheckHistory {
   readonly name: string;
   /**
    * `unknown`: it was ready and may still be, such as while its agent restarts. `lost`: its host is down, and it is about
@@ -60,6 +63,8 @@ export interface Member {
   readonly isSpare: boolean;
   /** Whether a job waits for this member to become ready, and fails if it does not. */
   readonly isAwaited: boolean;
+  /** Set by the reconciler if it fails its health check together with the others. */
+  readonly isExcused?: true;
 }
 
 /** The decisions that depend on hosts. A string says why no host fits. */
@@ -89,7 +94,10 @@ export interface GroupStep {
 export function reconcileGroup(spec: GroupSpec, members: readonly Member[], placement: Placement): GroupStep {
   const live = withHealing(
     spec,
-    members.filter(({ phase }) => phase !== "deleting"),
+    withExcuses(
+      spec,
+      members.filter(({ phase }) => phase !== "deleting"),
+    ),
   );
   const { kept, outgoing, surplus } = divide(spec, live, placement);
   const culprit = kept.find(failsChange);
@@ -134,6 +142,8 @@ export function reconcileGroup(spec: GroupSpec, members: readonly Member[], plac
   if (commands.length > 0 || isBusy || live.some((one) => isPending(spec, one)))
     return { commands, reason: reasonOf(spec, live) };
 
+  if (live.some(({ isExcused }) => isExcused)) return { commands, reason: "all_unhealthy" };
+
   const maySpread = spec.autoReplaces && spec.surges && spec.rollout === null && live.every(isServing);
   const marks = (maySpread ? placement.crowded(live, Math.min(spec.batch, spec.stepSize)) : []).map(
     ({ id }) => on("mark", id, "spread"),
@@ -156,10 +166,21 @@ const isReplaced = ({ due }: Member): boolean => due === "update" || due === "re
 function remedyFor({ recovery, autoReplaces }: GroupSpec, member: Member): GroupSpec["recovery"] {
   if (member.health !== "failed" && !isHostDown(member)) return null;
   if (isHostDown(member)) return recovery === "replace" ? recovery : null;
+  if (member.isExcused) return null;
   if (!autoReplaces) return member.isRunning ? null : recovery;
   // A health check can fail for a reason outside the instance, which must not cost it its disks.
   if (member.hasDisks && member.isRunning) return "restart";
   return recovery ?? (member.hasDisks ? null : "replace");
+}
+
+/** A member that stays down says nothing about the check. */
+function withExcuses({ recoveryMs }: GroupSpec, live: readonly Member[]): readonly Member[] {
+  if (recoveryMs === null) return live;
+  const compared = live.filter(({ health }) => health !== "stopped" && health !== "stranded");
+  const excused = withCommonFailure(compared, recoveryMs);
+  return live.map((one) =>
+    one.health === "failed" && excused.has(one.id) ? { ...one, isExcused: true } : one,
+  );
 }
 
 /** Starts to heal one batch at a time, since the cause may be outside the group. The longest failed come first. */

@@ -77,6 +77,7 @@ export function planInstance(draft: Draft, name: string, spec: InstanceSpec): vo
   const known = existing === undefined ? [] : [describeInstance(view, existing)];
   const workload = { ...after, ...pickFields(spec, ["host", "group"]) };
   draft.addBeforeRelease(path, name, beforeReleaseSteps(context, name, workload, known));
+  if (desired.health !== undefined && desired.wanted === "up") draft.awaitedInstances.push(desired);
   const change = { kind: "instance", name, fields, path };
   if (existing === undefined) {
     draft.add({
@@ -124,6 +125,7 @@ function changeSteps({ view }: Draft, before: Instance, desired: DefinedInstance
     ...(!reinstalls && { system }),
     ...(differs("nics") && { nics }),
     ...options,
+    ...pickFields(to, (["health", "https"] as const).filter(differs)),
     ...(differs("backup_interval_h") && { backup_interval_h: desired.backupIntervalH ?? 0 }),
     memory,
     vcpus,

@@ -41,7 +41,11 @@ export function releaseOf({ profile, desiredState: { health, since } }: Reconcil
 }
 
 export function isSameRelease(a: Release, b: Release | null): boolean {
-  return a.profile === b?.profile && a.health === b.health && a.since === b.since;
+  return a.profile === b?.profile && isSameHealth(a.health, b.health) && a.since === b.since;
+}
+
+export function isSameHealth(a: Release["health"], b: Release["health"]): boolean {
+  return a === b || canonicalJson(a) === canonicalJson(b);
 }
 
 export function isAwaitedBy({ desiredState }: ElasticCluster, action: string | null): boolean {

@@ -3,6 +3,7 @@ import { isWildcard, namesOf, type Https } from "#shared/model/https.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { isReconciled, type ReconciledGroup } from "./reconciled-groups.ts";
+import { defineIndex } from "#shared/lib/indexed-map.ts";
 
 type State = Pick<RegistryState, "elasticClusters" | "instances">;
 
@@ -15,14 +16,20 @@ export interface Site {
   readonly target: { readonly group: ReconciledGroup } | { readonly instance: Instance };
 }
 
+const instancesBySite = defineIndex(({ https, deleting }: Instance) => [https && !deleting ? "site" : null]);
+
 /** Returns all sites, those with shorter paths first. */
-export function sitesOf({ elasticClusters }: State): readonly Site[] {
-  const sites = [...elasticClusters.values()].filter(isReconciled).flatMap((group) => {
+export function sitesOf({ elasticClusters, instances }: State): readonly Site[] {
+  const ofGroups = [...elasticClusters.values()].filter(isReconciled).flatMap((group) => {
     const { id, name, desiredState } = group;
     return desiredState.https ? { id, name, https: desiredState.https, target: { group } } : [];
   });
+  const ofInstances = [...instancesBySite(instances).get("site")].flatMap((instance) => {
+    const { uuid: id, name, https } = instance;
+    return https ? { id, name, https, target: { instance } } : [];
+  });
   const depth = ({ https }: Site): number => https.path?.length ?? 0;
-  return sites.toSorted((a, b) => depth(a) - depth(b) || byText(a.id, b.id));
+  return [...ofGroups, ...ofInstances].toSorted((a, b) => depth(a) - depth(b) || byText(a.id, b.id));
 }
 
 export const describeSite = ({ name, target }: Site): string =>

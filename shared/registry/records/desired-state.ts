@@ -1,5 +1,6 @@
 import { Type, type Static } from "typebox";
 
+import { Health } from "#shared/model/health.ts";
 import { Https } from "#shared/model/https.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import { ELASTIC_CLUSTER_NODES_MAX } from "#shared/registry/limits.ts";
@@ -21,8 +22,11 @@ export const BEHAVIOR_FIELDS = ["exclusive", "restart", "auto_replace"] as const
 export const BehaviorField = Type.Enum(BEHAVIOR_FIELDS);
 export type BehaviorField = Static<typeof BehaviorField>;
 
-/** Excludes characters that would end a token in HAProxy's configuration. */
-export const HealthPath = Type.String({ pattern: "^/[!-&(-~]{0,1023}$" });
+export const WhenAllUnhealthy = Type.Enum(["wait", "replace"], {
+  description:
+    "What is done if all instances fail their health check at once. Default: wait for a new group.",
+});
+export type WhenAllUnhealthy = Static<typeof WhenAllUnhealthy>;
 
 const seconds = (minimum: number, description: string) =>
   Type.Optional(Type.Integer({ minimum, maximum: 86_400, description }));
@@ -54,7 +58,7 @@ export type UpdateSettings = Readonly<Static<typeof UpdateSettings>>;
 /** What a scaling group's instances run, and how they are checked. */
 const Release = Type.Object({
   profile: Id,
-  health: Nullable(HealthPath),
+  health: Nullable(Health),
   /** Log index of the last restart request. An instance that started earlier is outdated. */
   since: Count,
 });
@@ -70,8 +74,12 @@ export const GroupReason = Type.Enum([
   "moving",
   "spreading",
   "no_capacity",
+  "all_unhealthy",
 ]);
 export type GroupReason = Static<typeof GroupReason>;
+
+/** Whether the reconciler has done all that it will, so that no job waits any longer. */
+export const isAtEnd = (reason: GroupReason): boolean => reason === "settled" || reason === "all_unhealthy";
 
 /**
  * The part of a native scaling group that Senlin's model lacks. The desired release consists of the group's `profile`,
@@ -92,6 +100,8 @@ export const DesiredState = Type.Object({
    * keep their values of 0.4.0. Even if none is left, such a group surges by default only behind a load balancer.
    */
   inherited: Type.Optional(Type.Array(BehaviorField)),
+  /** Absent for a group from before `BEHAVIOR_SINCE`, which replaces, until a spec names the field. */
+  whenAllUnhealthy: Type.Optional(WhenAllUnhealthy),
   https: Type.Optional(Https),
   /** The last release that all instances ran while healthy; null if there has been none. */
   stable: Nullable(Release),

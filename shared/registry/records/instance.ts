@@ -30,6 +30,8 @@ import { CONTAINER_FIELDS_SINCE, ContainerFiles, MountPath } from "#shared/model
 import { Vcpus, FRACTIONAL_VCPUS_SINCE } from "#shared/model/vcpus.ts";
 import { newSince } from "#shared/registry/reducers/level-gated-fields.ts";
 import { ContainerPort, NAMES_SINCE, SinglePort, Uses } from "#shared/model/container-network.ts";
+import { Health } from "#shared/model/health.ts";
+import { Https } from "#shared/model/https.ts";
 
 // All sizes in MiB, as in Ganeti's remote API.
 
@@ -206,6 +208,9 @@ export const Instance = Type.Object({
   /** Format of all the instance's disks; immutable. Absent means raw. */
   diskFormat: Type.Optional(DiskFormat),
   ...INSTANCE_OPTIONS,
+  /** Only a standalone instance has these two; a scaling group keeps its own. Since level 6. */
+  health: Type.Optional(Health),
+  https: Type.Optional(Https),
   /** The CPU model that was chosen for a new VM. The hypervisor parameter `cpu_type` overrides it. */
   cpuModel: Type.Optional(CpuModel),
   /** Hours between a VM's scheduled backups. Absent if it has none. */

@@ -45,6 +45,10 @@ import { hasVolumes, whyInvalidVolumes } from "#shared/registry/queries/instance
 import { memoryOn } from "#shared/registry/queries/host-load.ts";
 import { RETAINED_FILES_SINCE } from "#shared/model/retained-files.ts";
 import { whyInvalidVcpus } from "#shared/model/vcpus.ts";
+import { Health, HEALTH_MAPS_SINCE } from "#shared/model/health.ts";
+import { Https, SITES_SINCE } from "#shared/model/https.ts";
+import { Nullable } from "#shared/model/nullable.ts";
+import { validateSite } from "./site-rules.ts";
 
 const Name = Type.String({ pattern: `^[\\w-][\\w.-]{0,${INSTANCE_NAME_CHARS_MAX - 1}}$` });
 const GraceS = Type.Integer({ minimum: 0, maximum: INSTANCE_GRACE_S_MAX });
@@ -52,6 +56,11 @@ const GRACE_S_DEFAULT = 120;
 const { system, memory, vcpus, spindles, disks, nics, params, metadata } = INSTANCE_FIELDS;
 /** 0 turns scheduled backups off. */
 const backupInterval = () => newSince(INSTANCE_BACKUPS_SINCE, Type.Optional(BackupInterval));
+/** Null removes either. */
+const SERVING_FIELDS = {
+  health: newSince(HEALTH_MAPS_SINCE, Type.Optional(Nullable(Health))),
+  https: newSince(SITES_SINCE, Type.Optional(Nullable(Https))),
+};
 /** The fields that commands copy into the record unchanged. */
 const COPIED_FIELDS = [
   ...(Object.keys(INSTANCE_FIELDS) as (keyof typeof INSTANCE_FIELDS)[]),
@@ -74,6 +83,7 @@ const create = ruleSince(
     cpu_model: newSince(CPU_MODELS_SINCE, Type.Optional(CpuModel)),
     backup_interval_h: backupInterval(),
     ...GATED_OPTIONS,
+    ...SERVING_FIELDS,
     ...INSTANCE_FIELDS,
     disk_template: GatedDiskTemplate,
     disk_format: newSince(3, Type.Optional(Type.Literal(DiskFormat.const))),
@@ -103,6 +113,7 @@ const create = ruleSince(
     const error =
       validateInstance(state, { uuid, kind, ...spec }) ??
       checkAddresses(state, { uuid, name, nics: command.nics }) ??
+      validateSite(state, uuid, command.https ?? undefined) ??
       validateMirroring(state, command);
     if (error !== null) return error;
     const hostError = host === null ? null : checkHostInService(state, name, host);
@@ -117,6 +128,8 @@ const create = ruleSince(
       name,
       kind,
       ...spec,
+      ...(command.health && { health: command.health }),
+      ...(command.https && { https: command.https }),
       ...(command.cpu_model !== undefined && { cpuModel: command.cpu_model }),
       ...(command.backup_interval_h && { backupIntervalH: command.backup_interval_h }),
       autoBalance: auto_balance,
@@ -154,6 +167,7 @@ const change = ruleSince(
     params: Type.Optional(params),
     metadata: Type.Optional(metadata),
     ...GATED_OPTIONS,
+    ...SERVING_FIELDS,
     backup_interval_h: backupInterval(),
     auto_balance: Type.Optional(Type.Boolean()),
     /** For a stopped container that gets its first volume, or loses its last. */
@@ -164,7 +178,8 @@ const change = ruleSince(
     const existing = state.instances.get(uuid);
     if (existing === undefined) return instanceNotFound(uuid);
     const autoBalance = auto_balance ?? existing.autoBalance;
-    const { backupIntervalH: before, ...unscheduled } = existing;
+    const { backupIntervalH: before, health: _health, https: _https, ...others } = existing;
+    const { health = existing.health, https = existing.https } = command;
     const backupIntervalH = command.backup_interval_h ?? before;
     const { disk_template: diskTemplate = existing.diskTemplate } = command;
     const isConverted = diskTemplate !== existing.diskTemplate;
@@ -176,10 +191,13 @@ const change = ruleSince(
       ...(isConverted && { diskTemplate, made: false, source: null }),
       autoBalance,
       ...(backupIntervalH && { backupIntervalH }),
+      ...(health && { health }),
+      ...(https && { https }),
     };
-    const next: Instance = withRoundedDiskSizes({ ...unscheduled, ...changed });
+    const next: Instance = withRoundedDiskSizes({ ...others, ...changed });
     const error =
       validateInstance(state, next, existing.disks) ??
+      validateSite(state, uuid, command.https ?? undefined) ??
       (command.nics === undefined ? null : checkAddresses(state, next));
     if (error !== null) return error;
     for (const { uuid: disk, size } of existing.disks) {

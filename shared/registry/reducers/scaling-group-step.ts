@@ -4,11 +4,17 @@ import { ELASTIC_CLUSTER_NODES_MAX, JOBS_LIVE_MAX } from "#shared/registry/limit
 import { deterministicId, nodeName, nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 import {
   isReconciled,
+  isSameHealth,
   isSameRelease,
   releaseOf,
   type ReconciledGroup,
 } from "#shared/registry/queries/reconciled-groups.ts";
-import { GroupReason, RECONCILED_SINCE } from "#shared/registry/records/desired-state.ts";
+import {
+  BEHAVIOR_SINCE,
+  GroupReason,
+  isAtEnd,
+  RECONCILED_SINCE,
+} from "#shared/registry/records/desired-state.ts";
 import { NodeDue, type ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import { NodeTemplate } from "#shared/registry/records/instance-template.ts";
 import { Count, Peer, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
@@ -37,6 +43,7 @@ import {
 import { done, type Outcome, type Touched } from "./result-types.ts";
 import { changeableGroup } from "./scaling-group.ts";
 import { renewNodeInstance } from "./elastic-node-instance.ts";
+import { valuesSince } from "./level-gated-values.ts";
 
 // Applies what shared/elastic/reconciler/reconcile-group.ts decides, by means of the commands that Senlin's actions use.
 
@@ -69,7 +76,7 @@ const step = ruleSince(
     commands: Type.Array(GroupCommand, { maxItems: 3 * ELASTIC_CLUSTER_NODES_MAX }),
     /** The template of the group's profile, if instances are created. */
     template: Type.Optional(NodeTemplate),
-    reason: GroupReason,
+    reason: valuesSince({ all_unhealthy: BEHAVIOR_SINCE }, Type.Enum([...GroupReason.enum])),
     detail: Type.Optional(Text),
     /** Why the change that jobs wait for has failed. */
     failure: Type.Optional(Text),
@@ -81,7 +88,7 @@ const step = ruleSince(
     if ("ok" in before) return before;
     if (before.desiredState.revision !== revision) return stalePlan(id);
     const isRetry = reason === "healing" && commands.some((one) => one.do === "drain");
-    const endsWait = abandoned !== undefined || failure !== undefined || reason === "settled";
+    const endsWait = abandoned !== undefined || failure !== undefined || isAtEnd(reason);
     const touched = [
       ...commands.flatMap((one) => apply({ state, id, template, entry }, one)),
       ...(endsWait ? withdrawRecovery(state, id) : []),
@@ -96,7 +103,7 @@ const step = ruleSince(
     if (abandoned !== undefined)
       return done([...touched, ...putGroup(state, abandon(group, abandoned), entry)]);
     if (failure !== undefined) return done([...touched, ...putGroup(state, fail(group, failure), entry)]);
-    if (reason !== "settled") return done([...touched, ...putGroup(state, group, entry)]);
+    if (!isAtEnd(reason)) return done([...touched, ...putGroup(state, group, entry)]);
     return done([
       ...touched,
       ...putGroup(state, settle(state, group), entry),
@@ -160,7 +167,8 @@ function settle(state: RegistryState, group: ReconciledGroup): ReconciledGroup {
 function fail(group: ReconciledGroup, cause: string): ReconciledGroup {
   const { rollout, stable } = group.desiredState;
   if (rollout !== null && stable !== null && !isSameRelease(releaseOf(group), stable)) {
-    const isRestart = stable.profile === group.profile && stable.health === group.desiredState.health;
+    const isRestart =
+      stable.profile === group.profile && isSameHealth(stable.health, group.desiredState.health);
     const failure = `${isRestart ? "The restart failed and was stopped." : "The update failed and was rolled back."} ${cause}`;
     return withState(withRelease(group, stable), {
       rollout: { ...rollout, failure },

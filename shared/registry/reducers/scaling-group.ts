@@ -7,6 +7,7 @@ import {
   isAdoptable,
   isReconciled,
   isRunningScript,
+  isSameHealth,
   isSameRelease,
   ownedId,
   releaseOf,
@@ -16,9 +17,9 @@ import {
   BEHAVIOR_FIELDS,
   BEHAVIOR_SINCE,
   BehaviorField,
-  HealthPath,
   RECONCILED_SINCE,
   UpdateSettings,
+  WhenAllUnhealthy,
   type Release,
 } from "#shared/registry/records/desired-state.ts";
 import { Address, Count, UserName, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
@@ -41,6 +42,8 @@ import { putNode, runInstanceCommand } from "./elastic-state-updates.ts";
 import { newSince } from "./level-gated-fields.ts";
 import { done, refuse, type Done, type Refused, type Touched } from "./result-types.ts";
 import { GatedHttps, validateSite } from "./site-rules.ts";
+import { Health, HEALTH_MAPS_SINCE, HealthPath } from "#shared/model/health.ts";
+import { relaxedSince } from "./level-gated-values.ts";
 
 // Users' changes of a native scaling group. Each only records the desired state, and that a job waits for it.
 // ./scaling-group-step.ts applies what the reconciler does about it.
@@ -63,13 +66,16 @@ const define = ruleSince(
   {
     ...createCluster.body.properties,
     action: Uuid,
-    health: Nullable(HealthPath),
+    health: Nullable(
+      relaxedSince({ level: HEALTH_MAPS_SINCE, what: "health as a map", before: HealthPath }, Health),
+    ),
     /** The health check that the group has had so far through its load-balancing policy. */
     former_health: Type.Optional(HealthPath),
     update: UpdateSettings,
     exclusive: Type.Optional(Type.Literal(true)),
     restart: newSince(BEHAVIOR_SINCE, Type.Optional(Type.Literal("on-failure"))),
     auto_replace: newSince(BEHAVIOR_SINCE, Type.Optional(Type.Literal(false))),
+    when_all_unhealthy: newSince(BEHAVIOR_SINCE, Type.Optional(Type.Enum([...WhenAllUnhealthy.enum]))),
     /** The fields that the group stops inheriting, because the spec names them. */
     named: newSince(
       BEHAVIOR_SINCE,
@@ -146,6 +152,7 @@ const define = ruleSince(
           ...(command.exclusive && { isExclusive: true }),
           ...(command.restart && { restart: command.restart }),
           ...(command.auto_replace === false && { autoReplace: false }),
+          ...(command.when_all_unhealthy && { whenAllUnhealthy: command.when_all_unhealthy }),
           ...(inherited && { inherited: inherited.filter((field) => !named.includes(field)) }),
           ...(command.https && { https: command.https }),
           ...(formerHealth && {
@@ -307,7 +314,8 @@ function withRollout(group: ReconciledGroup, release: Release, prunesVolumes?: t
   const reason = failure ?? `A newer change of scaling group ${group.name} has superseded this one.`;
   const freed = isJoined ? group : withoutWaiters(group, reason, ({ wantsRelease }) => wantsRelease);
   const keepsProfiles = release.since > since && (rollout?.keepsProfiles ?? true);
-  const hasMixedChecks = stable !== null && (rollout?.hasMixedChecks === true || health !== release.health);
+  const hasMixedChecks =
+    stable !== null && (rollout?.hasMixedChecks === true || !isSameHealth(health, release.health));
   return withState(withRelease(freed, release), {
     rollout: { hasMixedChecks, keepsProfiles, ...(prunesVolumes && { prunesVolumes }), failure: null },
   });

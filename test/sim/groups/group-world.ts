@@ -33,6 +33,7 @@ import type { Draft } from "#shared/manifest/draft.ts";
 
 const STEP_MS = 250;
 const DETECTION_MS = 3000;
+const FALL_MS = 6000;
 const LEASE_MS = 19_000;
 const SYSTEMS = [
   { name: "web", kind: "process" as const },
@@ -47,6 +48,8 @@ interface Process {
   exits: number;
   end?: InstanceExit;
   isHung?: true;
+  /** When its checks began to fail for a reason outside it. It counts as failing after `FALL_MS`. */
+  failsSinceMs?: number | undefined;
   hasFinished?: true;
   /** Whether it runs without a lease. */
   isExempt?: boolean;
@@ -70,6 +73,8 @@ export class GroupWorld {
   readonly down = new Map<string, number>();
   /** The hosts that are down only to the cluster. Their processes run on, unless a lease expires. */
   readonly cutOff = new Set<string>();
+  /** The releases whose new processes never pass their check. */
+  readonly brokenReleases = new Set<string>();
   /** What hosts announced before they went down. */
   readonly notices = new Map<string, ShutdownNotice>();
   readonly processes = new Map<string, Process>();
@@ -358,7 +363,10 @@ export class GroupWorld {
       at: this.nowMs,
       said: "",
     };
-    const healthyMs = release.startsWith("deaf") ? Infinity : upMs + this.prng.below(3000);
+    const healthyMs =
+      release.startsWith("deaf") || this.brokenReleases.has(release)
+        ? Infinity
+        : upMs + this.prng.below(3000);
     this.processes.set(uuid, {
       host,
       run: Math.max(started, restarted),
@@ -387,13 +395,20 @@ export class GroupWorld {
         const node = elasticNodeOf(this.state, uuid);
         const check = node === undefined ? null : healthCheckOf(this.state, node);
         const isFound = check?.http?.path !== "/wrong";
-        const state = process.isHung
-          ? "failing"
-          : this.nowMs >= process.healthyMs && isFound
-            ? "passing"
-            : "starting";
+        const failsForMs = this.nowMs - (process.failsSinceMs ?? Infinity);
+        const state =
+          process.isHung || failsForMs >= FALL_MS
+            ? "failing"
+            : this.nowMs >= process.healthyMs && isFound
+              ? "passing"
+              : "starting";
         const health =
-          check && ({ state, check: check.id, why: state === "passing" ? "" : "timed out" } as const);
+          check &&
+          ({
+            state,
+            check: check.id,
+            why: state === "passing" && failsForMs < 0 ? "" : "timed out",
+          } as const);
         return [{ ...common, state: "up", port: 15_000, ...(health && { health }) }];
       },
     );

@@ -23,6 +23,8 @@ import { fixedAddressOf, nameServersOf } from "#shared/instances/nics.ts";
 import { prepareFileSystem, waitForLoopRelease } from "./ext4-disks.ts";
 import { RootFileSystems } from "./root-file-systems.ts";
 import type { UnpackedImages } from "./unpacked-images.ts";
+import { imageCheckOf } from "#shared/instances/oci-config.ts";
+import type { HealthMap } from "#shared/model/health.ts";
 
 /** Maximum length of a container's hostname, per sethostname(2). */
 const HOSTNAME_CHARS_MAX = 64;
@@ -83,6 +85,10 @@ export class ContainerDriver implements Driver {
 
   async prepareImage(system: string, signal: AbortSignal): Promise<void> {
     await this.#deps.images.provide(this.#systemOf(system).image, signal);
+  }
+
+  async imageCheckOf(system: string, signal: AbortSignal): Promise<HealthMap> {
+    return imageCheckOf(await this.#deps.images.configOf(this.#systemOf(system).image, signal));
   }
 
   /** Removes the unpacked images that no container has used for a while. */

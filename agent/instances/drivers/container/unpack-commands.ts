@@ -43,6 +43,14 @@ const UNPACK = String.raw`
 
 export const UNPACK_COMMAND = ["bash", "-eo", "pipefail", "-c", `tree=/${UNPACKED_TREE}${UNPACK}`] as const;
 
+/** Writes an archive's configuration to /config, unconverted: OCI's format lacks Docker's `Healthcheck`. */
+export const READ_CONFIG_COMMAND = [
+  "bash",
+  "-c",
+  `mkdir -p /var/tmp; echo root:x:0:0::/root:/bin/sh >/etc/passwd
+  for format in docker oci; do skopeo inspect --raw --config $format-archive:/run/image/archive >/config && break; done; true`,
+] as const;
+
 /** Copies an unpacked image onto the container's second disk. */
 export const COPY_COMMAND = ["cp", "--archive", `/mnt/image/${UNPACKED_TREE}/.`, "/mnt/disk1"] as const;
 

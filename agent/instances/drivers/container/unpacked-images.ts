@@ -22,7 +22,7 @@ import { runTool } from "#agent/lib/run-tool.ts";
 import type { Runner } from "#agent/instances/drivers/driver-interface.ts";
 import { withinDiskReserve } from "#agent/instances/drivers/guest/expand-in-sandbox.ts";
 import type { ImageCache } from "#agent/instances/drivers/guest/image-cache.ts";
-import { syncDirectory } from "#agent/lib/files/atomic-write.ts";
+import { syncDirectory, writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { raceAbort } from "#agent/lib/timeouts.ts";
@@ -34,7 +34,8 @@ import { errorMessage } from "#shared/lib/error-message.ts";
 import { ociArchitectureOf } from "#shared/model/architectures.ts";
 import { createDisk, EMPTY_DISK_BYTES } from "./ext4-disks.ts";
 import { clearToolContainer, runToolContainer, toolDisk, type ToolRun } from "./tool-container.ts";
-import { COPY_COMMAND, describeFailure, UNPACK_COMMAND } from "./unpack-commands.ts";
+import { COPY_COMMAND, describeFailure, READ_CONFIG_COMMAND, UNPACK_COMMAND } from "./unpack-commands.ts";
+import { isRecord, tryParseJson } from "#shared/lib/json.ts";
 
 const GIB = 2 ** 30;
 const BLOCK_BYTES = 512;
@@ -47,6 +48,7 @@ const CONCURRENT_TOOLS = 2;
 const UNUSED_MS = 3_600_000;
 const KEY = /^[\da-f]{32}$/;
 const PROCESS_FILE = "process.json";
+const CONFIG_FILE = "config.json";
 const TOOL_PREFIX = "unpack-";
 
 export interface UnpackedImage {
@@ -75,6 +77,7 @@ export class UnpackedImages implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #options: Options;
   readonly #builds = new Map<string, Promise<void>>();
+  readonly #configs = new Map<string, Promise<string>>();
   readonly #queue = new PQueue({ concurrency: CONCURRENT_TOOLS });
   /** The directories of the tool containers that are running. */
   readonly #tools = new Set<string>();
@@ -105,6 +108,15 @@ export class UnpackedImages implements AsyncDisposable {
     const process: unknown = JSON.parse(await readFile(join(directory, PROCESS_FILE), "utf8"));
     const bytes = (await stat(join(directory, UNPACKED_FILE))).blocks * BLOCK_BYTES;
     return { key, directory, bytes, process: process === null ? null : Value.Parse(ImageProcess, process) };
+  }
+
+  /** Returns the text of an image's configuration, which is empty for a mere root file system. */
+  async configOf(image: Image, signal: AbortSignal): Promise<string> {
+    const key = await this.#keyOf(image, signal);
+    const pending =
+      this.#configs.get(key) ?? this.#readConfig(key, image).finally(() => this.#configs.delete(key));
+    this.#configs.set(key, pending);
+    return raceAbort(pending, signal);
   }
 
   /** Formats a disk file, and fills it with the image's files. */
@@ -170,6 +182,25 @@ export class UnpackedImages implements AsyncDisposable {
       await rename(output, join(this.#options.directory, key));
       await syncDirectory(this.#options.directory);
     });
+  }
+
+  async #readConfig(key: string, image: Image): Promise<string> {
+    const { signal } = this.#shutdown;
+    const cache = join(this.#options.directory, key, CONFIG_FILE);
+    let config = await readFile(cache, "utf8").catch(() => null);
+    if (config !== null) return config;
+    const files = await this.#fetch(image, signal);
+    if (image.blobs !== undefined) return configAmong(files, image.checksum);
+    await this.#withTool(signal, async (directory, run) => {
+      const [input, disk] = [join(directory, "input"), toolDisk(directory, "root")];
+      await createDisk(disk, unpackedBytesMax(await stageInput(input, files)), { hasJournal: false });
+      const failure = await run({ disks: [disk], command: READ_CONFIG_COMMAND, imageDirectory: input });
+      if (failure !== null) throw new Error(`the image ${describeFailure(failure, "is too large")}`);
+      config = await readFromDisk(disk, "config", signal);
+    });
+    // The unpacked image may have been pruned.
+    await writeFileAtomic(cache, config ?? "", 0o600).catch(() => undefined);
+    return config ?? "";
   }
 
   /** Returns the image's files on this host, by their paths in the input of `UNPACK_COMMAND`. */
@@ -245,9 +276,22 @@ async function stageInput(directory: string, files: Input): Promise<number> {
   return bytes;
 }
 
+/** Reads the configuration that the manifest with this checksum names. */
+async function configAmong(files: Input, manifest: string | null): Promise<string> {
+  const read = (checksum: unknown): Promise<string> | string => {
+    const file = files.get(`blobs/${String(checksum).replace(":", "/")}`);
+    return file !== undefined && "path" in file ? WorkloadPath.entry(file.path).readText() : "";
+  };
+  const parsed = tryParseJson(await read(`sha256:${manifest}`));
+  return read(isRecord(parsed) && isRecord(parsed["config"]) && parsed["config"]["digest"]);
+}
+
+async function readFromDisk(disk: string, name: string, signal: AbortSignal): Promise<string> {
+  return (await runTool(["/sbin/debugfs", "-c", "-R", `cat /${name}`, disk], { signal })).stdout;
+}
+
 async function readProcess(disk: string, signal: AbortSignal): Promise<ImageProcess | null> {
-  const read = async (name: string): Promise<string> =>
-    (await runTool(["/sbin/debugfs", "-c", "-R", `cat /${name}`, disk], { signal })).stdout;
+  const read = (name: string): Promise<string> => readFromDisk(disk, name, signal);
   try {
     const config = await read("config");
     if (config === "") return null;

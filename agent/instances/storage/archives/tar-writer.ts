@@ -3,7 +3,7 @@ import { basename, dirname, resolve } from "node:path";
 import { PassThrough, pipeline, type Readable } from "node:stream";
 
 import { childEnvironment } from "#agent/lib/child-environment.ts";
-import { ROOT_FILE_PREFIX } from "#agent/instances/drivers/driver-interface.ts";
+import { CHECK_SOCKET, ROOT_FILE_PREFIX } from "#agent/instances/drivers/driver-interface.ts";
 
 /** Marker file in an instance's directory that records which move delivered its disks. Never archived. */
 export const ARRIVAL_MARKER = "arrived";
@@ -22,7 +22,9 @@ export interface ArchiveStream {
  */
 export function pack(directory: string, more: readonly string[] = []): ArchiveStream {
   const formatArgs = ["--format=gnu", "--numeric-owner", "--sparse"];
-  const excluded = [ARRIVAL_MARKER, `${ROOT_FILE_PREFIX}*`].map((name) => `--exclude=./${name}`);
+  const excluded = [ARRIVAL_MARKER, CHECK_SOCKET, `${ROOT_FILE_PREFIX}*`].map(
+    (name) => `--exclude=./${name}`,
+  );
   const added = more.flatMap((path) => ["-C", resolve(dirname(path)), `./${basename(path)}`]);
   const args = ["-C", directory, ...formatArgs, ...excluded, "-cf", "-", ".", ...added];
   const child = spawn("tar", args, { stdio: ["ignore", "pipe", "ignore"], env: childEnvironment("tool") });

@@ -46,6 +46,7 @@ test("an instance is starting until it passes, failing after three failures, and
       reports: () => ({ instances: [report] }) as HostInstances,
       onChange: (listener) => ((onChange = listener), NO_CHANGES),
     },
+    inside: { imageCheckOf: () => expect.unreachable(), run: () => expect.unreachable() },
     clock: Object.assign(new SystemClock(), {
       sleep: (_ms: number, signal?: AbortSignal) => sleep(0, undefined, { signal }),
     }),

@@ -174,6 +174,10 @@ function specsOf(isVm: boolean): fc.Arbitrary<InstanceSpec> {
   const model = {
     command: onlyIf(!isVm, oneOf(["/bin/app", "work", ""], ["/bin/app", `pg://app:${SECRET}@db`])),
     before_release: onlyIf(!isVm, oneOf(["/bin/app", "migrate"], ["/bin/app", `pg://app:${SECRET}@db`])),
+    health: onlyIf(
+      !isVm,
+      oneOf({ command: `check pg://app:${SECRET}@db` }, { command: ["check"], retries: 5 }),
+    ),
     memory: oneOf("256M", 300, "1Gi"),
     min_memory: oneOf("64M", 128),
     vcpus: isVm ? oneOf(1, 2) : oneOf(0.25, 1, 2),
@@ -265,7 +269,7 @@ describe("a random spec survives", () => {
     }));
 
   test("a scaling group's profile, whose instances equal one created directly", () => {
-    const property = fc.property(specs, (given) => {
+    const property = fc.property(specs, ({ health: _ofGroup, ...given }) => {
       const spec = { nics: [], vcpus: 0, spindles: given.disks?.length ?? 0, ...given };
       const view = clusterWith({ instances: { original: spec } });
       const described = describeProfile(view, profileSpecOf(spec));

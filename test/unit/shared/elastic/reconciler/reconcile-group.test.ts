@@ -15,6 +15,7 @@ const SPEC: GroupSpec = {
   autoReplaces: true,
   recovery: null,
   healAfterMs: 5000,
+  recoveryMs: null,
   gracePeriodMs: 0,
   rollout: null,
 };
