@@ -10,10 +10,11 @@ import type { Member } from "#shared/registry/records/member.ts";
 import { backendsOf, type Backend } from "./balancer-backends.ts";
 import type { HealthMonitor } from "./balancer-policy-settings.ts";
 import { effectivePolicies } from "./effective-policies.ts";
-import { balancerMonitorOf } from "./health-check.ts";
+import { balancerMonitorOf, standaloneHealthOf } from "./health-check.ts";
 import type { ReconciledGroup } from "#shared/registry/queries/reconciled-groups.ts";
 import { CONTAINER_SUBNET, containerPortsOf } from "#shared/model/container-network.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
+import { healthPathOf } from "#shared/model/health.ts";
 
 // Where `{ address: NAME }`, `uses` and `https` lead. A host serves an address only for its own instances.
 
@@ -73,7 +74,10 @@ function instancesOf({ registry }: ClusterView, target: AddressTarget | null): r
 /** Balancing requests lets an instance leave although a client keeps its connection open. */
 function isBalancedByRequest({ registry }: ClusterView, group: ReconciledGroup): boolean {
   const { health, https } = group.desiredState;
-  return https !== undefined || (effectivePolicies(registry, group).balancing?.isHttp ?? health !== null);
+  return (
+    https !== undefined ||
+    (effectivePolicies(registry, group).balancing?.isHttp ?? healthPathOf(health) !== undefined)
+  );
 }
 
 /** Returns where a container port is served by those instances that `routes` lead to. */
@@ -117,12 +121,16 @@ export function addressClientsOf(
   return [...[...clients].flatMap((text) => canonicalAddress(text) ?? []).toSorted(byText), CONTAINER_SUBNET];
 }
 
-/** Only its host's report has a standalone instance's port. The instance keeps running while that agent is down. */
+/** Only its host's report has a standalone instance's port and health. The instance keeps running while that agent is down. */
 export function routesTo({ registry, membership }: ClusterView, instance: Instance): Routes {
   const member = registry.members.get(assignedHostOf(instance) ?? "");
   if (member === undefined) return { backends: [] };
   const reports = membership.view(member.peer).report?.instances?.instances;
-  const { state = "starting", port } = reports?.find(({ uuid }) => uuid === instance.uuid) ?? {};
-  if (state === "starting") return { backends: [], unheard: member.addr };
-  return { backends: state === "up" && port !== undefined ? [{ address: member.addr, port }] : [] };
+  const report = reports?.find(({ uuid }) => uuid === instance.uuid);
+  const { state = "starting", port } = report ?? {};
+  const health = standaloneHealthOf(instance, report);
+  if (state === "starting" || (state === "up" && health === undefined))
+    return { backends: [], unheard: member.addr };
+  const serves = state === "up" && (health === null || health?.state === "passing");
+  return { backends: serves && port !== undefined ? [{ address: member.addr, port }] : [] };
 }

@@ -21,6 +21,7 @@ import { isFailureUnseen } from "./node-status.ts";
 import { policyType, propertiesOf } from "./profile-policy-validation.ts";
 import { isLeaving } from "#shared/registry/queries/reconciled-groups.ts";
 import { balancerOf } from "./health-check.ts";
+import { healthMapOf, runsInside } from "#shared/model/health.ts";
 
 const INSTALL_HAPROXY = `install haproxy on a host that allows images (${IMAGES_OPT_IN_FILE}) or sets balancer_listen to an address`;
 
@@ -68,6 +69,8 @@ function isInZone({ registry }: ClusterView, peer: MemberId, zone: string | null
  */
 export function backendsOf(view: ClusterView, cluster: ElasticCluster): readonly Backend[] {
   const { registry } = view;
+  // A load balancer cannot run a command, so it relies on the instance's host.
+  const isCheckedInside = runsInside(healthMapOf(cluster.desiredState?.health ?? {}));
   const all = nodesOfCluster(registry, cluster.id).flatMap((node) => {
     const backend = backendOf(registry, node);
     if (backend === null || node.work !== null) return [];
@@ -75,8 +78,8 @@ export function backendsOf(view: ClusterView, cluster: ElasticCluster): readonly
     const report = liveReportOf(view, host);
     // A silent host's instances may still run, unless it has shut down.
     if (report === null && view.membership.view(host).report?.shutdown !== undefined) return [];
-    const reports = report?.instances?.instances;
-    return [{ node, backend, state: reports?.find(({ uuid }) => uuid === node.instance)?.state }];
+    const { state, health } = report?.instances?.instances.find(({ uuid }) => uuid === node.instance) ?? {};
+    return isCheckedInside && (health?.state ?? "passing") !== "passing" ? [] : [{ node, backend, state }];
   });
   const running = all.filter(({ state }) => state === undefined || state === "up");
   const routable = running.filter(({ node }) => acceptsRequests(cluster, node));

@@ -133,20 +133,11 @@ function withTimes<T extends HealthMonitor>(monitor: T, spec: HealthMap): T {
 const hasMixedChecks = ({ desiredState }: ElasticCluster): boolean =>
   desiredState?.rollout?.hasMixedChecks === true;
 
-type Reported = Pick<InstanceReport, "health"> | null | undefined;
-
-/** Whether an instance's host says that it does not pass its check. */
-export const isUnhealthy = (report: Reported): boolean => (report?.health?.state ?? "passing") !== "passing";
-
 /** Returns the result of a standalone instance's present check: null if it has no check, undefined before a result. */
-export function standaloneHealthOf(instance: Instance, report: Reported): InstanceHealth | null | undefined {
+export function standaloneHealthOf(
+  instance: Instance,
+  report: InstanceReport | null | undefined,
+): InstanceHealth | null | undefined {
   const check = standaloneCheckOf(instance);
   return check && (report?.health?.check === check.id ? report.health : undefined);
-}
-
-/** Whether a running standalone instance may get requests. That is unknown after its agent's restart, or a new check. */
-export function admissionOf(instance: Instance, report: Reported): "yes" | "no" | "unknown" {
-  const health = standaloneHealthOf(instance, report);
-  if (health === undefined) return "unknown";
-  return health === null || health.state === "passing" ? "yes" : "no";
 }

@@ -7,6 +7,7 @@ import { addressOfGroup, standaloneNamed } from "#shared/registry/queries/addres
 import { appliedConfiguration, indexOfVersion } from "#shared/registry/queries/database-config.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { PortProbe } from "./doctor-checks.ts";
+import { sitesOf } from "#shared/registry/queries/sites.ts";
 
 const PORTS_PER_KIND_MAX = 4;
 
@@ -37,10 +38,11 @@ function backendsOn(view: ClusterView, { addr }: Member) {
   const ofGroups = [...registry.elasticClusters.values()]
     .filter((group) => balancerOf(registry, group) !== null || addressOfGroup(registry, group) !== undefined)
     .flatMap((group) => backendsOf(view, group));
-  const standalone = [...registry.addresses.keys()].flatMap((name) => {
-    const instance = standaloneNamed(registry, name);
-    return instance === undefined ? [] : routesTo(view, instance).backends;
-  });
+  const served = new Set([
+    ...[...registry.addresses.keys()].flatMap((name) => standaloneNamed(registry, name) ?? []),
+    ...sitesOf(registry).flatMap(({ target }) => ("instance" in target ? target.instance : [])),
+  ]);
+  const standalone = [...served].flatMap((instance) => routesTo(view, instance).backends);
   return [...ofGroups, ...standalone].flatMap(({ address, port }) =>
     address === addr ? { host: addr, port } : [],
   );

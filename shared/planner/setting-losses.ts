@@ -8,6 +8,7 @@ import { BACKUP_KEEP_DAYS_DEFAULT, type SettingValue } from "#shared/model/setti
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import { assignedSettings } from "#shared/registry/queries/settings.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { sitesOf } from "#shared/registry/queries/sites.ts";
 
 type State = Readonly<RegistryState>;
 /** Whether a host's own file, environment or flags override a setting. False if that is unknown. */
@@ -30,7 +31,9 @@ const hasDatabases = ({ replicaSets }: State): boolean => replicaSets.size > 0;
 const hasBackups = (state: State): boolean =>
   hasDatabases(state) || state.instances.values().some((one) => one.backupIntervalH);
 const hasBalancers = (state: State): boolean =>
-  state.addresses.size > 0 || state.elasticClusters.keys().some((id) => balancingOf(state, id) !== null);
+  state.addresses.size > 0 ||
+  sitesOf(state).length > 0 ||
+  state.elasticClusters.keys().some((id) => balancingOf(state, id) !== null);
 
 const BACKUP_LOCATION: Rule = {
   matters: hasBackups,

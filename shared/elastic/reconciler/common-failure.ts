@@ -1,4 +1,4 @@
-/** What a member's health check has said, and for how long. */
+/** The present result of a member's health check, and how long it has lasted. */
 export interface CheckHistory {
   readonly id: string;
   /** Set while it runs, but does not pass. */

@@ -32,21 +32,24 @@ async function breakAll(world: GroupWorld, gapMs = 0): Promise<void> {
 }
 
 describe.each([1, 2, 3])("seed %i", (seed) => {
-  test.each([0, 4000])("none is replaced if they fail %i ms apart, or recover one by one", async (gapMs) => {
-    const world = await started(seed);
-    const names = namesOf(world);
-    await breakAll(world, gapMs);
-    world.changeLeader();
-    await world.run(LONG_MS);
-    expect(groupReasonOf(world.group(), nodesOfCluster(world.state, world.group().id))).toContain(
-      "waits instead of replacing",
-    );
-    for (const process of world.processes.values()) {
-      process.failsSinceMs = undefined;
-      await world.run(20_000);
-    }
-    expect([namesOf(world), reasonOf(world), world.group().status]).toEqual([names, "settled", "active"]);
-  });
+  test.each([0, 4000])(
+    "none is replaced if they fail at intervals of %i ms, or recover one by one",
+    async (gapMs) => {
+      const world = await started(seed);
+      const names = namesOf(world);
+      await breakAll(world, gapMs);
+      world.changeLeader();
+      await world.run(LONG_MS);
+      expect(groupReasonOf(world.group(), nodesOfCluster(world.state, world.group().id))).toContain(
+        "waits instead of replacing",
+      );
+      for (const process of world.processes.values()) {
+        process.failsSinceMs = undefined;
+        await world.run(20_000);
+      }
+      expect([namesOf(world), reasonOf(world), world.group().status]).toEqual([names, "settled", "active"]);
+    },
+  );
 
   test("one that does not recover with the others is replaced", async () => {
     const world = await started(seed);

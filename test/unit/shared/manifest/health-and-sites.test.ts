@@ -1,9 +1,6 @@
 import { describe, expect, test } from "vitest";
 
-import { checkDocument } from "#shared/contract/check-document.ts";
-import { Manifest } from "#shared/contract/manifest.ts";
 import {
-  admissionOf,
   balancerOf,
   healthCheckOf,
   instanceCheckOf,
@@ -13,50 +10,27 @@ import {
 import { addressReadiness } from "#shared/elastic/reference-readiness.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { imageCheckOf } from "#shared/instances/oci-config.ts";
-import { Prng } from "#shared/lib/prng.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
-import { invalid, type Draft } from "#shared/manifest/draft.ts";
-import { exportManifest, planManifest } from "#shared/manifest/manifest.ts";
+import { exportManifest } from "#shared/manifest/manifest.ts";
 import { exportOf, settingsForExport } from "#shared/manifest/saved-specs.ts";
-import type { HostInstances, InstanceHealth } from "#shared/model/instance-reports.ts";
+import type { InstanceHealth } from "#shared/model/instance-reports.ts";
 import { tryCommand } from "#shared/registry/command-catalog.ts";
 import { instanceNamed } from "#shared/registry/queries/instances.ts";
 import { sitesOf } from "#shared/registry/queries/sites.ts";
 import { usersOfSecrets } from "#shared/registry/queries/workload-references.ts";
-import { clusterViewOf, makeHostView, withHosts } from "#test/support/instances/instance-builders.ts";
+import { makeHostView } from "#test/support/instances/instance-builders.ts";
+import { addressRoutesOf, routesTo } from "#shared/elastic/address-balancers.ts";
+import { backendsOf } from "#shared/elastic/balancer-backends.ts";
+import type { ReconciledGroup } from "#shared/registry/queries/reconciled-groups.ts";
+import {
+  clusterWith as plannedCluster,
+  HOST,
+  openLogins,
+  plan,
+} from "#test/support/instances/planned-clusters.ts";
 
 const NOW = 0 as EpochMs;
-const FILE = { checksum: "a".repeat(64) };
-const IMAGES = {
-  app: { command: ["/bin/app"] },
-  os: { kind: "vm", file: FILE },
-  box: { kind: "container", file: FILE },
-};
-const HOST: Partial<HostInstances> = {
-  registryImages: [{ kind: "process" }, { kind: "vm" }, { kind: "container" }],
-  forwardsPorts: true,
-  balancer: "0.0.0.0",
-};
-const openLogins = () => expect.unreachable();
-
-function plan(clusterView: ClusterView, document: object, prunes = false): Draft {
-  const checked = checkDocument(Manifest, document);
-  if ("problems" in checked) throw invalid(checked.problems[0]?.path ?? [], checked.problems[0]?.rule ?? "");
-  const options = { by: "a", prunes, newUuid: () => crypto.randomUUID(), openLogins };
-  const planning = { clusterView, at: NOW, random: new Prng(0) };
-  const steps = planManifest(
-    planning,
-    checked.value,
-    options as unknown as Parameters<typeof planManifest>[2],
-  );
-  for (let step = steps.next(); ; step = steps.next()) if (step.done) return step.value;
-}
-
-function clusterWith(manifest: object = {}, level: 5 | 6 = 6): ClusterView {
-  const empty = clusterViewOf(withHosts(1, { level }), [makeHostView(HOST)]);
-  return plan(empty, { images: IMAGES, ...manifest }).view;
-}
-
+const clusterWith = (manifest: object = {}, level: 5 | 6 = 6) => plannedCluster(manifest, { level });
 const shop = (fields: object) => ({ instances: { shop: { image: "app", ...fields } } });
 const web = (fields: object) => ({ scaling_groups: { web: { image: "app", ...fields } } });
 const shopOf = ({ registry }: ClusterView) => instanceNamed(registry, "shop") ?? expect.unreachable();
@@ -163,13 +137,19 @@ test("a job waits for a standalone instance's check, and so do its address and i
       ...(health && { health }),
     } as const;
     const membership = { view: () => makeHostView({ ...HOST, instances: [report] }) };
-    return [admissionOf(instance, report), addressReadiness({ ...view, membership }, "shop")];
+    return [routesTo({ ...view, membership }, instance), addressReadiness({ ...view, membership }, "shop")];
   };
-  expect(outcomeOf()).toMatchObject(["unknown", { isFinal: false }]);
-  expect(outcomeOf({ state: "passing", check: 1, why: "" })).toMatchObject(["unknown", { isFinal: false }]);
-  expect(outcomeOf({ state: "failing", check, why: "503" })).toMatchObject(["no", { isFinal: true }]);
+  expect(outcomeOf()).toMatchObject([{ backends: [], unheard: expect.any(String) }, { isFinal: false }]);
+  expect(outcomeOf({ state: "passing", check: 1, why: "" })).toMatchObject([
+    { backends: [], unheard: expect.any(String) },
+    { isFinal: false },
+  ]);
+  expect(outcomeOf({ state: "failing", check, why: "503" })).toMatchObject([
+    { backends: [] },
+    { isFinal: true },
+  ]);
   expect(outcomeOf({ state: "passing", check, why: "" })).toMatchObject([
-    "yes",
+    { backends: [{ port: 15_000 }] },
     { backends: [{ port: 15_000 }] },
   ]);
 });
@@ -206,4 +186,23 @@ test("an image's HEALTHCHECK brings its times, unless the workload has its own",
   expect(startLimitOf(check)).toBe(390);
   expect(imageCheckOf(config({ Test: ["NONE"] }))).not.toHaveProperty("command");
   expect(() => imageCheckOf("")).toThrow("has no HEALTHCHECK");
+});
+
+test("a group with a command is balanced by connection, and an instance that fails it gets none", () => {
+  const view = clusterWith(web({ health: { command: ["check"] } }));
+  const group = groupOf(view) as ReconciledGroup;
+  expect(addressRoutesOf(view, { group }).isHttp).toBe(false);
+  const [node = expect.unreachable()] = view.registry.elasticNodes.values();
+  const countWith = (status: "active" | "error", state: InstanceHealth["state"]): number => {
+    view.registry.elasticNodes.set(node.id, { ...node, work: null, status, port: 15_000 });
+    const health = { state, check: 0, why: "" };
+    const report = { uuid: node.instance, state: "up", memory: 0, vcpus: 1, why: "", health } as const;
+    const membership = { view: () => makeHostView({ ...HOST, instances: [report] }) };
+    return backendsOf({ ...view, membership }, group).length;
+  };
+  expect([
+    countWith("active", "passing"),
+    countWith("active", "failing"),
+    countWith("error", "starting"),
+  ]).toEqual([1, 0, 0]);
 });
