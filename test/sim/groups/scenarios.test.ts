@@ -325,3 +325,22 @@ test("a `recover` that has failed discards no disk when the host returns", async
   await world.run(60_000);
   expect([uuidsOf(world), world.group().status]).toEqual([before, "active"]);
 });
+
+test("a check that is a map belongs to its release", async () => {
+  const world = new GroupWorld(1);
+  const web = (release: string, health: object) => ({
+    web: { image: "web", size: 2, params: { release }, health },
+  });
+  const first = { tcp: true, retries: 5 };
+  expect(await world.outcomeOf(world.apply(web("one", first)))).toBe("success");
+  expect(await world.outcomeOf(world.apply(web("one", { path: "/wrong", retries: 5 })))).toContain(
+    "rolled back",
+  );
+  expect(await world.outcomeOf(world.apply(web("deaf", { path: "/up", retries: 5 })))).toContain(
+    "rolled back",
+  );
+  expect([world.group().desiredState?.health, world.apply(web("one", { retries: 5, tcp: true }))]).toEqual([
+    first,
+    null,
+  ]);
+});
