@@ -28,7 +28,7 @@ export class BalancerStatus {
   readonly #deps: StatusDeps;
   #pools: readonly Pool[] = [];
   #report: BalancerReport | undefined;
-  #trouble: { readonly sinceMs: number; hasWarned: boolean } | null = null;
+  #problem: { readonly sinceMs: number; hasWarned: boolean } | null = null;
   /** Since when no backend of a pool has passed its check, by pool. */
   #downSinceMs = new Map<string, number>();
 
@@ -38,8 +38,8 @@ export class BalancerStatus {
 
   /** How soon the load balancer must be looked at again because of a problem. It grows while the problem lasts. */
   get recheckMs(): number {
-    const sinceMs = [...this.#downSinceMs.values(), ...(this.#trouble ? [this.#trouble.sinceMs] : [])];
-    const leastMs = this.#trouble ? RETRY_MS : REPORT_AFTER_MS;
+    const sinceMs = [...this.#downSinceMs.values(), ...(this.#problem ? [this.#problem.sinceMs] : [])];
+    const leastMs = this.#problem ? RETRY_MS : REPORT_AFTER_MS;
     return Math.max((this.#deps.clock.monotonicMs() - Math.max(...sinceMs)) / 2, leastMs);
   }
 
@@ -47,7 +47,7 @@ export class BalancerStatus {
   noteServed(served: Served | null, thumbprint: string | null): void {
     const { plan, blocked = [] } = served ?? {};
     this.#pools = plan?.pools ?? [];
-    if (blocked.length === 0) this.#trouble = null;
+    if (blocked.length === 0) this.#problem = null;
     const isBlocked = blocked.length > 0 && this.#hasLasted({ blocked });
     const hasHttp = plan?.frontends.some(
       ({ name, binds }) => name === HTTP_FRONTEND_NAME && binds.length > 0,
@@ -98,13 +98,13 @@ export class BalancerStatus {
     return [...new Set(lasting.flatMap(({ workload }) => workload.id ?? []))];
   }
 
-  /** Notes trouble, and logs it once it has lasted. */
+  /** Notes a problem, and logs it once it has lasted. */
   #hasLasted(fields: Readonly<Record<string, unknown>>): boolean {
     const { clock, log } = this.#deps;
-    this.#trouble ??= { sinceMs: clock.monotonicMs(), hasWarned: false };
-    if (clock.monotonicMs() - this.#trouble.sinceMs < REPORT_AFTER_MS) return false;
-    if (!this.#trouble.hasWarned) log.warn(fields, "failed to configure the load balancer; retrying");
-    this.#trouble.hasWarned = true;
+    this.#problem ??= { sinceMs: clock.monotonicMs(), hasWarned: false };
+    if (clock.monotonicMs() - this.#problem.sinceMs < REPORT_AFTER_MS) return false;
+    if (!this.#problem.hasWarned) log.warn(fields, "failed to configure the load balancer; retrying");
+    this.#problem.hasWarned = true;
     return true;
   }
 

@@ -20,24 +20,24 @@ interface Sockets {
  * listeners for seconds. A frontend that can have none of its new binds keeps those that it has.
  */
 export async function bindableFrontends(
-  wanted: readonly Frontend[],
+  desired: readonly Frontend[],
   sockets: Sockets,
 ): Promise<{ readonly frontends: readonly Frontend[]; readonly blocked: BalancerReport["blocked"] }> {
   const own = [...sockets.held.values(), sockets.released].flat();
   const ownNames = new Set(own.map(nameOfBind));
   const frontends: Frontend[] = [];
   const blocked = new Map<number, string>();
-  for (const frontend of wanted) {
+  for (const frontend of desired) {
     const binds: Bind[] = [];
     for (const bind of frontend.binds) {
       const code = ownNames.has(nameOfBind(bind)) ? null : await bindError(bind, own, sockets.isIsolated);
       if (code === null) binds.push(bind);
       else if (!(bind.isIpv6Only && NO_IPV6.has(code))) blocked.set(bind.port, code);
     }
-    const isWantedByOther = ({ port }: Bind): boolean =>
-      wanted.some((other) => other !== frontend && other.binds.some((bind) => bind.port === port));
+    const isDesiredByOther = ({ port }: Bind): boolean =>
+      desired.some((other) => other !== frontend && other.binds.some((bind) => bind.port === port));
     const former = binds.length > 0 ? [] : (sockets.held.get(frontend.name) ?? []);
-    frontends.push({ ...frontend, binds: [...binds, ...former.filter((bind) => !isWantedByOther(bind))] });
+    frontends.push({ ...frontend, binds: [...binds, ...former.filter((bind) => !isDesiredByOther(bind))] });
   }
   return { frontends, blocked: [...blocked].map(([port, code]) => ({ port, code })) };
 }

@@ -28,7 +28,7 @@ export interface DesiredSetupDeps {
   readonly host: { readonly balancerOffer: BalancerOffer };
 }
 
-/** The settings are read anew for each setup. */
+/** The settings may change at any time. */
 export interface BalancerOptions extends HostSettings {
   /** The directory that holds HAProxy's. */
   readonly directory: string;
@@ -78,11 +78,9 @@ export class DesiredSetup {
     const thumbprint = challengeThumbprintOf(registry.state);
     const { threads, trusted, ipv6 } = this.#options;
     const facts = { threads, trusted, ipv6, member, offer, addresses, sites, certificates, thumbprint };
-    const { lists, ...plan } = planHaproxy({ registry: registry.state, membership }, facts);
+    const plan = planHaproxy({ registry: registry.state, membership }, facts);
     const pems = certificates.entries().map(([name, { pem }]) => [certificateFileOf(name), pem] as const);
-    return plan.pools.length === 0
-      ? null
-      : { plan, files: { ...Object.fromEntries(pems), ...lists }, thumbprint };
+    return plan.pools.length === 0 ? null : { plan, certificates: Object.fromEntries(pems), thumbprint };
   }
 
   async #addresses(own: Member, others: readonly string[]): Promise<Host["addresses"]> {

@@ -79,7 +79,7 @@ export class FormerBalancers {
   /**
    * Has `listen` open their ports, and lets them finish their connections. They keep the ports if it rejects.
    *
-   * Processes of one user can share a port. Isolated ones cannot, so new connections are held while nobody listens.
+   * Processes of one user can share a port. Isolated ones cannot, so new connections are held while no process listens.
    */
   async handOver(all: readonly FormerBalancer[], listen: () => Promise<void>): Promise<void> {
     const { privileged, clock, log } = this.#deps;

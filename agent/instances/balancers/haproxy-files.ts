@@ -1,7 +1,7 @@
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 
 /** The files that exist only while a site needs them. */
-const SITE_FILE = /\.(?:pem|list)$/;
+const SITE_FILE = /\.(?:pem|list|map)$/;
 
 /** The files in HAProxy's directory. */
 export class HaproxyFiles {

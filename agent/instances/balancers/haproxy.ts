@@ -9,6 +9,7 @@ import type { Log } from "#agent/ports/log.ts";
 import {
   CONFIG_FILE,
   descriptionOf,
+  frontendFiles,
   HAPROXY_ARGUMENTS,
   haproxyConfig,
   REPLACED_FILE,
@@ -43,8 +44,8 @@ interface Deps {
 
 export interface HaproxySetup {
   readonly plan: HaproxyPlan;
-  /** The certificates and their lists, by file name. */
-  readonly files: Readonly<Record<string, string>>;
+  /** The certificates with their keys, by file name. */
+  readonly certificates: Readonly<Record<string, string>>;
 }
 
 /** What HAProxy runs of a setup. */
@@ -185,9 +186,14 @@ export class Haproxy {
     return worker;
   }
 
-  #writeFiles({ plan, files }: HaproxySetup, slots: SlotsByPool, { keepsHealth = false }): Promise<void> {
+  #writeFiles(
+    { plan, certificates }: HaproxySetup,
+    slots: SlotsByPool,
+    { keepsHealth = false },
+  ): Promise<void> {
     return this.#files.write({
-      ...files,
+      ...certificates,
+      ...frontendFiles(plan),
       [REPLACED_FILE]: "",
       [STATE_FILE]: serverStateFile(
         keepsHealth ? plan.pools.flatMap(({ name }) => slots.get(name) ?? []) : [],

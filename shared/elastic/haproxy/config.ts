@@ -54,6 +54,8 @@ export interface Frontend {
   readonly bindOptions?: string;
   readonly connectionsMax: number;
   readonly lines: readonly string[];
+  /** The lists and maps that it names, by file name. */
+  readonly files?: Readonly<Record<string, string>>;
 }
 
 /** One of HAProxy's `backend` sections, with a server slot for each instance. */
@@ -75,8 +77,8 @@ export interface HaproxyPlan {
   readonly threads: number;
   readonly frontends: readonly Frontend[];
   readonly pools: readonly Pool[];
-  /** Identifies the content of the files that the frontends name. */
-  readonly filesId: string;
+  /** Identifies the certificates. */
+  readonly fingerprints: readonly string[];
 }
 
 /** The backend of each server slot, by pool. */
@@ -84,7 +86,11 @@ export type Servers = ReadonlyMap<string, readonly (Backend | null)[]>;
 
 /** Returns the text by which a worker reports which plan it runs. The backends are no part of it. */
 export function descriptionOf(plan: HaproxyPlan): string {
-  return fnv1a64(plan.filesId + render(plan, new Map(), ""));
+  return fnv1a64(JSON.stringify([plan.fingerprints, frontendFiles(plan), render(plan, new Map(), "")]));
+}
+
+export function frontendFiles({ frontends }: HaproxyPlan): Readonly<Record<string, string>> {
+  return Object.fromEntries(frontends.flatMap(({ files = {} }) => Object.entries(files)));
 }
 
 export function haproxyConfig(plan: HaproxyPlan, servers: Servers): string {
@@ -129,8 +135,10 @@ function globalLines(
     // Newer versions end a worker after 50 reloads. The agent bounds the number of workers instead.
     "mworker-max-reloads 1000000",
     `server-state-file ${STATE_FILE}`,
-    // The headers of a request or a response must fit into one buffer.
-    "tune.bufsize 65536",
+    // Headers of 32 KiB fit into one buffer. HAProxy copies a whole buffer for each request that it may repeat.
+    `tune.bufsize ${34 * 1024}`,
+    // Checks that start together share wake-ups, and so do the timers of unused slots.
+    "max-spread-checks 5ms",
     // An HTTP/2 client sends at most one window per round trip.
     `tune.h2.initial-window-size ${4 * 2 ** 20}`,
     "ssl-default-bind-options ssl-min-ver TLSv1.2",

@@ -23,8 +23,6 @@ import type { Bind, Frontend, HaproxyPlan, Pool } from "./config.ts";
 import { poolSection } from "./pool-settings.ts";
 import { addressFrontend, addressPools, poolOfAddress, poolOfPort, portFrontend } from "./port-frontends.ts";
 import {
-  certificateList,
-  certificateListOf,
   HTTP_FRONTEND_NAME,
   httpFrontend,
   httpsFrontend,
@@ -53,11 +51,6 @@ export interface Host extends HostSettings {
   readonly thumbprint: string | null;
 }
 
-export interface HostPlan extends HaproxyPlan {
-  /** The content of the certificate lists, by file name. */
-  readonly lists: Readonly<Record<string, string>>;
-}
-
 type Workload = { readonly group: ElasticCluster } | { readonly instance: Instance };
 
 interface Part {
@@ -66,18 +59,15 @@ interface Part {
 }
 
 /** Returns what a host that offers a load balancer must run. It has no pools if there is nothing to serve. */
-export function planHaproxy(view: ClusterView, host: Host): HostPlan {
+export function planHaproxy(view: ClusterView, host: Host): HaproxyPlan {
   // An ID becomes part of the configuration, and a member could have written anything to the registry.
   const sites = host.sites.filter(({ id }) => PLAIN_UUID.test(id));
-  const ofSites = sitesPart(view, { ...host, sites });
-  const parts = [...portParts(view, host), ...addressParts(view, host), ofSites];
-  const fingerprints = host.certificates.values().map(({ fingerprint }) => fingerprint);
+  const parts = [...portParts(view, host), ...addressParts(view, host), sitesPart(view, { ...host, sites })];
   return {
     threads: host.threads,
     frontends: parts.flatMap(({ frontends }) => frontends).toSorted((a, b) => byText(a.name, b.name)),
     pools: parts.flatMap(({ pools }) => pools).toSorted((a, b) => byText(a.name, b.name)),
-    lists: ofSites.lists,
-    filesId: JSON.stringify([ofSites.lists, ...fingerprints]),
+    fingerprints: [...host.certificates.values()].map(({ fingerprint }) => fingerprint),
   };
 }
 
@@ -123,7 +113,7 @@ function addressParts(view: ClusterView, { addresses, member }: Host): readonly 
   });
 }
 
-function sitesPart(view: ClusterView, host: Host): Part & Pick<HostPlan, "lists"> {
+function sitesPart(view: ClusterView, host: Host): Part {
   const { sites, certificates, trusted, thumbprint } = host;
   const address = listenAddressOf(host.offer, ANY_HOSTS) ?? "";
   const dualStack = sites.filter(({ target }) => hasIpv6(view, host, target));
@@ -142,15 +132,12 @@ function sitesPart(view: ClusterView, host: Host): Part & Pick<HostPlan, "lists"
   const plain = listenersAt(HTTP_FRONTEND_NAME, HTTP_PORT).filter((one) => one.sites.some(needsHttp));
   return {
     frontends: [
-      ...secure.map((one) => httpsFrontend(one, trusted)),
+      ...secure.map((one) => httpsFrontend(one, certifiedOf(one), trusted)),
       ...(plain.length === 0 || isHttpPortTaken(view, host)
         ? []
         : plain.map((one) => httpFrontend(one, thumbprint))),
     ],
     pools: sites.map((site) => sitePool(view, site)),
-    lists: Object.fromEntries(
-      secure.map((one) => [certificateListOf(one), certificateList(certifiedOf(one))]),
-    ),
   };
 }
 

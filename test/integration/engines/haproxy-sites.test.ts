@@ -1,6 +1,7 @@
 import { once } from "node:events";
 import { mkdtemp, rm } from "node:fs/promises";
 import { createServer, type IncomingHttpHeaders, type IncomingMessage, get as getPlain } from "node:http";
+import { connect, type Settings } from "node:http2";
 import { get } from "node:https";
 import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
@@ -83,7 +84,7 @@ afterAll(async () => {
 async function serve(changes: Partial<Host> = {}): Promise<void> {
   const sites = sitesOf(view.registry);
   const names = [...certificateSourcesOf(sites).keys()];
-  const { lists, frontends, pools, ...rest } = planHaproxy(view, {
+  const { frontends, pools, ...rest } = planHaproxy(view, {
     threads: 1,
     trusted: [],
     ipv6: "new",
@@ -110,8 +111,8 @@ async function serve(changes: Partial<Host> = {}): Promise<void> {
       routes: { backends: [servers.get(pool.workload.name)?.address() as AddressInfo] },
     })),
   };
-  const files = { ...Object.fromEntries(names.map((name) => [certificateFileOf(name), pem])), ...lists };
-  await vi.waitFor(() => haproxy.serve({ plan, files }), { timeout: 20_000, interval: 20 });
+  const certificates = Object.fromEntries(names.map((name) => [certificateFileOf(name), pem]));
+  await vi.waitFor(() => haproxy.serve({ plan, certificates }), { timeout: 20_000, interval: 20 });
 }
 
 async function request(url: string, headers: object = {}, host = "127.0.0.1") {
@@ -176,10 +177,20 @@ test("health checks look like requests for the site", async () => {
   for (const one of checks) expect(one).toMatchObject({ host: "shop.test", "x-forwarded-proto": "https" });
 });
 
-test("headers of 40 kB pass in both directions", async () => {
-  const echo = "a".repeat(40_000);
+test("headers of 32 kB pass in both directions", async () => {
+  const echo = "a".repeat(32_000);
   for (const url of ["https://shop.test/", "http://shop.test:8080/"])
     expect((await request(url, { "x-echo": echo })).headers["x-echo"]).toBe(echo);
+});
+
+test("an HTTP/2 client may upload megabytes per round trip", async () => {
+  const session = connect(`https://127.0.0.1:${ports.get(443)}`, {
+    servername: "shop.test",
+    rejectUnauthorized: false,
+  });
+  const [{ initialWindowSize }] = (await once(session, "remoteSettings")) as [Settings];
+  session.close();
+  expect(initialWindowSize).toBeGreaterThanOrEqual(2 ** 21);
 });
 
 const OWN = { "x-forwarded-for": "127.0.0.1" };

@@ -48,7 +48,7 @@ test.each([
   const frontend = portFrontend("farm", balancing, { binds: [{ address: "::", port: 80 }], trusted: [] });
   const pool = { name: "farm", ...poolSection(balancing, "key") } as Pool;
   const config = haproxyConfig(
-    { threads: 1, frontends: [frontend], pools: [pool], filesId: "" },
+    { threads: 1, frontends: [frontend], pools: [pool], fingerprints: [] },
     new Map([["farm", [null, { address: "::1", port: 15_000 }]]]),
   );
   writeFileSync(join(directory, REPLACED_FILE), "");
