@@ -38,6 +38,7 @@ import { benchContainerStart } from "#test/bench/container-start.ts";
 import { benchPackagedPrograms } from "#test/bench/packaged-programs.ts";
 import { benchEventLoopBlocks } from "#test/bench/event-loop-blocks.ts";
 import { benchTransfers } from "#test/bench/transfer-rate.ts";
+import { benchLoadBalancer } from "#test/bench/load-balancer.ts";
 
 // `npm run bench`: benchmarks bundled agents as processes on loopback against etcd and Serf, without assertions.
 // Regenerates docs/reference/results/bench.md in about 90 minutes. `npm run bench -- --only commit,many` runs only the named
@@ -99,6 +100,7 @@ const CHAPTERS: Readonly<Record<string, () => Promise<void>>> = {
   failover: () => withFleet((fleet) => benchLeaderFailover(report, fleet, 5 * runs)),
   "failover-engines": () => withFleet((fleet) => benchDatabaseFailover(report, fleet, Number(values.rounds))),
   forwarding: () => benchRedisProxy(report, runs, seconds),
+  balancer: () => withFleet((fleet) => benchLoadBalancer(report, fleet, runs)),
   clients: () => withFleet((fleet) => benchRedisClientFailover(report, fleet, Number(values.rounds))),
   // A session of its own stands in for the CPU weight of the agent's systemd unit.
   busy: () => withFleet((fleet) => benchBusyHost(report, fleet, Number(values.minutes)), ["setsid"]),

@@ -44,8 +44,13 @@ export function privateMegabytes(pid: number): number {
   return megabytesOf(pid, /RssAnon:\s+(\d+)/);
 }
 
-function megabytesOf(pid: number, field: RegExp): number {
-  return Number(field.exec(readFileSync(`/proc/${pid}/status`, "utf8"))?.[1] ?? Number.NaN) / 1024;
+/** Returns the resident memory, with shared pages divided among their users. */
+export function proportionalMegabytes(pid: number): number {
+  return megabytesOf(pid, /^Pss:\s+(\d+)/m, "smaps_rollup");
+}
+
+function megabytesOf(pid: number, field: RegExp, file = "status"): number {
+  return Number(field.exec(readFileSync(`/proc/${pid}/${file}`, "utf8"))?.[1] ?? Number.NaN) / 1024;
 }
 
 /** Returns the payload bytes sent on each open TCP connection, keyed by process id and endpoints. */

@@ -131,6 +131,18 @@ const ROWS: readonly Row[] = [
     "idle-databases",
     ["all, per primary", "% of a core", "with 30 "],
   ],
+  [
+    "load balancer of 30 idle applications",
+    "balancer",
+    ["with 4 threads, as on any larger host", "MB of memory (PSS)"],
+  ],
+  ["its CPU use", "balancer", ["with 4 threads, as on any larger host", "% of a core"]],
+  [
+    "its CPU time per HTTPS request",
+    "balancer",
+    ["HTTP/1.1, muster", "µs"],
+    ["minimal HAProxy", ["HTTP/1.1, a minimal configuration", "µs"]],
+  ],
   ["agent with 30 idle databases", "idle-databases", ["agent", "MB of memory (RSS)", "with 30 "]],
   ["agent with 2 databases on an overloaded host", "busy", ["largest agent", "MB of memory (peak RSS)"]],
   ["applying one of 300 replica sets", "configuration", ["300 databases", "ms to apply one"]],
