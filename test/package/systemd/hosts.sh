@@ -6,6 +6,7 @@
 # - hosts.sh hold DIR N [public]: run N hosts (h1 at 10.88.0.1 and so on) until this process exits. With `public`, they are
 #   also on a second network (h1 at 203.0.113.1 and so on), and the host `outside` is only there, at 203.0.113.100
 # - hosts.sh enter DIR HOST …: run a command on a host
+# - hosts.sh forward DIR HOST PORT TO: pass connections from a host's loopback port to the same one of the host TO
 # - hosts.sh reboot DIR HOST [slow]: reboot a host, returning once it is down. A slow host runs a quarter of the time
 # - hosts.sh destroy DIR HOST: kill a host and delete its disk
 # - hosts.sh clear DIR: clean up after the `hold` process has exited
@@ -127,6 +128,11 @@ enter() {
 	shift
 	exec nsenter --target "$pid" --mount --uts --ipc --net --pid --cgroup \
 		env --ignore-environment HOME=/root LANG=C.UTF-8 PATH=/usr/sbin:/usr/bin:/sbin:/bin "$@"
+}
+
+forward() {
+	exec nsenter --target "$(first "$1")" --net systemd-socket-activate --listen "127.0.0.1:$2" \
+		nsenter --target "$(first "$3")" --net /lib/systemd/systemd-socket-proxyd "127.0.0.1:$2"
 }
 
 # Freezes all processes of a host for most of the time, until one of them has exited.

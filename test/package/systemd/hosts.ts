@@ -112,6 +112,12 @@ export class SystemdHosts implements AsyncDisposable {
     await promisify(execFile)(SCRIPT, ["destroy", this.#dir, host]);
   }
 
+  /** Makes a loopback port of one host available on another's loopback, until the result is disposed. */
+  forward(host: string, port: number, to: string): Disposable {
+    const child = spawn(SCRIPT, ["forward", this.#dir, host, String(port), to], { stdio: "ignore" });
+    return { [Symbol.dispose]: () => child.kill("SIGKILL") };
+  }
+
   /** Copies a file into a directory on the host. */
   async put(host: string, file: string, directory: string): Promise<void> {
     const child = spawn(
