@@ -65,8 +65,8 @@ const FIXED_WORDING: readonly (readonly [path: RegExp, words: RegExp])[] = [
   [/^agent\/telemetry\/metrics\//, /./],
   // The terms of Ganeti, Sentinel and the orchestrator.
   [/ganeti|orchestrator\/response-views|\/discovery\//, /master|trouble/i],
-  // A changed header would reload every load balancer on upgrade.
-  [/haproxy-config/, /anew/],
+  // HAProxy's name for its supervising process.
+  [/haproxy\/replies/, /master/],
   // A CPU model name, and a method of a bundled library.
   [/^docs\/reference\/results\//, /Processor/],
   [/^packaging\/bundle/, /seal/],
