@@ -31,6 +31,8 @@ import { formatNameList } from "#shared/lib/human-readable-format.ts";
 const IDLE_INTERVAL_MS = 1000;
 /** Operations on elastic cluster nodes that complete within this window are handled in one batch. */
 const DEBOUNCE_MS = 20;
+/** How soon the load balancers' responses are looked at again while an instance finishes its requests. */
+const DRAIN_INTERVAL_MS = 100;
 /** A check reads every node. In a large cluster, the pause between two leaves the leader time for other work. */
 const PAUSE_MS_PER_NODE = 0.02;
 const RECOVERIES_MAX = 32;
@@ -112,7 +114,12 @@ export class ElasticClusterController implements Controller {
     const { membership, clock } = this.#deps;
     const clusterView = { registry: state, membership };
     const live = new Set(liveJobs(state).map(actionIdOf));
-    const { probe, hasRequests } = this.#deps;
+    const { probe } = this.#deps;
+    const hasRequests: HasRequests = (cluster, node) => {
+      const isBusy = this.#deps.hasRequests?.(cluster, node) === true;
+      if (isBusy) this.#runAgain?.(DRAIN_INTERVAL_MS);
+      return isBusy;
+    };
     const all = evaluateNodes(clusterView, this.#seen, { nowMs, live, probe, hasRequests });
     const clusters = [...state.elasticClusters.values()];
     const mayPlace = this.#placementLock.isFree(this);

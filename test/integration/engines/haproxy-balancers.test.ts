@@ -467,7 +467,10 @@ test("bounds the old workers by closing the connections of the oldest", async ()
   await attach();
   await untilServedBy("0", "1", "2");
   const bodies: Promise<string>[] = [];
-  for (let i = 0; i <= OLD_WORKERS_MAX; i += 1) {
+  const isWarned = (): boolean =>
+    log.matching("closing the connections of HAProxy's oldest worker").length > 0;
+  // A worker accepts connections for a moment after its successor has started, so it may get two and the next none.
+  for (let i = 0; !isWarned(); i += 1) {
     // HAProxy would repeat a GET on another backend.
     bodies.push(request("/slow", false, "POST").then(text, String));
     await vi.waitFor(() => expect(held).toHaveLength(i + 1), LONG);
@@ -476,7 +479,7 @@ test("bounds the old workers by closing the connections of the oldest", async ()
   }
   expect(await bodies[0]).toMatch(/502|hang up/);
   for (const response of held) response.end("finished");
-  expect(new Set(await Promise.all(bodies.slice(1)))).toEqual(new Set(["finished"]));
+  expect(new Set(await Promise.all(bodies.slice(-OLD_WORKERS_MAX + 2)))).toEqual(new Set(["finished"]));
 });
 
 test("a health check closes its connection without a reset", async () => {
