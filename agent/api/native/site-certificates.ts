@@ -18,7 +18,10 @@ export const siteCertificateRoutes = defineRoutes("Certificates of sites", (rout
     return found;
   };
 
-  route("GET /certificates", { ...READ_CLUSTER, shows: { topics: ["siteCertificates"], hasLiveData: true } })
+  route("GET /certificates", {
+    ...READ_CLUSTER,
+    shows: { topics: ["siteCertificates", "secrets", "elasticClusters", "instances"], hasLiveData: true },
+  })
     .describe("listCertificates", "List the certificate of each host name that a site has")
     .handle(async () => ({ certificates: list() }));
 

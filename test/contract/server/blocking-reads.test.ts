@@ -116,6 +116,7 @@ const ROUTES: Readonly<Record<string, { readonly path: string; readonly woken: r
     path: "/muster/v1/secrets",
     woken: ["instance", "elasticCluster", "profile", "job"],
   },
+  "/muster/v1/certificates": { path: "/muster/v1/certificates", woken: ["instance", "elasticCluster"] },
   "/muster/v1/networks": { path: "/muster/v1/networks", woken: ["network", "group", "instance"] },
   "/muster/v1/tags": { path: "/muster/v1/tags", woken: INSTANCE_CHANGES },
   "/muster/v1/users": { path: "/muster/v1/users", woken: ["user"] },
