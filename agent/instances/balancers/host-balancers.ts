@@ -33,6 +33,9 @@ const TOPICS: readonly Topic[] = [
 ];
 /** How often HAProxy is compared with a setup that has not changed. */
 const RESYNC_MS = 10_000;
+/** A large cluster changes all the time. After a change that did not matter, planning pauses for this multiple of its time. */
+const PAUSE_PER_PLANNING = 19;
+const PAUSE_MS_MAX = 500;
 const READ_BARRIER_TIMEOUT_MS = 2500;
 
 interface Deps extends DesiredSetupDeps {
@@ -129,10 +132,15 @@ export class Balancers implements AsyncDisposable {
       if (!this.#hasCaughtUp && (this.#mayRun || this.#former.exist))
         await this.#catchUp().catch(() => undefined);
       this.#hasCaughtUp = true;
+      const beganMs = clock.monotonicMs();
       const setup = await this.#desired.setup();
       if (setup === null) return await this.#stop();
       const [plan, nowMs] = [JSON.stringify(setup.plan), clock.monotonicMs()];
-      if (plan === this.#given?.plan && nowMs < this.#given.dueMs) return this.#given.dueMs - nowMs;
+      if (plan === this.#given?.plan && nowMs < this.#given.dueMs) {
+        const { dueMs } = this.#given;
+        await clock.sleep(Math.min(PAUSE_PER_PLANNING * (nowMs - beganMs), PAUSE_MS_MAX));
+        return Math.max(0, dueMs - clock.monotonicMs());
+      }
       const given = { plan, dueMs: nowMs };
       [this.#given, this.#mayRun] = [given, true];
       this.#status.noteServed(await this.#haproxy.serve(setup), setup.thumbprint);
