@@ -121,7 +121,7 @@ export function reconcileGroup(spec: GroupSpec, members: readonly Member[], plac
 
   // Instances that are down and that nothing will bring back must not block the others forever.
   const unavoidable =
-    kept.filter((one) => isBeyondHelp(spec, one)).length +
+    kept.filter((one) => !one.isExcused && isBeyondHelp(spec, one)).length +
     (typeof spots === "string" ? Math.max(0, spec.size - live.length) : 0);
   const mustFit = isFull || !spec.surges;
   const minReady = spec.size - unavoidable - (mustFit ? spec.batch : 0);

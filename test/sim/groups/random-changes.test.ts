@@ -113,7 +113,8 @@ function change(world: GroupWorld, sizes: Record<Name, number>, asksRecovery: Se
 }
 
 // In seed 252, an instance becomes ready just before a former leader's step drains it.
-test.each([...new Set([...selectSeeds(400, 7), 252])])(
+// In seed 76, one hangs while the others have passed only briefly, so that the failure may be a common one.
+test.each([...new Set([...selectSeeds(400, 7), 76, 252])])(
   "groups keep their guarantees and converge (SIM_SEED=%i)",
   async (seed) => {
     const world = new GroupWorld(seed);
