@@ -15,8 +15,14 @@ export const EXPECTED_CHANGES: readonly ExpectedChange[] = [
   { pattern: /^changed port .*\/watchdog, socket \d+$/ },
   // So does the database proxy of these releases, which cannot hand its sockets over.
   { until: "0.5.0", pattern: /^changed port .*\/forwarder, socket \d+$/ },
-  // The HAProxy of an address gets a new worker on the same sockets, which refuses other hosts.
-  { until: "0.5.0", pattern: /^(?:added|removed) process \d+: haproxy in \S+\/balancers\/address-\d+$/ },
+  // One HAProxy takes over from the others, on the same ports.
+  {
+    until: "0.5.0",
+    pattern: /^(?:added process \d+: haproxy in \S+\/host|removed process \d+: haproxy in \S+)$/,
+  },
+  { until: "0.5.0", pattern: /^changed port .* to haproxy in \S+\/balancers\/host, socket \d+$/ },
+  // A site's requests no longer pass through its address.
+  { until: "0.5.0", pattern: /^removed port tcp \S+: haproxy in \S+\/balancers\/address-\d+, socket \d+$/ },
   // The registry records until when new workloads listened on all addresses.
   { until: "0.5.0", pattern: /^added record cluster openPortsUntil:/ },
   // The watchdog renews leases without agents, over UDP on the mesh's port.
@@ -34,8 +40,6 @@ export const EXPECTED_CHANGES: readonly ExpectedChange[] = [
   { until: "0.2.0", pattern: /^added record (?:cluster authority|replicaSets .* uid):/ },
   // Agents open the ports on which clients discover a database's primary.
   { until: "0.2.0", pattern: /^added port tcp \S+:(?:26379|8001|8008): agent / },
-  // HAProxy restarts, on the same ports.
-  { until: "0.2.0", pattern: /^(?:(?:added|removed) process|changed port) .*: haproxy in / },
   // Database logins are encrypted.
   { until: "0.1.0", pattern: /^(?:added record loginKeys|changed record nodes .* user:) / },
   // The agents are listed as a service group.
