@@ -308,6 +308,8 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
         { build, cause: handoverFailure },
         "an outdated proxy process keeps serving, because its handover failed",
       );
+    // Adoption rewrites the pid file, and could undo the successor's entry. The next report repeats this.
+    if (this.#supervisor.pidOf(this.#options.directory) === null) return;
     this.#send?.({ successor: { command: COMMAND, build: this.#build } });
   }
 
