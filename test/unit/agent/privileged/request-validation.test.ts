@@ -322,3 +322,10 @@ test("firewall rules hold only addresses, networks and the ports of workloads", 
   ];
   for (const to of invalid) expect(() => parse(to), JSON.stringify(to)).toThrow("bad firewall rules");
 });
+
+test("connections are held only for load balancers", () => {
+  const parse = (units: unknown) => parseHelperRequest(JSON.stringify({ do: "hold", units }));
+  for (const units of [[], ["balancer-https"]]) expect(parse(units)).toEqual({ do: "hold", units });
+  for (const units of [["database-a"], ["balancer-a b"], [0], "balancer-https"])
+    expect(() => parse(units)).toThrow("bad unit name");
+});
