@@ -88,6 +88,7 @@ if role == "serve":
     web.ThreadingHTTPServer.request_queue_size = 128
     web.ThreadingHTTPServer((os.environ.get("INSTANCE_ADDRESS", ""), int(os.environ["PORT"])), Site).serve_forever()
 TLS = ssl.create_default_context(cafile="/srv/ca.pem")
+TLS.verify_flags &= ~ssl.VERIFY_X509_STRICT  # Test certificates have no key identifiers.
 if role == "websocket":
     keep_websocket(*sys.argv[2:])
 for arguments in [(host, one, keeps) for host in sys.argv[2].split(",") for one in sys.argv[3:] for keeps in (True, False)]:
