@@ -144,6 +144,8 @@ test.each(["guard", "watchdog"])(
     await send("SET", "a", "1");
     const { guard } = await lease();
     const pids = [guard.pid, watchdog.process.pid ?? NaN];
+    // The watchdog must not replace the guard between the two signals.
+    watchdog.process.kill("SIGSTOP");
     for (const pid of first === "guard" ? pids : pids.toReversed()) process.kill(pid, "SIGKILL");
     await Promise.all([watchdog.exited, untilGone(guard)]);
     await vi.waitUntil(isStopped, LONG);
