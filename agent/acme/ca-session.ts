@@ -4,7 +4,7 @@ import acme from "acme-client";
 
 import type { AcmeFailure, AcmeLogin, PlacedOrder } from "#agent/ports/acme.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
-import { isRecord } from "#shared/lib/json.ts";
+import { isRecord, tryParseJson } from "#shared/lib/json.ts";
 import { ACME_URL_CHARS_MAX } from "#shared/registry/limits.ts";
 import { CaRefusal, describeProblem, failureOf, parseRetryAfter, problemTypeOf } from "./ca-problems.ts";
 import { requestFromCa, type CaTrust } from "./ca-requests.ts";
@@ -65,7 +65,7 @@ export class CaSession {
     const request = { method, url, ...(typeof data === "string" && { body: data }) };
     const { status, headers, text } = await requestFromCa(this.#trust, request);
     this.#retryAfter = parseRetryAfter(headers["retry-after"], Date.now());
-    const json = parseJson(text);
+    const json = tryParseJson(text);
     // The library repeats a request with a fresh nonce a few times.
     if (status >= 300 && problemTypeOf(json) !== "badNonce")
       throw new CaRefusal(status, json, this.#retryAfter);
@@ -134,13 +134,5 @@ export class CaSession {
   async #authorizationOf(order: acme.Order): Promise<acme.Authorization | undefined> {
     const authorizations = order.authorizations.slice(0, 1);
     return (await this.#client.getAuthorizations({ ...order, authorizations }))[0];
-  }
-}
-
-function parseJson(text: string): unknown {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return null;
   }
 }

@@ -105,6 +105,16 @@ export function isBalanced(
   return effectivePolicies(state, cluster).balancing !== null || addressOfGroup(state, cluster) !== undefined;
 }
 
+/** Returns the cluster whose load balancer has this port. */
+export function groupOnPort(
+  state: Pick<RegistryState, "policies" | "elasticClusters">,
+  port: number,
+): ElasticCluster | undefined {
+  return state.elasticClusters
+    .values()
+    .find((one) => one.policies.length > 0 && effectivePolicies(state, one).balancing?.port === port);
+}
+
 function readPolicies(
   { policies }: Pick<RegistryState, "policies">,
   cluster: ElasticCluster,

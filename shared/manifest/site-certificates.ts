@@ -1,18 +1,19 @@
 import { ACCEPT_TERMS_COMMAND, acmeSettingsOf, describeCa } from "#shared/acme/settings.ts";
-import { effectivePolicies } from "#shared/elastic/effective-policies.ts";
+import { groupOnPort } from "#shared/elastic/effective-policies.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import { HTTP_PORT, namesOf } from "#shared/model/https.ts";
 import { acmeNamesOf } from "#shared/registry/queries/site-certificates.ts";
 import { sitesOf } from "#shared/registry/queries/sites.ts";
-import type { RegistryState } from "#shared/registry/state.ts";
 import { invalid, type Draft } from "./draft.ts";
 
 /** Throws if the manifest leaves a name that needs ACME beside a scaling group on port 80, where the CA validates it. */
 export function requireChallengePort({ before, state }: Pick<Draft, "before" | "state">): void {
   const sites = sitesOf(state);
-  const owner = sites.length === 0 ? undefined : ownerOfHttpPort(state);
+  const owner = sites.length === 0 ? undefined : groupOnPort(state, HTTP_PORT)?.name;
   if (owner === undefined) return;
-  const known = acmeNamesOf(ownerOfHttpPort(before.registry) === undefined ? [] : sitesOf(before.registry));
+  const known = acmeNamesOf(
+    groupOnPort(before.registry, HTTP_PORT) === undefined ? [] : sitesOf(before.registry),
+  );
   const name = [...acmeNamesOf(sites)].find((one) => !known.has(one));
   const site = sites.find(({ https }) => namesOf(https).some((one) => one === name));
   if (site === undefined) return;
@@ -20,13 +21,6 @@ export function requireChallengePort({ before, state }: Pick<Draft, "before" | "
     ["group" in site.target ? "scaling_groups" : "instances", site.name, "https"],
     `needs port ${HTTP_PORT} to obtain a certificate, but that is the port of scaling group ${owner}; change that port, or name a certificate`,
   );
-}
-
-function ownerOfHttpPort(state: Readonly<RegistryState>): string | undefined {
-  return state.elasticClusters
-    .values()
-    .find((one) => one.policies.length > 0 && effectivePolicies(state, one).balancing?.port === HTTP_PORT)
-    ?.name;
 }
 
 /** A manifest's job does not wait for certificates, so its plan names the sites that lack one. */

@@ -6,7 +6,7 @@ import {
   listenAddressOf,
   type BalancerOffer,
 } from "#shared/elastic/balancer-hosts.ts";
-import { effectivePolicies } from "#shared/elastic/effective-policies.ts";
+import { groupOnPort } from "#shared/elastic/effective-policies.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { requestedPortOf } from "#shared/instances/fixed-ports.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
@@ -157,9 +157,7 @@ function sitePool(view: ClusterView, site: Site): Pool {
 /** A workload that has asked for port 80 keeps it, also while it restarts. */
 function isHttpPortTaken({ registry }: ClusterView, { member }: Host): boolean {
   return (
-    registry.elasticClusters
-      .values()
-      .some((one) => effectivePolicies(registry, one).balancing?.port === HTTP_PORT) ||
+    groupOnPort(registry, HTTP_PORT) !== undefined ||
     instancesOn(registry, member.peer).instances.some((one) => requestedPortOf(one) === HTTP_PORT)
   );
 }
