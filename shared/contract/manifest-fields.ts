@@ -166,7 +166,10 @@ const INSTANCE_SPEC = {
   ),
   health: Health,
   https: HttpsSpec,
-  backup_interval_h: about(BackupInterval, "Hours between a VM's scheduled backups. Default: 0, for none."),
+  backup_interval_h: about(
+    BackupInterval,
+    "Hours between scheduled backups of the disks and volumes; 0 if they need none. Default: 24 for a new program or container; a VM has none.",
+  ),
   tags: Tags,
   auto_balance: Type.Boolean({
     description: "Whether it restarts elsewhere if its host fails. Default: true.",

@@ -109,7 +109,11 @@ export function withProfileOptions(
           ...(disk_format && { diskFormat: disk_format }),
         });
   if (diskRule !== null) return { field: "disk_template", rule: diskRule };
-  const [problem] = invalidFields(registry, basic, options);
+  const [problem] = invalidFields(
+    registry,
+    { ...basic, disks: [...disks, ...Object.values(volumes)] },
+    options,
+  );
   if (problem !== undefined) return problem;
   const hvparams = options.hvparams && parseHvparams(kind, options.hvparams);
   if (typeof hvparams === "string") return { field: "hvparams", rule: hvparams };

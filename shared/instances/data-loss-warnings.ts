@@ -10,7 +10,7 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { findExport } from "./export-lookup.ts";
 import type { ClusterView } from "./cluster-view.ts";
-import { EXPORT_TASK, RECREATE_DISKS_TASK } from "./operation-plans.ts";
+import { EXPORT_TASK, IMPORT_TASK, RECREATE_DISKS_TASK } from "./operation-plans.ts";
 import { DELETE_BACKUP_TASK, RESTORE_TASK } from "./backup-plans.ts";
 import { hasOnlyVolumes } from "#shared/registry/queries/instance-volumes.ts";
 import { RETAINED_FILES_SINCE, retainedEntryOf } from "#shared/model/retained-files.ts";
@@ -118,13 +118,12 @@ export function instanceTaskLosses(
     const { name, wanted: desired } = instance;
     if (work === RECREATE_DISKS_TASK)
       return dataLoss(`Missing disks of instance ${name} are replaced by empty ones.`);
-    const replacement =
-      work === RESTORE_TASK
-        ? `Backup ${String(params["backup"])} replaces the disks`
-        : work === RESTORE_RETAINED_TASK && retainedReplacement(instance, params as RestoreRetainedParams);
-    if (replacement !== false)
+    const replacement = replacementOf(work, params, instance);
+    const { notes = [] } = params as { readonly notes?: readonly string[] };
+    if (replacement !== null)
       return [
         dataLoss(`${replacement} of instance ${name}. ${retention(view.registry, instance)}`),
+        ...notes.map((note) => dataLoss(`Instance ${name}: ${note}.`)),
         ...(desired === "up" ? [uptimeLoss(`Instance ${name} restarts.`)] : []),
       ];
     if (work !== EXPORT_TASK) return [];
@@ -134,6 +133,16 @@ export function instanceTaskLosses(
       ...(desired === "up" ? [uptimeLoss(`Instance ${name} is stopped during the export.`)] : []),
     ];
   });
+}
+
+/** Says what a task replaces in an existing instance, or returns null if it is no restore. */
+function replacementOf(work: string, params: Readonly<Record<string, unknown>>, instance: Instance) {
+  if (work === RESTORE_TASK) return `Backup ${String(params["backup"])} replaces the disks`;
+  if (work === IMPORT_TASK && params["inPlace"] === true)
+    return `The export ${String(params["export"])} replaces the disks and the directory`;
+  return work === RESTORE_RETAINED_TASK
+    ? retainedReplacement(instance, params as RestoreRetainedParams)
+    : null;
 }
 
 function retainedReplacement(

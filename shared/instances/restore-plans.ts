@@ -1,29 +1,68 @@
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
-import { whyNoBackups } from "#shared/model/instance-backups.ts";
-import { hasLostDisks } from "#shared/registry/queries/instances.ts";
+import { VOLUME_BACKUPS_SINCE, whyNoBackups } from "#shared/model/instance-backups.ts";
+import type { InstanceExport } from "#shared/model/instance-reports.ts";
+import { hasLostDisks, hasUnreplicatedData } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
-import { onItsHost, RESTORE_TASK, whyDisksDiffer, type Located } from "./backup-plans.ts";
+import { onItsHost, RESTORE_TASK, type Located } from "./backup-plans.ts";
 import type { ClusterView } from "./cluster-view.ts";
 import {
   catchUpStep,
   commands,
   DISK_TASK_TIMEOUT_MS,
+  hostOf,
   hostTaskStep,
+  isHostResponsive,
   refusedPlan,
   settleStep,
   type InstancePlan,
 } from "./job-steps.ts";
-import { recreateDisks } from "./operation-plans.ts";
+import { IMPORT_TASK, recreateDisks } from "./operation-plans.ts";
+import {
+  disksOfBackup,
+  disksOfExport,
+  unmatchedVolumeNotes,
+  whyDisksDiffer,
+  type SavedDisks,
+} from "./saved-disks.ts";
 
-/** Plans replacing a VM's disks. A running VM restarts once the backup has been fetched and verified. */
+/** Plans replacing an instance's disks with a backup's. It restarts once the backup has been fetched and verified. */
 export function restoreInstance(view: ClusterView, instance: Instance, backup: Located): InstancePlan {
+  const reason = whyNoBackups(instance);
+  if (reason !== null) return refusedPlan(`restore ${instance.name}`, reason);
+  return replaceDisks(view, instance, disksOfBackup(backup), RESTORE_TASK, {
+    backup: backup.id,
+    from: backup.peer,
+  });
+}
+
+/** Plans replacing an instance's disks and its directory with an export's. The instance keeps its settings. */
+export function restoreExport(
+  view: ClusterView,
+  instance: Instance,
+  { host, found }: { readonly host: Member; readonly found: InstanceExport },
+): InstancePlan {
+  const params = { export: found.name, from: host.peer, inPlace: true };
+  return replaceDisks(view, instance, disksOfExport(found), IMPORT_TASK, params);
+}
+
+function replaceDisks(
+  view: ClusterView,
+  instance: Instance,
+  saved: SavedDisks,
+  task: string,
+  params: Readonly<Record<string, unknown>>,
+): InstancePlan {
   const { uuid, name, replica } = instance;
-  const reason = whyNoBackups(instance) ?? whyDisksDiffer(backup, instance);
+  const reason = whyDisksDiffer(saved, instance);
   if (reason !== null) return refusedPlan(`restore ${name}`, reason);
+  const notes = unmatchedVolumeNotes(saved, instance);
   const fetchOn = (host: Member): StepSpec =>
-    hostTaskStep(RESTORE_TASK, host, { uuid, backup: backup.id, from: backup.peer }, DISK_TASK_TIMEOUT_MS);
-  if (hasLostDisks(view.registry, instance)) return restoreOnNewHost(view, instance, fetchOn);
+    hostTaskStep(task, host, { uuid, ...params, ...(notes.length > 0 && { notes }) }, DISK_TASK_TIMEOUT_MS);
+  const own = hostOf(view, instance);
+  const isStranded = own !== null && !isHostResponsive(view, own) && hasUnreplicatedData(instance);
+  if (isStranded || hasLostDisks(view.registry, instance))
+    return restoreOnNewHost(view, instance, fetchOn, isStranded ? own : null);
   return onItsHost(view, instance, (host) => [
     fetchOn(host),
     settleStep(uuid, host, DISK_TASK_TIMEOUT_MS),
@@ -31,21 +70,34 @@ export function restoreInstance(view: ClusterView, instance: Instance, backup: L
   ]);
 }
 
-/** The VM is stopped until the backup is in place, so that it never runs with the empty disks that it gets first. */
+/**
+ * The instance is stopped until the saved disks are in place, so that it never runs with the empty ones that it gets
+ * first. Its disks count as lost until then, so a failed restore can be repeated.
+ */
 function restoreOnNewHost(
   view: ClusterView,
   instance: Instance,
   fetchOn: (host: Member) => StepSpec,
+  unresponsive: Member | null,
 ): InstancePlan {
-  const { uuid, wanted: desired } = instance;
-  const rebuild = recreateDisks(view, { ...instance, wanted: "down" });
+  const { uuid, awaitsBackup: desired = instance.wanted } = instance;
+  const others = view.registry.members.keys().filter((peer) => peer !== unresponsive?.peer);
+  const elsewhere = unresponsive === null ? {} : { among: new Set(others) };
+  const rebuild = recreateDisks(view, { ...instance, wanted: "down" }, elsewhere);
   const { host } = rebuild;
   if (host === null) return rebuild;
+  const stop = (awaits: boolean, offline = false): StepSpec =>
+    commands({
+      type: "instance.stop",
+      uuid,
+      ...(offline && { offline }),
+      ...(view.registry.level >= VOLUME_BACKUPS_SINCE && { awaits_backup: awaits }),
+    });
   const steps = [
-    commands({ type: "instance.stop", uuid }),
+    stop(true),
     ...rebuild.steps,
     fetchOn(host),
-    ...(desired === "up" ? [commands({ type: "instance.start", uuid })] : []),
+    desired === "up" ? commands({ type: "instance.start", uuid }) : stop(false, desired === "offline"),
     settleStep(uuid, host, DISK_TASK_TIMEOUT_MS),
   ];
   return { ...rebuild, steps };

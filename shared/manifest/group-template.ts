@@ -72,7 +72,6 @@ function withoutDefaults<T extends Values>(options: T, memory: unknown, diskCoun
     disk_names: Array.from({ length: diskCount }, () => null),
     disk_template: diskCount > 0 || isSet(options["volumes"]) ? "file" : "diskless",
     disk_format: "raw",
-    backup_interval_h: 0,
     container_port: 0,
     auto_balance: true,
   };

@@ -46,6 +46,8 @@ import { whyNoHttps } from "#shared/elastic/balancer-backends.ts";
 import { HEALTH_MAPS_SINCE, storedHealthOf } from "#shared/model/health.ts";
 import { SITES_SINCE } from "#shared/model/https.ts";
 import { defineSite } from "./site-spec.ts";
+import { storedBackupInterval } from "#shared/registry/queries/backup-intervals.ts";
+import { requireBackupsSupported } from "#shared/instances/backup-plans.ts";
 
 // Converts between an instance's record and its description, for manifests and for the native API.
 
@@ -200,6 +202,7 @@ export function defineInstance(
   const [problem] = invalidFields(view.registry, { kind, system, disks }, { ...spec, ...secrets, volumes });
   if (problem !== undefined) throw invalid([...path, problem.field], problem.rule);
   requireVariablesFit(view.registry, path, kind, secrets, existing ?? null);
+  if (spec.backup_interval_h) requireBackupsSupported(view.registry, kind);
   const serving = defineServing(context, { ...spec, ...secrets }, existing);
   const uuid = existing?.uuid ?? newUuid();
   // `invalidFields` has refused the paths of local files.
@@ -223,7 +226,9 @@ export function defineInstance(
     params,
     ...options,
     ...serving,
-    ...compact({ backupIntervalH: spec.backup_interval_h || undefined }),
+    ...compact({
+      backupIntervalH: storedBackupInterval(view.registry, spec.backup_interval_h, disks.length > 0),
+    }),
     tags: sortedTags(spec.tags ?? []),
     autoBalance: spec.auto_balance ?? true,
     wanted: spec.state ?? existing?.wanted ?? "up",
@@ -326,7 +331,7 @@ export function creationOrder(
     disk_template: diskTemplate,
     ...(diskFormat && { disk_format: diskFormat }),
     auto_balance: autoBalance,
-    ...(backupIntervalH && { backup_interval_h: backupIntervalH }),
+    ...compact({ backup_interval_h: backupIntervalH }),
   };
   const idOf = (field: "host" | "replica_host" | "group"): string | undefined => {
     const name = spec[field];

@@ -22,6 +22,9 @@ type State = Readonly<RegistryState>;
 const REPORTED_FIELDS = fieldsWith("exported", "report");
 const SETTINGS_FIELDS = fieldsWith("exported", "files");
 
+/** A `backup_interval_h` of 0 differs from none. */
+const isStated = (value: unknown): boolean => isSet(value) || value === 0;
+
 /** Describes an instance for a file or a report. Its NICs name their networks by UUID. */
 function savedSpecOf(instance: Instance): InstanceSpec & SavedSettings {
   const described = describeInstance({ registry: { networks: new Map() } }, instance);
@@ -80,7 +83,7 @@ export function specOfExport(found: InstanceExport): InstanceSpec {
   };
 }
 
-/** Describes a VM for the unencrypted manifest of its backup. Of its parameters, only the firmware is included. */
+/** Describes an instance for the unencrypted manifest of its backup. Of its parameters, only the firmware is included. */
 export function specForBackup(registry: State, instance: Instance): Record<string, unknown> {
   const described = describeInstance({ registry }, instance);
   const open = [...REPORTED_FIELDS, ...SETTINGS_FIELDS].filter(
@@ -125,8 +128,8 @@ export function restoreSettings(
   const refused = invalidFields(registry, instance, saved);
   const entries = SETTINGS_FIELDS.flatMap((field) => {
     const [kept, given] = [saved[field], own[field]];
-    if (!isSet(kept) || refused.some((one) => one.field === field)) return [];
-    const value = isRecord(kept) && isRecord(given) ? { ...kept, ...given } : isSet(given) ? given : kept;
+    if (!isStated(kept) || refused.some((one) => one.field === field)) return [];
+    const value = isRecord(kept) && isRecord(given) ? { ...kept, ...given } : isStated(given) ? given : kept;
     return isSame(value, given) ? [] : [[field, value] as const];
   });
   const { tags, ...changes }: SavedSettings = Object.fromEntries(entries);

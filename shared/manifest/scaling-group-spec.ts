@@ -41,6 +41,8 @@ import { invalidFields, isSet } from "#shared/model/instance-fields.ts";
 import { defaultVcpus } from "#shared/model/vcpus.ts";
 import { defineSite } from "./site-spec.ts";
 import { HEALTH_MAPS_SINCE, storedHealthOf, type HealthMap } from "#shared/model/health.ts";
+import { storedBackupInterval } from "#shared/registry/queries/backup-intervals.ts";
+import { requireBackupsSupported } from "#shared/instances/backup-plans.ts";
 
 // Converts between an elastic cluster with its profile and policies, and its description as a scaling group.
 
@@ -149,12 +151,16 @@ export function defineScalingGroup(
     const typed = validated([...path, "policies", name], policy, policyType, validatePolicy);
     return [name, { ...typed, ...(!enabled && { enabled }) }] as const;
   });
+  const { backup_interval_h: hours, ...others } = spec;
+  // For a group that Senlin's actions manage, any other profile would replace the instances.
+  const hasDisks = reconciles && (isSet(spec.disks) || isSet(spec.volumes));
   const template = profileSpecOf({
-    ...spec,
+    ...others,
+    ...compact({ backup_interval_h: storedBackupInterval(view.registry, hours, hasDisks) }),
     vcpus: spec.vcpus ?? defaultVcpus(view.registry.level, { had: before?.vcpus }),
   });
   requireStorable(path, template, { metadata, config });
-  requireSharableFields(view, path, spec);
+  requireSharableFields(view, path, { ...others, ...(hours && { backup_interval_h: hours }) });
   if (!reconciles && isSet(spec.volumes))
     throw invalid([...path, "volumes"], "needs a native scaling group, because Senlin's actions erase disks");
   const typed = validated(
@@ -178,7 +184,9 @@ export function defineScalingGroup(
     config,
     policies: sortedMap(policies),
   };
-  requireVariablesFit(view.registry, path, pinImage(view, short.image ?? "").kind, short, before);
+  const { kind } = pinImage(view, short.image ?? "");
+  requireVariablesFit(view.registry, path, kind, short, before);
+  if (hours) requireBackupsSupported(view.registry, kind);
   for (const field of ["health", "https"] as const)
     if (spec[field] !== undefined && short.image !== undefined && pinImage(view, short.image).kind === "vm")
       throw invalid([...path, field], "is for programs and containers, since a VM has no port on its host");

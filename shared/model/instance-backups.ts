@@ -1,43 +1,50 @@
 import { Type, type Static } from "typebox";
 
-import { INSTANCE_KINDS, type InstanceKind } from "./instance-reports.ts";
+import { INSTANCE_KINDS, InstanceKind } from "./instance-reports.ts";
 import { StoredBackup } from "./stored-backups.ts";
 
 /** The first rules level with backups of VMs. */
 export const INSTANCE_BACKUPS_SINCE = 4;
 
-/** Hours between a VM's scheduled backups. */
+/** The first rules level with backups of programs and containers. */
+export const VOLUME_BACKUPS_SINCE = 6;
+
+/** Hours between an instance's scheduled backups. */
 export const BackupInterval = Type.Integer({ minimum: 0, maximum: 8760 });
+export const DAILY_H = 24;
 
 /** Returns why an instance can have no backups, or null if it can. */
 export function whyNoBackups(instance: {
   readonly kind: InstanceKind;
   readonly disks: readonly unknown[];
 }): string | null {
-  if (!INSTANCE_KINDS[instance.kind].isVm) return "only VMs have backups; use `muster instances export`";
-  return instance.disks.length === 0 ? "the VM has no disks" : null;
+  if (instance.kind === "fake") return "a simulated instance stores nothing";
+  if (instance.disks.length > 0) return null;
+  return INSTANCE_KINDS[instance.kind].isVm ? "the VM has no disks" : "it has no disks or volumes";
 }
 
 /**
- * The guest's state when its disks were captured. `frozen`: its guest agent had flushed and frozen the file systems.
- * `running`: the disks are as after a power cut. `stopped`: it was not running.
+ * The instance's state when its disks were captured. `frozen`: its file systems were flushed and frozen. `running`: the
+ * disks are as after a power cut. `stopped`: it was not running.
  */
 export const GuestState = Type.Enum(["frozen", "running", "stopped"]);
 export type GuestState = Static<typeof GuestState>;
 
 /**
- * Manifest of a backup of a VM's disks, stored next to its files. One that a job requested is called a snapshot, and
+ * Manifest of a backup of an instance's disks, stored next to its files. One that a job requested is called a snapshot, and
  * does not expire.
  */
 export const InstanceBackup = Type.Object({
   ...StoredBackup.properties,
-  /** The VM's UUID, and its name at the time of the backup. */
+  /** The instance's UUID, and its name at the time of the backup. */
   instance: Type.String({ maxLength: 128 }),
   name: Type.String({ maxLength: 253 }),
+  /** Absent for a VM. */
+  kind: Type.Optional(InstanceKind),
   guest: GuestState,
   /** The size of each disk in MiB. */
   disks: Type.Array(Type.Integer({ minimum: 0 }), { maxItems: 64 }),
-  /** The VM as a manifest describes it, without the fields that may be secret. */
+  /** The instance as a manifest describes it, without the fields that may be secret. */
   spec: Type.Record(Type.String(), Type.Unknown()),
 });
 export type InstanceBackup = Readonly<Static<typeof InstanceBackup>>;

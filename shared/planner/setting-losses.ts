@@ -9,6 +9,7 @@ import { membersByUid } from "#shared/registry/queries/members.ts";
 import { assignedSettings } from "#shared/registry/queries/settings.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { sitesOf } from "#shared/registry/queries/sites.ts";
+import { backupIntervalOf } from "#shared/registry/queries/backup-intervals.ts";
 
 type State = Readonly<RegistryState>;
 /** Whether a host's own file, environment or flags override a setting. False if that is unknown. */
@@ -29,7 +30,7 @@ interface Rule {
 
 const hasDatabases = ({ replicaSets }: State): boolean => replicaSets.size > 0;
 const hasBackups = (state: State): boolean =>
-  hasDatabases(state) || state.instances.values().some((one) => one.backupIntervalH);
+  hasDatabases(state) || state.instances.values().some((one) => backupIntervalOf(state, one));
 const hasBalancers = (state: State): boolean =>
   state.addresses.size > 0 ||
   sitesOf(state).length > 0 ||

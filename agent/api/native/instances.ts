@@ -37,7 +37,7 @@ import { requireInstanceHost } from "./name-lookup.ts";
 import { defineRoutes, READ_CLUSTER, WRITE } from "./route-access.ts";
 import { pickBackup } from "./backup-lookup.ts";
 import type { BackupListing, Found } from "#agent/ports/backup-store.ts";
-import { whyDisksDiffer } from "#shared/instances/backup-plans.ts";
+import { disksOfBackup, whyDisksDiffer } from "#shared/instances/saved-disks.ts";
 import { specFromSaved } from "#shared/manifest/saved-specs.ts";
 import { hvparamsInEffect, parametersOf } from "#shared/model/hypervisor-parameters.ts";
 import { INSTANCE_BACKUPS_SINCE, whyNoBackups, type InstanceBackup } from "#shared/model/instance-backups.ts";
@@ -50,6 +50,7 @@ import { namesOf, type Https } from "#shared/model/https.ts";
 import { whySiteIsTaken } from "#shared/registry/queries/sites.ts";
 import { requireCertificate } from "./https-certificates.ts";
 import type { NativeDeps } from "./native-deps.ts";
+import { backupIntervalOf } from "#shared/registry/queries/backup-intervals.ts";
 
 const READ_INSTANCES: FastifyContextConfig = {
   ...READ_CLUSTER,
@@ -85,15 +86,13 @@ export const instanceRoutes = defineRoutes("Instances", (route, deps) => {
         spec[field] &&= requireInstanceHost(queries, spec[field]).name;
       if (Object.keys(spec.env ?? {}).length > 0)
         requireRulesLevel(queries.registry, SECRETS_SINCE, "variables");
-      if (spec.backup_interval_h)
-        requireRulesLevel(queries.registry, INSTANCE_BACKUPS_SINCE, "backups of VMs");
       requireReferences(queries, [], spec);
       requireAddressTargets(queries, [], spec);
       const context = { view: queries, path: [], newUuid: () => randomUUID() };
       const instance = defineInstance(context, name, spec);
       if (instance.https !== undefined) requireFreeSite(deps, instance.uuid, instance.https);
       const order = creationOrder(context, instance, spec);
-      const rule = backup && (whyNoBackups(instance) ?? whyDisksDiffer(backup, instance));
+      const rule = backup && (whyNoBackups(instance) ?? whyDisksDiffer(disksOfBackup(backup), instance));
       if (rule !== null) throw new AppError("change_refused", { what: `create ${name}`, reason: rule });
       const { steps, locks } = planOnLeader(
         backup === null
@@ -234,7 +233,7 @@ function toDetail(queries: Queries, instance: Instance, showsSecrets: boolean): 
     params: visibleParamsOf(instance, showsSecrets),
     hvparams: visibleHvparamsOf(instance, showsSecrets),
     cpu_model: INSTANCE_KINDS[instance.kind].isVm ? parametersOf(hvparamsInEffect(instance)).cpu_type : null,
-    backup_interval_h: instance.backupIntervalH ?? null,
+    backup_interval_h: backupIntervalOf(queries.registry, instance) || null,
     health_check: instance.health ? describeHealth(instance.health) : null,
     https_host: instance.https ? (namesOf(instance.https)[0] ?? null) : null,
     tags,

@@ -16,7 +16,7 @@ import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { whyDisksDiffer } from "#shared/instances/backup-plans.ts";
+import { disksOfBackup, whyDisksDiffer } from "#shared/instances/saved-disks.ts";
 import { SavedSettings } from "#shared/contract/saved-settings.ts";
 import { InstanceBackup } from "#shared/model/instance-backups.ts";
 import { ENCRYPTED_VERSION } from "#shared/model/stored-backups.ts";
@@ -80,7 +80,7 @@ async function unpack(
   signal: AbortSignal,
 ): Promise<SavedSettings> {
   const backup = await fetchManifest(INSTANCE_BACKUPS, source, id, signal);
-  const reason = whyDisksDiffer(backup, instance);
+  const reason = whyDisksDiffer(disksOfBackup(backup), instance);
   if (reason !== null) throw new Error(reason);
   const keys = backup.version === ENCRYPTED_VERSION ? await readKeys(keyFile) : null;
   await using staging = await makeStaging(into, 0o700);

@@ -77,9 +77,10 @@ export function isPinned(instance: Pick<Instance, "diskTemplate">): boolean {
   return hasLocalDisks(instance) && !DISK_TEMPLATES[instance.diskTemplate].isMirrored;
 }
 
-/** Whether every host that had an instance's disks has left the cluster. */
+/** Whether every host that had an instance's disks has left the cluster, or their restore on another is unfinished. */
 export function hasLostDisks({ members }: Pick<RegistryState, "members">, instance: Instance): boolean {
   const { made, deleting, source, replica } = instance;
+  if (instance.awaitsBackup !== undefined) return !deleting;
   const holders = [diskOwnerOf(instance), source, replica?.host ?? null].filter((peer) => peer !== null);
   if (holders.length === 0 || holders.some((peer) => members.has(peer))) return false;
   return hasLocalDisks(instance) && made && !deleting;

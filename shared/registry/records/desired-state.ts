@@ -91,6 +91,8 @@ export const DesiredState = Type.Object({
   health: Release.properties.health,
   since: Release.properties.since,
   update: UpdateSettings,
+  /** Set if the group got its first disks at level 6 or later, having been created without. */
+  hasNewDisks: Type.Optional(Type.Literal(true)),
   /** These three are set if the group asks for other behavior than the default. Read them with `behaviorOf`. */
   isExclusive: Type.Optional(Type.Literal(true)),
   restart: Type.Optional(Type.Literal("on-failure")),

@@ -56,7 +56,7 @@ export const TemplateSettings = Type.Partial(
           "NICs: maps with network, link, mode, vlan and name. Each instance gets its own addresses.",
       },
     ),
-    backup_interval_h: Type.With(BackupInterval, { description: "Hours between a VM's scheduled backups." }),
+    backup_interval_h: Type.With(BackupInterval, { description: "Hours between scheduled backups." }),
     tags: Type.With(Tags, { description: "Tags of each instance." }),
     auto_balance: Type.Boolean({ description: "Whether an instance restarts elsewhere if its host fails." }),
   }),

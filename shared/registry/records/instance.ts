@@ -213,8 +213,12 @@ export const Instance = Type.Object({
   https: Type.Optional(Https),
   /** The CPU model that was chosen for a new VM. The hypervisor parameter `cpu_type` overrides it. */
   cpuModel: Type.Optional(CpuModel),
-  /** Hours between a VM's scheduled backups. Absent if it has none. */
+  /** Hours between scheduled backups; see `backupIntervalOf`. 0 is stored since level 6. */
   backupIntervalH: Type.Optional(BackupInterval),
+  /** Set if the instance got its first disks at level 6 or later, having been created without. */
+  hasNewDisks: Type.Optional(Type.Literal(true)),
+  /** Set while empty disks stand in for lost ones until a backup arrives: the desired state that then applies again. */
+  awaitsBackup: Type.Optional(Type.Enum(["up", "down", "offline"])),
   /** Whether the instance is restarted elsewhere when its host fails. */
   autoBalance: Type.Boolean(),
   /** The instance's tags, sorted and unique. */

@@ -23,6 +23,7 @@ import {
 import { putFailed, putNode, type NodePlacement } from "./elastic-state-updates.ts";
 import { hasVolumes, volumeDisks, volumeSizesOf } from "#shared/registry/queries/instance-volumes.ts";
 import { sortedTags } from "#shared/registry/records/shared-field-schemas.ts";
+import { VOLUME_BACKUPS_SINCE } from "#shared/model/instance-backups.ts";
 
 /** Creates a node's instance on the chosen host, or records the failure on the node. Returns the changed records. */
 export function createNodeInstance(
@@ -71,7 +72,7 @@ export function renewNodeInstance(
   const fields = instanceFieldsOf(state, node, { ...template, volumes }, { old, index: entry.index });
   if (typeof fields === "string") return fields;
   const renewed: Instance = {
-    ...old,
+    ...(state.level < VOLUME_BACKUPS_SINCE ? old : withBackupInterval(old, fields.backup_interval_h)),
     ...pickFields(
       EMPTY_OPTIONS,
       OPTION_NAMES.filter((name) => name in old),
@@ -91,6 +92,10 @@ export function renewNodeInstance(
     installed: entry.index,
   };
   return putInstance(state, renewed, entry).touched;
+}
+
+function withBackupInterval({ backupIntervalH: _former, ...instance }: Instance, hours?: number): Instance {
+  return hours === undefined ? instance : { ...instance, backupIntervalH: hours };
 }
 
 /** Turns a template into the fields of a node's instance, or returns why it cannot. `old` is renewed at `index`. */

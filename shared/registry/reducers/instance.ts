@@ -39,7 +39,11 @@ import { ruleSince, type EntryContext } from "./define-command.ts";
 import { newSince } from "./level-gated-fields.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { pickFields } from "#shared/lib/pick-fields.ts";
-import { BackupInterval, INSTANCE_BACKUPS_SINCE } from "#shared/model/instance-backups.ts";
+import {
+  BackupInterval,
+  INSTANCE_BACKUPS_SINCE,
+  VOLUME_BACKUPS_SINCE,
+} from "#shared/model/instance-backups.ts";
 import { CONTAINER_FIELDS_SINCE } from "#shared/model/container-mounts.ts";
 import { hasVolumes, whyInvalidVolumes } from "#shared/registry/queries/instance-volumes.ts";
 import { memoryOn } from "#shared/registry/queries/host-load.ts";
@@ -49,13 +53,18 @@ import { Health, HEALTH_MAPS_SINCE } from "#shared/model/health.ts";
 import { Https, SITES_SINCE } from "#shared/model/https.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import { validateSite } from "./site-rules.ts";
+import { storedBackupInterval } from "#shared/registry/queries/backup-intervals.ts";
+import { relaxedSince } from "./level-gated-values.ts";
 
 const Name = Type.String({ pattern: `^[\\w-][\\w.-]{0,${INSTANCE_NAME_CHARS_MAX - 1}}$` });
 const GraceS = Type.Integer({ minimum: 0, maximum: INSTANCE_GRACE_S_MAX });
 const GRACE_S_DEFAULT = 120;
 const { system, memory, vcpus, spindles, disks, nics, params, metadata } = INSTANCE_FIELDS;
-/** 0 turns scheduled backups off. */
-const backupInterval = () => newSince(INSTANCE_BACKUPS_SINCE, Type.Optional(BackupInterval));
+/** 0 turns scheduled backups off. Null returns to the default. */
+const IntervalOrDefault = relaxedSince(
+  { level: VOLUME_BACKUPS_SINCE, what: "the default backup interval", before: BackupInterval },
+  Nullable(BackupInterval),
+);
 /** Null removes either. */
 const SERVING_FIELDS = {
   health: newSince(HEALTH_MAPS_SINCE, Type.Optional(Nullable(Health))),
@@ -81,7 +90,7 @@ const create = ruleSince(
     name: Name,
     kind: GatedInstanceKind,
     cpu_model: newSince(CPU_MODELS_SINCE, Type.Optional(CpuModel)),
-    backup_interval_h: backupInterval(),
+    backup_interval_h: newSince(INSTANCE_BACKUPS_SINCE, Type.Optional(BackupInterval)),
     ...GATED_OPTIONS,
     ...SERVING_FIELDS,
     ...INSTANCE_FIELDS,
@@ -123,6 +132,7 @@ const create = ruleSince(
       return refuse("no_host_fits", { instance: name, reasons: [reason] });
     }
     const { index, at } = entry;
+    const backupIntervalH = storedBackupInterval(state, command.backup_interval_h, spec.disks.length > 0);
     return storeInstance(state, {
       uuid,
       name,
@@ -131,7 +141,7 @@ const create = ruleSince(
       ...(command.health && { health: command.health }),
       ...(command.https && { https: command.https }),
       ...(command.cpu_model !== undefined && { cpuModel: command.cpu_model }),
-      ...(command.backup_interval_h && { backupIntervalH: command.backup_interval_h }),
+      ...(backupIntervalH !== undefined && { backupIntervalH }),
       autoBalance: auto_balance,
       tags: sortedTags(command.tags),
       wanted: desired,
@@ -168,7 +178,7 @@ const change = ruleSince(
     metadata: Type.Optional(metadata),
     ...GATED_OPTIONS,
     ...SERVING_FIELDS,
-    backup_interval_h: backupInterval(),
+    backup_interval_h: newSince(INSTANCE_BACKUPS_SINCE, Type.Optional(IntervalOrDefault)),
     auto_balance: Type.Optional(Type.Boolean()),
     /** For a stopped container that gets its first volume, or loses its last. */
     disk_template: newSince(CONTAINER_FIELDS_SINCE, Type.Optional(Type.Enum(["diskless", "file"]))),
@@ -180,7 +190,10 @@ const change = ruleSince(
     const autoBalance = auto_balance ?? existing.autoBalance;
     const { backupIntervalH: before, health: _health, https: _https, ...others } = existing;
     const { health = existing.health, https = existing.https } = command;
-    const backupIntervalH = command.backup_interval_h ?? before;
+    const { backup_interval_h: hours = before, disks: newDisks = existing.disks } = command;
+    const backupIntervalH = storedBackupInterval(state, hours, newDisks.length > 0);
+    const getsDisks =
+      state.level >= VOLUME_BACKUPS_SINCE && existing.disks.length === 0 && newDisks.length > 0;
     const { disk_template: diskTemplate = existing.diskTemplate } = command;
     const isConverted = diskTemplate !== existing.diskTemplate;
     if (isConverted && existing.wanted === "up") return desiredStateConflict(existing, "change the disks of");
@@ -190,7 +203,8 @@ const change = ruleSince(
       ...pickFields(command, COPIED_FIELDS),
       ...(isConverted && { diskTemplate, made: false, source: null }),
       autoBalance,
-      ...(backupIntervalH && { backupIntervalH }),
+      ...(backupIntervalH !== undefined && { backupIntervalH }),
+      ...(getsDisks && ({ hasNewDisks: true } as const)),
       ...(health && { health }),
       ...(https && { https }),
     };
@@ -231,19 +245,30 @@ const start = ruleSince(2, { uuid: Uuid }, (state, { uuid }, entry) => {
   if (existing === undefined) return instanceNotFound(uuid);
   if (existing.deleting) return refuse("instance_not_found", { instance: existing.name });
   if (existing.wanted === "offline") return desiredStateConflict(existing, "start");
-  return putInstance(state, { ...existing, wanted: "up", started: entry.index }, entry);
+  const { awaitsBackup: _ended, ...others } = existing;
+  return putInstance(state, { ...others, wanted: "up", started: entry.index }, entry);
 });
 
 /** Sets an instance's desired state to `offline` if requested, else to `down`, even from `offline`. */
 const stop = ruleSince(
   2,
-  { uuid: Uuid, grace_s: Type.Optional(GraceS), offline: Type.Optional(Type.Boolean()) },
-  (state, { uuid, grace_s: graceS = GRACE_S_DEFAULT, offline = false }, entry) => {
+  {
+    uuid: Uuid,
+    grace_s: Type.Optional(GraceS),
+    offline: Type.Optional(Type.Boolean()),
+    /** Sets or clears `awaitsBackup`. A start clears it too. */
+    awaits_backup: newSince(VOLUME_BACKUPS_SINCE, Type.Optional(Type.Boolean())),
+  },
+  (state, { uuid, grace_s: graceS = GRACE_S_DEFAULT, offline = false, ...command }, entry) => {
     const existing = state.instances.get(uuid);
     if (existing === undefined) return instanceNotFound(uuid);
     if (offline && existing.wanted === "up") return desiredStateConflict(existing, "take offline");
     const desired = offline ? "offline" : "down";
-    return putInstance(state, { ...withoutMigration(existing), wanted: desired, graceS }, entry);
+    const { awaitsBackup, ...others } = withoutMigration(existing);
+    const awaited = (command.awaits_backup ?? awaitsBackup) && {
+      awaitsBackup: awaitsBackup ?? existing.wanted,
+    };
+    return putInstance(state, { ...others, ...awaited, wanted: desired, graceS }, entry);
   },
 );
 

@@ -44,6 +44,7 @@ import { done, refuse, type Done, type Refused, type Touched } from "./result-ty
 import { GatedHttps, validateSite } from "./site-rules.ts";
 import { Health, HEALTH_MAPS_SINCE, HealthPath } from "#shared/model/health.ts";
 import { relaxedSince } from "./level-gated-values.ts";
+import { changeBackupIntervals, getsFirstDisks } from "./group-backups.ts";
 
 // Users' changes of a native scaling group. Each only records the desired state, and that a job waits for it.
 // ./scaling-group-step.ts applies what the reconciler does about it.
@@ -149,6 +150,7 @@ const define = ruleSince(
         },
         {
           update,
+          ...(getsFirstDisks(state, before.profile, profile) && { hasNewDisks: true }),
           ...(command.exclusive && { isExclusive: true }),
           ...(command.restart && { restart: command.restart }),
           ...(command.auto_replace === false && { autoReplace: false }),
@@ -300,11 +302,14 @@ function request(
   // A change of size leaves the status of a running rollout as it is.
   const shown = rollout !== null && release === undefined ? {} : ACTIONS[kind];
   const waiter = { action, wantsRelease: release !== undefined };
-  return putGroup(
-    state,
-    withState({ ...group, ...shown }, { waiting: [...waiting, waiter], retries: 0 }),
-    entry,
-  );
+  return [
+    ...(release === undefined ? [] : changeBackupIntervals(state, group, entry)),
+    ...putGroup(
+      state,
+      withState({ ...group, ...shown }, { waiting: [...waiting, waiter], retries: 0 }),
+      entry,
+    ),
+  ];
 }
 
 function withRollout(group: ReconciledGroup, release: Release, prunesVolumes?: true): ReconciledGroup {

@@ -2,6 +2,7 @@ import { expect, test } from "vitest";
 
 import { recoveryJob, rollbackJob } from "#shared/manifest/group-jobs.ts";
 import { GroupWorld } from "./group-world.ts";
+import { backupIntervalOf } from "#shared/registry/queries/backup-intervals.ts";
 
 // A scaling group's volumes outlast its releases.
 
@@ -76,4 +77,39 @@ test("recover keeps the volumes of a host that responds, and replaces those of a
   expect(await world.outcomeOf(world.act((action) => recoveryJob(action, world.group())))).toBe("success");
   expect(dataOf(world)).toContainEqual(kept);
   expect(dataOf(world).map(({ host }) => host)).not.toContain(lost?.host);
+});
+
+const intervalsOf = (world: GroupWorld) =>
+  world.instances().map((one) => backupIntervalOf(world.view.registry, one));
+
+test("a change of backup_interval_h alone replaces and restarts no instance, even with a root disk", async () => {
+  const disks = ["64M"];
+  const world = await started(DATA, { disks });
+  const runsOf = () =>
+    world
+      .instances()
+      .map(({ uuid, installed, started, restarted }) => ({ uuid, installed, started, restarted }));
+  const before = runsOf();
+  expect(intervalsOf(world)).toEqual([24, 24]);
+  for (const [given, hours] of [
+    [{ backup_interval_h: 6 }, 6],
+    [{ backup_interval_h: 0 }, 0],
+    [{}, 24],
+  ] as const) {
+    const next = web("one", DATA, { disks, ...given });
+    expect([...world.plan(next).losses.values()]).toEqual([]);
+    expect(await world.outcomeOf(world.apply(next))).toBe("success");
+    expect([intervalsOf(world), runsOf()]).toEqual([[hours, hours], before]);
+  }
+  const rollback = world.act((action) => rollbackJob(world.view, action, world.group(), "a"));
+  expect(await world.outcomeOf(rollback)).toBe("success");
+  expect([intervalsOf(world), runsOf()]).toEqual([[0, 0], before]);
+});
+
+test("a release gives its backup_interval_h to the instances that keep their volumes", async () => {
+  const world = await started(DATA, { backup_interval_h: 0 });
+  expect(await world.outcomeOf(world.apply(web("two", DATA, { backup_interval_h: 2 })))).toBe("success");
+  expect(intervalsOf(world)).toEqual([2, 2]);
+  expect(await world.outcomeOf(world.apply(web("three")))).toBe("success");
+  expect(intervalsOf(world)).toEqual([24, 24]);
 });

@@ -530,7 +530,7 @@ describe("a scaling group", () => {
     [{ image: "os", disks: ["1G"], disk_template: "drbd" }, "web/disk_template: a scaling group replaces"],
     [{ disks: ["1G"], disk_template: "plain" }, "web/disk_template: plain is for virtual machines"],
     [{ min_memory: "1G" }, "web/min_memory: must not be above memory"],
-    [{ backup_interval_h: 1 }, "web/backup_interval_h: only VMs have backups"],
+    [{ backup_interval_h: 1 }, "web/backup_interval_h: it has no disks or volumes"],
     [{ image: "os", hvparams: { cpu_typ: "host" } }, "web/hvparams: Unknown parameter"],
     [{ group: "edge" }, "web/group: the group edge does not exist"],
   ])("refuses %j, and says why", (fields, message) => {

@@ -1,0 +1,35 @@
+import { DAILY_H, VOLUME_BACKUPS_SINCE } from "#shared/model/instance-backups.ts";
+import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { elasticNodeOf } from "./elastic-clusters.ts";
+import { isCreatedAtLevelSix } from "./private-ports.ts";
+
+type State = Readonly<RegistryState>;
+
+/** Whether an instance, or its scaling group, already had disks before `VOLUME_BACKUPS_SINCE`. */
+export function hasOldDisks(state: State, instance: Instance): boolean {
+  const group = state.elasticClusters.get(elasticNodeOf(state, instance.uuid)?.cluster ?? "");
+  if (instance.hasNewDisks || group?.desiredState?.hasNewDisks) return false;
+  return !isCreatedAtLevelSix(state, group?.initAt ?? instance.createdAt);
+}
+
+/**
+ * Returns the hours between an instance's scheduled backups: 0 if its data is declared to need none, and undefined if it
+ * has none only because nothing was said. The new disks of a program or container are backed up daily by default.
+ */
+export function backupIntervalOf(state: State, instance: Instance): number | undefined {
+  const { backupIntervalH, kind, disks } = instance;
+  if (disks.length === 0) return undefined;
+  if (backupIntervalH !== undefined) return backupIntervalH;
+  return INSTANCE_KINDS[kind].isVm || kind === "fake" || hasOldDisks(state, instance) ? undefined : DAILY_H;
+}
+
+/** Returns what a record or a profile stores for a spec's `backup_interval_h`. Older agents store no 0. */
+export function storedBackupInterval(
+  { level }: Pick<State, "level">,
+  hours: number | null | undefined,
+  hasDisks: boolean,
+): number | undefined {
+  return hours === 0 && (level < VOLUME_BACKUPS_SINCE || !hasDisks) ? undefined : (hours ?? undefined);
+}

@@ -1,0 +1,50 @@
+import { canonicalJson } from "#shared/lib/canonical-json.ts";
+import { isRecord } from "#shared/lib/json.ts";
+import { VOLUME_BACKUPS_SINCE } from "#shared/model/instance-backups.ts";
+import { isSet } from "#shared/model/instance-fields.ts";
+import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
+import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import type { EntryContext } from "./define-command.ts";
+import { putNode, runInstanceCommand } from "./elastic-state-updates.ts";
+import type { Touched } from "./result-types.ts";
+
+// What a scaling group's new profile means for the backups of its instances.
+
+function propertiesOf({ profiles }: RegistryState, id: string): Readonly<Record<string, unknown>> {
+  const { properties } = profiles.get(id)?.spec ?? {};
+  return isRecord(properties) ? properties : {};
+}
+
+/** Whether a group's instances had no disks under one profile, and have some under the next. */
+export function getsFirstDisks(state: RegistryState, before: string, after: string): boolean {
+  const hasDisks = (id: string): boolean => {
+    const { disks, volumes, system } = propertiesOf(state, id);
+    // The properties of other types of profiles do not show their disks.
+    return system === undefined || isSet(disks) || isSet(volumes);
+  };
+  return state.level >= VOLUME_BACKUPS_SINCE && !hasDisks(before) && hasDisks(after);
+}
+
+/**
+ * Gives the group's profile to each instance whose own differs only in `backup_interval_h`. A rollout would otherwise
+ * replace the instance, and discard the disks that were to be backed up.
+ */
+export function changeBackupIntervals(
+  state: RegistryState,
+  { id, profile }: ElasticCluster,
+  entry: EntryContext,
+): readonly Touched[] {
+  if (state.level < VOLUME_BACKUPS_SINCE) return [];
+  const { backup_interval_h: hours, ...others } = propertiesOf(state, profile);
+  const outdated = nodesOfCluster(state, id).filter((node) => node.profile !== profile);
+  return [...Map.groupBy(outdated, (node) => node.profile)].flatMap(([former, nodes]) => {
+    const { backup_interval_h: formerHours, ...same } = propertiesOf(state, former);
+    if (formerHours === hours || canonicalJson(same) !== canonicalJson(others)) return [];
+    const change = { backup_interval_h: hours === undefined ? null : Number(hours) };
+    return nodes.flatMap((node) => [
+      ...runInstanceCommand(state, "instance.change", { uuid: node.instance, ...change }, entry),
+      putNode(state, { ...node, profile }),
+    ]);
+  });
+}
