@@ -6,6 +6,7 @@ import { DatabasePassword, LoginName, LoginRole } from "#shared/model/database-l
 import { Sha256 } from "#shared/model/images.ts";
 import { ShardingFields } from "#shared/model/sharding.ts";
 import { SyncStatus } from "#shared/model/sync-status.ts";
+import { BackupStanding } from "#shared/model/stored-backups.ts";
 
 export { DATABASE_ACCESS_SINCE } from "#shared/registry/records/replica-set.ts";
 export { SHARDING_ROLES_SINCE } from "#shared/registry/records/sharding.ts";
@@ -13,7 +14,13 @@ export type { ShardingStatus } from "#shared/model/sharding-status.ts";
 export { DatabasePassword, LoginRole };
 
 /** Response to an asynchronous request; follow its progress with GET jobs/{id}. */
-export const StartedJob = Type.Object({ job: Type.Integer() });
+export const StartedJob = Type.Object({
+  job: Type.Integer(),
+  /** Doubts about the backup that the job restores. */
+  warnings: Type.Optional(Type.Array(Type.String())),
+});
+
+export type StartedJob = Type.Static<typeof StartedJob>;
 
 /** Replica sets whose backups are too old, missing or failing. */
 const OverdueBackupSets = Type.Array(
@@ -76,6 +83,7 @@ export const BackupList = Type.Object({
       checked: Type.String(),
       /** A host that can access the backup. */
       found_at: Type.String(),
+      ...BackupStanding,
     }),
   ),
   late: OverdueBackupSets,
@@ -323,4 +331,6 @@ export const RestoreRequest = Type.Object({
   /** Backup ID from GET databases/backups. Required unless `file` is given. */
   backup: Type.Optional(Type.String({ minLength: 1, maxLength: 512 })),
   file: Type.Optional(UploadedDump),
+  /** If true, the restore is refused unless the backup key authenticates the backup. Since 0.6. */
+  authenticated: Type.Optional(Type.Boolean()),
 });

@@ -4,6 +4,7 @@ import { Nullable } from "#shared/model/nullable.ts";
 import { INSTANCE_GRACE_S_MAX } from "#shared/registry/limits.ts";
 import { fields, InstanceSpec, Name, Size } from "./manifest-fields.ts";
 import { GuestState } from "#shared/model/instance-backups.ts";
+import { BackupStanding } from "#shared/model/stored-backups.ts";
 
 // Instances in the native API (docs/reference/api/native.md).
 
@@ -71,7 +72,14 @@ export const NewInstance = Type.Object(
   { name: Text, from: Type.Optional(BackupReference), ...InstanceSpec.properties },
   closed,
 );
-export const InstanceRestoreRequest = Type.Object({ backup: BackupReference }, closed);
+export const InstanceRestoreRequest = Type.Object(
+  {
+    backup: BackupReference,
+    /** If true, the restore is refused unless the backup key authenticates the backup. Since 0.6. */
+    authenticated: Type.Optional(Type.Boolean()),
+  },
+  closed,
+);
 
 export const InstanceBackupList = Type.Object({
   backups: Type.Array(
@@ -87,6 +95,7 @@ export const InstanceBackupList = Type.Object({
       encrypted: Type.Boolean(),
       /** A host that can read the backup. */
       found_at: Text,
+      ...BackupStanding,
     }),
   ),
   /** Hosts that did not list their backups. */

@@ -6,7 +6,6 @@ import {
   whyNoBackups,
   type InstanceBackup,
 } from "#shared/model/instance-backups.ts";
-import { hasClusterTag } from "#shared/registry/queries/backup-ids.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
@@ -39,7 +38,9 @@ const HOUR_MS = 3_600_000;
 
 type State = Readonly<RegistryState>;
 /** A backup and a host that can read it. */
-export type Located = Pick<InstanceBackup, "id" | "kind" | "disks" | "spec"> & { readonly peer: MemberId };
+export type Located = Pick<InstanceBackup, "id" | "kind" | "disks" | "spec" | "authenticated"> & {
+  readonly peer: MemberId;
+};
 
 /** Throws `upgrade_required` if an agent of the cluster may be unable to back up an instance of this kind. */
 export function requireBackupsSupported(state: State, kind: Instance["kind"]): void {
@@ -73,13 +74,12 @@ export function onItsHost(
     : unreachableFailure(host);
 }
 
-/** Groups the backups that expire by instance: the scheduled ones that this cluster made. */
+/** Groups the backups that can expire by instance: the scheduled ones, whoever made them. */
 export function scheduledBackups(
-  state: State,
   backups: readonly InstanceBackup[],
 ): ReadonlyMap<string, readonly InstanceBackup[]> {
-  const own = backups.filter(({ id, job }) => job === null && hasClusterTag(state, id));
-  return Map.groupBy(own, ({ instance }) => instance);
+  const scheduled = backups.filter(({ job }) => job === null);
+  return Map.groupBy(scheduled, ({ instance }) => instance);
 }
 
 /** Whether an instance's scheduled backup is due. It waits for the instance's jobs, which may be replacing the disks. */

@@ -79,7 +79,12 @@ const KINDS = {
   import_instance: kind({
     body: Type.Object({
       ...NewInstanceFields,
-      from: Type.Object({ peer: Peer, name: Type.String(), isBackup: Type.Optional(Type.Boolean()) }),
+      from: Type.Object({
+        peer: Peer,
+        name: Type.String(),
+        isBackup: Type.Optional(Type.Boolean()),
+        authenticated: Type.Optional(Type.Boolean()),
+      }),
     }),
     plan: (view, { wish: spec, from }, constraints) => importInstance(view, spec, from, constraints),
   }),

@@ -45,6 +45,7 @@ import { sharedCpuModel } from "./cpu-selection.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import { hostLoad } from "#shared/registry/queries/host-load.ts";
 import type { AllocationRequest } from "./host-evaluation.ts";
+import { authenticationOf } from "#shared/registry/queries/usable-backups.ts";
 
 // Plans every instance operation. All dialects use these plans and add their own operation names and parameters.
 
@@ -278,7 +279,12 @@ export function exportInstance(view: ClusterView, instance: Instance, to: Member
 export function importInstance(
   view: ClusterView,
   spec: NewInstance,
-  from: { readonly peer: MemberId; readonly name: string; readonly isBackup?: boolean },
+  from: {
+    readonly peer: MemberId;
+    readonly name: string;
+    readonly isBackup?: boolean;
+    readonly authenticated?: boolean;
+  },
   constraints: PlacementConstraints = {},
 ): InstancePlan {
   const isUp = spec.wanted === "up";
@@ -297,7 +303,7 @@ export function importInstance(
   const { uuid } = spec;
   const [task, params] =
     from.isBackup === true
-      ? [RESTORE_TASK, { backup: from.name, isNew: true }]
+      ? [RESTORE_TASK, { backup: from.name, isNew: true, ...authenticationOf(from) }]
       : [IMPORT_TASK, { export: from.name }];
   const fetch = hostTaskStep(task, host, { uuid, ...params, from: from.peer }, DISK_TASK_TIMEOUT_MS);
   const start = [commands({ type: "instance.start", uuid }), settleStep(uuid, host, START_MS_MAX)];

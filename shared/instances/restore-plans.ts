@@ -2,6 +2,7 @@ import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import { VOLUME_BACKUPS_SINCE, whyNoBackups } from "#shared/model/instance-backups.ts";
 import type { InstanceExport } from "#shared/model/instance-reports.ts";
 import { hasLostDisks, hasUnreplicatedData } from "#shared/registry/queries/instances.ts";
+import { authenticationOf } from "#shared/registry/queries/usable-backups.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { onItsHost, RESTORE_TASK, type Located } from "./backup-plans.ts";
@@ -33,6 +34,7 @@ export function restoreInstance(view: ClusterView, instance: Instance, backup: L
   return replaceDisks(view, instance, disksOfBackup(backup), RESTORE_TASK, {
     backup: backup.id,
     from: backup.peer,
+    ...authenticationOf(backup),
   });
 }
 

@@ -23,6 +23,7 @@ import { cloneState } from "./state-transaction.ts";
 import { collectionsAt } from "./tables.ts";
 import { updateRecordVersions } from "./record-versions.ts";
 import { deleteJoinTokens } from "#shared/registry/reducers/join-token.ts";
+import { ancestryAfterRecovery } from "#shared/registry/queries/backup-ids.ts";
 
 /** Default uid of a recovering host, as in Redis Enterprise's bootstrap requests. */
 const FIRST_UID = 1;
@@ -36,6 +37,8 @@ export interface Recovery {
   readonly overrideRackId?: boolean;
   readonly at: EpochMs;
   readonly incarnation: number;
+  /** A random id, which distinguishes this recovery's backups from those of all others. Without it, they share a tag. */
+  readonly lineage?: string;
 }
 
 /**
@@ -64,7 +67,9 @@ export function recoverState(copy: Readonly<RegistryState>, recovery: Recovery):
   const { slot, record } = ownRecord(state, recovery);
   // The host's start count may have been reset; a lower session number would be rejected as stale forever.
   state.sessions.delete(record.peer);
-  state.cluster = { ...cluster, incarnation: recovery.incarnation, recoveredAt: state.at };
+  const { incarnation, lineage } = recovery;
+  const ancestry = lineage && ancestryAfterRecovery(copy, { lineage, host: record.name, atMs: state.at });
+  state.cluster = { ...cluster, incarnation, recoveredAt: state.at, ...(ancestry && { ancestry }) };
   const touched: readonly Touched[] = [
     recordSet("cluster", ""),
     ...takeSlot(state, slot, record),

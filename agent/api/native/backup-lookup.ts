@@ -4,6 +4,8 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import type { StoredBackup } from "#shared/model/stored-backups.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
+import { backupToRestore, standingOf } from "#shared/registry/queries/usable-backups.ts";
+import { warningsAbout } from "#shared/lib/backup-choice.ts";
 
 /** Lists backups and the unreachable hosts. Queries all hosts, since backups stay behind when their subject moves. */
 export async function listAllBackups<M extends StoredBackup>(
@@ -17,16 +19,48 @@ export async function listAllBackups<M extends StoredBackup>(
   return { backups, unreached: unreached.map(({ name }) => name) };
 }
 
-/** Selects a backup from all hosts. The `not_found` error lists unreachable hosts, which may have it. */
-export async function pickBackup<M extends StoredBackup>(
+/** A backup to restore, and what the operator should know about it. */
+export type Chosen<M extends StoredBackup> = Found<M> & { readonly warnings: readonly string[] };
+
+/**
+ * Finds a backup by id, or else chooses one by `backupToRestore` for the first of the `subjects` that has any. Rejects
+ * with `not_found`.
+ */
+export async function chooseFromAllHosts<M extends StoredBackup>(
   queries: Queries,
   listing: BackupListing<M> | undefined,
   text: string,
-  pick: (newestFirst: readonly Found<M>[]) => Found<M> | undefined,
-): Promise<Found<M>> {
+  subjects: readonly ((backup: Found<M>) => boolean)[] = [],
+): Promise<Chosen<M>> {
   const { backups, unreached } = await listAllBackups(queries, listing);
-  const found = pick(backups);
-  if (found !== undefined) return found;
-  const suffix = unreached.length === 0 ? "" : ` (no response from ${formatNameList(unreached)})`;
-  throw new AppError("not_found", { what: `the backup ${text}${suffix}` });
+  const named = backups.find(({ id }) => id === text);
+  if (named !== undefined)
+    return { ...named, warnings: warningsAbout({ id: text, ...standingOf(queries.registry, named) }) };
+  const series = subjects.map((isOfSubject) => backups.filter(isOfSubject)).find((all) => all.length > 0);
+  const { backup, warnings } = backupToRestore(queries.registry, series ?? []);
+  if (backup !== undefined) return { ...backup, warnings };
+  const notes = [
+    ...warnings,
+    ...(unreached.length === 0 ? [] : [`no response from ${formatNameList(unreached)}`]),
+  ];
+  throw new AppError("not_found", {
+    what: `the backup ${text}${notes.length === 0 ? "" : ` (${notes.join("; ")})`}`,
+  });
+}
+
+/** Rejects if a client chose the backup because it was authenticated, and it no longer is. */
+export function requireStillAuthenticated(
+  { id, authenticated }: Pick<StoredBackup, "id" | "authenticated">,
+  isExpected = false,
+): void {
+  if (isExpected && authenticated !== true)
+    throw new AppError("change_refused", {
+      what: `restore ${id}`,
+      reason: "it is not authenticated by the backup key",
+    });
+}
+
+/** Returns the field of a started job's response that warns about its backup. */
+export function warningsOf(backup: Pick<Chosen<StoredBackup>, "warnings"> | null): { warnings?: string[] } {
+  return backup === null || backup.warnings.length === 0 ? {} : { warnings: [...backup.warnings] };
 }

@@ -15,6 +15,7 @@ import { membersByUid } from "#shared/registry/queries/members.ts";
 import { DATABASE_ACCESS_SINCE } from "#shared/registry/records/replica-set.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
+import { warningsOf } from "./backup-lookup.ts";
 import { requireBackup, uploadedDump } from "./database-list-and-backups.ts";
 import { findSet, jobStarter } from "./database-lookup.ts";
 import { requireShardingLevel, withStoredNames } from "./database-replica-sets.ts";
@@ -63,7 +64,10 @@ export const databaseCreationRoutes = defineRoutes("Databases", (route, deps) =>
         ...(password !== undefined && { user: await encrypt(`${name}:${password}`, base.copies[0]) }),
         ...(source !== null && { source: { address: source.address, ...(login && { login }) } }),
       };
-      if (backup !== null) return startJob(request, reply, createFromBackup(queries.registry, set, backup));
+      if (backup !== null) {
+        const started = await startJob(request, reply, createFromBackup(queries.registry, set, backup));
+        return { ...started, ...warningsOf(backup) };
+      }
       const dump = checksum === undefined ? null : await uploadedDump(queries, imageFiles, checksum);
       const restore = dump && { restore: { replicaset: set.replicaset, ...dump } };
       return startJob(request, reply, databaseJobSpec({ what: "create_database", set, ...restore }, name));

@@ -12,7 +12,8 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 import { requireRulesLevel, requireRulesLevelFor } from "#shared/registry/rules-level-requirements.ts";
-import { isOwnBackup } from "#shared/registry/queries/backup-ids.ts";
+import { authenticationOf, standingOf } from "#shared/registry/queries/usable-backups.ts";
+import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import { mergeBackupStatuses } from "#shared/databases/backup-policy.ts";
 import {
   backupJobSpec,
@@ -30,7 +31,12 @@ import { JOB_NOTE } from "./jobs.ts";
 import type { ImageFiles } from "#agent/ports/images.ts";
 import { DATABASE_ACCESS_SINCE, type ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { BACKUPS_FEATURE } from "#shared/model/settings.ts";
-import { listAllBackups, pickBackup } from "./backup-lookup.ts";
+import {
+  chooseFromAllHosts,
+  listAllBackups,
+  requireStillAuthenticated,
+  type Chosen,
+} from "./backup-lookup.ts";
 import { isSyncing } from "#shared/databases/ha/readiness.ts";
 
 /** Route config for reads that include live data reported by hosts, which is not in the registry. */
@@ -129,13 +135,13 @@ export const databaseRoutes = defineRoutes("Databases", (route, { jobs, queries,
     });
 });
 
-type RestoreSource = { readonly backup?: string; readonly file?: string };
+type RestoreSource = { readonly backup?: string; readonly file?: string; readonly authenticated?: boolean };
 
 async function restoreInPlace(
   queries: Queries,
   files: ImageFiles,
   text: string,
-  { backup = "", file }: RestoreSource,
+  { backup = "", file, authenticated }: RestoreSource,
 ): Promise<JobSpec> {
   const { registry } = queries;
   const node = resolvePrimary(queries, text);
@@ -152,7 +158,7 @@ async function restoreInPlace(
       reason: `its replica is on ${name}, which is down; start, replace or remove that host first`,
     });
   const data = await (file === undefined
-    ? storedBackup(queries, backup, peer)
+    ? storedBackup(queries, backup, peer).then((found) => backupSource(found, authenticated))
     : uploadedDump(queries, files, file));
   return restoreJobSpec(peer, set.uuid, { node, ...data });
 }
@@ -161,28 +167,27 @@ async function restoreOnNewReplicas(
   queries: Queries,
   files: ImageFiles,
   { uuid: replicaset, name = replicaset, nodes, copies = nodes.length }: ReplicaSet,
-  { backup = "", file }: RestoreSource,
+  { backup = "", file, authenticated }: RestoreSource,
 ): Promise<JobSpec> {
   requireRulesLevel(queries.registry, LOST_DATABASES_SINCE, "restoring a database that has no replica left");
-  const byId = (all: readonly FoundBackup[]) => all.find(({ id }) => id === backup);
-  const found = file === undefined ? await pickBackup(queries, queries.databaseBackups, backup, byId) : null;
-  const data = found === null ? await uploadedDump(queries, files, file ?? "") : { backup, from: found.peer };
+  const found =
+    file === undefined ? await chooseFromAllHosts(queries, queries.databaseBackups, backup) : null;
+  const data =
+    found === null ? await uploadedDump(queries, files, file ?? "") : backupSource(found, authenticated);
   const uuids = Array.from({ length: copies }, () => crypto.randomUUID());
   const replicas = { engine: found?.engine ?? "redis", uuids };
   return databaseJobSpec({ what: "restore_database", replicaset, ...data, replicas }, name);
 }
 
 /** Finds a backup for a restore on `peer`. One on another host is transferred over the mesh. */
-async function storedBackup(
-  queries: Queries,
-  backup: string,
-  peer: MemberId,
-): Promise<Omit<RestoreParams, "node">> {
-  const pick = (found: readonly FoundBackup[] = []) => found.find(({ id }) => id === backup);
-  const { peer: from } =
-    pick(await queries.databaseBackups?.of([peer])) ??
-    (await pickBackup(queries, queries.databaseBackups, backup, pick));
-  return { backup, from };
+async function storedBackup(queries: Queries, backup: string, peer: MemberId): Promise<FoundBackup> {
+  const local = (await queries.databaseBackups?.of([peer]))?.find(({ id }) => id === backup);
+  return local ?? chooseFromAllHosts(queries, queries.databaseBackups, backup);
+}
+
+function backupSource(found: FoundBackup, mustBeAuthenticated?: boolean): Omit<RestoreParams, "node"> {
+  requireStillAuthenticated(found, mustBeAuthenticated);
+  return { backup: found.id, from: found.peer, ...authenticationOf(found) };
 }
 
 /** Describes an uploaded RDB file for a restore. Rejects with `not_found` if no host has it. */
@@ -219,22 +224,15 @@ async function bestNodeToDump({ registry, engines, membership }: Queries, node: 
 }
 
 /** Finds a backup by id, or the newest one of a named, possibly deleted, database. Rejects with `not_found`. */
-export function requireBackup(queries: Queries, text: string): Promise<FoundBackup> {
+export function requireBackup(queries: Queries, text: string): Promise<Chosen<DatabaseBackup>> {
   const set = setOf(queries.registry, text)?.uuid ?? text;
   // A replica keeps its name when its database is renamed.
   const isNamed = ({ settings, node }: FoundBackup): boolean => (settings?.name ?? node) === text;
-  return pickBackup(
-    queries,
-    queries.databaseBackups,
-    text,
-    (newestFirst) =>
-      newestFirst.find(({ id }) => id === text) ??
-      newestFirst.find(({ replicaset }) => replicaset === set) ??
-      // Another cluster that shares the backup store may have a database with the same name.
-      newestFirst.find((one) => isNamed(one) && isOwnBackup(queries.registry, one)) ??
-      newestFirst.find(isNamed) ??
-      newestFirst.find(({ node }) => node === text),
-  );
+  return chooseFromAllHosts(queries, queries.databaseBackups, text, [
+    ({ replicaset }) => replicaset === set,
+    isNamed,
+    ({ node }) => node === text,
+  ]);
 }
 
 function setOf(registry: Queries["registry"], text: string) {
@@ -276,7 +274,14 @@ function toWire(registry: Queries["registry"], found: FoundBackup): BackupList["
     at_ms: at,
     position,
   };
-  return { ...what, bytes, sha256, checked, found_at: nameOf(registry, peer) };
+  return {
+    ...what,
+    bytes,
+    sha256,
+    checked,
+    found_at: nameOf(registry, peer),
+    ...standingOf(registry, found),
+  };
 }
 
 function aliveDatabaseHosts({ registry, membership }: Queries): readonly MemberId[] {

@@ -7,9 +7,15 @@ import type { InstancePlan } from "#shared/instances/job-steps.ts";
 import { INSTANCE_BACKUPS_SINCE } from "#shared/model/instance-backups.ts";
 import { ENCRYPTED_VERSION } from "#shared/model/stored-backups.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
+import { standingOf } from "#shared/registry/queries/usable-backups.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
-import { listAllBackups, pickBackup } from "./backup-lookup.ts";
+import {
+  chooseFromAllHosts,
+  listAllBackups,
+  requireStillAuthenticated,
+  warningsOf,
+} from "./backup-lookup.ts";
 import { requireInstance, requireInstanceBackup } from "./instances.ts";
 import { JOB_NOTE } from "./jobs.ts";
 import { defineRoutes, OPERATE, READ_CLUSTER, WRITE } from "./route-access.ts";
@@ -35,16 +41,17 @@ export const instanceBackupRoutes = defineRoutes("Instances", (route, deps) => {
       const { registry } = queries;
       const { backups, unreached } = await listAllBackups(queries, instanceBackups);
       return {
-        backups: backups.map(({ id, instance, name, at, bytes, guest, job, version, peer }) => ({
-          id,
+        backups: backups.map(({ instance, name, bytes, guest, job, version, peer, ...backup }) => ({
+          id: backup.id,
           instance: registry.instances.get(instance)?.name ?? name,
           instance_uuid: instance,
           kind: job === null ? ("scheduled" as const) : ("snapshot" as const),
-          at_ms: at,
+          at_ms: backup.at,
           bytes,
           guest,
           encrypted: version === ENCRYPTED_VERSION,
           found_at: nameOf(registry, peer),
+          ...standingOf(registry, backup),
         })),
         not_reached: unreached,
       };
@@ -64,9 +71,11 @@ export const instanceBackupRoutes = defineRoutes("Instances", (route, deps) => {
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
       const backup = await requireInstanceBackup(deps, request.body.backup);
+      requireStillAuthenticated(backup, request.body.authenticated);
       const instance = requireInstance(queries, request.params.instance);
       const op = { name: "INSTANCE_RESTORE", params: { instance_name: instance.name, backup: backup.id } };
-      return submit(request, reply, op, restoreInstance(queries, instance, backup));
+      const started = await submit(request, reply, op, restoreInstance(queries, instance, backup));
+      return { ...started, ...warningsOf(backup) };
     });
 
   route("DELETE /instance-backups/:backup", WRITE)
@@ -74,9 +83,7 @@ export const instanceBackupRoutes = defineRoutes("Instances", (route, deps) => {
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
       const { backup: id } = request.params;
-      const backup = await pickBackup(queries, instanceBackups, id, (all) =>
-        all.find((one) => one.id === id),
-      );
+      const backup = await chooseFromAllHosts(queries, instanceBackups, id);
       const op = { name: "INSTANCE_BACKUP_DELETE", params: { instance_name: backup.name, backup: id } };
       return submit(request, reply, op, { steps: [deleteBackupStep(backup)], locks: [] });
     });

@@ -35,14 +35,15 @@ import { JOB_NOTE } from "./jobs.ts";
 import { applyManifest } from "./manifest-applier.ts";
 import { requireInstanceHost } from "./name-lookup.ts";
 import { defineRoutes, READ_CLUSTER, WRITE } from "./route-access.ts";
-import { pickBackup } from "./backup-lookup.ts";
+import { chooseFromAllHosts, warningsOf, type Chosen } from "./backup-lookup.ts";
 import type { BackupListing, Found } from "#agent/ports/backup-store.ts";
 import { disksOfBackup, whyDisksDiffer } from "#shared/instances/saved-disks.ts";
 import { specFromSaved } from "#shared/manifest/saved-specs.ts";
 import { hvparamsInEffect, parametersOf } from "#shared/model/hypervisor-parameters.ts";
 import { INSTANCE_BACKUPS_SINCE, whyNoBackups, type InstanceBackup } from "#shared/model/instance-backups.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
-import { hasClusterTag } from "#shared/registry/queries/backup-ids.ts";
+import { incarnationTagOf } from "#shared/registry/queries/backup-ids.ts";
+import { authenticationOf } from "#shared/registry/queries/usable-backups.ts";
 import { cpuLimitOf } from "#shared/model/vcpus.ts";
 import { healthWaitStages } from "#shared/instances/health-wait.ts";
 import { describeHealth } from "#shared/model/health.ts";
@@ -100,7 +101,7 @@ export const instanceRoutes = defineRoutes("Instances", (route, deps) => {
           : {
               ...order,
               what: "import_instance",
-              from: { peer: backup.peer, name: backup.id, isBackup: true },
+              from: { peer: backup.peer, name: backup.id, isBackup: true, ...authenticationOf(backup) },
             },
       );
       const params = { instance_name: name, os_type: spec.image };
@@ -113,7 +114,7 @@ export const instanceRoutes = defineRoutes("Instances", (route, deps) => {
       endIfDryRun(request);
       const job = await jobs.submit({ ...creation, locks }, writeContext(request));
       reply.code(202);
-      return { job };
+      return { job, ...warningsOf(backup) };
     });
 
   route("PATCH /instances/:instance", WRITE)
@@ -156,19 +157,16 @@ export function requireInstanceBackup(
     instanceBackups,
   }: { readonly queries: Queries; readonly instanceBackups?: BackupListing<InstanceBackup> },
   text: string,
-): Promise<Found<InstanceBackup>> {
+): Promise<Chosen<InstanceBackup>> {
   const { registry } = queries;
   requireRulesLevel(registry, INSTANCE_BACKUPS_SINCE, "backups of VMs");
   const [named, resolved] = [instanceNamed(registry, text), resolveInstance(registry, text)];
-  return pickBackup(queries, instanceBackups, text, (newestFirst) => {
-    const own = newestFirst.filter(({ id }) => hasClusterTag(registry, id));
-    return (
-      newestFirst.find(({ id }) => id === text) ??
-      own.find(({ instance }) => instance === named?.uuid) ??
-      own.find(({ name }) => name.toLowerCase() === text.toLowerCase()) ??
-      own.find(({ instance }) => instance === resolved?.uuid)
-    );
-  });
+  const isOfCluster = (one: Found<InstanceBackup>) => incarnationTagOf(registry, one) !== null;
+  return chooseFromAllHosts(queries, instanceBackups, text, [
+    (one) => isOfCluster(one) && one.instance === named?.uuid,
+    (one) => isOfCluster(one) && one.name.toLowerCase() === text.toLowerCase(),
+    (one) => isOfCluster(one) && one.instance === resolved?.uuid,
+  ]);
 }
 
 function savedSpecOf({ id, spec }: Found<InstanceBackup>): InstanceSpec {

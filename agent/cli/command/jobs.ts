@@ -3,6 +3,7 @@ import type { Command } from "commander";
 import { callApi, CliError, sendRequest, type Target } from "#agent/cli/client/api-client.ts";
 import { table, formatTime, keyValueTable } from "#agent/cli/output/format-table.ts";
 import { withProgress } from "#agent/cli/output/progress-line.ts";
+import { printError } from "#agent/cli/output/terminal-output.ts";
 import type { Job, JobHead } from "#shared/contract/jobs.ts";
 import type { EndpointReturning, NativeRequest } from "#shared/contract/native-request.ts";
 import { formatSeconds } from "#shared/lib/duration.ts";
@@ -16,6 +17,7 @@ import {
   clientCommand,
   defaultCommand,
 } from "./connection-options.ts";
+import type { StartedJob } from "#shared/contract/databases.ts";
 
 const STEPS_HELP = `
 Columns of the step table:
@@ -99,7 +101,8 @@ export function failureOf({ id, status, operations }: Job): string {
 export type JobRequest = NativeRequest<EndpointReturning<{ job: number }>>;
 
 export async function runJob(target: Target, request: JobRequest): Promise<Job> {
-  const { job: id } = await sendRequest(target, request);
+  const { job: id, warnings = [] }: StartedJob = await sendRequest(target, request);
+  for (const warning of warnings) printError(escapeControls(`warning: ${warning}`));
   return waitForJobSuccess(target, id);
 }
 

@@ -16,10 +16,15 @@ import {
 import { runJob } from "#agent/cli/command/jobs.ts";
 import { downloadImageFile } from "#agent/cli/images/image-files.ts";
 import { findRegistered, listNodes, NODE_HELP } from "#agent/cli/orchestrator/database-nodes.ts";
-import { formatOverdueBackup, unreachableHostWarnings } from "#agent/cli/output/format-backups.ts";
+import {
+  formatOverdueBackup,
+  tableWithNotes,
+  unreachableHostWarnings,
+} from "#agent/cli/output/format-backups.ts";
 import { bytes, table, formatTime } from "#agent/cli/output/format-table.ts";
 import type { BackupList, DatabaseList } from "#shared/contract/databases.ts";
 import { nativeRequest } from "#shared/contract/native-request.ts";
+import { backupFromListing, restoreBodyOf } from "#shared/lib/backup-choice.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { fetchDatabaseAccess, isDumpFile, uploadDump } from "./database-client.ts";
@@ -188,35 +193,28 @@ function databasesTable({ databases, late }: DatabaseList): string {
 async function dataToRestore(
   target: Target,
   text: string | undefined,
-  database: { readonly name: string; readonly replicaset: string },
+  { name, replicaset }: { readonly name: string; readonly replicaset: string },
 ) {
   if (text !== undefined && isDumpFile(text))
     return { body: { file: await uploadDump(target, text) }, from: text, warnings: [] };
   const listed = await listBackups(target);
-  const { id, at_ms: atMs } = selectBackup(listed, text, database);
-  const warnings = text === undefined ? unreachableHostWarnings(listed) : [];
-  return { body: { backup: id }, from: `backup ${id} (taken ${formatTime(atMs)})`, warnings };
-}
-
-function selectBackup(
-  listed: BackupList,
-  id: string | undefined,
-  { name, replicaset }: { readonly name: string; readonly replicaset: string },
-): BackupList["backups"][number] {
-  const { backups } = listed;
-  const found =
-    id === undefined
-      ? backups.find((one) => one.replicaset === replicaset)
-      : backups.find((one) => one.id === id);
-  if (found !== undefined) return found;
-  const what = id === undefined ? `the replica set of ${name} has no backup` : `backup ${id} was not found`;
-  throw new CliError(
-    [
-      what,
-      ...unreachableHostWarnings(listed),
-      "run `muster databases backups` to list the available backups",
-    ].join("; "),
+  const { backup, warnings } = backupFromListing(
+    listed.backups,
+    text,
+    (one) => one.replicaset === replicaset,
   );
+  const unreached = unreachableHostWarnings(listed);
+  if (backup === undefined) {
+    const what =
+      text === undefined ? `the replica set of ${name} has no backup` : `backup ${text} was not found`;
+    const advice = "run `muster databases backups` to list the available backups";
+    throw new CliError([what, ...warnings, ...unreached, advice].join("; "));
+  }
+  return {
+    body: restoreBodyOf(backup),
+    from: `backup ${backup.id} (taken ${formatTime(backup.at_ms)})`,
+    warnings: [...warnings.map((one) => `warning: ${one}`), ...(text === undefined ? unreached : [])],
+  };
 }
 
 function backupsTable(listed: BackupList): string {
@@ -235,6 +233,8 @@ function backupsTable(listed: BackupList): string {
   const warnings = unreachableHostWarnings(listed).map(escapeControls);
   const none = warnings.length === 0 ? "no backups" : "no backups on the reachable hosts";
   const known =
-    rows.length === 0 ? `${none}; create one with \`muster databases backup NAME\`` : table(head, rows);
+    rows.length === 0
+      ? `${none}; create one with \`muster databases backup NAME\``
+      : tableWithNotes(head, rows, backups);
   return [known, ...missing, ...warnings].join("\n");
 }

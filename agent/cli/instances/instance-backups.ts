@@ -10,10 +10,11 @@ import {
   type ConnectionOptions,
 } from "#agent/cli/command/connection-options.ts";
 import { runJob } from "#agent/cli/command/jobs.ts";
-import { unreachableHostWarnings } from "#agent/cli/output/format-backups.ts";
-import { bytes, formatTime, table } from "#agent/cli/output/format-table.ts";
+import { tableWithNotes, unreachableHostWarnings } from "#agent/cli/output/format-backups.ts";
+import { bytes, formatTime } from "#agent/cli/output/format-table.ts";
 import { nativeRequest } from "#shared/contract/native-request.ts";
 import type { InstanceBackupList } from "#shared/contract/workloads.ts";
+import { backupFromListing, restoreBodyOf } from "#shared/lib/backup-choice.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { fetchInstance, INSTANCE_HELP } from "./instances-client.ts";
@@ -80,10 +81,8 @@ export function instanceBackupCommands(instances: Command): void {
       if (disk !== undefined) throw new CliError("--disk needs --retained");
       const target = await targetOf(options);
       const [{ uuid, name }, listed] = [await fetchInstance(target, text), await listBackups(target)];
-      const backup = listed.backups.find((one) =>
-        id === undefined ? one.instance_uuid === uuid : one.id === id,
-      );
-      const notes = unreachableHostWarnings(listed);
+      const { backup, warnings } = backupFromListing(listed.backups, id, (one) => one.instance_uuid === uuid);
+      const notes = [...warnings.map((one) => `warning: ${one}`), ...unreachableHostWarnings(listed)];
       if (backup === undefined)
         throw new CliError(
           [id === undefined ? `${name} has no backup` : `backup ${id} was not found`, ...notes].join("; "),
@@ -91,7 +90,7 @@ export function instanceBackupCommands(instances: Command): void {
       const from = `backup ${backup.id} (taken ${formatTime(backup.at_ms)})`;
       const request = nativeRequest("POST /instances/:instance/restore", {
         instance: uuid,
-        body: { backup: backup.id },
+        body: restoreBodyOf(backup),
       });
       const force = options.force ?? options.yes;
       if (!(await reviewLosses(target, options, { ...request, force, notes, promptsInDoubt: true })))
@@ -131,6 +130,6 @@ function backupsTable(listed: InstanceBackupList): string {
   const known =
     rows.length === 0
       ? "no backups; create one with `muster instances snapshot NAME`"
-      : table(["BACKUP", "INSTANCE", "KIND", "TIME", "SIZE", "GUEST", "HOST"], rows);
+      : tableWithNotes(["BACKUP", "INSTANCE", "KIND", "TIME", "SIZE", "GUEST", "HOST"], rows, listed.backups);
   return [known, ...unreachableHostWarnings(listed).map(escapeControls)].join("\n");
 }

@@ -1,8 +1,9 @@
 import type { BackupList, OverdueBackupSet } from "#shared/contract/databases.ts";
+import { backupNote, type ListedBackup } from "#shared/lib/backup-choice.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 
-import { formatTime } from "./format-table.ts";
+import { formatTime, table } from "./format-table.ts";
 
 export function formatOverdueBackup(set: OverdueBackupSet): string {
   const { replicaset, name, nodes = [], newest_ms: newest, error } = set;
@@ -20,4 +21,18 @@ export function unreachableHostWarnings({
   return hosts.length === 0
     ? []
     : [`no response from ${formatNameList(hosts)}: backups stored only there are not included`];
+}
+
+/** Formats a row per backup. The column NOTE appears only if a backup cannot be relied on. */
+export function tableWithNotes(
+  head: readonly string[],
+  rows: readonly (readonly string[])[],
+  backups: readonly ListedBackup[],
+): string {
+  const notes = backups.map(backupNote);
+  if (notes.every((note) => note === "")) return table(head, rows);
+  return table(
+    [...head, "NOTE"],
+    rows.map((row, i) => [...row, notes[i] || "-"]),
+  );
 }

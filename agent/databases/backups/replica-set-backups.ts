@@ -16,7 +16,8 @@ import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import type { EngineStatus } from "#shared/model/engine-status.ts";
 import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
-import { isOwnBackup, newBackupId } from "#shared/registry/queries/backup-ids.ts";
+import { newBackupId } from "#shared/registry/queries/backup-ids.ts";
+import { backupOfJob, newestUsableBackup } from "#shared/registry/queries/usable-backups.ts";
 import { settingsOf } from "#shared/databases/settings-recorded-in-backups.ts";
 import { backupDelayMs, isBackupLate, type BackupCandidate } from "#shared/databases/backup-policy.ts";
 import { hasCaughtUp, isSyncing } from "#shared/databases/ha/readiness.ts";
@@ -173,10 +174,11 @@ export class ReplicaSetBackups implements AsyncDisposable {
   /** Backs up a replica set from the given local node. Idempotent per job. */
   take(node: string, job: number | null, signal: AbortSignal): Promise<DatabaseBackup> {
     return this.#enqueue(node, signal, async (source, replicaset, stopped) => {
-      const existing = job === null ? [] : this.#ownBackups(await this.list(), replicaset);
-      return (
-        existing.find((one) => one.job === job) ?? this.#dumpAndUpload(source, { replicaset, job }, stopped)
-      );
+      const existing =
+        job === null
+          ? undefined
+          : backupOfJob(this.#deps.registry.state, ofSet(await this.list(), replicaset), job);
+      return existing ?? this.#dumpAndUpload(source, { replicaset, job }, stopped);
     });
   }
 
@@ -217,7 +219,8 @@ export class ReplicaSetBackups implements AsyncDisposable {
       this.#statuses.delete(uuid);
       return false;
     }
-    const ownMs = newestOf(this.#ownBackups(this.#cachedBackups, set.uuid));
+    const ownMs =
+      newestUsableBackup(this.#deps.registry.state, ofSet(this.#cachedBackups, set.uuid))?.at ?? null;
     // After an outage, the first replica to load its data must know of the backups on the other hosts.
     if (ownMs !== null && !this.#statuses.has(uuid))
       this.#statuses.set(uuid, { newestMs: ownMs, ownMs, isLate: false });
@@ -290,7 +293,7 @@ export class ReplicaSetBackups implements AsyncDisposable {
       const plain: NewBackup<DatabaseBackup> = { directory, files, manifest };
       const final =
         keys === null ? plain : await encrypt(plain, { keys, into: join(directory, "encrypted") }, signal);
-      const list = async () => this.#ownBackups(await this.list(), of.replicaset);
+      const list = async () => ofSet(await this.list(), of.replicaset);
       const backup = await saveAndPrune(this.#deps, final, { list, keepMs: this.#options.keepMs }, signal);
       const tookMs = clock.monotonicMs() - fromMs;
       log.info({ id, bytes: backup.bytes, place: store.location, tookMs }, "backed up a replica set");
@@ -350,13 +353,6 @@ export class ReplicaSetBackups implements AsyncDisposable {
     }
   }
 
-  /** The backups that this cluster made of a replica set. Job numbers and the uuids of sets can repeat in other clusters. */
-  #ownBackups(backups: readonly DatabaseBackup[], replicaset: string): readonly DatabaseBackup[] {
-    return backups.filter(
-      (one) => one.replicaset === replicaset && isOwnBackup(this.#deps.registry.state, one),
-    );
-  }
-
   async #dump(engine: BackupDatabase["engine"], signal: AbortSignal): Promise<EngineDump> {
     const { clock } = this.#deps;
     const deadlineMs = clock.monotonicMs() + DUMP_MS_MAX;
@@ -381,4 +377,8 @@ export class ReplicaSetBackups implements AsyncDisposable {
 function newestOf(backups: readonly { readonly at: number | null }[]): number | null {
   const known = backups.flatMap(({ at }) => at ?? []);
   return known.length === 0 ? null : Math.max(...known);
+}
+
+function ofSet(backups: readonly DatabaseBackup[], replicaset: string): readonly DatabaseBackup[] {
+  return backups.filter((one) => one.replicaset === replicaset);
 }

@@ -191,8 +191,9 @@ async function fetchStored(
   cfg: RegisteredNode["cfg"],
   { kind, source, reinitializer, report, encryptionKeyFile }: Parts,
 ): Promise<Fetched> {
-  const { backup: id } = params as RestoreParams;
-  const backup = await fetchManifest(DATABASE_BACKUPS, source, id, signal);
+  const { backup: id, authenticated } = params as RestoreParams;
+  const requested = { id, authenticated, keyFile: encryptionKeyFile };
+  const backup = await fetchManifest(DATABASE_BACKUPS, source, requested, signal);
   const incompatibility = whyNotRestorable(backup, { engine: kind, release: await report(), cfg });
   if (incompatibility !== null) throw new Error(incompatibility);
   const keys = backup.version === ENCRYPTED_VERSION ? await readKeys(encryptionKeyFile) : null;

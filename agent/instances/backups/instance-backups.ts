@@ -24,7 +24,8 @@ import {
 } from "#shared/instances/backup-plans.ts";
 import { InstanceBackup, whyNoBackups } from "#shared/model/instance-backups.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
-import { hasClusterTag, newBackupId } from "#shared/registry/queries/backup-ids.ts";
+import { incarnationTagOf, newBackupId } from "#shared/registry/queries/backup-ids.ts";
+import { backupOfJob, newestUsableBackup } from "#shared/registry/queries/usable-backups.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { INSTANCE_BACKUPS, makeStaging, removeStaging, whileSpaceLasts } from "./backup-files.ts";
@@ -79,7 +80,7 @@ export class InstanceBackups implements AsyncDisposable {
       self: deps.transport.self,
       newestOf: async (uuid, signal) => {
         const backups = (await this.#scheduled(await this.#store, signal)).get(uuid);
-        return backups === undefined ? null : Math.max(...backups.map(({ at }) => at));
+        return newestUsableBackup(deps.registry.state, backups ?? [])?.at ?? null;
       },
       backUp: (instance, signal) => this.#backUp(instance, { job: null, signal, appendLog: () => undefined }),
       isPaused: () => this.#setting.isProvisional === true,
@@ -132,18 +133,17 @@ export class InstanceBackups implements AsyncDisposable {
   }
 
   async #scheduled(store: Store, signal: AbortSignal) {
-    return scheduledBackups(this.#deps.registry.state, await store.list(signal));
+    return scheduledBackups(await store.list(signal));
   }
 
   async #snapshot({ params, job, signal, appendLog }: HostTask) {
     const { registry } = this.#deps;
     const { uuid } = parseOrBadRequest(InstanceParams, params);
     await this.schedule.interrupt(uuid, signal);
-    const stored = await (await this.#store).list(signal);
+    const stored = (await (await this.#store).list(signal)).filter((one) => one.instance === uuid);
     const { id, bytes, guest } =
-      stored.find(
-        (one) => one.job === job && one.instance === uuid && hasClusterTag(registry.state, one.id),
-      ) ?? (await this.#backUp(requireInstance(registry, uuid), { job, signal, appendLog }));
+      backupOfJob(registry.state, stored, job) ??
+      (await this.#backUp(requireInstance(registry, uuid), { job, signal, appendLog }));
     this.schedule.refresh(uuid);
     return { id, bytes, guest };
   }
@@ -156,7 +156,8 @@ export class InstanceBackups implements AsyncDisposable {
 
   async #delete({ params, signal }: HostTask): Promise<void> {
     const { backup: id } = parseOrBadRequest(BackupParams, params);
-    if (!hasClusterTag(this.#deps.registry.state, id)) throw new Error("another cluster made it");
+    if (incarnationTagOf(this.#deps.registry.state, { id, at: 0, host: "" }) === null)
+      throw new Error("another cluster made it");
     await (await this.#store).remove(id, signal);
   }
 

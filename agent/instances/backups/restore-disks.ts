@@ -9,7 +9,7 @@ import { RAW_FILES, rawFileOf } from "#agent/instances/storage/disks/raw-files.t
 import { ARRIVING_SUFFIX, type InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
 import { adoptDirectory } from "#agent/instances/storage/received-disks.ts";
 import { applySavedSettings } from "#agent/instances/transfer/apply-saved-settings.ts";
-import { fetchBackup, fetchManifest } from "#agent/lib/backup-store/download.ts";
+import { fetchBackup, fetchManifest, type RequestedBackup } from "#agent/lib/backup-store/download.ts";
 import { decrypt, readKeys } from "#agent/lib/backup-store/encryption.ts";
 import type { BackupSource } from "#agent/lib/backup-store/store-interface.ts";
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
@@ -29,6 +29,8 @@ const RestoreParams = Type.Object({
   backup: InstanceBackup.properties.id,
   /** A host that can read the backup. */
   from: Peer,
+  /** Whether the manifest must be authentic. */
+  authenticated: Type.Optional(Type.Boolean()),
   /** Set if the VM was created for this backup. It then gets the backup's parameters and variables too. */
   isNew: Type.Optional(Type.Boolean()),
 });
@@ -48,7 +50,13 @@ interface Sources {
 /** Replaces a VM's disks with those of a backup. The VM runs until the backup is fetched and verified. */
 export async function restoreDisks(deps: RestoreDeps, sources: Sources, task: HostTask): Promise<void> {
   const { registry, storage, hold } = deps;
-  const { uuid, backup: id, from, isNew = false } = parseOrBadRequest(RestoreParams, task.params);
+  const {
+    uuid,
+    backup: id,
+    from,
+    authenticated,
+    isNew = false,
+  } = parseOrBadRequest(RestoreParams, task.params);
   const instance = requireInstance(registry, uuid);
   const directory = storage.directoryOf(instance);
   const arriving = `${directory}${ARRIVING_SUFFIX}`;
@@ -57,7 +65,7 @@ export async function restoreDisks(deps: RestoreDeps, sources: Sources, task: Ho
   await WorkloadPath.entry(arriving).remove();
   await makeDirectory(arriving, 0o711);
   task.appendLog(`fetching backup ${id}`);
-  const backup = { id, source: sources.sourceAt(from), keyFile: sources.encryptionKeyFile };
+  const backup = { id, authenticated, source: sources.sourceAt(from), keyFile: sources.encryptionKeyFile };
   const saved = await whileSpaceLasts(dirname(directory), task.signal, (signal) =>
     unpack(backup, instance, arriving, signal),
   );
@@ -70,16 +78,13 @@ export async function restoreDisks(deps: RestoreDeps, sources: Sources, task: Ho
 
 /** Writes a backup's disks into a directory as raw files, and returns its settings. */
 async function unpack(
-  {
-    id,
-    source,
-    keyFile,
-  }: { readonly id: string; readonly source: BackupSource; readonly keyFile: string | undefined },
+  { source, ...requested }: RequestedBackup & { readonly source: BackupSource },
   instance: Instance,
   into: string,
   signal: AbortSignal,
 ): Promise<SavedSettings> {
-  const backup = await fetchManifest(INSTANCE_BACKUPS, source, id, signal);
+  const { id, keyFile } = requested;
+  const backup = await fetchManifest(INSTANCE_BACKUPS, source, requested, signal);
   const reason = whyDisksDiffer(disksOfBackup(backup), instance);
   if (reason !== null) throw new Error(reason);
   const keys = backup.version === ENCRYPTED_VERSION ? await readKeys(keyFile) : null;

@@ -56,7 +56,7 @@ export class DirectoryStore<M extends StoredBackup> implements BackupStore<M> {
     return found.flatMap((one) => one ?? []);
   }
 
-  async save({ directory, files, manifest }: NewBackup<M>, signal: AbortSignal): Promise<M> {
+  async save({ directory, files, manifest, key }: NewBackup<M>, signal: AbortSignal): Promise<M> {
     await this.#directory.requireMounted();
     const unfinished = join(this.location, `${manifest.id}${UNFINISHED_SUFFIX}`);
     await makeDirectory(unfinished, 0o700);
@@ -71,7 +71,7 @@ export class DirectoryStore<M extends StoredBackup> implements BackupStore<M> {
       for (const { name, sha256 } of saved)
         if ((await hashOf(join(unfinished, name), signal)) !== sha256)
           throw new Error(`a backup file read back from ${this.location} differs from what was written`);
-      const backup = completeManifest<M>(manifest, saved);
+      const backup = completeManifest<M>(manifest, saved, key);
       await writeFileAtomic(join(unfinished, MANIFEST_FILE), `${JSON.stringify(backup, null, 2)}\n`, 0o600);
       await rename(unfinished, join(this.location, manifest.id));
       await syncDirectory(this.location);

@@ -5,6 +5,8 @@ import { dirname, join } from "node:path";
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { writeHashed } from "#agent/lib/files/write-hashed.ts";
 import type { StoredBackup } from "#shared/model/stored-backups.ts";
+import { manifestVerifier } from "./authentication.ts";
+import { readKeys } from "./encryption.ts";
 import { MANIFEST_FILE, parseManifest, type BackupKind, type BackupSource } from "./store-interface.ts";
 
 const MANIFEST_BYTES_MAX = 64 * 2 ** 20;
@@ -34,10 +36,19 @@ export async function* chunksFrom(
   }
 }
 
+/** The backup that a restore task names. */
+export interface RequestedBackup {
+  readonly id: string;
+  /** Whether the listing that it was chosen from had authenticated it. */
+  readonly authenticated?: boolean | undefined;
+  readonly keyFile?: string | undefined;
+}
+
+/** Reads a backup's manifest. Rejects if it was authenticated when it was chosen, and no longer is. */
 export async function fetchManifest<M extends StoredBackup>(
   kind: BackupKind<M>,
   source: BackupSource,
-  id: string,
+  { id, authenticated, keyFile }: RequestedBackup,
   signal: AbortSignal,
 ): Promise<M> {
   const chunks: Uint8Array[] = [];
@@ -45,6 +56,10 @@ export async function fetchManifest<M extends StoredBackup>(
     chunks.push(chunk);
   const manifest = parseManifest(kind, Buffer.concat(chunks).toString("utf8"));
   if (manifest === null) throw new Error(`${id} is not a backup that this version of muster can read`);
+  if (authenticated === true && !(manifest.id === id && manifestVerifier(await readKeys(keyFile))(manifest)))
+    throw new Error(
+      `backup ${id} has changed in the store, or the backup's key is not in database.backup_encryption_key_file`,
+    );
   return manifest;
 }
 

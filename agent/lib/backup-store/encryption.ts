@@ -8,8 +8,8 @@ import { errorCode } from "#shared/lib/system-error-code.ts";
 import { ENCRYPTED_VERSION, type StoredBackup } from "#shared/model/stored-backups.ts";
 import type { NewBackup } from "./store-interface.ts";
 
-// Each data file is encrypted by age (https://age-encryption.org), so that an operator can decrypt it without muster. backup.json stays readable:
-// listing and retention need no key.
+// Each data file is encrypted by age (https://age-encryption.org), so that an operator can decrypt it without muster. backup.json stays readable,
+// and is signed instead (authentication.ts).
 
 const SETTING = "database.backup_encryption_key_file";
 const SUFFIX = ".age";
@@ -26,7 +26,7 @@ export async function readKeys(keyFile: string | undefined): Promise<readonly st
   return keys;
 }
 
-/** Encrypts a backup's files with the last key of the key file, into a private directory of the agent's. */
+/** Encrypts a backup's files with the last key of the key file, into a private directory of the agent's. That key signs the manifest. */
 export async function encrypt<M extends StoredBackup>(
   { directory, files, manifest }: NewBackup<M>,
   { keys, into }: { readonly keys: readonly string[]; readonly into: string },
@@ -41,6 +41,7 @@ export async function encrypt<M extends StoredBackup>(
     directory: into,
     files: files.map((name) => name + SUFFIX),
     manifest: { ...manifest, version: ENCRYPTED_VERSION },
+    key: keys.at(-1),
   };
 }
 

@@ -4,8 +4,9 @@ import { ASKS_FOR_STREAM, GRANTS_STREAM, defineRpc, badRequest } from "#agent/li
 import type { BackupListing, Found } from "#agent/ports/backup-store.ts";
 import type { FileTransport } from "#agent/ports/mesh-transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
+import type { Findings } from "#shared/lib/backup-choice.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { StoredBackup } from "#shared/model/stored-backups.ts";
+import { StoredBackup, withoutFindings } from "#shared/model/stored-backups.ts";
 import { chunksFrom } from "./download.ts";
 import type { BackupKind, BackupSource } from "./store-interface.ts";
 
@@ -21,7 +22,11 @@ function defineRpcs<M extends StoredBackup>({ directory, manifest }: BackupKind<
   const Summary = Type.Unsafe<Omit<M, "files">>(Type.Omit(manifest, ["files"]));
   return {
     list: defineRpc(method, "bulk", {
-      response: Type.Object({ backups: Type.Array(Summary, { maxItems: BACKUPS_MAX }) }),
+      response: Type.Object({
+        backups: Type.Array(Summary, { maxItems: BACKUPS_MAX }),
+        /** Absent from agents before 0.6, which pass on whatever a backup.json claims about itself. */
+        hasFindings: Type.Optional(Type.Boolean()),
+      }),
     }),
     readChunk: defineRpc(`${method}.piece`, "bulk", {
       request: Type.Object({
@@ -60,6 +65,7 @@ export class MeshBackups<
     this.#rpcs = defineRpcs(kind);
     this.#rpcs.list.handle(transport, async () => ({
       backups: this.provider?.listsForPeers() === true ? await this.#localSummaries() : [],
+      hasFindings: true,
     }));
     this.#rpcs.readChunk.handle(transport, async ({ id, file, at, stream }, from, signal) => {
       const source = this.#source();
@@ -119,7 +125,9 @@ export class MeshBackups<
       selfLast.map(async (peer) => ({ peer, heads: await this.#listAt(peer) })),
     );
     for (const { peer, heads } of results)
-      for (const summary of heads ?? []) found.set(summary.id, { ...summary, peer });
+      for (const summary of heads ?? [])
+        if (certaintyOf(summary) >= certaintyOf(found.get(summary.id)))
+          found.set(summary.id, { ...summary, peer });
     return {
       backups: [...found.values()].toSorted((a, b) => b.at - a.at),
       silent: results.filter(({ heads }) => heads === null).map(({ peer }) => peer),
@@ -130,7 +138,9 @@ export class MeshBackups<
   async #listAt(peer: MemberId): Promise<readonly Omit<M, "files">[] | null> {
     if (peer === this.#transport.self) return this.#localSummaries().catch(() => null);
     const listing = this.#rpcs.list.call(this.#transport, peer, {}, { timeoutMs: RESPONSE_MS_MAX });
-    return listing.then(({ backups }) => backups).catch(() => null);
+    return listing
+      .then(({ backups, hasFindings }) => (hasFindings === true ? backups : backups.map(withoutFindings)))
+      .catch(() => null);
   }
 
   async #localSummaries(): Promise<Omit<M, "files">[]> {
@@ -139,4 +149,10 @@ export class MeshBackups<
       .slice(0, BACKUPS_MAX);
     return newestFirst.map(({ files: _files, ...summary }) => summary);
   }
+}
+
+/** Ranks the hosts' reports about one backup: a host that has the key knows more than one that has another, or none. */
+function certaintyOf(summary: Findings | undefined): number {
+  const { authenticated, problem } = summary ?? {};
+  return 2 * [undefined, false, true].indexOf(authenticated) + Number(problem !== undefined);
 }

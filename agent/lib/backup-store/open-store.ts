@@ -1,16 +1,21 @@
 import type { BackupStoreSetting } from "#agent/ports/backup-store.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { StoredBackup } from "#shared/model/stored-backups.ts";
+import { authenticatingStore } from "./authenticating-store.ts";
 import { DirectoryStore } from "./directory-store.ts";
+import { readKeys } from "./encryption.ts";
 import type { BackupKind, BackupStore } from "./store-interface.ts";
 
 /** Opens the store that the settings select. The S3 client is imported lazily, so that only hosts with a bucket load it. */
 export async function openStore<M extends StoredBackup>(
   deps: { readonly clock: Clock },
-  { place: directory, bucket, dataDir }: BackupStoreSetting & { readonly dataDir: string },
+  { place: directory, bucket, dataDir, encryptionKeyFile }: BackupStoreSetting & { readonly dataDir: string },
   kind: BackupKind<M>,
 ): Promise<BackupStore<M>> {
-  if (bucket === undefined) return new DirectoryStore(kind, { directory, dataDir });
-  const { S3Store } = await import("./s3-store.ts");
-  return new S3Store(kind, deps, bucket);
+  const store =
+    bucket === undefined
+      ? new DirectoryStore(kind, { directory, dataDir })
+      : new (await import("./s3-store.ts")).S3Store(kind, deps, bucket);
+  if (encryptionKeyFile === undefined) return store;
+  return authenticatingStore(deps, store, () => readKeys(encryptionKeyFile));
 }

@@ -2,8 +2,9 @@ import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { backupsToRemove, type StoredBackup } from "#shared/model/stored-backups.ts";
+import type { StoredBackup } from "#shared/model/stored-backups.ts";
 import { isAbandonedBackup } from "#shared/registry/queries/backup-ids.ts";
+import { expiredBackups } from "#shared/registry/queries/backup-retention.ts";
 import type { BackupStore, NewBackup } from "./store-interface.ts";
 
 /** Timeout for deleting unfinished backups; the next backup continues the cleanup. */
@@ -16,7 +17,7 @@ interface Deps<M extends StoredBackup> {
   readonly store: BackupStore<M>;
 }
 
-/** The backups of one database or instance that expire. */
+/** The backups of one database or instance that can expire, whoever made them. */
 interface Series {
   readonly list: () => Promise<readonly StoredBackup[]>;
   readonly keepMs: number;
@@ -48,11 +49,9 @@ export async function prune<M extends StoredBackup>(
   lacksBytes: number,
   signal: AbortSignal,
 ): Promise<void> {
-  await removeBackups(
-    deps,
-    backupsToRemove(await list(), { beforeMs: deps.clock.now() - keepMs, lacksBytes }),
-    signal,
-  );
+  const series = await list();
+  const limits = { nowMs: deps.clock.now(), keepMs, lacksBytes };
+  await removeBackups(deps, expiredBackups(deps.registry.state, series, limits), signal);
 }
 
 export async function removeBackups<M extends StoredBackup>(

@@ -68,7 +68,7 @@ export class S3Store<M extends StoredBackup> implements BackupStore<M> {
     return found;
   }
 
-  async save({ directory, files, manifest }: NewBackup<M>, signal: AbortSignal): Promise<M> {
+  async save({ directory, files, manifest, key }: NewBackup<M>, signal: AbortSignal): Promise<M> {
     try {
       const saved = [];
       for (const name of files)
@@ -76,7 +76,7 @@ export class S3Store<M extends StoredBackup> implements BackupStore<M> {
           name,
           ...(await this.#upload(join(directory, name), `${manifest.id}/${name}`, signal)),
         });
-      const backup = completeManifest<M>(manifest, saved);
+      const backup = completeManifest<M>(manifest, saved, key);
       const text = `${JSON.stringify(backup, null, 2)}\n`;
       await this.#request("PUT", `${manifest.id}/${MANIFEST_FILE}`, { body: text }, signal);
       // Read the manifest back: listing skips forbidden objects, so an S3 key that cannot read must fail here.

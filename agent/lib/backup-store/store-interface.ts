@@ -3,7 +3,8 @@ import { createHash } from "node:crypto";
 import type { TSchema } from "typebox";
 import { Value } from "typebox/value";
 
-import type { StoredBackup } from "#shared/model/stored-backups.ts";
+import { withoutFindings, type StoredBackup } from "#shared/model/stored-backups.ts";
+import { signManifest } from "./authentication.ts";
 
 /** A kind of backup, with manifests of type `M`. Each kind has its own directory in the store. */
 export interface BackupKind<M extends StoredBackup> {
@@ -17,6 +18,8 @@ export interface NewBackup<M extends StoredBackup> {
   /** File paths relative to the backup's directory. */
   readonly files: readonly string[];
   readonly manifest: Omit<M, "files" | "bytes" | "sha256"> & Pick<StoredBackup, "id">;
+  /** The backup key that signs the manifest. `encrypt` sets it. */
+  readonly key?: string | undefined;
 }
 
 /** The file that describes a backup. It is written last. */
@@ -46,16 +49,18 @@ export interface BackupStore<M extends StoredBackup> extends BackupSource {
 export function completeManifest<M extends StoredBackup>(
   manifest: NewBackup<M>["manifest"],
   files: StoredBackup["files"],
+  key?: string,
 ): M {
   const bytes = files.reduce((sum, file) => sum + file.bytes, 0);
   const sha256 = createHash("sha256").update(JSON.stringify(files)).digest("hex");
-  return { ...manifest, bytes, sha256, files } as M;
+  const complete = { ...manifest, bytes, sha256, files } as M;
+  return key === undefined ? complete : signManifest(complete, key);
 }
 
 /** Parses a backup manifest. Returns null if it is invalid or has a newer format version. */
 export function parseManifest<M extends StoredBackup>(kind: BackupKind<M>, text: string): M | null {
   try {
-    return Value.Parse(kind.manifest, JSON.parse(text)) as M;
+    return withoutFindings(Value.Parse(kind.manifest, JSON.parse(text)) as M);
   } catch {
     return null;
   }

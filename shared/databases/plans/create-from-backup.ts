@@ -12,6 +12,7 @@ import { majorityOf } from "#shared/databases/ha/write-quorum.ts";
 import { databaseJobSpec, orderStep } from "./plan-dispatch.ts";
 import { usedPorts } from "./port-allocation.ts";
 import type { SetSpec } from "./provision-replica-set.ts";
+import { authenticationOf } from "#shared/registry/queries/usable-backups.ts";
 
 /** A backup and a host that can read it. */
 type Backup = Omit<DatabaseBackup, "files"> & { readonly peer: MemberId };
@@ -35,7 +36,7 @@ export function createFromBackup(state: Readonly<RegistryState>, request: SetSpe
     memory: memoryFor(request, backup),
     port: request.port ?? former,
   };
-  const restore = { replicaset, backup: backup.id, from: backup.peer };
+  const restore = { replicaset, backup: backup.id, from: backup.peer, ...authenticationOf(backup) };
   // Older agents can neither validate a backup's engine options nor roll back a failed database creation.
   if (state.level < ROLLBACK_SINCE)
     return databaseJobSpec({ what: "create_database", set }, name, {

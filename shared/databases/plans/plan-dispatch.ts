@@ -119,11 +119,21 @@ export function databaseSteps(view: ClusterView, order: DatabaseOrder): Plan {
 function restoreSteps(
   { registry }: ClusterView,
   { set, places }: PlacedSet,
-  { backup, from, dump }: Static<typeof RestoreSpec>,
+  { backup, from, dump, authenticated }: Static<typeof RestoreSpec>,
 ): Plan {
   const node = registry.masters.get(set.uuid)?.node ?? set.master;
   const location = places.get(node);
   const steps =
-    location === undefined ? [] : [restoreStep(location.peer, { node, backup, from, ...(dump && { dump }) })];
+    location === undefined
+      ? []
+      : [
+          restoreStep(location.peer, {
+            node,
+            backup,
+            from,
+            ...(dump && { dump }),
+            ...(authenticated && { authenticated }),
+          }),
+        ];
   return steps.length > 0 ? { steps, log: [] } : refused(`restore ${backup}`, "no host runs the database");
 }

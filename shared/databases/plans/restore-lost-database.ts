@@ -27,7 +27,7 @@ export const NewReplicas = Type.Object({
 export function restoreLostSteps(
   view: ClusterView,
   { set }: PlacedSet,
-  { backup, from, dump }: Static<typeof RestoreSpec>,
+  { backup, from, dump, authenticated }: Static<typeof RestoreSpec>,
   { engine, uuids }: Static<typeof NewReplicas>,
 ): Plan {
   const { registry } = view;
@@ -55,7 +55,13 @@ export function restoreLostSteps(
     steps: [
       hostStep(registry, spec, nodes),
       joinStep({ ...spec, nodes }, peer),
-      restoreStep(peer, { node, backup, from, ...(dump && { dump }) }),
+      restoreStep(peer, {
+        node,
+        backup,
+        from,
+        ...(dump && { dump }),
+        ...(authenticated && { authenticated }),
+      }),
     ],
     log: [
       `placing replicas of ${name} on ${hosts.map((host) => host.name).join(", ")}`,

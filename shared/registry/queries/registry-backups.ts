@@ -3,7 +3,7 @@ import { filesOf } from "#shared/model/images.ts";
 import type { ImageBackup, RegistryBackup } from "#shared/model/registry-backups.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { Topic } from "#shared/registry/tables.ts";
-import { hasClusterTag, UNFINISHED_MS_MAX } from "./backup-ids.ts";
+import { isOwnBackup, UNFINISHED_MS_MAX } from "./backup-ids.ts";
 
 // When the registry is backed up, and which of its backups and image files the backup store keeps.
 
@@ -66,7 +66,7 @@ export function uploadedImageFiles({ images }: State): string[] {
 
 /** Selects what this cluster has stored. Both the name and the manifest must say so. */
 export function ownBackups<M extends RegistryBackup | ImageBackup>(state: State, all: readonly M[]): M[] {
-  return all.filter(({ id, clusterId }) => clusterId === state.cluster?.id && hasClusterTag(state, id));
+  return all.filter((one) => one.clusterId === state.cluster?.id && isOwnBackup(state, one));
 }
 
 export function byNewestBackup(a: RegistryBackup, b: RegistryBackup): number {

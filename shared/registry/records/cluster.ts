@@ -4,6 +4,7 @@ import { CERTIFICATE_CHARS_MAX } from "#shared/registry/limits.ts";
 import { Address, Timestamp, Count, Id } from "./shared-field-schemas.ts";
 import { HostParameterOverrides, InstancePolicyOverrides } from "./instance-policy.ts";
 import { InitialBuckets } from "./sharding.ts";
+import { Ancestry } from "#shared/model/stored-backups.ts";
 
 /** Redis Enterprise's cluster policy; only stored and reported. `rack_aware` is stored on the cluster itself. */
 export const ClusterPolicy = Type.Object({
@@ -60,6 +61,8 @@ export const ClusterInfo = Type.Object({
   /** The cluster's incarnation: 1, raised by each recovery. Agents of an earlier one are no longer members. */
   incarnation: Count,
   recoveredAt: Type.Union([Timestamp, Type.Null()]),
+  /** Set by a recovery since 0.6, at any rules level: older agents keep the field, and no reducer of theirs reads it. */
+  ancestry: Type.Optional(Ancestry),
   /** When the cluster record was last changed; absent before rules level 3. */
   changedAt: Type.Optional(Timestamp),
   policy: ClusterPolicy,

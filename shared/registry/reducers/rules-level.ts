@@ -8,6 +8,7 @@ import { rule } from "./define-command.ts";
 import { backfillSetUids } from "./replica-set-uids.ts";
 import { implicitShardsOf } from "#shared/registry/queries/sharding.ts";
 import { SHARDING_ROLES_SINCE } from "#shared/registry/records/sharding.ts";
+import { INCARNATION_TAGS_SINCE } from "#shared/registry/queries/backup-ids.ts";
 
 /**
  * Submitted by the leader once all members support the next rules level, which applies from the next entry on. Agents
@@ -28,6 +29,11 @@ const raiseLevel = rule({ to: Type.Integer({ minimum: 2 }) }, (state, { to }, { 
   if (implicitShards.length > 0) state.cluster = { ...state.cluster, implicitShards };
   if (to === PRIVATE_PORTS_SINCE && state.instances.size + state.elasticClusters.size > 0)
     state.cluster = { ...state.cluster, openPortsUntil: at };
+  const { ancestry } = state.cluster;
+  if (to === INCARNATION_TAGS_SINCE && ancestry?.olderAgents !== undefined) {
+    const olderAgents = { ...ancestry.olderAgents, untilMs: at };
+    state.cluster = { ...state.cluster, ancestry: { ...ancestry, olderAgents } };
+  }
   state.level = to;
   // The hash of a configuration version depends on the rules level.
   const versions = [...state.configVersions.keys()].map((version) =>

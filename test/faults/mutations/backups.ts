@@ -35,7 +35,7 @@ export const BACKUPS: MutationGroup = {
       edits: [
         {
           file: "shared/registry/queries/registry-backups.ts",
-          find: "clusterId === state.cluster?.id && hasClusterTag(state, id)",
+          find: "one.clusterId === state.cluster?.id && isOwnBackup(state, one)",
           put: "true",
         },
       ],
@@ -55,8 +55,8 @@ export const BACKUPS: MutationGroup = {
       edits: [
         {
           file: "agent/databases/backups/replica-set-backups.ts",
-          find: "this.#ownBackups(await this.list(), of.replicaset)",
-          put: "(await this.list()).filter((one) => isOwnBackup(this.#deps.registry.state, one))",
+          find: "ofSet(await this.list(), of.replicaset)",
+          put: "this.list()",
         },
       ],
     },
@@ -64,8 +64,8 @@ export const BACKUPS: MutationGroup = {
       name: "retention deletes the backups of another cluster",
       edits: [
         {
-          file: "agent/databases/backups/replica-set-backups.ts",
-          find: "isOwnBackup(this.#deps.registry.state, one)",
+          file: "shared/registry/queries/backup-retention.ts",
+          find: 'ownerOfBackup(state, one) === "own"',
           put: "true",
         },
       ],
@@ -109,7 +109,7 @@ export const BACKUPS: MutationGroup = {
       edits: [
         {
           file: "agent/databases/backups/replica-set-backups.ts",
-          find: "this.#ownBackups(this.#cachedBackups, set.uuid)",
+          find: "ofSet(this.#cachedBackups, set.uuid)",
           put: "this.#cachedBackups",
         },
       ],

@@ -121,6 +121,7 @@ async function prepare(
     overrideRackId,
     at: clock.now(),
     incarnation,
+    lineage: randomUUID(),
   });
   refuseToReplaceAlive(found, recoveredState, member.peer);
   const plan = buildRecoveryPlan(choice, recoveredState, { self: member.peer, unseen });
