@@ -16,7 +16,7 @@ export function hasOldDisks(state: State, instance: Instance): boolean {
 
 /**
  * Returns the hours between an instance's scheduled backups: 0 if its data is declared to need none, and undefined if it
- * has none only because nothing was said. The new disks of a program or container are backed up daily by default.
+ * has none only because no interval is set. The new disks of a program or container are backed up daily by default.
  */
 export function backupIntervalOf(state: State, instance: Instance): number | undefined {
   const { backupIntervalH, kind, disks } = instance;
