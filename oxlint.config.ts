@@ -229,6 +229,7 @@ export const WALLS: Walls = {
       "status",
       "diagnosis",
       "administration",
+      "backups",
       "configuration",
       "instances",
       "sharding",

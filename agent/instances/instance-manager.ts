@@ -419,14 +419,11 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       exports: [...this.#exported],
       ...(this.#hostDrivers.cpu && { cpu: this.#hostDrivers.cpu }),
       instances: fitInstanceReports(
-        reports.slice(0, INSTANCES_PER_HOST_MAX).map((report) => {
-          const backupError = this.backups.schedule.errorOf(report.uuid);
-          return {
-            ...report,
-            ...this.#nextImages.reportFor(report.uuid),
-            ...(backupError !== undefined && { backupError }),
-          };
-        }),
+        reports.slice(0, INSTANCES_PER_HOST_MAX).map((report) => ({
+          ...report,
+          ...this.#nextImages.reportFor(report.uuid),
+          ...this.backups.schedule.reportFor(report.uuid),
+        })),
       ),
     };
   }

@@ -1,6 +1,7 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { S3Credentials } from "#shared/lib/s3-credentials.ts";
 import type { StoredBackup } from "#shared/model/stored-backups.ts";
+import type { BackupStoreReport } from "#shared/model/backup-places.ts";
 
 /** A bucket in an S3-compatible store. */
 export interface BucketSetting {
@@ -40,4 +41,10 @@ export interface BackupListing<M extends StoredBackup> {
   survey(
     peers: readonly MemberId[],
   ): Promise<{ readonly backups: readonly Found<M>[]; readonly silent: readonly MemberId[] }>;
+}
+
+/** This host's backup store, as it is reported to other hosts. Null until it has been checked. */
+export interface LocalBackupStore {
+  readonly report: BackupStoreReport | null;
+  onChange(listener: () => void): Disposable;
 }

@@ -7,6 +7,7 @@ import type { HostIssue } from "#shared/model/host-issues.ts";
 import type { SettingsReport } from "#shared/model/settings.ts";
 import type { ShutdownNotice } from "#shared/model/shutdown-notice.ts";
 import type { EngineRelease } from "#shared/model/engine-status.ts";
+import type { BackupStoreReport } from "#shared/model/backup-places.ts";
 
 export type Liveness = "alive" | "suspect" | "dead" | "left" | "unknown";
 
@@ -33,6 +34,7 @@ export interface HostReport {
   /** Issues that the host has detected on itself. Absent if its agent is too old to report them. */
   readonly troubles?: readonly HostIssue[];
   readonly settings?: SettingsReport;
+  readonly backupStore?: BackupStoreReport;
   readonly shutdown?: ShutdownNotice;
 }
 

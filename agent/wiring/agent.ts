@@ -30,7 +30,7 @@ import type { WorkloadFirewall } from "#agent/host/firewall/workload-firewall.ts
 import { HostShutdown } from "#agent/host/systemd/host-shutdown.ts";
 import { isHostShutdown, type StopCause } from "#agent/host/systemd/stop-cause.ts";
 import { isMember } from "#shared/cluster/bootstrap/state-machine.ts";
-import { startRegistryBackups } from "./registry-backups.ts";
+import { startRegistryBackups, startStoreReporter } from "./registry-backups.ts";
 import { restartTriggers } from "./restart-triggers.ts";
 import {
   openBalancers,
@@ -43,6 +43,7 @@ import {
   serveHealth,
 } from "./workloads.ts";
 import type { InstanceHealthMonitor } from "#agent/services/instance-health-monitor.ts";
+import type { LocalBackupStore } from "#agent/ports/backup-store.ts";
 
 // Wake-ups dominate the cost of an idle agent. To keep that cost low:
 // - Non-urgent timers fire together, on whole seconds.
@@ -135,7 +136,7 @@ async function build(settings: LiveSettings, options: StartOptions, from?: Hando
   startRegistryBackups(base, cluster, api, files.storeBackups);
   const parts = { host, databases, services, reports, proxy, sentinel: openSentinel(base, cluster, api) };
   const shutdown = buildHostShutdown(base, cluster, databases);
-  startHostReporting(base, cluster, api, { ...parts, shutdown });
+  startHostReporting(base, cluster, api, { ...parts, shutdown, backupStore: startStoreReporter(base) });
   stack.defer(() => cluster.replica.transferLeadership(LEADER_TRANSFER_TIMEOUT_MS));
   const restart = restartTriggers(base, cluster, api.bootstrap, from?.job ?? null);
   await startWorkloads(base, cluster, api, { ...options, ...served, balancers, releaseTasks, restart });
@@ -224,6 +225,7 @@ function startHostReporting(
     readonly sentinel: Sentinel;
     readonly proxy: ProxyManager;
     readonly shutdown: HostShutdown;
+    readonly backupStore: LocalBackupStore;
   },
 ): void {
   parts.services.start();

@@ -49,6 +49,7 @@ import type { LocalSettingsReport } from "#agent/ports/settings.ts";
 import type { EngineRelease } from "#shared/model/engine-status.ts";
 import type { HostShutdown } from "#agent/host/systemd/host-shutdown.ts";
 import { OpenRequests } from "#agent/instances/balancers/open-requests.ts";
+import type { LocalBackupStore } from "#agent/ports/backup-store.ts";
 
 /** Dependencies of a cluster member. Interfaces only, so simulations build the same member as the agent. */
 export interface MemberDeps extends Pick<RegistryNodeDeps, "createCore" | "compression"> {
@@ -307,6 +308,7 @@ export function publishHostState(
     readonly proxy?: LocalPorts;
     readonly settings?: LocalSettingsReport;
     readonly hostIssues?: LocalHostIssues;
+    readonly backupStore?: LocalBackupStore;
     readonly shutdown?: HostShutdown;
     /** Database engines installed on this host. `onChange` also fires when its databases change. */
     readonly installed?: {
@@ -320,7 +322,8 @@ export function publishHostState(
   bootstrap: BootstrapDriver,
 ): AsyncDisposable {
   const { clock, part, inventory, self, departure, declared = () => [] } = deps;
-  const { services, instances, sentinel, proxy, installed, hostIssues, settings, shutdown } = deps;
+  const { services, instances, sentinel, proxy, installed, hostIssues, settings, backupStore, shutdown } =
+    deps;
   const { membership, replica } = components;
   const log = part("bootstrap");
   const sockets = deps.socketDirectory === undefined ? {} : { socketDirectory: deps.socketDirectory };
@@ -355,6 +358,7 @@ export function publishHostState(
       ...(proxy === undefined || proxy.closed.length === 0 ? {} : { closedPorts: proxy.closed }),
       ...(hostIssues === undefined ? {} : { troubles: hostIssues.current }),
       ...(settings === undefined ? {} : { settings: settings.report }),
+      ...(backupStore?.report && { backupStore: backupStore.report }),
     };
     membership.publish({ peer, name, facts: inventory.current(), apiUrls, meshAddrs, ...optionalFields });
   };
@@ -363,7 +367,7 @@ export function publishHostState(
     updater.check();
   };
   publish();
-  for (const source of [services, instances, sentinel, proxy, hostIssues, settings, shutdown])
+  for (const source of [services, instances, sentinel, proxy, hostIssues, settings, backupStore, shutdown])
     if (source !== undefined) stack.use(source.onChange(publish));
   if (installed !== undefined) stack.use(installed.onChange(publishAndUpdate));
   stack.use(inventory.onChange(publishAndUpdate));

@@ -7,6 +7,7 @@ import { BackupScheduler } from "#agent/lib/backup-store/scheduler.ts";
 import type { ApiComponents } from "./api.ts";
 import type { ClusterComponents } from "./cluster.ts";
 import type { WiringContext } from "./host.ts";
+import { StoreReporter } from "#agent/lib/backup-store/store-reporter.ts";
 
 /** Opens the registry's and the images' part of the backup store, without copying anything yet. */
 export function openStoreBackups(
@@ -34,6 +35,18 @@ export function startRegistryBackups(
   );
   stack.use(new BackupScheduler(deps, plan)).start();
   stack.use(storeBackups).start();
+}
+
+export function startStoreReporter({ settings, clock, stack, part }: WiringContext): StoreReporter {
+  const settingOf = ({ dataDir, database, instances }: Config) => ({
+    ...database.backups,
+    dataDir,
+    isTrial: instances.isTrial,
+  });
+  const reporter = stack.use(new StoreReporter({ clock, log: part("backup") }, settingOf(settings.config)));
+  settings.watch(settingOf, (setting) => reporter.configure(setting));
+  reporter.start();
+  return reporter;
 }
 
 function storeSettingOf({ dataDir, paths, database, backup }: Config): StoreBackupSetting {

@@ -7,6 +7,7 @@ import { Sha256 } from "#shared/model/images.ts";
 import { ShardingFields } from "#shared/model/sharding.ts";
 import { SyncStatus } from "#shared/model/sync-status.ts";
 import { BackupStanding } from "#shared/model/stored-backups.ts";
+import { BackupInterval } from "#shared/model/instance-backups.ts";
 
 export { DATABASE_ACCESS_SINCE } from "#shared/registry/records/replica-set.ts";
 export { SHARDING_ROLES_SINCE } from "#shared/registry/records/sharding.ts";
@@ -211,6 +212,8 @@ export const DatabaseChange = Type.Object({
   options: Type.Optional(Options),
   tls: Type.Optional(Tls),
   ...ShardingFields,
+  /** Hours between backups: 0 if the database needs none, null for the setting `database.backup_interval_h`. */
+  backup_interval_h: Type.Optional(Nullable(BackupInterval)),
   direct_writes: Type.Optional(
     Type.Literal(false, {
       description:

@@ -23,6 +23,7 @@ import {
 import { ElasticName, ScalingGroupSpec } from "./scaling-groups.ts";
 import { CLUSTER_SETTINGS } from "./native-api.ts";
 import { ShardingRole, ShardWeight } from "#shared/model/sharding.ts";
+import { BackupInterval } from "#shared/model/instance-backups.ts";
 
 // The file of `muster apply` and `muster export`: docs/reference/MANIFEST.md.
 
@@ -102,6 +103,10 @@ const DatabaseSpec = fields({
   weight: about(
     ShardWeight,
     "A shard's share of the buckets. Default: 1 for a new database, else unchanged.",
+  ),
+  backup_interval_h: about(
+    BackupInterval,
+    "Hours between backups; 0 if the database needs none. Default: the setting `database.backup_interval_h`.",
   ),
   options: Type.Record(Type.String({ pattern: "^.{1,256}$" }), Type.Unknown(), {
     ...FREE_FORM_ENTRIES,

@@ -1,6 +1,7 @@
 import type { TSchema } from "typebox";
 
 import { ACCESS_ROUTES } from "./routes/access.ts";
+import { BACKUP_ROUTES } from "./routes/backups.ts";
 import { CERTIFICATE_ROUTES } from "./routes/certificates.ts";
 import { CLUSTER_ROUTES } from "./routes/cluster.ts";
 import { DATABASE_ROUTES } from "./routes/databases.ts";
@@ -30,6 +31,7 @@ export const NATIVE_ROUTES = {
   ...ACCESS_ROUTES,
   ...DATABASE_ROUTES,
   ...INSTANCE_ROUTES,
+  ...BACKUP_ROUTES,
   ...NETWORK_ROUTES,
   ...SCALING_GROUP_ROUTES,
   ...CERTIFICATE_ROUTES,

@@ -1,6 +1,8 @@
+import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import type { BackupGap } from "#shared/model/registry-backups.ts";
 
 import { hostIssuesAt, type DetectedIssue, type IssueContext } from "./rule-types.ts";
+import { dataBackedUpOnHosts } from "./uncovered-data.ts";
 
 type Text = Pick<DetectedIssue, "kind" | "summary" | "meaning" | "remedy" | "command">;
 
@@ -29,9 +31,26 @@ const TEXTS: Readonly<Record<BackupGap, Text>> = {
   },
 };
 
-/** Reports what a recovery after the loss of all hosts would lack, according to the leader, which stores the registry. */
+/**
+ * Reports what a recovery after the loss of all hosts would lack: the registry and its keys according to the leader,
+ * which stores them, and the data whose hosts keep its backups.
+ */
 export function backupGapIssues(context: IssueContext): DetectedIssue[] {
   const reported = [...context.registry.members.keys()].flatMap((peer) => hostIssuesAt(context, peer));
   const gap = reported.find(({ kind, of }) => kind === "backup_gap" && Object.hasOwn(TEXTS, of));
-  return gap === undefined ? [] : [{ subject: "", hosts: [], since: null, ...TEXTS[gap.of as BackupGap] }];
+  const ofLeader = gap && TEXTS[gap.of as BackupGap];
+  const data = formatNameList(dataBackedUpOnHosts(context));
+  const ofData =
+    data === "" ? undefined : { ...TEXTS.on_hosts, ...describeData(data, gap?.of === "on_hosts") };
+  const texts = ofData?.kind === ofLeader?.kind ? [ofData] : [ofData, ofLeader];
+  return texts.flatMap((text) =>
+    text === undefined ? [] : [{ subject: "", hosts: [], since: null, ...text }],
+  );
+}
+
+function describeData(names: string, isAll: boolean): Pick<Text, "summary" | "meaning"> {
+  return {
+    summary: `${isAll ? TEXTS.on_hosts.summary : "Some backups do not leave the cluster's hosts"}: ${names}`,
+    meaning: `Each backup is lost with the host that took it.${isAll ? ` ${TEXTS.on_hosts.meaning}` : ""}`,
+  };
 }

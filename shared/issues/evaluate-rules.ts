@@ -12,6 +12,7 @@ import { portAdmissionIssues } from "./port-admission.ts";
 import { settingsIssues } from "./settings.ts";
 import { shardingIssues } from "./sharding.ts";
 import { siteCertificateIssues } from "./site-certificates.ts";
+import { uncoveredDataIssues } from "./uncovered-data.ts";
 import { workloadIssues } from "./workloads.ts";
 
 const RULES = [
@@ -28,6 +29,7 @@ const RULES = [
   settingsIssues,
   portAdmissionIssues,
   backupGapIssues,
+  uncoveredDataIssues,
 ];
 const ORDER = Object.keys(ISSUE_KINDS);
 const byKind = (a: Pick<Issue, "kind">, b: Pick<Issue, "kind">) =>

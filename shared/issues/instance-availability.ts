@@ -5,6 +5,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
 import { HOST_RESTARTED, type InstanceReport } from "#shared/model/instance-reports.ts";
 import { whyNoBackups } from "#shared/model/instance-backups.ts";
+import { backupIntervalOf } from "#shared/registry/queries/backup-intervals.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import { assignedHostOf, hasLostDisks } from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
@@ -14,6 +15,7 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 
 import { START_AGENT } from "./cluster.ts";
 import { instanceRunId } from "./local-detection.ts";
+import { RESTORE_ALL } from "./lost-data.ts";
 import { recoverNodes, recreateDisks, restart } from "./remedies.ts";
 import {
   hasCurrentFacts,
@@ -56,31 +58,36 @@ export function availabilityIssues(context: IssueContext): DetectedIssue[] {
       .flatMap((group) => groupIssues(context, group, nodes.get(group.id) ?? [], observe)),
     ...instances.values().flatMap((one) => {
       if (hasLostDisks(context.registry, one) && hasCurrentFacts(context, []))
-        return [lostDisksIssue(one, elasticClusters.get(grouped.get(one.uuid) ?? ""))];
+        return [lostDisksIssue(context, one, elasticClusters.get(grouped.get(one.uuid) ?? ""))];
       return grouped.has(one.uuid) ? [] : unreachableIssues(context, one, observe(one));
     }),
   ];
 }
 
-function lostDisksIssue(instance: Instance, group: ElasticCluster | undefined): DetectedIssue {
-  const { name, uuid, wanted: desired, backupIntervalH } = instance;
+function lostDisksIssue(
+  { registry }: IssueContext,
+  instance: Instance,
+  group: ElasticCluster | undefined,
+): DetectedIssue {
+  const { name, uuid, awaitsBackup: desired = instance.wanted } = instance;
   const issue = {
     kind: desired === "up" ? "instance_unreachable" : "instance_disks_lost",
     subject: name,
     hosts: [],
     since: null,
-    summary: `Instance ${name} has lost its disks: its host is no longer in the cluster`,
+    summary: `Instance ${name} has lost its disks: ${instance.awaitsBackup === undefined ? "its host is no longer in the cluster" : "their restore has not finished"}`,
     meaning: "The instance cannot start without its disks.",
   } as const;
+  const restore = `muster instances restore ${cliNameOrId(name, uuid)} --force`;
+  const rebuild =
+    group === undefined ? recreateDisks(instance) : recoverNodes({ name: group.name, uuid: group.id });
+  if ((backupIntervalOf(registry, instance) ?? 0) > 0) {
+    const remedy = `If it has no backup, \`${rebuild.command}\` gives it EMPTY disks. Otherwise restore the newest one:`;
+    return { ...issue, meaning: `${issue.meaning} ${RESTORE_ALL}`, remedy, command: restore };
+  }
   if (group !== undefined) {
     const remedy = "Replace the failed instances of its scaling group; the new ones get EMPTY disks:";
-    return { ...issue, remedy, ...recoverNodes({ name: group.name, uuid: group.id }) };
-  }
-  const rebuild = recreateDisks(instance);
-  const restore = `muster instances restore ${cliNameOrId(name, uuid)} --force`;
-  if (backupIntervalH !== undefined) {
-    const remedy = `If it has no backup, \`${rebuild.command}\` gives it EMPTY disks. Otherwise restore the newest one:`;
-    return { ...issue, remedy, command: restore };
+    return { ...issue, remedy, ...rebuild };
   }
   const unless =
     whyNoBackups(instance) === null

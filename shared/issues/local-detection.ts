@@ -140,10 +140,12 @@ export function detectDatabaseIssues(
     const newestMs = backup?.newestMs ?? manualBackups?.get(set.uuid) ?? null;
     const since = newestMs === null ? {} : { since: newestMs };
     if (isEmptyAndVacant(registry, set, status)) seen.push({ kind: "database_empty", of, why: "" });
+    if (set.backupIntervalH === 0) return seen;
+    const isManual = manualBackups !== null && set.backupIntervalH === undefined;
     if (typeof backup?.error === "string")
       seen.push({ kind: "database_backup_failed", of, why: backup.error });
     else if (backup?.isLate === true) seen.push({ kind: "database_backup_late", of, why: "", ...since });
-    else if (manualBackups !== null && now - (newestMs ?? -Infinity) > MANUAL_BACKUP_INTERVAL_MS)
+    else if (isManual && now - (newestMs ?? -Infinity) > MANUAL_BACKUP_INTERVAL_MS)
       seen.push({ kind: "database_backup_late", of, why: "database.backup_interval_h is 0", ...since });
     return seen;
   });

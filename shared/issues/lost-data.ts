@@ -2,6 +2,8 @@ import { hasNoHost, nodeLocationsOf } from "#shared/databases/ha/replica-set-mem
 import { cliNameOrId, formatNameList, shellQuote } from "#shared/lib/human-readable-format.ts";
 import { filesOf } from "#shared/model/images.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
+import { hasLostDisks } from "#shared/registry/queries/instances.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
 import { isManaged } from "#shared/registry/queries/managed-replica-sets.ts";
 import type { HostIssueKind } from "#shared/model/host-issues.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
@@ -10,6 +12,10 @@ import { hasIssue } from "./issue-tracking.ts";
 import { hasCurrentFacts, hostIssuesAt, type DetectedIssue, type IssueContext } from "./rule-types.ts";
 
 // Records whose data no host has any more, as after a recovery on new hosts. instance-availability.ts reports lost disks.
+
+export const RESTORE_ALL = "`muster backup restore-lost` restores all lost data at once.";
+
+type View = Pick<IssueContext, "registry" | "membership" | "consensus">;
 
 export function lostDataIssues(context: IssueContext): DetectedIssue[] {
   return [
@@ -20,7 +26,7 @@ export function lostDataIssues(context: IssueContext): DetectedIssue[] {
 }
 
 /** Returns the sets without a replica, or whose last primary's host is gone and whose replicas all report no data. */
-export function lostDatabases(context: IssueContext): ReplicaSet[] {
+export function lostDatabases(context: View): ReplicaSet[] {
   if (!hasCurrentFacts(context, [])) return [];
   const { registry } = context;
   const locations = nodeLocationsOf(registry);
@@ -38,6 +44,12 @@ export function lostDatabases(context: IssueContext): ReplicaSet[] {
       );
     });
   });
+}
+
+/** Returns the instances whose disks were only on hosts that have left the cluster. */
+export function lostInstances(context: View): Instance[] {
+  if (!hasCurrentFacts(context, [])) return [];
+  return [...context.registry.instances.values()].filter((one) => hasLostDisks(context.registry, one));
 }
 
 function describeLostDatabase(context: IssueContext, set: ReplicaSet): DetectedIssue {
@@ -64,7 +76,7 @@ function describeLostDatabase(context: IssueContext, set: ReplicaSet): DetectedI
       : "A restore keeps its ports and passwords.";
   return {
     ...issue,
-    meaning: `The hosts that had its data were replaced or removed, so applications cannot use it. ${password}`,
+    meaning: `The hosts that had its data were replaced or removed, so applications cannot use it. ${password} ${RESTORE_ALL}`,
     remedy: `If it has no backup, delete it with \`${deletion}\`. Otherwise restore the newest one:`,
     command: `muster databases restore ${cliName} --force`,
   };

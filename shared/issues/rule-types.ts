@@ -9,6 +9,7 @@ import type { ServiceReport } from "#shared/model/service-reports.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { SettingsReport } from "#shared/model/settings.ts";
+import type { BackupStoreReport } from "#shared/model/backup-places.ts";
 
 /** All issue kinds and their severities, in display order: causes come before their effects. */
 export const ISSUE_KINDS = {
@@ -57,6 +58,9 @@ export const ISSUE_KINDS = {
   sharding_alert: "warning",
   instance_unmirrored: "warning",
   instance_backup_failed: "warning",
+  disks_not_backed_up: "warning",
+  disks_backup_overdue: "warning",
+  disks_backed_up_on_host: "warning",
   instance_exposed: "warning",
   containers_cannot_restart: "warning",
   instance_secret_outdated: "warning",
@@ -81,6 +85,7 @@ export const ISSUE_KINDS = {
   workload_ports_public: "warning",
   backups_stay_on_hosts: "warning",
   backups_lack_login_keys: "warning",
+  older_disks_not_backed_up: "warning",
   elastic_inherited_behavior: "warning",
 } as const;
 type IssueKind = keyof typeof ISSUE_KINDS;
@@ -90,6 +95,7 @@ export const ADVISORY_KINDS: ReadonlySet<string> = new Set<IssueKind>([
   "workload_ports_public",
   "backups_stay_on_hosts",
   "backups_lack_login_keys",
+  "older_disks_not_backed_up",
   "elastic_inherited_behavior",
 ]);
 
@@ -120,6 +126,7 @@ export interface ObservedHost {
     /** The issues that the host detected itself. Absent if its agent is too old to report them. */
     readonly troubles?: readonly HostIssue[];
     readonly settings?: SettingsReport;
+    readonly backupStore?: BackupStoreReport;
   } | null;
   readonly liveness: "alive" | "suspect" | "dead" | "left" | "unknown";
   readonly lastSeenMsAgo: number | null;

@@ -1,3 +1,4 @@
+import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import { cliNameOrId, formatNameList } from "#shared/lib/human-readable-format.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { membersByUid, withHostNames } from "#shared/registry/queries/members.ts";
@@ -26,6 +27,8 @@ import { failureCauseOf, instanceRunId } from "./local-detection.ts";
 import { outdatedSecretIssues } from "./outdated-secrets.ts";
 import { hasOwnNetwork } from "#shared/model/container-network.ts";
 
+const SEPARATE_BACKUP_FAILURES_MAX = 3;
+
 /** Returns the issues of instances, elastic clusters and services. */
 export function workloadIssues(context: IssueContext): DetectedIssue[] {
   const members = membersByUid(context.registry).filter(({ peer }) =>
@@ -34,11 +37,11 @@ export function workloadIssues(context: IssueContext): DetectedIssue[] {
   return [
     ...members.flatMap((member) => [
       ...instanceIssues(context, member),
-      ...backupIssues(context, member),
       ...exposureIssues(context, member),
       ...containerNetworkIssues(context, member),
       ...serviceIssues(context, member),
     ]),
+    ...backupIssues(context, members),
     ...unmirroredIssues(context),
     ...outdatedSecretIssues(context),
     ...availabilityIssues(context),
@@ -109,25 +112,42 @@ function lostDisksRemedy(context: IssueContext, instance: Instance, host: Member
   };
 }
 
-function backupIssues({ registry, membership }: IssueContext, { peer, name: host }: Member): DetectedIssue[] {
-  return (membership.view(peer).report?.instances?.instances ?? []).flatMap(
-    ({ uuid, backupError }): DetectedIssue[] => {
+/** Reports each VM whose backup failed. Many other instances share one issue, since a store fails for all of them. */
+function backupIssues({ registry, membership }: IssueContext, members: readonly Member[]): DetectedIssue[] {
+  const failures = members.flatMap(({ peer, name: host }) =>
+    (membership.view(peer).report?.instances?.instances ?? []).flatMap(({ uuid, backupError: error }) => {
       const instance = registry.instances.get(uuid);
-      if (backupError === undefined || instance?.host !== peer) return [];
-      return [
-        {
-          kind: "instance_backup_failed",
-          subject: instance.name,
-          hosts: [host],
-          since: null,
-          summary: `The scheduled backup of VM ${instance.name} on ${host} failed: ${backupError}`,
-          meaning: "The VM's latest data is not backed up. Its host tries again every 15 minutes.",
-          remedy: "Fix the cause. To see the backups that exist:",
-          command: `muster instances backups ${cliNameOrId(instance.name, uuid)}`,
-        },
-      ];
-    },
+      if (error === undefined || instance?.host !== peer) return [];
+      return [{ uuid, name: instance.name, isVm: INSTANCE_KINDS[instance.kind].isVm, host, error }];
+    }),
   );
+  const others = failures.filter(({ isVm }) => !isVm);
+  const shared = others.length > SEPARATE_BACKUP_FAILURES_MAX ? others : [];
+  const common = {
+    kind: "instance_backup_failed",
+    since: null,
+    remedy: "Fix the cause. To see the backups that exist:",
+  } as const;
+  return [
+    ...failures
+      .filter(({ isVm }) => isVm || shared.length === 0)
+      .map(({ uuid, name, isVm, host, error }) => ({
+        ...common,
+        subject: name,
+        hosts: [host],
+        summary: `The scheduled backup of ${isVm ? "VM" : "instance"} ${name} on ${host} failed: ${error}`,
+        meaning: "Its latest data is not backed up. Its host tries again every 15 minutes.",
+        command: `muster instances backups ${cliNameOrId(name, uuid)}`,
+      })),
+    ...shared.slice(0, 1).map(({ host, error }) => ({
+      ...common,
+      subject: "",
+      hosts: [...new Set(shared.map((one) => one.host))],
+      summary: `The scheduled backups of ${formatNameList(shared.map(({ name }) => name))} failed; on ${host}: ${error}`,
+      meaning: "Their latest data is not backed up. Their hosts try again every 15 minutes.",
+      command: "muster backup list",
+    })),
+  ];
 }
 
 function exposureIssues(

@@ -169,7 +169,9 @@ export const InstanceReport = Type.Object({
   nextImage: Type.Optional(
     Type.Object({ image: Text, why: Type.String({ maxLength: INSTANCE_WHY_CHARS_MAX }) }),
   ),
-  /** Why the VM's last scheduled backup failed. Absent if it did not. */
+  /** When the newest scheduled backup was taken, or null if there is none. Absent without a schedule, and until known. */
+  newestBackupAt: Type.Optional(Type.Union([Count, Type.Null()])),
+  /** Why the instance's last scheduled backup failed. Absent if it did not. */
   backupError: Type.Optional(Type.String({ maxLength: INSTANCE_WHY_CHARS_MAX })),
 });
 export type InstanceReport = Readonly<Static<typeof InstanceReport>>;

@@ -4,6 +4,7 @@ import { callApi, send } from "#web/data/api-client.ts";
 import { useQuery, useWatched } from "#web/data/query-hooks.ts";
 import { bytes, capitalize, count, formatList } from "#web/data/formatting.ts";
 import { Action, withLossPreview } from "#web/components/action-button.tsx";
+import { BackupCoverage } from "#web/components/backup-coverage.tsx";
 import { Field } from "#web/components/form-fields.tsx";
 import { Card, Empty, Item, Loaded, Page } from "#web/components/page-layout.tsx";
 import { BackUpButton } from "#web/components/issue-list.tsx";
@@ -18,7 +19,8 @@ export function Backups() {
   const ofVms = useVmBackups().value?.backups ?? [];
   const instances = useWatched(ofVms.length > 0 ? nativeRequest("GET /instances") : null).value?.instances;
   return (
-    <Page title="Backups" about="Backups of the cluster registry, of databases and of VMs.">
+    <Page title="Backups" about="Backups of the cluster registry, of databases, volumes and disks.">
+      <BackupCoverage />
       <Card
         title="Registry"
         aside={
@@ -89,7 +91,7 @@ export function Backups() {
         [...Map.groupBy(ofVms, (one) => one.instance_uuid)].map(([uuid, own]) => (
           <VmBackups
             key={uuid}
-            title={`VM ${own[0]?.instance}`}
+            title={`Instance ${own[0]?.instance}`}
             name={own[0]?.instance ?? uuid}
             uuid={instances.some((one) => one.uuid === uuid) ? uuid : null}
             backups={own.slice(0, SHOWN_MAX)}

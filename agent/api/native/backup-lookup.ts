@@ -64,3 +64,27 @@ export function requireStillAuthenticated(
 export function warningsOf(backup: Pick<Chosen<StoredBackup>, "warnings"> | null): { warnings?: string[] } {
   return backup === null || backup.warnings.length === 0 ? {} : { warnings: [...backup.warnings] };
 }
+
+/** Like `listAllBackups`, but lists a bucket only once if all hosts that respond use one. */
+export async function listStoredBackups<M extends StoredBackup>(
+  queries: Queries,
+  listing: BackupListing<M> | undefined,
+): ReturnType<typeof listAllBackups<M>> {
+  const { registry, membership, agent } = queries;
+  const alive = registry.members.keys().filter((peer) => membership.isAlive(peer));
+  const isInBucket = alive.every((peer) => membership.view(peer).report?.backupStore?.place === "bucket");
+  const own = isInBucket ? await listing?.survey([agent.peer]) : undefined;
+  return own?.silent.length === 0
+    ? { backups: own.backups, unreached: [] }
+    : listAllBackups(queries, listing);
+}
+
+/** Finds a backup by its ID, and asks other hosts only if this one cannot read it. Rejects with `not_found`. */
+export async function pickStoredBackup<M extends StoredBackup>(
+  queries: Queries,
+  listing: BackupListing<M> | undefined,
+  id: string,
+): Promise<Found<M>> {
+  const own = await listing?.survey([queries.agent.peer]);
+  return own?.backups.find((one) => one.id === id) ?? chooseFromAllHosts(queries, listing, id);
+}

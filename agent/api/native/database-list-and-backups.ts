@@ -98,10 +98,7 @@ export const databaseRoutes = defineRoutes("Databases", (route, { jobs, queries,
           field: "backup",
           rule: "is required, unless file is given instead",
         });
-      const set = setOf(queries.registry, request.params.node);
-      const spec = await (set !== undefined && hasNoHost(set, nodeLocationsOf(queries.registry))
-        ? restoreOnNewReplicas(queries, imageFiles, set, request.body)
-        : restoreInPlace(queries, imageFiles, request.params.node, request.body));
+      const spec = await databaseRestoreSpec(queries, imageFiles, request.params.node, request.body);
       const job = await jobs.submit(spec, writeContext(request));
       reply.code(202);
       return { job };
@@ -136,6 +133,19 @@ export const databaseRoutes = defineRoutes("Databases", (route, { jobs, queries,
 });
 
 type RestoreSource = { readonly backup?: string; readonly file?: string; readonly authenticated?: boolean };
+
+/** Plans the restore of a database or of one of its nodes, on new replicas if it has none left. */
+export function databaseRestoreSpec(
+  queries: Queries,
+  files: ImageFiles,
+  text: string,
+  source: RestoreSource,
+): Promise<JobSpec> {
+  const set = setOf(queries.registry, text);
+  return set !== undefined && hasNoHost(set, nodeLocationsOf(queries.registry))
+    ? restoreOnNewReplicas(queries, files, set, source)
+    : restoreInPlace(queries, files, text, source);
+}
 
 async function restoreInPlace(
   queries: Queries,

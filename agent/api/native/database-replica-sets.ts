@@ -13,7 +13,10 @@ import { databaseView } from "./database-view.ts";
 import { backupJobOnBestNode } from "./database-list-and-backups.ts";
 import { READ_CLUSTER, WRITE, defineRoutes, OPERATE } from "./route-access.ts";
 import { JOB_NOTE } from "./jobs.ts";
-import { DATABASE_ACCESS_SINCE } from "#shared/registry/records/replica-set.ts";
+import {
+  DATABASE_ACCESS_SINCE,
+  DATABASE_BACKUP_INTERVAL_SINCE,
+} from "#shared/registry/records/replica-set.ts";
 import { DIRECT_WRITES_SINCE } from "#shared/registry/queries/direct-writes.ts";
 import { jobStarter, requireSet } from "./database-lookup.ts";
 import { SHARDING_ROLES_SINCE } from "#shared/registry/records/sharding.ts";
@@ -74,6 +77,12 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
         requireRulesLevel(queries.registry, DATABASE_ACCESS_SINCE, "TLS for databases");
       if (changes.direct_writes !== undefined)
         requireRulesLevel(queries.registry, DIRECT_WRITES_SINCE, "ending direct writes");
+      if (changes.backup_interval_h !== undefined)
+        requireRulesLevel(
+          queries.registry,
+          DATABASE_BACKUP_INTERVAL_SINCE,
+          "a database's own backup interval",
+        );
       requireShardingLevel(queries, changes);
       changes.options &&= restoreMaskedSecrets(
         changes.options,

@@ -1,5 +1,7 @@
 import type { Command } from "commander";
 
+import { coverageCommand } from "#agent/cli/backups/backup-coverage.ts";
+import { restoreLostCommand } from "#agent/cli/backups/restore-lost.ts";
 import { CliError } from "#agent/cli/client/api-client.ts";
 import {
   print,
@@ -12,7 +14,11 @@ import { inspectBackup, formatBackupSummary } from "./registry-backup-inspect.ts
 import { saveBackup } from "./registry-backup-save.ts";
 
 export function backupCommands(program: Command): void {
-  const backup = program.command("backup").description("save or inspect a backup of the cluster's registry");
+  const backup = program
+    .command("backup")
+    .description("list the backups of all data, restore lost data, or save the registry");
+  coverageCommand(backup);
+  restoreLostCommand(backup);
 
   clientCommand(backup, "save", "save the agent's copy of the registry to a new file")
     .argument("<file>", "file to create; protect it as you would the users' passwords")

@@ -19,6 +19,7 @@ export const RISKY_COMMANDS: readonly (readonly string[])[] = [
   ["databases", "logins", "rotate"],
   ["databases", "logins", "remove"],
   ...Object.entries({
+    backup: ["restore-lost"],
     databases: ["scale", "switchover", "upgrade", "change", "cutover", "restore", "resync", "delete"],
     instances: [
       "stop",

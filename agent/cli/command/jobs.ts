@@ -106,7 +106,7 @@ export async function runJob(target: Target, request: JobRequest): Promise<Job> 
   return waitForJobSuccess(target, id);
 }
 
-function waitForJobEnd(target: Target, id: number): Promise<Job> {
+export function waitForJobEnd(target: Target, id: number): Promise<Job> {
   return withProgress(async (report) => {
     let job = await callApi(target, "GET /jobs/:id", { id });
     while (job.ended_at_ms === null) {

@@ -6,6 +6,7 @@ import { CliError, type Target } from "#agent/cli/client/api-client.ts";
 import { reviewLosses } from "#agent/cli/command/confirm-data-loss.ts";
 import {
   decimalNumber,
+  wholeNumber,
   print,
   readSecret,
   targetOf,
@@ -56,6 +57,7 @@ interface CreateOptions extends Settings, NewPassword {
 interface ChangeOptions extends Settings {
   readonly name?: string;
   readonly readPort?: string;
+  readonly backupEvery?: number | "default";
   readonly refuseDirectWrites?: true;
   readonly newPassword?: true;
   readonly force?: true;
@@ -234,6 +236,11 @@ export function databaseLifecycleCommands(databases: Command): void {
     .addOption(tlsOption())
     .addOption(shardingOption())
     .addOption(weightOption())
+    .option(
+      "--backup-every <hours>",
+      "hours between backups; 0 if it needs none; `default` uses the setting",
+      (text) => (text === "default" ? text : wholeNumber(0, 8760)(text.replace(/h$/i, ""))),
+    )
     .option("--refuse-direct-writes", "make a `safe` Redis from 0.3.0 accept writes only on its port")
     .option("--new-password", "replace the application's password at once; see also `logins rotate`")
     .option("--force", "apply the change even if it evicts data, or strands or doubles buckets")
@@ -282,7 +289,18 @@ export function databaseLifecycleCommands(databases: Command): void {
 }
 
 function buildChangeRequest(options: ChangeOptions): object {
-  const { name, memory, durability, replicas, port, readPort, tls, option = [], newPassword } = options;
+  const {
+    name,
+    memory,
+    durability,
+    replicas,
+    port,
+    readPort,
+    tls,
+    option = [],
+    newPassword,
+    backupEvery,
+  } = options;
   const settings = option.map(readOptionChange);
   return {
     ...(name !== undefined && { name }),
@@ -294,6 +312,7 @@ function buildChangeRequest(options: ChangeOptions): object {
     ...(tls !== undefined && { tls }),
     ...(options.sharding !== undefined && { sharding: options.sharding }),
     ...(options.weight !== undefined && { weight: options.weight }),
+    ...(backupEvery !== undefined && { backup_interval_h: backupEvery === "default" ? null : backupEvery }),
     ...(settings.length > 0 && { options: lastValues(settings) }),
     ...(options.refuseDirectWrites === true && { direct_writes: false }),
     ...(newPassword === true && { new_password: true }),

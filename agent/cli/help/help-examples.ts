@@ -153,6 +153,8 @@ muster tags remove production --instance web1
 
 muster doctor
 muster debug bundle
+muster backup list
+muster backup restore-lost --dry-run
 muster backup save registry.backup --newest
 muster backup inspect registry.backup
 muster recover --file registry.backup

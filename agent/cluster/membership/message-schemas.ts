@@ -24,6 +24,7 @@ import { HostIssue } from "#shared/model/host-issues.ts";
 import { SettingsReport } from "#shared/model/settings.ts";
 import { ShutdownNotice } from "#shared/model/shutdown-notice.ts";
 import { EngineRelease } from "#shared/model/engine-status.ts";
+import { BackupStoreReport } from "#shared/model/backup-places.ts";
 
 const Peer = Type.String({ minLength: 1, maxLength: 128 });
 const Count = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
@@ -77,6 +78,7 @@ const FactsRecord = Type.Object({
     takenPorts: Type.Optional(Type.Array(Type.Integer(), { maxItems: TAKEN_PORTS_MAX })),
     closedPorts: Type.Optional(Type.Array(ClosedPort, { maxItems: CLOSED_PORTS_MAX })),
     settings: Type.Optional(SettingsReport),
+    backupStore: Type.Optional(BackupStoreReport),
     shutdown: Type.Optional(ShutdownNotice),
     troubles: Type.Optional(Type.Array(HostIssue, { maxItems: ISSUES_PER_HOST_MAX })),
   }),

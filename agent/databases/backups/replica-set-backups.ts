@@ -213,8 +213,9 @@ export class ReplicaSetBackups implements AsyncDisposable {
     const { clock } = this.#deps;
     this.#unhealthy.delete(uuid);
     if (clock.monotonicMs() - this.#listedMs >= LIST_INTERVAL_MS) await this.list();
-    const { intervalMs } = this.#options;
     const set = appliedSetOf(this.#deps.registry.state, uuid);
+    const intervalMs =
+      set?.backupIntervalH === undefined ? this.#options.intervalMs : set.backupIntervalH * 3_600_000;
     if (set === undefined || intervalMs === 0) {
       this.#statuses.delete(uuid);
       return false;

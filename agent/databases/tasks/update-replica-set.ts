@@ -111,6 +111,7 @@ export function changeSetHandler(deps: Deps): TaskHandler {
       ...(change.direct_writes === undefined ? {} : { direct_writes: change.direct_writes }),
       ...(change.cutover === undefined ? {} : { source: null }),
       ...shardingFieldsIn(change),
+      ...(change.backup_interval_h === undefined ? {} : { backup_interval_h: change.backup_interval_h }),
     });
     await commitSet(deps, task, [...commands, { type: "config.apply_set", uuid }]);
     if (change.cutover !== undefined)

@@ -6,13 +6,14 @@ import type { Registry } from "#agent/ports/registry.ts";
 import { isBackupDue } from "#shared/instances/backup-plans.ts";
 import { DISK_TASK_TIMEOUT_MS } from "#shared/instances/job-steps.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
+import { backupIntervalOf } from "#shared/registry/queries/backup-intervals.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { INSTANCE_WHY_CHARS_MAX } from "#shared/model/instance-reports.ts";
+import { INSTANCE_WHY_CHARS_MAX, type InstanceReport } from "#shared/model/instance-reports.ts";
 
 const CHECK_INTERVAL_MS = 10_000;
 const INTERRUPTIONS_MAX = 4;
 const PRUNE_INTERVAL_MS = 6 * 3_600_000;
-/** The subject, besides the uuids of VMs, that stands for deleting expired backups. */
+/** The subject, besides the uuids of instances, that stands for deleting expired backups. */
 const EXPIRY = "expiry";
 /** How long agent shutdown waits for a running backup to thaw its guest and end. */
 const STOP_MS_MAX = 2000;
@@ -22,22 +23,22 @@ interface Deps {
   readonly self: MemberId;
   readonly clock: Clock;
   readonly log: Log;
-  /** Returns the time of a VM's newest scheduled backup in the store. */
+  /** Returns the time of an instance's newest scheduled backup in the store. */
   readonly newestOf: (uuid: string, signal: AbortSignal) => Promise<number | null>;
   readonly backUp: (instance: Instance, signal: AbortSignal) => Promise<{ readonly at: number }>;
-  /** Deletes expired backups, including those of VMs that have been deleted or moved. */
+  /** Deletes expired backups, including those of instances that have been deleted or moved. */
   readonly prune: (signal: AbortSignal) => Promise<void>;
   /** Whether backups and their expiry must wait. */
   readonly isPaused: () => boolean;
-  /** Called when `errorOf` changes. */
+  /** Called when `reportFor` changes. */
   readonly onChange: () => void;
 }
 
-/** Decides when this host's VMs are backed up. */
+/** Decides when this host's instances are backed up. */
 export class BackupSchedule implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #scheduler: BackupScheduler;
-  /** By VM, the time of its newest scheduled backup, and how many attempts have been cut short since. */
+  /** By instance, the time of its newest scheduled backup, and how many attempts have been cut short since. */
   readonly #known = new Map<string, { readonly newestMs: number | null; readonly interruptions: number }>();
   #prunedMs: number;
   #watching: Disposable | null = null;
@@ -46,12 +47,12 @@ export class BackupSchedule implements AsyncDisposable {
     this.#deps = deps;
     this.#prunedMs = deps.clock.monotonicMs();
     this.#scheduler = new BackupScheduler(deps, {
-      kind: "VM",
-      subjects: () => (deps.isPaused() ? [] : [...this.#scheduledVms(), EXPIRY]),
+      kind: "instance",
+      subjects: () => (deps.isPaused() ? [] : [...this.#scheduled(), EXPIRY]),
       isDue: (subject, signal) => this.#isDue(subject, signal),
       backUp: (subject, signal) => (subject === EXPIRY ? this.#prune(signal) : this.#backUp(subject, signal)),
       checkIntervalMs: () =>
-        deps.isPaused() || this.#scheduledVms().length > 0 ? CHECK_INTERVAL_MS : PRUNE_INTERVAL_MS,
+        deps.isPaused() || this.#scheduled().length > 0 ? CHECK_INTERVAL_MS : PRUNE_INTERVAL_MS,
       onChange: deps.onChange,
       timeoutMs: DISK_TASK_TIMEOUT_MS,
       stopMs: STOP_MS_MAX,
@@ -66,21 +67,33 @@ export class BackupSchedule implements AsyncDisposable {
     this.#scheduler.start();
   }
 
-  /** Returns why a VM's last scheduled backup failed, or undefined if it did not. */
+  /** Returns why an instance's last scheduled backup failed, or undefined if it did not. */
   errorOf(uuid: string): string | undefined {
     return this.#scheduler.failureOf(uuid)?.error.slice(0, INSTANCE_WHY_CHARS_MAX).toWellFormed();
   }
 
-  /** Forgets what is known about one VM's backups, or about all, and checks them again without delay. */
+  /** Returns the fields of an instance's report from which status knows about its backups. */
+  reportFor(uuid: string): Pick<InstanceReport, "newestBackupAt" | "backupError"> {
+    const [newestMs, backupError] = [this.#known.get(uuid)?.newestMs, this.errorOf(uuid)];
+    return {
+      // The time comes from the store, and an invalid one would keep the host from reporting anything.
+      ...(newestMs !== undefined && {
+        newestBackupAt: Number.isSafeInteger(newestMs) ? Math.max(0, newestMs ?? 0) : null,
+      }),
+      ...(backupError !== undefined && { backupError }),
+    };
+  }
+
+  /** Forgets what is known about one instance's backups, or about all, and checks them again without delay. */
   refresh(uuid?: string): void {
     if (uuid === undefined) this.#known.clear();
     else this.#known.delete(uuid);
     this.#scheduler.retry(uuid);
   }
 
-  /** Ends a VM's scheduled backup, if one is running. It is repeated after the VM's jobs. */
+  /** Ends an instance's scheduled backup, if one is running. It is repeated after the instance's jobs. */
   interrupt(uuid: string, signal: AbortSignal): Promise<void> {
-    return this.#scheduler.interrupt(uuid, new SnapshotInterrupted("a job needs the VM"), signal);
+    return this.#scheduler.interrupt(uuid, new SnapshotInterrupted("a job needs the instance"), signal);
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -89,11 +102,12 @@ export class BackupSchedule implements AsyncDisposable {
   }
 
   #isScheduled(uuid: string): boolean {
-    const { host, backupIntervalH } = this.#deps.registry.state.instances.get(uuid) ?? {};
-    return host === this.#deps.self && backupIntervalH !== undefined;
+    const { state } = this.#deps.registry;
+    const instance = state.instances.get(uuid);
+    return instance?.host === this.#deps.self && (backupIntervalOf(state, instance) ?? 0) > 0;
   }
 
-  #scheduledVms(): string[] {
+  #scheduled(): string[] {
     for (const uuid of this.#known.keys()) if (!this.#isScheduled(uuid)) this.#known.delete(uuid);
     return [...this.#deps.registry.state.instances.keys()].filter((uuid) => this.#isScheduled(uuid));
   }
@@ -101,10 +115,10 @@ export class BackupSchedule implements AsyncDisposable {
   async #isDue(uuid: string, signal: AbortSignal): Promise<boolean> {
     const { registry, self, clock, newestOf } = this.#deps;
     if (uuid === EXPIRY) return clock.monotonicMs() - this.#prunedMs >= PRUNE_INTERVAL_MS;
-    const known = this.#known.get(uuid) ?? { newestMs: await newestOf(uuid, signal), interruptions: 0 };
-    this.#known.set(uuid, known);
+    if (!this.#known.has(uuid)) this.#learn(uuid, await newestOf(uuid, signal));
+    const newestMs = this.#known.get(uuid)?.newestMs ?? null;
     const instance = registry.state.instances.get(uuid);
-    return instance?.host === self && isBackupDue(registry.state, instance, known.newestMs, clock.now());
+    return instance?.host === self && isBackupDue(registry.state, instance, newestMs, clock.now());
   }
 
   async #backUp(uuid: string, signal: AbortSignal): Promise<void> {
@@ -112,9 +126,9 @@ export class BackupSchedule implements AsyncDisposable {
     const [instance, known] = [registry.state.instances.get(uuid), this.#known.get(uuid)];
     if (instance === undefined || known === undefined) return;
     try {
-      this.#known.set(uuid, { newestMs: (await backUp(instance, signal)).at, interruptions: 0 });
+      this.#learn(uuid, (await backUp(instance, signal)).at);
     } catch (error) {
-      // A backup that a stop, restart or move of the VM has cut short is at first repeated without a warning.
+      // A backup that a stop, restart or move of the instance has cut short is at first repeated without a warning.
       const isInterrupted =
         error instanceof SnapshotInterrupted || registry.state.instances.get(uuid) !== instance;
       this.#known.set(uuid, { ...known, interruptions: known.interruptions + 1 });
@@ -122,7 +136,14 @@ export class BackupSchedule implements AsyncDisposable {
     }
   }
 
+  #learn(uuid: string, newestMs: number | null): void {
+    this.#known.set(uuid, { newestMs, interruptions: 0 });
+    this.#deps.onChange();
+  }
+
   #prune(signal: AbortSignal): Promise<void> {
+    // Backups can also vanish from the store.
+    this.#known.clear();
     this.#prunedMs = this.#deps.clock.monotonicMs();
     return this.#deps.prune(signal);
   }

@@ -12,7 +12,7 @@ import type { BackupKind, BackupSource } from "./store-interface.ts";
 
 const CHUNK_MS_MAX = 60_000;
 const RESPONSE_MS_MAX = 4000;
-/** Only this many of the newest backups are listed, so that they fit into one response. */
+/** Only this many of the newest backups are listed for a peer, so that they fit into one response. */
 const BACKUPS_MAX = 2000;
 
 const { id: BackupId, files: Files } = StoredBackup.properties;
@@ -64,7 +64,8 @@ export class MeshBackups<
     this.#transport = transport;
     this.#rpcs = defineRpcs(kind);
     this.#rpcs.list.handle(transport, async () => ({
-      backups: this.provider?.listsForPeers() === true ? await this.#localSummaries() : [],
+      backups:
+        this.provider?.listsForPeers() === true ? (await this.#localSummaries()).slice(0, BACKUPS_MAX) : [],
       hasFindings: true,
     }));
     this.#rpcs.readChunk.handle(transport, async ({ id, file, at, stream }, from, signal) => {
@@ -144,9 +145,7 @@ export class MeshBackups<
   }
 
   async #localSummaries(): Promise<Omit<M, "files">[]> {
-    const newestFirst = ((await this.provider?.list()) ?? [])
-      .toSorted((a, b) => b.at - a.at)
-      .slice(0, BACKUPS_MAX);
+    const newestFirst = ((await this.provider?.list()) ?? []).toSorted((a, b) => b.at - a.at);
     return newestFirst.map(({ files: _files, ...summary }) => summary);
   }
 }

@@ -41,6 +41,7 @@ import { isManaged } from "#shared/registry/queries/managed-replica-sets.ts";
 import { sourceStep } from "./follow-source.ts";
 import { EngineOptions } from "./provisioning-tasks.ts";
 import { ShardingFields } from "#shared/model/sharding.ts";
+import { BackupInterval } from "#shared/model/instance-backups.ts";
 
 // Plans changes to an existing database, applied to all of its replicas at once.
 
@@ -69,6 +70,7 @@ export const SetChange = Type.Object({
   tls: Type.Optional(Type.Enum(["off", "optional", "required"])),
   direct_writes: Type.Optional(Type.Literal(false)),
   ...ShardingFields,
+  backup_interval_h: Type.Optional(Type.Union([BackupInterval, Type.Null()])),
   /** Stops following the set's source. With `force`, writes that the replicas lack are lost. */
   cutover: Type.Optional(Type.Object({ force: Type.Boolean() })),
 });

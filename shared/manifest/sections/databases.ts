@@ -26,11 +26,12 @@ import {
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { isManaged } from "#shared/registry/queries/managed-replica-sets.ts";
 import { usersOfDatabases } from "#shared/registry/queries/workload-references.ts";
-import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
+import { DATABASE_BACKUP_INTERVAL_SINCE, type ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { shardingFieldsIn } from "#shared/model/sharding.ts";
 import { shardingRoleOf } from "#shared/registry/queries/sharding.ts";
 import { SHARDING_ROLES_SINCE } from "#shared/registry/records/sharding.ts";
+import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
 type State = Readonly<RegistryState>;
 type DatabaseSpec = NonNullable<Manifest["databases"]>[string];
@@ -52,6 +53,7 @@ function describe(state: State, set: ReplicaSet) {
     tls: set.tls ?? null,
     sharding: role === "none" ? null : role,
     weight: set.weight ?? null,
+    backup_interval_h: set.backupIntervalH ?? null,
     options,
   };
 }
@@ -79,6 +81,8 @@ function desiredOf({ state }: Draft, name: string, spec: DatabaseSpec, before: D
   const { option } = ENGINES[engine].memory;
   if (Object.hasOwn(options, option))
     throw invalid([...path, "options", option], "is set by the field memory");
+  if (spec.backup_interval_h !== undefined)
+    requireRulesLevel(state, DATABASE_BACKUP_INTERVAL_SINCE, "a database's own backup interval");
   return {
     engine,
     replicas: spec.replicas ?? before?.replicas ?? Math.min(REPLICAS_DEFAULT, state.members.size),
@@ -89,6 +93,7 @@ function desiredOf({ state }: Draft, name: string, spec: DatabaseSpec, before: D
     tls: spec.tls === "off" ? null : (spec.tls ?? before?.tls ?? null),
     sharding: spec.sharding === "none" ? null : (spec.sharding ?? before?.sharding ?? null),
     weight: spec.weight ?? before?.weight ?? null,
+    backup_interval_h: spec.backup_interval_h ?? null,
     options: Object.fromEntries(Object.entries(options).filter(([, value]) => value !== null)),
   };
 }
@@ -96,7 +101,17 @@ function desiredOf({ state }: Draft, name: string, spec: DatabaseSpec, before: D
 function planCreation(draft: Draft, name: string, spec: DatabaseSpec): void {
   const { newUuid } = draft.options;
   const desired = desiredOf(draft, name, spec, null);
-  const { engine, replicas, durability: promise, memory, port, read_port, tls, options } = desired;
+  const {
+    engine,
+    replicas,
+    durability: promise,
+    memory,
+    port,
+    read_port,
+    tls,
+    backup_interval_h,
+    options,
+  } = desired;
   const replicaset = newUuid();
   const copies = Array.from({ length: replicas }, newUuid);
   const optional = {
@@ -106,7 +121,11 @@ function planCreation(draft: Draft, name: string, spec: DatabaseSpec): void {
     ...shardingFieldsIn(spec),
   };
   const logins = planLogins(draft, { name, engine }, spec.logins);
-  const later = { ...(read_port !== null && { read_port }), ...logins.change };
+  const later = {
+    ...(read_port !== null && { read_port }),
+    ...(backup_interval_h !== null && { backup_interval_h }),
+    ...logins.change,
+  };
   draft.newDatabases.add(name);
   draft.add({
     action: "create",
@@ -150,6 +169,7 @@ function planChange(draft: Draft, set: ReplicaSet, name: string, spec: DatabaseS
     ...(differs("tls") && { tls: desired.tls ?? ("off" as const) }),
     ...(differs("sharding") && { sharding: desired.sharding ?? ("none" as const) }),
     ...(differs("weight") && desired.weight !== null && { weight: desired.weight }),
+    ...(differs("backup_interval_h") && { backup_interval_h: desired.backup_interval_h }),
     ...(differs("options") && { options: Object.fromEntries(options) }),
     ...logins.change,
   };

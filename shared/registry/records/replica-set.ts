@@ -2,9 +2,13 @@ import { Type, type Static } from "typebox";
 
 import { Count, Id } from "./shared-field-schemas.ts";
 import { ShardingRole, ShardWeight } from "#shared/model/sharding.ts";
+import { BackupInterval } from "#shared/model/instance-backups.ts";
 
 /** The rules level with TLS, further logins, sources and RDB files. */
 export const DATABASE_ACCESS_SINCE = 4;
+
+/** The rules level from which a database can have a backup interval of its own. */
+export const DATABASE_BACKUP_INTERVAL_SINCE = 6;
 
 /** Registered nodes that hold the same data; one is the primary. A node is in at most one set. */
 export const ReplicaSet = Type.Object({
@@ -37,5 +41,7 @@ export const ReplicaSet = Type.Object({
   /** For the default, see `shardingRoleOf`. */
   sharding: Type.Optional(ShardingRole),
   weight: Type.Optional(ShardWeight),
+  /** Hours between backups, instead of the hosts' `database.backup_interval_h`. 0 means that the set needs none. */
+  backupIntervalH: Type.Optional(BackupInterval),
 });
 export type ReplicaSet = Readonly<Static<typeof ReplicaSet>>;

@@ -5,7 +5,7 @@ import { enginesByUuid, findNodeByName } from "#shared/registry/queries/database
 import { PRIVATE_PORTS_SINCE } from "#shared/registry/queries/private-ports.ts";
 import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
 import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
-import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
+import { DATABASE_BACKUP_INTERVAL_SINCE, type ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import {
   done,
   refuse,
@@ -24,6 +24,7 @@ import { DIRECT_WRITES_SINCE, keepsDirectWrites } from "#shared/registry/queries
 import { shardingFieldsIn, ShardingRole, ShardWeight } from "#shared/model/sharding.ts";
 import { supportsSharding } from "#shared/registry/queries/sharding.ts";
 import { SHARDING_ROLES_SINCE } from "#shared/registry/records/sharding.ts";
+import { BackupInterval } from "#shared/model/instance-backups.ts";
 
 const Role = { master: Type.Optional(Type.Boolean()), off: Type.Optional(Type.Boolean()) };
 const Nodes = Type.Array(Type.Object({ uuid: Uuid, ...Role }), { maxItems: 1024 });
@@ -63,6 +64,11 @@ const SetFields = {
   source: Source,
   sharding: newSince(SHARDING_ROLES_SINCE, Type.Optional(ShardingRole)),
   weight: newSince(SHARDING_ROLES_SINCE, Type.Optional(ShardWeight)),
+  /** Null returns to the hosts' setting. */
+  backup_interval_h: newSince(
+    DATABASE_BACKUP_INTERVAL_SINCE,
+    Type.Optional(Type.Union([BackupInterval, Type.Null()])),
+  ),
 };
 type SetFields = Static<Type.TObject<typeof SetFields>>;
 
@@ -190,6 +196,7 @@ function put(state: RegistryState, { uuid, nodes, ...given }: SetFields): Outcom
   const uid = before?.uid ?? given.uid ?? nextUid(state);
   const { tls = before?.tls ?? "off", source = before?.source ?? null } = given;
   const { private_port: isPortPrivate = before?.isPortPrivate === true && newPort === before.port } = given;
+  const { backup_interval_h: backupIntervalH = before?.backupIntervalH ?? null } = given;
   const changed: ReplicaSet = {
     uuid,
     ...(uid === undefined ? {} : { uid }),
@@ -204,6 +211,7 @@ function put(state: RegistryState, { uuid, nodes, ...given }: SetFields): Outcom
     ...(tls === "off" ? {} : { tls }),
     ...(source === null ? {} : { source }),
     ...shardingFieldsIn({ ...before, ...given }),
+    ...(backupIntervalH === null ? {} : { backupIntervalH }),
   };
   state.replicaSets.set(uuid, changed);
   return done([recordSet("replicaSets", uuid)]);

@@ -169,7 +169,7 @@ describe("the issue list", () => {
       { uuid: "mirrored", replica: { host: C, state: "synced" } },
       { uuid: "failing", made: true, replica: { host: C, state: "behind" } },
     ].map((one) => {
-      const whole = { ...one, name: one.uuid, host: B, wanted: "up", started: 1, restarted: 0 };
+      const whole = { ...one, name: one.uuid, host: B, wanted: "up", disks: [], started: 1, restarted: 0 };
       state.instances.set(one.uuid, whole as never);
       return { uuid: one.uuid, state: "failed", why: "", lost: one.uuid === "failing" ? [] : ["disk"] };
     });

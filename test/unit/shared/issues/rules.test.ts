@@ -42,7 +42,16 @@ const listed = (kind: RegExp) => issues.list().filter((one) => kind.test(one.kin
 describe("an instance", () => {
   function addInstance(state: "behind" | "mirrored" | "equal" | null, more: Partial<Instance> = {}): void {
     const replica = state === null ? {} : { replica: { host: B, state, epoch: 1 } };
-    const instance = { uuid: "u-1", name: "web", host: A, made: true, wanted: "up", ...replica, ...more };
+    const instance = {
+      uuid: "u-1",
+      name: "web",
+      host: A,
+      made: true,
+      wanted: "up",
+      disks: [],
+      ...replica,
+      ...more,
+    };
     api.registry.state.instances.set("u-1", instance as Instance);
     reportFrom(A, { instances: { instances: [{ uuid: "u-1", state: "up", why: "" }] } as never });
   }

@@ -22,7 +22,13 @@ const [MINUTE, HOUR, DAY] = [60_000, 3_600_000, 86_400_000];
 function setUp() {
   const [clock, log] = [new FakeClock(), withHosts(2, { level: 4 })];
   for (const n of [1, 2]) {
-    const spec = makeInstanceSpec(n, { kind: "vm", backup_interval_h: 2, nics: [] });
+    const spec = makeInstanceSpec(n, {
+      kind: "vm",
+      backup_interval_h: 2,
+      nics: [],
+      disk_template: "file",
+      disks: [{ uuid: `d-${n}`, name: null, size: 128 }],
+    });
     log.must({ type: "instance.create", ...spec, nics: [], host: `peer-${n}` });
     log.must({ type: "instance.made", uuid: spec.uuid });
   }

@@ -1,0 +1,56 @@
+import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { oneOffOwnerOf } from "#shared/model/before-release.ts";
+import { byText } from "#shared/lib/canonical-json.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { backupIntervalOf } from "#shared/registry/queries/backup-intervals.ts";
+import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
+import { elasticNodeOf } from "#shared/registry/queries/elastic-clusters.ts";
+import { diskOwnerOf, instancesByName } from "#shared/registry/queries/instances.ts";
+import { isManaged } from "#shared/registry/queries/managed-replica-sets.ts";
+import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+
+// Everything in which users store data: what status and the listing of backups ask about.
+
+interface Stored {
+  readonly name: string;
+  readonly uuid: string;
+  /** The hosts that have or had the data. */
+  readonly hosts: readonly MemberId[];
+}
+
+export interface StoredDatabase extends Stored {
+  readonly set: ReplicaSet;
+}
+
+export interface StoredDisks extends Stored {
+  readonly instance: Instance;
+  readonly group: ElasticCluster | undefined;
+  /** See `backupIntervalOf`. */
+  readonly intervalH: number | undefined;
+}
+
+/** Lists the databases by name, except the replica sets that muster has never run. */
+export function storedDatabases(registry: Readonly<RegistryState>): StoredDatabase[] {
+  const locations = nodeLocationsOf(registry);
+  const all = (appliedConfiguration(registry)?.replicaSets ?? []).flatMap((set) => {
+    const { uuid, name = uuid, nodes } = set;
+    const hosts = nodes.flatMap((node) => (node.off ? [] : (locations.get(node.uuid)?.peer ?? [])));
+    const hasRun = hosts.length > 0 || isManaged(set) || registry.masters.get(uuid)?.begun === true;
+    return hasRun ? [{ name, uuid, hosts, set }] : [];
+  });
+  return all.toSorted((a, b) => byText(a.name, b.name));
+}
+
+/** Lists the instances with volumes or disks, by name. */
+export function storedDisks(registry: Readonly<RegistryState>): StoredDisks[] {
+  return instancesByName(registry).flatMap((instance) => {
+    const { name, uuid, kind, disks, deleting, replica } = instance;
+    if (disks.length === 0 || kind === "fake" || deleting || oneOffOwnerOf(instance) !== undefined) return [];
+    const hosts = [diskOwnerOf(instance), replica?.host ?? null].filter((peer) => peer !== null);
+    const group = registry.elasticClusters.get(elasticNodeOf(registry, uuid)?.cluster ?? "");
+    return [{ name, uuid, hosts, instance, group, intervalH: backupIntervalOf(registry, instance) }];
+  });
+}

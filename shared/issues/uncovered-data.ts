@@ -1,0 +1,127 @@
+import { isBackupLate } from "#shared/databases/backup-policy.ts";
+import { cliNameOrId, formatNameList } from "#shared/lib/human-readable-format.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
+import { VOLUME_BACKUPS_SINCE } from "#shared/model/instance-backups.ts";
+import { hasOldDisks } from "#shared/registry/queries/backup-intervals.ts";
+
+import { lostInstances } from "./lost-data.ts";
+import { isAliveOrSuspect, type DetectedIssue, type IssueContext } from "./rule-types.ts";
+import { storedDatabases, storedDisks, type StoredDisks } from "./stored-data.ts";
+
+// Reports the volumes and disks that the loss of their host would destroy, with one issue for each cause.
+// databases.ts reports a database without a recent backup.
+
+const HOUR_MS = 3_600_000;
+
+type Gap = "unscheduled" | "overdue" | "on_host";
+
+const TEXTS: Readonly<Record<Gap, Pick<DetectedIssue, "kind" | "summary" | "meaning" | "remedy">>> = {
+  unscheduled: {
+    kind: "disks_not_backed_up",
+    summary: "No backups are scheduled for the volumes or disks of",
+    meaning: "Their data is gone if their host is lost, or if it is deleted by mistake.",
+    remedy:
+      "Set `backup_interval_h` in the manifest: 24 for daily backups, or 0 if the data needs none. To see all data and its backups:",
+  },
+  overdue: {
+    kind: "disks_backup_overdue",
+    summary: "There is no recent backup of the volumes or disks of",
+    meaning: "A restore would lose more than two backup intervals of writes.",
+    remedy: "Back up now with `muster instances backup NAME`. To see all data and its backups:",
+  },
+  on_host: {
+    kind: "disks_backed_up_on_host",
+    summary: "No backup leaves the host for the volumes or disks of",
+    meaning: "If a host is lost, so are its data and the backups of that data.",
+    remedy:
+      "Store backups in a bucket or on a network share; see docs/guides/BACKUPS.md. If the data needs none, set `backup_interval_h: 0`. To see all data and its backups:",
+  },
+};
+
+export function uncoveredDataIssues(context: IssueContext): DetectedIssue[] {
+  const { registry } = context;
+  if (registry.level < VOLUME_BACKUPS_SINCE) return [];
+  const lost = new Set(lostInstances(context));
+  const gapOf = gapFinder(context);
+  const gaps = Map.groupBy(storedDisks(registry), (one) => {
+    const gap = lost.has(one.instance) ? null : gapOf(one);
+    // `backups_stay_on_hosts` advises of an older instance whose backups stay on its host.
+    return gap === null || isUnderRule(context, one) ? gap : gap === "on_host" ? null : "older";
+  });
+  return [...gaps].flatMap(([gap, all]): DetectedIssue[] => {
+    if (gap === null) return [];
+    const text = gap === "older" ? OLDER : TEXTS[gap];
+    const owners = ownersOf(all);
+    const [only] = all.length === 1 ? all : [];
+    return [
+      {
+        ...text,
+        subject: "",
+        hosts: [],
+        since: null,
+        summary: `${text.summary} ${formatNameList(owners)}`,
+        remedy: only ? text.remedy.replace("NAME", cliNameOrId(only.name, only.uuid)) : text.remedy,
+        command: "muster backup list",
+      },
+    ];
+  });
+}
+
+const OLDER = {
+  ...TEXTS.unscheduled,
+  kind: "older_disks_not_backed_up",
+  summary: "There are no regular backups of the volumes or disks of",
+} as const;
+
+/** Names the data that needs backups, and whose hosts all keep those to themselves. */
+export function dataBackedUpOnHosts(context: IssueContext): string[] {
+  const staysOnHosts = (hosts: readonly MemberId[]) =>
+    hosts.length > 0 && hosts.every((peer) => keepsBackups(context, peer));
+  const databases = storedDatabases(context.registry).filter(
+    ({ set, hosts }) => set.backupIntervalH !== 0 && staysOnHosts(hosts),
+  );
+  const disks = storedDisks(context.registry).filter(
+    ({ intervalH = 0, hosts }) => intervalH > 0 && staysOnHosts(hosts.slice(0, 1)),
+  );
+  return [...databases.map(({ name }) => `database ${name}`), ...ownersOf(disks)];
+}
+
+/** Whether a gap is a warning. An upgrade must not turn the status of what already exists into one. */
+function isUnderRule({ registry }: IssueContext, { instance, intervalH }: StoredDisks): boolean {
+  const hasOptedIn = intervalH !== undefined && !INSTANCE_KINDS[instance.kind].isVm;
+  return hasOptedIn || !hasOldDisks(registry, instance);
+}
+
+function gapFinder(context: IssueContext): (disks: StoredDisks) => Gap | null {
+  const { registry, membership, now } = context;
+  const reports = new Map(
+    registry.members.keys().flatMap((peer) => {
+      const view = membership.view(peer);
+      const all = isAliveOrSuspect(view) ? (view.report?.instances?.instances ?? []) : [];
+      return all.map((report) => [`${peer}/${report.uuid}`, report] as const);
+    }),
+  );
+  return ({ instance: { uuid, host, made, createdAt, changedAt }, intervalH }) => {
+    if (!made || intervalH === 0) return null;
+    if (intervalH === undefined) return "unscheduled";
+    if (host === null) return null;
+    const intervalMs = intervalH * HOUR_MS;
+    const { newestBackupAt: newestMs, backupError } = reports.get(`${host}/${uuid}`) ?? {};
+    // A failed backup has an issue of its own. The schedule may be as new as the instance's last change.
+    const isKnown = newestMs !== undefined && backupError === undefined;
+    if (isKnown && isBackupLate(now, { newestMs, sinceMs: changedAt, intervalMs })) return "overdue";
+    const isFirstLate = isBackupLate(now, { newestMs: null, sinceMs: createdAt, intervalMs });
+    return isFirstLate && keepsBackups(context, host) ? "on_host" : null;
+  };
+}
+
+function keepsBackups({ membership }: IssueContext, peer: MemberId): boolean {
+  const { place, isTrial } = membership.view(peer).report?.backupStore ?? {};
+  return place === "host" && isTrial !== true;
+}
+
+/** Names a scaling group once for all its instances. */
+function ownersOf(all: readonly StoredDisks[]): string[] {
+  return [...new Set(all.map(({ name, group }) => (group ? `scaling group ${group.name}` : name)))];
+}
