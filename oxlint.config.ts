@@ -30,6 +30,7 @@ const INSTANCES = [
   "#agent/privileged/container-config.ts",
   "#agent/privileged/os-definitions.ts",
   "#agent/privileged/lvm-volumes.ts",
+  "#agent/privileged/pause.ts",
 ];
 const TRANSLATOR = [
   "#shared/**",

@@ -235,6 +235,7 @@ export async function bundle(
     "pin.sh",
     "idmap.pl",
     "exec.pl",
+    "pause.pl",
     "check.pl",
     "signal-pipes.pl",
   ])

@@ -45,7 +45,7 @@ const DRIVERS = [
 const JOURNEYS = [
   "e2e/clients/{bootstrap-scripts,orchestrator-api,ganeti-clients,openstack-clients}",
   "e2e/databases/{sentinel,database-restore}",
-  "e2e/instances/{rollouts,site-certificates,standalone-site}",
+  "e2e/instances/{rollouts,site-certificates,standalone-site,volume-backups}",
   "e2e/dashboard/dashboard",
   "e2e/upgrade/rolling-upgrade",
 ];

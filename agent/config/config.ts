@@ -41,6 +41,7 @@ export interface Config {
     readonly exportRefusal?: string;
     /** Storage quota per instance, excluding its disks; 0 means unlimited. */
     readonly homeMb: number;
+    readonly backupPauseS: number;
     /** Whether this is a host of a trial cluster, which runs programs from the registry as the agent's user. */
     readonly isTrial: boolean;
     /** Directory for instance disks on shared storage; null if there is none. */

@@ -126,6 +126,7 @@ export function resolveConfig(raw: RawSettings, hostname: string): ConfigResult 
       directory: path("instances_path", join(persistent, "instances")),
       isTrial: values.trial === "on",
       homeMb: integer("instances_home_mb"),
+      backupPauseS: integer("instances_backup_pause_s"),
       exports: path("exports_path", join(persistent, "exports")),
       shared: optionalPath("shared_path"),
       volumeGroup: (values.volume_group as string | undefined) ?? null,

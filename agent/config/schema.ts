@@ -7,6 +7,8 @@ import { SYSTEMS_PER_HOST_MAX } from "#shared/model/instance-reports.ts";
 import { SERVICES_PER_HOST_MAX } from "#shared/model/service-reports.ts";
 import { ACME_URL_CHARS_MAX, ENGINES_PER_HOST_MAX } from "#shared/registry/limits.ts";
 import { BACKUP_KEEP_DAYS_DEFAULT } from "#shared/model/settings.ts";
+import { PAUSE_S_MAX } from "#agent/ports/privileged.ts";
+import { BACKUP_PAUSE_S_DEFAULT } from "#shared/model/instance-backups.ts";
 
 const LIST_ITEMS_MAX = 32;
 
@@ -128,7 +130,7 @@ const TABLE = {
     24,
   ),
   "database.backup_keep_days": integer(
-    "days after which a database backup or a scheduled VM backup is deleted, unless it is the newest",
+    "days after which a database backup or a scheduled instance backup is deleted, unless it is the newest",
     1,
     36_500,
     BACKUP_KEEP_DAYS_DEFAULT,
@@ -178,6 +180,12 @@ const TABLE = {
     0,
     100_000_000,
     0,
+  ),
+  instances_backup_pause_s: integer(
+    "seconds for which a backup may pause the writes of a program or container; one that needs longer fails",
+    1,
+    PAUSE_S_MAX,
+    BACKUP_PAUSE_S_DEFAULT,
   ),
   exports_path: path(
     "directory for instance exports, which may be on a mounted file system",

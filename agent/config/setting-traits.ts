@@ -54,6 +54,7 @@ export const TRAITS: Readonly<Record<SettingKey, Traits>> = {
   instances_path: IDENTITY,
   trial: { hostOnly: "it turns off the isolation of programs" },
   instances_home_mb: RESTART,
+  instances_backup_pause_s: LIVE,
   exports_path: { ...RESTART, path: "directory" },
   shared_path: { ...RESTART, path: "directory" },
   volume_group: RESTART,

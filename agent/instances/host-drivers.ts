@@ -73,7 +73,11 @@ interface Options {
 }
 
 export interface HostDrivers extends Pick<HostInstances, "systems" | "limits">, AsyncDisposable {
-  readonly drivers: Drivers & { readonly vm: QemuDriver; readonly process: Runner };
+  readonly drivers: Drivers & {
+    readonly vm: QemuDriver;
+    readonly container: ContainerDriver;
+    readonly process: Runner;
+  };
   /** Options for installing from Ganeti OS definitions; see `OsInstaller`. */
   readonly definitions: { readonly variants: ReadonlyMap<string, OsVariant>; readonly isService: boolean };
   /** The kinds of images from the registry that this host runs. Undefined without root's opt-in or a trial. */

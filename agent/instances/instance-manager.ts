@@ -247,7 +247,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     const exportOf = (name: string): string => this.#exports.directoryOf(name);
     this.#transfers = this.#stack.use(new DiskTransfers({ ...deps, ...disks, exportOf }));
     this.#exports = new Exports(
-      { registry, transfers: this.#transfers, ...disks, ...replacing },
+      { registry, storage: this.#storage, transfers: this.#transfers, ...disks, ...replacing },
       { directory: options.exports, dataDir, refusal: () => options.exportRefusal ?? null },
     );
     this.retainedFiles = new MeshRetainedFiles({
@@ -255,10 +255,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       ...disks,
       storage: this.#storage,
       transfers: this.#transfers,
-      hold: async (uuid, signal) => {
-        await this.backups.schedule.interrupt(uuid, signal);
-        return this.#holdToReplace(uuid, signal);
-      },
+      ...replacing,
     });
     const { self } = deps.transport;
     const receiverDeps = { registry, clock, self, storage: this.#storage, ...disks, ...replacing };
@@ -281,14 +278,15 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       reconcilerOf,
       provide,
     });
+    const runExclusive = <T>(uuid: string, work: () => Promise<T>): Promise<T> =>
+      this.#ensureReconciler(uuid).runExclusive(work);
+    const workloads = { driver, drivers: hostDrivers.drivers, storage: this.#storage, runExclusive };
     this.backups = this.#stack.use(
       new InstanceBackups(
-        { ...deps, ...replacing, driver, storage: this.#storage, onChange: () => this.#changes.schedule() },
+        { ...deps, ...disks, ...replacing, ...workloads, onChange: () => this.#changes.schedule() },
         { ...options.backups, dataDir },
       ),
     );
-    const runExclusive = <T>(uuid: string, work: () => Promise<T>): Promise<T> =>
-      this.#ensureReconciler(uuid).runExclusive(work);
     new ReplicationSecondary({ ...deps, driver, storage: this.#storage, runExclusive }).serve();
     const connect = async (uuid: string, kind: ConsoleKind) => {
       if (kind === "output") return outputConsole({ runner: hostDrivers.drivers.process, clock }, uuid);
@@ -565,7 +563,8 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     await this.#drivers.container.prepareImage?.(image, signal);
   }
 
-  #holdToReplace(uuid: string, signal: AbortSignal): Promise<Disposable> {
+  async #holdToReplace(uuid: string, signal: AbortSignal): Promise<Disposable> {
+    await this.backups.schedule.interrupt(uuid, signal);
     return holdToReplace(this.#deps, this.#ensureReconciler(uuid), { uuid, signal });
   }
 

@@ -270,7 +270,21 @@ export interface InstallOsRequest {
   readonly seconds: number;
 }
 
-/** Any request to the root helper other than an OS installation. */
+/** A container with this many disks, including its root file system, or a program with this directory. */
+export type PauseTarget = { readonly disks: number } | { readonly home: string };
+
+/** Pauses an instance's writes for at most `seconds`. agent/privileged/pause.pl takes over the connection. */
+export type PauseRequest = PauseTarget & {
+  readonly do: "pause";
+  readonly unit: string;
+  readonly seconds: number;
+};
+export const PAUSE_S_MAX = 3600;
+
+/** The requests whose connection the root helper hands to another process. */
+export type StreamingRequest = InstallOsRequest | PauseRequest;
+
+/** Any other request to the root helper. */
 export type PrivilegedRequest =
   | StartUnitRequest
   | OwnServiceRequest

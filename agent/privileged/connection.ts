@@ -1,7 +1,7 @@
 import type { Readable, Writable } from "node:stream";
 
 import type {
-  InstallOsRequest,
+  StreamingRequest,
   KeepAlive,
   PrivilegedRequest,
   PrivilegedResponse,
@@ -26,7 +26,7 @@ interface Deps {
   readonly output: Writable;
   readonly handle: (request: PrivilegedRequest) => Promise<PrivilegedResponse>;
   /** Hands the connection to another process, which responds. */
-  readonly install: (request: InstallOsRequest) => Promise<void>;
+  readonly handOver: (request: StreamingRequest) => Promise<void>;
 }
 
 /**
@@ -34,7 +34,7 @@ interface Deps {
  * failed or overdue request has left running.
  */
 export async function serveConnection(deps: Deps, limits = LIMITS): Promise<void> {
-  const { input, output, handle, install } = deps;
+  const { input, output, handle, handOver } = deps;
   const respond = (response: PrivilegedResponse & KeepAlive): Promise<unknown> =>
     new Promise((resolve) => output.write(`${JSON.stringify(response)}\n`, resolve));
   output.on("error", () => undefined); // The agent has disconnected, which also ends the input.
@@ -45,9 +45,9 @@ export async function serveConnection(deps: Deps, limits = LIMITS): Promise<void
       const line = await within(limits.idleMs, readLine(chunks));
       if (line === null) return;
       const request = parseHelperRequest(line);
-      if (request.do === "install") {
+      if (request.do === "install" || request.do === "pause") {
         input.destroy();
-        await within(limits.requestMs, install(request));
+        await within(limits.requestMs, handOver(request));
         return;
       }
       const response = await within(limits.requestMs, handle(request));

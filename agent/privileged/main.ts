@@ -5,7 +5,7 @@ import { promisify } from "node:util";
 
 import {
   UNIT_RESTARTED,
-  type InstallOsRequest,
+  type StreamingRequest,
   type LvmRequest,
   type PrivilegedResponse,
   type PrivilegedRequest,
@@ -37,6 +37,7 @@ import {
   installArguments,
   isSandbox,
   limitsOf,
+  pauseArguments,
   quotaArguments,
   unitCommandOf,
   serviceOf,
@@ -47,6 +48,7 @@ import {
   type MachineHost,
 } from "./systemd-units.ts";
 import { requireAllowedGroup, volumeCommand } from "./lvm-volumes.ts";
+import { pauseCommand } from "./pause.ts";
 
 // The root helper, the only part of muster that runs as root. systemd starts it for each connection to a socket that
 // only the agent's user can open; see systemd/muster-privileged.socket. It reads one line and writes one line per
@@ -55,7 +57,8 @@ import { requireAllowedGroup, volumeCommand } from "./lvm-volumes.ts";
 //
 // Requests (request-validation.ts): start, limit and stop a unit; reclaim its files; report its output, exit status and disk usage;
 // run the lease watchdog and the database proxy as the agent's user; enforce instance leases; attach a tap device to a
-// bridge; run an OS definition; manage VM disks as volumes; list, enable and repair LVM storage; guard workloads' ports.
+// bridge; run an OS definition; manage VM disks as volumes; list, enable and repair LVM storage; guard workloads' ports;
+// pause an instance's writes for a backup.
 //
 // No shell parses names or paths, other users' files are never touched, and only known variables reach root. A VM can
 // open /dev/kvm and its own taps and volumes. Volumes are created only in groups that root has allowed, and only those
@@ -216,25 +219,30 @@ async function groupChangedBy({ command }: LvmRequest): Promise<string | null> {
   return group;
 }
 
-/**
- * Hands the agent's connection to a unit that runs the OS definition's scripts and responds itself, because an
- * installation exceeds the root helper's time limit.
- */
-async function install(request: InstallOsRequest): Promise<void> {
+/** Hands the agent's connection to a unit that responds itself, because its work exceeds the root helper's time limit. */
+async function handOver(request: StreamingRequest): Promise<void> {
+  if (request.do === "pause") {
+    const pid = Number((await stateOf(serviceOf(request.unit)))["MainPID"]);
+    if (!(pid > 0)) throw new Error("the instance has stopped");
+    return startWithConnection(pauseArguments(pauseCommand(request, pid, userOf(request.unit))), "pause.pl");
+  }
   requireAllowedDefinition(request.folder);
   const installation = installationOf(request, lstatSync(SOCKET));
   using stage = await createStage(installation.variables);
-  const starter = spawn("systemd-run", installArguments(installation, request.seconds, stage.path), {
-    stdio: ["inherit", "inherit", "pipe"],
-  });
+  const args = installArguments(installation, request.seconds, stage.path);
+  await startWithConnection(args, "the OS definition's scripts");
+}
+
+async function startWithConnection(args: readonly string[], what: string): Promise<void> {
+  const starter = spawn("systemd-run", args, { stdio: ["inherit", "inherit", "pipe"] });
   let errorOutput = "";
   for await (const chunk of starter.stderr.setEncoding("utf8")) {
     errorOutput += String(chunk);
     if (!/^begun$/m.test(errorOutput)) continue;
-    starter.kill("SIGKILL"); // Kill systemd-run, which would otherwise wait for the OS installation to finish.
+    starter.kill("SIGKILL"); // Kill systemd-run, which would otherwise wait for the unit to finish.
     return;
   }
-  throw new Error(errorOutput.trim() || "the OS definition's scripts did not start");
+  throw new Error(errorOutput.trim() || `${what} did not start`);
 }
 
 /** Sets the user's quota on the file systems of its directories and temporary files, before its unit starts. */
@@ -263,5 +271,5 @@ async function machineHost(): Promise<MachineHost> {
   return { kvmGroup: Number(stdout.split(":")[2]) || null, resolver };
 }
 
-await serveConnection({ input: process.stdin, output: process.stdout, handle: handleRequest, install });
+await serveConnection({ input: process.stdin, output: process.stdout, handle: handleRequest, handOver });
 process.exit();

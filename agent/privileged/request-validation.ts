@@ -3,6 +3,9 @@ import { dirname } from "node:path";
 
 import {
   OWN_SERVICES,
+  PAUSE_S_MAX,
+  type PauseRequest,
+  type StreamingRequest,
   UNIT_SIGNALS,
   type BridgePort,
   type FirewallRequest,
@@ -38,6 +41,7 @@ const KINDS = [
   "volume",
   "tap",
   "install",
+  "pause",
 ];
 /** Unit names the agent may use. Others, like `install-…` and `fence-…`, are for the helper's own root units. */
 const UNIT = /^(?:database|instance|balancer|sandbox)-[A-Za-z0-9][A-Za-z0-9._-]{0,99}$/;
@@ -60,7 +64,7 @@ const LVM_COMMANDS = [
 type UntrustedFields = Readonly<Record<string, unknown>>;
 
 /** Parses and validates a request from the agent. Throws if it is invalid. */
-export function parseHelperRequest(text: string): PrivilegedRequest | InstallOsRequest {
+export function parseHelperRequest(text: string): PrivilegedRequest | StreamingRequest {
   const request = JSON.parse(text) as UntrustedFields;
   const {
     do: kind,
@@ -84,6 +88,7 @@ export function parseHelperRequest(text: string): PrivilegedRequest | InstallOsR
   if (kind === "install") return readInstall(request);
   if (kind === "service") return readOwnService(request);
   if (kind === "firewall") return readFirewall(request);
+  if (kind === "pause") return readPause(request);
   if (kind === "hold") return readHold(request);
   if (kind === "fence") {
     check(
@@ -187,6 +192,14 @@ function readHold({ units }: UntrustedFields): HoldRequest {
     typeof unit === "string" && UNIT.test(unit) && unit.startsWith("balancer-");
   check(Array.isArray(units) && units.every(isBalancer), "bad unit name");
   return { do: "hold", units };
+}
+
+function readPause({ unit, seconds, disks, home }: UntrustedFields): PauseRequest {
+  check(typeof unit === "string" && UNIT.test(unit) && unit.startsWith("instance-"), "bad unit name");
+  check(isUint16(seconds) && seconds > 0 && seconds <= PAUSE_S_MAX, "bad duration");
+  if (isUint16(disks)) return { do: "pause", unit, seconds, disks };
+  check(typeof home === "string" && PATH.test(home), "bad directory");
+  return { do: "pause", unit, seconds, home };
 }
 
 function readTap({ name, to, unit }: UntrustedFields): TapRequest {

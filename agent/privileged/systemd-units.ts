@@ -378,6 +378,23 @@ export function installArguments(
   );
 }
 
+/** Returns the systemd-run arguments for pause.pl. It must outlive a shortage of memory, or disks would stay frozen. */
+export function pauseArguments(command: readonly string[]): readonly string[] {
+  const capabilities =
+    "CAP_SYS_ADMIN CAP_SYS_PTRACE CAP_SYS_CHROOT CAP_KILL CAP_DAC_READ_SEARCH CAP_SETUID CAP_SETGID";
+  return runArguments(
+    ["--collect", "--pipe", "--description=pauses an instance's writes for a backup by muster"],
+    [
+      "NoNewPrivileges=yes",
+      `CapabilityBoundingSet=${capabilities}`,
+      "RestrictAddressFamilies=AF_UNIX",
+      "OOMScoreAdjust=-1000",
+      "Environment=LC_ALL=C",
+    ],
+    command,
+  );
+}
+
 /** Returns a find(1) command that prints the block count of each file a user owns, one per line. */
 export function diskUsageArguments(user: number, directories: readonly string[]): readonly string[] {
   const args = ["-xdev", "-ignore_readdir_race", "-user", String(user), "-printf", String.raw`%b\n`];

@@ -31,6 +31,8 @@ interface Deps {
   readonly registry: Pick<Registry, "state" | "watch">;
   readonly instances: LocalInstances;
   readonly inside: InsideChecks;
+  /** Whether a backup has paused an instance since a monotonic time. */
+  readonly wasPaused?: (uuid: string, sinceMs: number) => boolean;
   readonly clock: Clock;
   readonly log: Log;
   readonly self: MemberId;
@@ -136,8 +138,10 @@ export class InstanceHealthMonitor implements LocalInstances, Disposable {
       );
     };
     const checkOnce = async (signal: AbortSignal): Promise<number> => {
+      const beganMs = clock.monotonicMs();
       const why = await failureOf(signal);
       signal.throwIfAborted();
+      if (why !== null && this.#deps.wasPaused?.(uuid, beganMs) === true) return check.everyS * 1000;
       const startS = startLimitOf(check);
       // The leader decides when an instance of a scaling group has had its time.
       const isOverdue = isStandalone(at.instance) && clock.monotonicMs() - sinceMs >= startS * 1000;

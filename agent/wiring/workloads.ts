@@ -174,11 +174,17 @@ export async function openInstances(base: WiringContext, cluster: ClusterCompone
     ({ database }) => database.backups,
     (backups) => opened.backups.configure(backups),
   );
+  opened.backups.pauseS = settings.config.instances.backupPauseS;
+  settings.watch(
+    ({ instances }) => instances.backupPauseS,
+    (seconds) => void (opened.backups.pauseS = seconds),
+  );
   timings.add(instanceMetrics(() => opened.usage));
   const reports = new InstanceHealthMonitor({
     ...common,
     instances: opened,
     inside: opened.insideChecks,
+    wasPaused: (uuid, sinceMs) => opened.backups.wasPaused(uuid, sinceMs),
     self: mesh.self,
   });
   const releaseTasks = beforeReleaseHandlers({

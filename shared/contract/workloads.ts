@@ -66,7 +66,7 @@ export type InstanceDetail = Static<typeof InstanceDetail>;
 const BackupReference = Type.String({
   minLength: 1,
   maxLength: 512,
-  description: "A backup's id, or a VM's name for its newest backup.",
+  description: "A backup's id, or an instance's name for its newest backup.",
 });
 export const NewInstance = Type.Object(
   { name: Text, from: Type.Optional(BackupReference), ...InstanceSpec.properties },

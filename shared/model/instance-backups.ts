@@ -12,6 +12,7 @@ export const VOLUME_BACKUPS_SINCE = 6;
 /** Hours between an instance's scheduled backups. */
 export const BackupInterval = Type.Integer({ minimum: 0, maximum: 8760 });
 export const DAILY_H = 24;
+export const BACKUP_PAUSE_S_DEFAULT = 30;
 
 /** Returns why an instance can have no backups, or null if it can. */
 export function whyNoBackups(instance: {

@@ -41,6 +41,7 @@ export const RISKS: ReadonlyMap<string, Risk> = new Map([
   ["POST /muster/v1/instances/:instance/migrate", "requested"],
   ["POST /muster/v1/instances/:instance/export", "requested"],
   ["POST /muster/v1/instances/:instance/restore", "requested"],
+  ["POST /muster/v1/instances/:instance/restore-export", "requested"],
   ["POST /muster/v1/instances/:instance/restore-retained", "requested"],
   ["POST /muster/v1/instances/:instance/reinstall", "guarded"],
   ["DELETE /muster/v1/instance-backups/:backup", "requested"],

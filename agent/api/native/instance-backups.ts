@@ -20,7 +20,7 @@ import { requireInstance, requireInstanceBackup } from "./instances.ts";
 import { JOB_NOTE } from "./jobs.ts";
 import { defineRoutes, OPERATE, READ_CLUSTER, WRITE } from "./route-access.ts";
 
-/** Routes that take, list, restore and delete the backups of VMs. */
+/** Routes that take, list, restore and delete the backups of instances. */
 export const instanceBackupRoutes = defineRoutes("Instances", (route, deps) => {
   const { queries, jobs, instanceBackups } = deps;
   const submit = async (
@@ -36,7 +36,7 @@ export const instanceBackupRoutes = defineRoutes("Instances", (route, deps) => {
   };
 
   route("GET /instance-backups", READ_CLUSTER)
-    .describe("listInstanceBackups", "List the snapshots and scheduled backups of VMs, newest first")
+    .describe("listInstanceBackups", "List the snapshots and scheduled backups of instances, newest first")
     .handle(async () => {
       const { registry } = queries;
       const { backups, unreached } = await listAllBackups(queries, instanceBackups);
@@ -58,7 +58,7 @@ export const instanceBackupRoutes = defineRoutes("Instances", (route, deps) => {
     });
 
   route("POST /instances/:instance/snapshot", OPERATE)
-    .describe("snapshotInstance", "Save a VM's disks to the backup store, without stopping it")
+    .describe("snapshotInstance", "Save an instance's disks to the backup store, without stopping it")
     .about(JOB_NOTE)
     .handle((request, reply) => {
       const instance = requireInstance(queries, request.params.instance);
@@ -67,7 +67,7 @@ export const instanceBackupRoutes = defineRoutes("Instances", (route, deps) => {
     });
 
   route("POST /instances/:instance/restore", WRITE)
-    .describe("restoreInstance", "Replace a VM's disks with those of a backup")
+    .describe("restoreInstance", "Replace an instance's disks with those of a backup")
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
       const backup = await requireInstanceBackup(deps, request.body.backup);
@@ -79,7 +79,7 @@ export const instanceBackupRoutes = defineRoutes("Instances", (route, deps) => {
     });
 
   route("DELETE /instance-backups/:backup", WRITE)
-    .describe("deleteInstanceBackup", "Delete a VM's backup")
+    .describe("deleteInstanceBackup", "Delete an instance's backup")
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
       const { backup: id } = request.params;

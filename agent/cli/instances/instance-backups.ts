@@ -22,17 +22,19 @@ import { restoreRetainedFiles, retainedFilesCommand } from "./retained-files.ts"
 
 interface RestoreOptions extends ForceOptions {
   readonly retained?: string;
+  readonly export?: string | true;
   readonly disk?: string;
 }
 
 export function backupIntervalOption(): Option {
-  return new Option("--backup-every <hours>", "hours between a VM's scheduled backups; 0 for none").argParser(
-    (text) => wholeNumber(0, 8760)(text.replace(/h$/i, "")),
-  );
+  return new Option(
+    "--backup-every <hours>",
+    "hours between scheduled backups of the disks; 0 for none",
+  ).argParser((text) => wholeNumber(0, 8760)(text.replace(/h$/i, "")));
 }
 
 export function instanceBackupCommands(instances: Command): void {
-  clientCommand(instances, "snapshot", "save a VM's disks to the backup store, without stopping it")
+  clientCommand(instances, "snapshot", "save an instance's disks to the backup store, without stopping it")
     .alias("backup")
     .argument("<instance>", INSTANCE_HELP)
     .action(async (instance: string, options: ConnectionOptions) => {
@@ -46,13 +48,15 @@ export function instanceBackupCommands(instances: Command): void {
       >[];
       const notes = job.log
         .map(({ text }) => text)
-        .filter((text) => guest === "running" && text.includes("frozen"));
+        .filter(
+          (text) => (guest === "running" && text.includes("frozen")) || text.startsWith("writes paused"),
+        );
       print(options, job, () => [`saved ${instance} as ${id}`, ...notes].map(escapeControls).join("\n"));
     });
 
-  clientCommand(instances, "backups", "list the snapshots and scheduled backups of VMs")
+  clientCommand(instances, "backups", "list the snapshots and scheduled backups of instances")
     .alias("snapshots")
-    .argument("[name]", "name of a VM, which may have been deleted (default: all)")
+    .argument("[name]", "name of an instance, which may have been deleted (default: all)")
     .action(async (name: string | undefined, options: ConnectionOptions) => {
       const all = await listBackups(await targetOf(options));
       const backups = all.backups.filter(
@@ -67,18 +71,25 @@ export function instanceBackupCommands(instances: Command): void {
   clientCommand(
     instances,
     "restore",
-    "replace disks with a VM's backup or with retained files; the instance restarts",
+    "replace disks with a backup, an export or retained files; the instance restarts",
   )
     .argument("<instance>", INSTANCE_HELP)
-    .argument("[backup]", "backup ID from `muster instances backups` (default: the VM's latest backup)")
+    .argument("[backup]", "backup ID from `muster instances backups` (default: the instance's latest backup)")
+    .addOption(
+      new Option(
+        "--export [name]",
+        "restore an export instead of a backup (default: the instance's own)",
+      ).conflicts("retained"),
+    )
     .option("--retained <id>", "restore files from `muster instances retained` instead of a backup")
     .option("--disk <disk>", "with --retained: the mount path, name or index of the only disk to replace")
     .option("--force", "confirm the operation without a prompt")
     .action(async (text: string, id: string | undefined, { retained, disk, ...options }: RestoreOptions) => {
-      if (retained !== undefined && id !== undefined)
-        throw new CliError("name either a backup or --retained");
+      if ((retained ?? options.export) !== undefined && id !== undefined)
+        throw new CliError(`name either a backup or ${retained === undefined ? "--export" : "--retained"}`);
       if (retained !== undefined) return restoreRetainedFiles(text, { id: retained, disk }, options);
       if (disk !== undefined) throw new CliError("--disk needs --retained");
+      if (options.export !== undefined) return restoreExport(text, options.export, options);
       const target = await targetOf(options);
       const [{ uuid, name }, listed] = [await fetchInstance(target, text), await listBackups(target)];
       const { backup, warnings } = backupFromListing(listed.backups, id, (one) => one.instance_uuid === uuid);
@@ -103,7 +114,7 @@ export function instanceBackupCommands(instances: Command): void {
       print(options, job, () => [`restored ${name} from ${from}`, ...notes].map(escapeControls).join("\n"));
     });
 
-  clientCommand(instances, "delete-backup", "delete a VM's snapshot or scheduled backup")
+  clientCommand(instances, "delete-backup", "delete an instance's snapshot or scheduled backup")
     .argument("<backup>", "backup ID from `muster instances backups`")
     .action(async (id: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
@@ -111,6 +122,21 @@ export function instanceBackupCommands(instances: Command): void {
       await reviewLosses(target, options, { ...request, promptsInDoubt: true });
       print(options, await runJob(target, request), () => escapeControls(`deleted backup ${id}`));
     });
+}
+
+async function restoreExport(text: string, given: string | true, options: ForceOptions): Promise<void> {
+  const target = await targetOf(options);
+  const { uuid, name } = await fetchInstance(target, text);
+  const body = { export: given === true ? name : given };
+  const request = nativeRequest("POST /instances/:instance/restore-export", { instance: uuid, body });
+  const force = options.force ?? options.yes;
+  if (!(await reviewLosses(target, options, { ...request, force, promptsInDoubt: true })))
+    throw new CliError(
+      `this would replace the disks of ${name} with the export ${body.export}; use --force to confirm`,
+    );
+  print(options, await runJob(target, request), () =>
+    escapeControls(`restored ${name} from the export ${body.export}`),
+  );
 }
 
 function listBackups(target: Target): Promise<InstanceBackupList> {

@@ -94,7 +94,7 @@ export function instanceCommands(program: Command): void {
   clientCommand(instances, "create", "create and start an instance")
     .argument("<name>")
     .option("--image <name>", "image to run; see `muster images`", imageName)
-    .option("--from <backup>", "restore a VM's backup, by ID, or by the VM's name for its latest")
+    .option("--from <backup>", "restore a backup, by ID, or by an instance's name for its latest")
     .option("--memory <size>", "memory limit, such as 512M")
     .option("--vcpus <n>", "CPUs to reserve, and the limit, such as 2 or 0.25", parseVcpus)
     .addOption(listOption("--disk <sizes>", "size of each disk, such as 2G"))

@@ -4,7 +4,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import PQueue from "p-queue";
 
-import type { InstallOsRequest, PrivilegedResponse, PrivilegedRequest } from "#agent/ports/privileged.ts";
+import type { PrivilegedResponse, PrivilegedRequest, StreamingRequest } from "#agent/ports/privileged.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
 import { RootHelperPool } from "./root-helper-pool.ts";
 
@@ -64,8 +64,8 @@ function queueOf(request: PrivilegedRequest): "signals" | "starts" | "storage" |
   return request.unit.startsWith("instance-") ? "instances" : "others";
 }
 
-/** Sends an OS installation to a root helper of its own, without queuing. The caller reads the streamed reply. */
-export function sendPrivileged(request: InstallOsRequest): Socket {
+/** Sends a request to a root helper of its own, without queuing. The caller reads the streamed reply. */
+export function sendPrivileged(request: StreamingRequest): Socket {
   const connection = connect(SOCKET);
   connection.write(`${JSON.stringify(request)}\n`);
   return connection;

@@ -1,7 +1,7 @@
 import { join } from "node:path";
 
 import { qemuImg } from "#agent/instances/drivers/qemu/copy-disk-image.ts";
-import { SnapshotInterrupted, type SnapshotOptions } from "#agent/instances/drivers/qemu/disk-snapshots.ts";
+import type { SnapshotOptions } from "#agent/instances/drivers/qemu/disk-snapshots.ts";
 import type { QemuDriver } from "#agent/instances/drivers/qemu/driver.ts";
 import { RAW_FILES, rawFileOf } from "#agent/instances/storage/disks/raw-files.ts";
 import type { InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
@@ -9,8 +9,7 @@ import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { GuestState } from "#shared/model/instance-backups.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { diskFileOf, makeStaging, SETTINGS_FILE } from "./backup-files.ts";
-import { settingsForBackup, specForBackup } from "#shared/manifest/saved-specs.ts";
+import { diskFileOf, makeStaging, unlessChanged, type CapturedDisks } from "./backup-files.ts";
 
 const QUORUM_TIMEOUT_MS = 5000;
 
@@ -20,22 +19,15 @@ export interface CaptureDeps {
   readonly storage: Pick<InstanceStorage, "directoryOf" | "linkRawDisks">;
 }
 
-/** Writes a VM's disks and settings into a private directory. Returns the files, and their part of the backup's manifest. */
+/** Writes a VM's disks into a private directory. */
 export async function captureVm(
   deps: CaptureDeps,
   instance: Instance,
   into: string,
   options: SnapshotOptions,
-) {
-  const { disks } = instance;
+): Promise<CapturedDisks> {
   const guest = await captureDisks(deps, instance, into, options);
-  await new WorkloadPath(into).below(SETTINGS_FILE).write(JSON.stringify(settingsForBackup(instance)));
-  return {
-    files: [...disks.map((_, index) => diskFileOf(index)), SETTINGS_FILE],
-    guest,
-    disks: disks.map(({ size }) => size),
-    spec: specForBackup(deps.registry.state, instance),
-  };
+  return { files: instance.disks.map((_, index) => diskFileOf(index)), guest };
 }
 
 async function captureDisks(
@@ -75,22 +67,12 @@ async function captureStopped(
   into: string,
   stopped: AbortSignal,
 ): Promise<void> {
-  const changed = new AbortController();
-  const check = (): void => {
-    if (registry.state.instances.get(instance.uuid) !== instance)
-      changed.abort(new SnapshotInterrupted("the VM was started or changed"));
-  };
-  using _watching = registry.watch(["instances"], check);
-  const signal = AbortSignal.any([stopped, changed.signal]);
   await using raw = await makeStaging(storage.directoryOf(instance), 0o700);
-  try {
+  await unlessChanged(registry, instance, stopped, async (signal) => {
     await storage.linkRawDisks(instance, raw.path, signal);
     await compress(instance, raw.path, into, signal);
     await registry.readBarrier({ timeoutMs: QUORUM_TIMEOUT_MS });
-  } finally {
-    check();
-    changed.signal.throwIfAborted();
-  }
+  });
 }
 
 /** QEMU runs an untrusted guest, so it writes raw files only, and the agent makes the qcow2 files. */

@@ -22,16 +22,26 @@ import {
   scheduledBackups,
   SNAPSHOT_TASK,
 } from "#shared/instances/backup-plans.ts";
-import { InstanceBackup, whyNoBackups } from "#shared/model/instance-backups.ts";
+import { BACKUP_PAUSE_S_DEFAULT, InstanceBackup, whyNoBackups } from "#shared/model/instance-backups.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import { incarnationTagOf, newBackupId } from "#shared/registry/queries/backup-ids.ts";
 import { backupOfJob, newestUsableBackup } from "#shared/registry/queries/usable-backups.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { INSTANCE_BACKUPS, makeStaging, removeStaging, whileSpaceLasts } from "./backup-files.ts";
+import {
+  INSTANCE_BACKUPS,
+  makeStaging,
+  removeStaging,
+  SETTINGS_FILE,
+  whileSpaceLasts,
+} from "./backup-files.ts";
 import { BackupSchedule } from "./backup-schedule.ts";
 import { captureVm, type CaptureDeps } from "./capture-vm.ts";
 import { restoreDisks, type RestoreDeps } from "./restore-disks.ts";
+import { captureVolumes, type VolumeCaptureDeps } from "./capture-volumes.ts";
+import type { SnapshotOptions } from "#agent/instances/drivers/qemu/disk-snapshots.ts";
+import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
+import { settingsForBackup, specForBackup } from "#shared/manifest/saved-specs.ts";
 
 /** The schedule takes one backup at a time, so a requested snapshot need not wait for it. */
 const CONCURRENT_BACKUPS_MAX = 2;
@@ -42,26 +52,33 @@ const InstanceParams = Type.Object({ uuid: PlainUuid });
 const BackupParams = Type.Object({ backup: InstanceBackup.properties.id });
 
 type Deps = CaptureDeps &
+  Omit<VolumeCaptureDeps, "whileUndisturbed"> &
   RestoreDeps & {
     readonly registry: Registry;
     readonly transport: FileTransport;
     readonly clock: Clock;
     readonly log: Log;
     readonly onChange: () => void;
+    /** Runs `work` while the agent neither starts nor stops the instance. */
+    readonly runExclusive: VolumeCaptureDeps["whileUndisturbed"];
   };
 
 type Setting = BackupStoreSetting & { readonly dataDir: string };
 type Store = BackupStore<InstanceBackup>;
 type Request = Pick<HostTask, "signal" | "appendLog"> & Pick<InstanceBackup, "job">;
 
-/** Backs up this host's VMs to the backup store, and restores them. */
+/** Backs up this host's instances to the backup store, and restores them. */
 export class InstanceBackups implements AsyncDisposable {
   readonly mesh: MeshBackups<InstanceBackup>;
   readonly schedule: BackupSchedule;
+  /** The longest that a backup may pause the writes of a program or container. */
+  pauseS = BACKUP_PAUSE_S_DEFAULT;
   readonly #deps: Deps;
   readonly #queue = new PQueue({ concurrency: CONCURRENT_BACKUPS_MAX });
-  /** By VM, the removal of what the previous agent run has left. */
+  /** By instance, the removal of what the previous agent run has left. */
   readonly #cleanups = new Map<string, Promise<void>>();
+  /** By instance on this host, the monotonic time until which its last backup may have paused it. */
+  readonly #pausedUntil = new Map<string, number>();
   #setting: Setting;
   #opened: Promise<Store> | null = null;
 
@@ -72,8 +89,8 @@ export class InstanceBackups implements AsyncDisposable {
     this.mesh.serve({
       list: async () => (await this.#store).list(AbortSignal.timeout(LIST_MS_MAX)),
       source: { readChunk: async (...args) => (await this.#store).readChunk(...args) },
-      // Peers can list an S3 bucket themselves, so a host without VMs does not list it for them.
-      listsForPeers: () => this.#setting.bucket === undefined || this.#localVms.length > 0,
+      // Peers can list an S3 bucket themselves, so a host without disks does not list it for them.
+      listsForPeers: () => this.#setting.bucket === undefined || this.#localInstances.length > 0,
     });
     this.schedule = new BackupSchedule({
       ...deps,
@@ -91,11 +108,11 @@ export class InstanceBackups implements AsyncDisposable {
   /** Removes the remains of interrupted backups, then starts the schedule. Shared storage may hang, so this is not awaited. */
   start(): void {
     const { storage } = this.#deps;
-    const cleanUp = async (vm: Instance) => removeStaging(storage.directoryOf(vm));
-    for (const vm of this.#localVms)
+    const cleanUp = async (one: Instance) => removeStaging(storage.directoryOf(one));
+    for (const one of this.#localInstances)
       this.#cleanups.set(
-        vm.uuid,
-        cleanUp(vm).catch(() => undefined),
+        one.uuid,
+        cleanUp(one).catch(() => undefined),
       );
     this.schedule.start();
   }
@@ -103,6 +120,11 @@ export class InstanceBackups implements AsyncDisposable {
   configure(setting: BackupStoreSetting): void {
     [this.#setting, this.#opened] = [{ ...setting, dataDir: this.#setting.dataDir }, null];
     this.schedule.refresh();
+  }
+
+  /** Whether a backup may have paused an instance since a monotonic time. A health check then proves nothing. */
+  wasPaused(uuid: string, sinceMs: number): boolean {
+    return (this.#pausedUntil.get(uuid) ?? -Infinity) >= sinceMs;
   }
 
   get taskHandlers(): readonly TaskHandler[] {
@@ -126,10 +148,10 @@ export class InstanceBackups implements AsyncDisposable {
     return this.#opened;
   }
 
-  get #localVms(): readonly Instance[] {
+  get #localInstances(): readonly Instance[] {
     const { registry, transport } = this.#deps;
     const all = [...registry.state.instances.values()];
-    return all.filter(({ host, kind }) => host === transport.self && INSTANCE_KINDS[kind].isVm);
+    return all.filter(({ host, disks }) => host === transport.self && disks.length > 0);
   }
 
   async #scheduled(store: Store, signal: AbortSignal) {
@@ -183,7 +205,7 @@ export class InstanceBackups implements AsyncDisposable {
     const { encryptionKeyFile, keepMs, refusal } = this.#setting;
     if (refusal !== undefined) throw new Error(refusal);
     const reason =
-      instance.host === transport.self ? whyNoBackups(instance) : "the VM has moved to another host";
+      instance.host === transport.self ? whyNoBackups(instance) : "the instance has moved to another host";
     if (reason !== null) throw new Error(reason);
     const store = await this.#store;
     const keys = encryptionKeyFile === undefined ? null : await readKeys(encryptionKeyFile);
@@ -199,7 +221,7 @@ export class InstanceBackups implements AsyncDisposable {
     const { path: directory } = staging;
     const staged = await whileSpaceLasts(home, signal, async (guarded) => {
       const options = { signal: guarded, appendLog, onProgress: progressLogger(clock, appendLog) };
-      const { files, ...contents } = await captureVm(this.#deps, instance, directory, options);
+      const { files, ...contents } = await this.#capture(instance, directory, options);
       const plain: NewBackup<InstanceBackup> = { directory, files, manifest: { ...origin, ...contents } };
       return keys === null ? plain : encrypt(plain, { keys, into: join(directory, "encrypted") }, guarded);
     });
@@ -208,8 +230,39 @@ export class InstanceBackups implements AsyncDisposable {
     // A snapshot never expires, so it must not displace scheduled backups.
     const list = async () => (job === null && (await this.#scheduled(store, signal)).get(uuid)) || [];
     const backup = await saveAndPrune({ ...this.#deps, store }, staged, { list, keepMs }, signal);
-    log.info({ id, bytes: backup.bytes, guest: backup.guest, place: store.location }, "backed up a VM");
+    log.info(
+      { id, bytes: backup.bytes, guest: backup.guest, place: store.location },
+      "backed up an instance",
+    );
     return backup;
+  }
+
+  /** Writes an instance's disks and settings into a private directory. Returns the files, and their part of the manifest. */
+  async #capture(instance: Instance, into: string, options: SnapshotOptions) {
+    const { kind, disks } = instance;
+    const { isVm } = INSTANCE_KINDS[kind];
+    const deps = { ...this.#deps, whileUndisturbed: this.#whileUndisturbed.bind(this) };
+    const { files, guest } = isVm
+      ? await captureVm(deps, instance, into, options)
+      : await captureVolumes(deps, instance, into, { ...options, pauseS: this.pauseS });
+    await new WorkloadPath(into).below(SETTINGS_FILE).write(JSON.stringify(settingsForBackup(instance)));
+    return {
+      files: [...files, SETTINGS_FILE],
+      ...(!isVm && { kind }),
+      guest,
+      disks: disks.map(({ size }) => size),
+      spec: specForBackup(deps.registry.state, instance),
+    };
+  }
+
+  #whileUndisturbed<T>(uuid: string, work: () => Promise<T>): Promise<T> {
+    const { registry, clock, runExclusive } = this.#deps;
+    for (const known of this.#pausedUntil.keys())
+      if (!registry.state.instances.has(known)) this.#pausedUntil.delete(known);
+    return runExclusive(uuid, () => {
+      this.#pausedUntil.set(uuid, Infinity);
+      return work().finally(() => this.#pausedUntil.set(uuid, clock.monotonicMs()));
+    });
   }
 }
 

@@ -6,13 +6,15 @@ import { Value } from "typebox/value";
 import { copyImage } from "#agent/instances/drivers/qemu/copy-disk-image.ts";
 import { parseOrBadRequest, PlainUuid, requireInstance } from "#agent/instances/path-component-validation.ts";
 import { RAW_FILES, rawFileOf } from "#agent/instances/storage/disks/raw-files.ts";
-import { ARRIVING_SUFFIX, type InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
-import { adoptDirectory } from "#agent/instances/storage/received-disks.ts";
+import {
+  placeUnpacked,
+  replaceDirectory,
+  type ReplacementDeps,
+} from "#agent/instances/storage/replace-directory.ts";
 import { applySavedSettings } from "#agent/instances/transfer/apply-saved-settings.ts";
 import { fetchBackup, fetchManifest, type RequestedBackup } from "#agent/lib/backup-store/download.ts";
 import { decrypt, readKeys } from "#agent/lib/backup-store/encryption.ts";
 import type { BackupSource } from "#agent/lib/backup-store/store-interface.ts";
-import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
@@ -23,6 +25,9 @@ import { ENCRYPTED_VERSION } from "#shared/model/stored-backups.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { Peer } from "#shared/registry/records/shared-field-schemas.ts";
 import { diskFileOf, INSTANCE_BACKUPS, makeStaging, SETTINGS_FILE, whileSpaceLasts } from "./backup-files.ts";
+import { unpackArchives } from "./volume-archives.ts";
+import type { SystemUser } from "#agent/host/supervision/run-as-user.ts";
+import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 
 const RestoreParams = Type.Object({
   uuid: PlainUuid,
@@ -31,15 +36,14 @@ const RestoreParams = Type.Object({
   from: Peer,
   /** Whether the manifest must be authentic. */
   authenticated: Type.Optional(Type.Boolean()),
-  /** Set if the VM was created for this backup. It then gets the backup's parameters and variables too. */
+  /** Set if the instance was created for this backup. It then gets the backup's parameters and variables too. */
   isNew: Type.Optional(Type.Boolean()),
 });
 
-export interface RestoreDeps {
+export interface RestoreDeps extends ReplacementDeps {
   readonly registry: Pick<Registry, "state" | "submit">;
-  readonly storage: Pick<InstanceStorage, "directoryOf" | "retire">;
-  /** Keeps a VM stopped while its disks are replaced; see `holdToReplace`. */
-  readonly hold: (uuid: string, signal: AbortSignal) => Promise<Disposable>;
+  /** Returns the user that a program with this image runs as, if its host's settings name one. */
+  readonly ownerOf: (system: string) => Promise<SystemUser | null>;
 }
 
 interface Sources {
@@ -47,9 +51,8 @@ interface Sources {
   readonly encryptionKeyFile: string | undefined;
 }
 
-/** Replaces a VM's disks with those of a backup. The VM runs until the backup is fetched and verified. */
+/** Replaces an instance's disks with those of a backup. The instance runs until the backup is fetched and verified. */
 export async function restoreDisks(deps: RestoreDeps, sources: Sources, task: HostTask): Promise<void> {
-  const { registry, storage, hold } = deps;
   const {
     uuid,
     backup: id,
@@ -57,44 +60,56 @@ export async function restoreDisks(deps: RestoreDeps, sources: Sources, task: Ho
     authenticated,
     isNew = false,
   } = parseOrBadRequest(RestoreParams, task.params);
-  const instance = requireInstance(registry, uuid);
-  const directory = storage.directoryOf(instance);
-  const arriving = `${directory}${ARRIVING_SUFFIX}`;
-  await using cleanup = new AsyncDisposableStack();
-  cleanup.defer(() => WorkloadPath.entry(arriving).remove());
-  await WorkloadPath.entry(arriving).remove();
-  await makeDirectory(arriving, 0o711);
+  const instance = requireInstance(deps.registry, uuid);
   task.appendLog(`fetching backup ${id}`);
   const backup = { id, authenticated, source: sources.sourceAt(from), keyFile: sources.encryptionKeyFile };
-  const saved = await whileSpaceLasts(dirname(directory), task.signal, (signal) =>
-    unpack(backup, instance, arriving, signal),
+  const target = { instance, owner: await deps.ownerOf(instance.system) };
+  const saved = await replaceDirectory(deps, instance, { isNew, signal: task.signal }, (into) =>
+    whileSpaceLasts(dirname(into), task.signal, (signal) =>
+      unpack(backup, { ...target, into }, { ...task, signal }),
+    ),
   );
-  using _held = await hold(uuid, task.signal);
-  // The log index makes the name of the retired files unique.
-  if (!isNew) await storage.retire({ ...instance, installed: registry.state.index });
-  await adoptDirectory(arriving, directory, instance);
-  if (isNew) await applySavedSettings(registry, uuid, saved, task);
+  if (isNew) await applySavedSettings(deps.registry, uuid, saved, task);
+}
+
+interface Target {
+  readonly instance: Instance;
+  readonly owner: SystemUser | null;
+  readonly into: string;
 }
 
 /** Writes a backup's disks into a directory as raw files, and returns its settings. */
 async function unpack(
   { source, ...requested }: RequestedBackup & { readonly source: BackupSource },
-  instance: Instance,
-  into: string,
-  signal: AbortSignal,
+  { instance, owner, into }: Target,
+  task: Pick<HostTask, "signal" | "appendLog">,
 ): Promise<SavedSettings> {
-  const { id, keyFile } = requested;
+  const { signal } = task;
   const backup = await fetchManifest(INSTANCE_BACKUPS, source, requested, signal);
-  const reason = whyDisksDiffer(disksOfBackup(backup), instance);
+  const saved = disksOfBackup(backup);
+  const reason = whyDisksDiffer(saved, instance);
   if (reason !== null) throw new Error(reason);
-  const keys = backup.version === ENCRYPTED_VERSION ? await readKeys(keyFile) : null;
+  const keys = backup.version === ENCRYPTED_VERSION ? await readKeys(requested.keyFile) : null;
   await using staging = await makeStaging(into, 0o700);
   await fetchBackup(source, backup, staging.path, signal);
   if (keys !== null) await decrypt(backup, { keys, directory: staging.path }, signal);
-  for (const [index, disk] of instance.disks.entries()) {
-    await RAW_FILES.ensure({ uuid: instance.uuid, directory: into }, disk, { isNew: true, isInUse: false });
-    const image = { path: join(staging.path, diskFileOf(index)), source: `disk ${index} of backup ${id}` };
-    await copyImage(image, { path: rawFileOf(into, disk.uuid), size: disk.size }, signal);
+  if (INSTANCE_KINDS[instance.kind].isVm)
+    for (const [index, disk] of instance.disks.entries()) {
+      await RAW_FILES.ensure({ uuid: instance.uuid, directory: into }, disk, { isNew: true, isInUse: false });
+      const image = {
+        path: join(staging.path, diskFileOf(index)),
+        source: `disk ${index} of ${saved.source}`,
+      };
+      await copyImage(image, { path: rawFileOf(into, disk.uuid), size: disk.size }, signal);
+    }
+  else {
+    const directory = await unpackArchives(staging.path, {
+      diskMax: Math.max(...backup.disks),
+      owner,
+      signal,
+    });
+    const files = backup.disks.map((_, index) => String(index));
+    await placeUnpacked({ ...saved, directory, files }, instance, into, task);
   }
   return Value.Parse(
     SavedSettings,

@@ -8,6 +8,7 @@ import type { DiskForm, FurtherPorts, InstanceKind } from "#shared/model/instanc
 import type { Instance, InstanceOptions } from "#shared/registry/records/instance.ts";
 import type { Delivery } from "./delivered-secrets.ts";
 import type { Listening } from "#shared/instances/listen-addresses.ts";
+import type { PauseOptions, WritePause } from "./write-pause.ts";
 
 /** Prefix of agent-owned temporary directories of an instance. The guest's user cannot plant files there. */
 export const SCRATCH_PREFIX = "scratch-";
@@ -198,6 +199,8 @@ export interface Runner extends Driver {
   readOutput(uuid: string, after: string | null): Promise<OutputChunk>;
   /** Connects to a program to run a health check's command. Rejects if it takes none. */
   connectForCheck(uuid: string, command: readonly string[]): Promise<CheckConnection>;
+  /** Pauses the writes of a running program or container. */
+  pauseWrites(uuid: string, options: PauseOptions): Promise<WritePause>;
   /** Adds a `Delivery` to a process that was started without one. The next start discards it. */
   recordDelivery(uuid: string, delivery: Delivery): Promise<void>;
 }

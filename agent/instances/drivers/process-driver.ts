@@ -58,6 +58,7 @@ import { Delivery } from "./delivered-secrets.ts";
 import { runningStatusOf } from "./running-status.ts";
 import { ProgramChecks } from "./program-checks.ts";
 import { pickFields } from "#shared/lib/pick-fields.ts";
+import { pauseProcess, type PauseOptions, type WritePause } from "./write-pause.ts";
 
 const LAUNCH_FILE = fileURLToPath(new URL("./launch.sh", import.meta.url));
 const OUTPUT_SCRIPT = "keep-output.sh";
@@ -257,6 +258,12 @@ export class ProcessDriver implements Runner {
 
   connectForCheck(uuid: string, command: readonly string[]): Promise<CheckConnection> {
     return this.#checks.connect(uuid, command);
+  }
+
+  async pauseWrites(uuid: string, options: PauseOptions): Promise<WritePause> {
+    const tracked = await this.#find(uuid);
+    if (tracked === null || !isAlive(tracked.identity)) throw new Error("the instance has stopped");
+    return pauseProcess(tracked.identity.pid, options);
   }
 
   async requestStop(uuid: string): Promise<void> {

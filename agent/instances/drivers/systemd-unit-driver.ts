@@ -38,6 +38,7 @@ import { containerOf } from "./container/own-network.ts";
 import { Delivery } from "./delivered-secrets.ts";
 import { runningStatusOf } from "./running-status.ts";
 import { ProgramChecks } from "./program-checks.ts";
+import { pauseUnit, type PauseOptions, type WritePause } from "./write-pause.ts";
 
 const BEGIN_FILE = fileURLToPath(new URL("./begin.sh", import.meta.url));
 const CGROUP_ROOT = "/sys/fs/cgroup";
@@ -213,6 +214,11 @@ export class IsolatedDriver implements Runner {
 
   connectForCheck(uuid: string, command: readonly string[]): Promise<CheckConnection> {
     return this.#checks.connect(uuid, command);
+  }
+
+  async pauseWrites(uuid: string, options: PauseOptions): Promise<WritePause> {
+    if ((await this.#loadRecord(uuid)) === null) return this.#deps.unisolated.pauseWrites(uuid, options);
+    return pauseUnit(unitOf(uuid), options);
   }
 
   async requestStop(uuid: string): Promise<void> {

@@ -19,14 +19,19 @@ import { errorCode } from "#shared/lib/system-error-code.ts";
 import { EXPORTS_PER_HOST_MAX, InstanceExport } from "#shared/model/instance-reports.ts";
 import { Peer } from "#shared/registry/records/shared-field-schemas.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { ARRIVING_SUFFIX } from "#agent/instances/storage/instance-storage.ts";
+import {
+  placeUnpacked,
+  replaceDirectory,
+  type ReplacementDeps,
+} from "#agent/instances/storage/replace-directory.ts";
+import { disksOfExport } from "#shared/instances/saved-disks.ts";
 import {
   parseOrBadRequest,
   PlainName,
   PlainUuid,
   requireInstance,
 } from "#agent/instances/path-component-validation.ts";
-import { adoptDirectory, renameDisks } from "#agent/instances/storage/received-disks.ts";
+import { renameDisks } from "#agent/instances/storage/received-disks.ts";
 import { applySavedSettings } from "./apply-saved-settings.ts";
 import type { DiskTransfers } from "./disk-transfers.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
@@ -49,14 +54,16 @@ type Manifest = Static<typeof Manifest>;
 
 /** Task parameters: the instance to export or import into, and the host that holds the source data. */
 const ExportParams = Type.Object({ uuid: PlainUuid, from: Peer });
-const ImportParams = Type.Object({ ...ExportParams.properties, export: PlainName });
+const ImportParams = Type.Object({
+  ...ExportParams.properties,
+  export: PlainName,
+  /** Set if the instance existed before, and keeps its settings. */
+  inPlace: Type.Optional(Type.Boolean()),
+});
 
-interface Deps {
+interface Deps extends ReplacementDeps {
   readonly registry: Pick<Registry, "state" | "submit">;
   readonly transfers: Pick<DiskTransfers, "download">;
-  /** Locates and locks an instance's disks on this host; see `InstanceReconciler`. */
-  readonly directoryOf: (uuid: string) => string;
-  readonly hold: (uuid: string, signal: AbortSignal) => Promise<Disposable>;
   readonly ownerOf: (system: string) => Promise<SystemUser | null>;
 }
 
@@ -145,23 +152,35 @@ export class Exports {
     }
   }
 
-  /** Runs the import task on the new instance's host, restoring the export's disks and settings. */
-  async read({ params, signal, appendLog }: HostTask): Promise<null> {
-    const { uuid, export: name, from } = parseOrBadRequest(ImportParams, params);
-    const { registry, transfers, directoryOf, hold, ownerOf } = this.#deps;
-    using _held = await hold(uuid, signal);
-    const directory = directoryOf(uuid);
-    const unfinished = `${directory}${ARRIVING_SUFFIX}`;
-    await using cleanup = new AsyncDisposableStack();
-    cleanup.defer(() => WorkloadPath.entry(unfinished).remove());
-    const { disks, system } = requireInstance(registry, uuid);
-    const arrival = { into: unfinished, disks, owner: await ownerOf(system), signal };
-    await transfers.download({ kind: "export", of: name }, from, arrival);
-    const { files, containerFiles = {}, settings, ...saved } = await readManifest(unfinished);
+  /** Runs the import task on the instance's host. A new instance gets the export's settings too. */
+  async read(task: HostTask): Promise<null> {
+    const { params, signal, appendLog } = task;
+    const { uuid, export: name, from, inPlace = false } = parseOrBadRequest(ImportParams, params);
+    const { registry, transfers, ownerOf } = this.#deps;
     const instance = requireInstance(registry, uuid);
-    await new WorkloadPath(unfinished).below(MANIFEST).remove();
-    await renameDisks(unfinished, instance.disks, files);
-    await adoptDirectory(unfinished, directory, instance);
+    const arrival = { disks: instance.disks, owner: await ownerOf(instance.system), signal };
+    const manifest = await replaceDirectory(
+      this.#deps,
+      instance,
+      { isNew: !inPlace, signal },
+      async (into) => {
+        const directory = inPlace ? join(into, "export") : into;
+        await transfers.download({ kind: "export", of: name }, from, { ...arrival, into: directory });
+        const found = await readManifest(directory);
+        if (inPlace)
+          await placeUnpacked(
+            { ...disksOfExport(found), directory, files: found.files },
+            instance,
+            into,
+            task,
+          );
+        else await renameDisks(into, instance.disks, found.files);
+        await WorkloadPath.entry(inPlace ? directory : join(into, MANIFEST)).remove();
+        return found;
+      },
+    );
+    if (inPlace) return null;
+    const { files: _disks, containerFiles = {}, settings, ...saved } = manifest;
     await applySavedSettings(registry, uuid, { ...saved, files: containerFiles }, { appendLog });
     if (saved.env === undefined) appendLog("The export does not record environment variables: check them.");
     for (const line of importDifferences(settings, requireInstance(registry, uuid))) appendLog(line);

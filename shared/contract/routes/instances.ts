@@ -87,6 +87,19 @@ export const INSTANCE_ROUTES = {
   "GET /instance-backups": { response: { 200: InstanceBackupList } },
   "POST /instances/:instance/snapshot": started,
   "POST /instances/:instance/restore": { ...started, body: InstanceRestoreRequest },
+  "POST /instances/:instance/restore-export": {
+    ...started,
+    body: Type.Object(
+      {
+        export: Type.String({
+          minLength: 1,
+          maxLength: 253,
+          description: "The name of the exported instance.",
+        }),
+      },
+      { additionalProperties: false },
+    ),
+  },
   "GET /retained-files": { querystring: RetainedFileQuery, response: { 200: RetainedFileList } },
   "POST /instances/:instance/restore-retained": { ...started, body: RetainedRestoreRequest },
   "DELETE /instance-backups/:backup": {

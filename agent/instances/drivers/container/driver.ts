@@ -25,6 +25,7 @@ import { RootFileSystems } from "./root-file-systems.ts";
 import type { UnpackedImages } from "./unpacked-images.ts";
 import { imageCheckOf } from "#shared/instances/oci-config.ts";
 import type { HealthMap } from "#shared/model/health.ts";
+import type { PauseOptions, WritePause } from "#agent/instances/drivers/write-pause.ts";
 
 /** Maximum length of a container's hostname, per sethostname(2). */
 const HOSTNAME_CHARS_MAX = 64;
@@ -152,6 +153,12 @@ export class ContainerDriver implements Driver {
     const socket = execSocket((await this.#stateFiles.require(uuid)).disks).connectSync();
     await once(socket, "connect");
     return socket;
+  }
+
+  /** Freezes the file systems of a running container. */
+  async pauseWrites(uuid: string, limits: Pick<PauseOptions, "seconds" | "signal">): Promise<WritePause> {
+    const { disks } = await this.#stateFiles.require(uuid);
+    return this.#deps.runner.pauseWrites(uuid, { ...limits, disks: disks.length });
   }
 
   async requestStop(uuid: string): Promise<void> {

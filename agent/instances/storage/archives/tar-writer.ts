@@ -21,12 +21,20 @@ export interface ArchiveStream {
  * @param more Paths elsewhere, which are archived as if they were in the directory.
  */
 export function pack(directory: string, more: readonly string[] = []): ArchiveStream {
-  const formatArgs = ["--format=gnu", "--numeric-owner", "--sparse"];
   const excluded = [ARRIVAL_MARKER, CHECK_SOCKET, `${ROOT_FILE_PREFIX}*`].map(
     (name) => `--exclude=./${name}`,
   );
   const added = more.flatMap((path) => ["-C", resolve(dirname(path)), `./${basename(path)}`]);
-  const args = ["-C", directory, ...formatArgs, ...excluded, "-cf", "-", ".", ...added];
+  return runTar(["-C", directory, ...excluded, ".", ...added]);
+}
+
+/** Streams an archive of only one directory, under its own name. */
+export function packEntry(path: string): ArchiveStream {
+  return runTar(["-C", dirname(path), `./${basename(path)}`]);
+}
+
+function runTar(selection: readonly string[]): ArchiveStream {
+  const args = ["--format=gnu", "--numeric-owner", "--sparse", "-cf", "-", ...selection];
   const child = spawn("tar", args, { stdio: ["ignore", "pipe", "ignore"], env: childEnvironment("tool") });
   // Node discards a child process's output if the child exits before anything reads it.
   const content = pipeline(child.stdout, new PassThrough(), () => undefined);

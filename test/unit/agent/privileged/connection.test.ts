@@ -26,7 +26,7 @@ function rootHelpers(limits: Partial<ConnectionLimits> = {}) {
     const pid = connections.push(connection);
     const handle = async (request: PrivilegedRequest) => (request.do === SLOW.do ? slow.promise : { pid });
     const served = serveConnection(
-      { input: connection, output: connection, handle, install: async () => undefined },
+      { input: connection, output: connection, handle, handOver: async () => undefined },
       { idleMs: HOUR_MS, reuseMs: HOUR_MS, requestMs: HOUR_MS, ...limits },
     );
     exits.push(served.then(() => connection.destroy()));

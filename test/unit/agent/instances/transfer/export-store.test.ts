@@ -43,7 +43,7 @@ beforeEach(async () => {
           if (content === null) throw new Error("the host is gone");
         },
       },
-      directoryOf: (uuid) => join(directory, uuid),
+      storage: { directoryOf: ({ uuid }) => join(directory, uuid), retire: () => expect.unreachable() },
       hold: async () => new DisposableStack(),
       ownerOf: async () => null,
     },

@@ -1,0 +1,126 @@
+import { spawn } from "node:child_process";
+import { createCipheriv, randomBytes } from "node:crypto";
+import { once } from "node:events";
+// oxlint-disable-next-line no-restricted-imports -- the copy is in a private directory
+import { constants, copyFile, open, type FileHandle } from "node:fs/promises";
+import { createInterface } from "node:readline";
+
+import { childEnvironment } from "#agent/lib/child-environment.ts";
+import { pathOf, WorkloadPath } from "#agent/lib/files/workload-path.ts";
+
+const BLOCK_BYTES = 2 ** 20;
+const ZEROS = Buffer.alloc(BLOCK_BYTES);
+/** Leaves half of Node's thread pool to the rest of the agent. */
+const CONCURRENT_READS = 2;
+const NONCE = Buffer.alloc(12);
+
+/** Prints the first and last block of each run of data in its input. Node has no `SEEK_DATA` (3) and `SEEK_HOLE` (4). */
+const PRINT_DATA_BLOCKS = String.raw`
+  for (my $at = 0; $at = sysseek(STDIN, $at, 3); $at = ($last + 1) * ${BLOCK_BYTES}) {
+    $last = int(((sysseek(STDIN, $at, 4) // exit 1) - 1) / ${BLOCK_BYTES});
+    print int($at / ${BLOCK_BYTES}), " $last\n";
+  }
+  exit !$!{ENXIO}`;
+
+/** A copy of a sparse disk file that is being written. `update` brings it up to date, and writes only what has changed. */
+export class DiskCopy implements AsyncDisposable {
+  readonly #disk: WorkloadPath;
+  readonly #source: FileHandle;
+  readonly #path: string;
+  readonly #key = randomBytes(16);
+  /** By block of the copy, a fingerprint of its content. Blocks of zeros have none. */
+  readonly #fingerprints = new Map<number, string>();
+
+  private constructor(disk: WorkloadPath, source: FileHandle, path: string) {
+    this.#disk = disk;
+    this.#source = source;
+    this.#path = path;
+  }
+
+  /** @param path A new file in a private directory. */
+  static async open(disk: string, path: string): Promise<DiskCopy> {
+    const file = WorkloadPath.entry(disk);
+    if ((await file.stat()) === null) throw new Error("a disk is lost, or is created only at the next start");
+    return new DiskCopy(file, await file.open(), path);
+  }
+
+  /** Whether the disk's path leads to another file by now. */
+  async isReplaced(): Promise<boolean> {
+    return (await this.#disk.stat())?.ino !== (await this.#source.stat()).ino;
+  }
+
+  /** Makes the copy a reflink, which takes no time. Returns false if the file system has none. */
+  clone(): Promise<boolean> {
+    return copyFile(pathOf(this.#source), this.#path, constants.COPYFILE_FICLONE_FORCE).then(
+      () => true,
+      () => false,
+    );
+  }
+
+  /** Does the work of an `update` that finds nothing to write, which shows how long one takes. */
+  measure(signal: AbortSignal): Promise<void> {
+    return this.#scan([], signal, () => Promise.resolve());
+  }
+
+  async update(signal: AbortSignal, { syncs = false } = {}): Promise<void> {
+    await using copy = await open(this.#path, constants.O_RDWR | constants.O_CREAT, 0o600);
+    // A block that had data may have become a hole.
+    await this.#scan(this.#fingerprints.keys(), signal, async (index, data, fingerprint) => {
+      if (fingerprint === this.#fingerprints.get(index)) return;
+      for (let done = 0; done < data.length;)
+        done += (await copy.write(data, done, data.length - done, index * BLOCK_BYTES + done)).bytesWritten;
+      if (fingerprint === undefined) this.#fingerprints.delete(index);
+      else this.#fingerprints.set(index, fingerprint);
+    });
+    await copy.truncate((await this.#source.stat()).size);
+    if (syncs) await copy.datasync();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#source.close();
+  }
+
+  /** Visits the source's blocks that are not holes, and those in `more`. */
+  async #scan(
+    more: Iterable<number>,
+    signal: AbortSignal,
+    visit: (index: number, data: Buffer, fingerprint: string | undefined) => Promise<void>,
+  ): Promise<void> {
+    const indexes = new Set([...(await this.#dataBlocks(signal)), ...more]).values();
+    const readAll = async (): Promise<void> => {
+      const buffer = Buffer.allocUnsafe(BLOCK_BYTES);
+      for (const index of indexes) {
+        signal.throwIfAborted();
+        const { bytesRead } = await this.#source.read(buffer, 0, BLOCK_BYTES, index * BLOCK_BYTES);
+        const data = buffer.subarray(0, bytesRead);
+        await visit(index, data, this.#fingerprintOf(data));
+      }
+    };
+    const results = await Promise.allSettled(Array.from({ length: CONCURRENT_READS }, readAll));
+    for (const result of results) if (result.status === "rejected") throw result.reason;
+  }
+
+  /** GMAC is several times faster than SHA-256. Its key and results stay secret, so no workload can cause a collision. */
+  #fingerprintOf(data: Buffer): string | undefined {
+    if (data.equals(ZEROS.subarray(0, data.length))) return undefined;
+    const cipher = createCipheriv("aes-128-gcm", this.#key, NONCE).setAAD(data);
+    cipher.final();
+    return cipher.getAuthTag().toString("latin1");
+  }
+
+  async #dataBlocks(signal: AbortSignal): Promise<number[]> {
+    const child = spawn("perl", ["-e", PRINT_DATA_BLOCKS], {
+      stdio: [this.#source.fd, "pipe", "ignore"],
+      env: childEnvironment("tool"),
+      signal,
+    });
+    const indexes: number[] = [];
+    createInterface(child.stdout as NodeJS.ReadableStream).on("line", (line) => {
+      const [first = 0, last = 0] = line.split(" ").map(Number);
+      for (let index = first; index <= last; index += 1) indexes.push(index);
+    });
+    const [code] = (await once(child, "close")) as [number | null];
+    if (code !== 0) throw new Error("perl cannot determine which parts of a disk are in use");
+    return indexes;
+  }
+}
