@@ -93,6 +93,14 @@ export function specForBackup(registry: State, instance: Instance): Record<strin
   return { ...compact(spec), nics: described.nics };
 }
 
+/**
+ * Whether a new instance has the size of the saved one. The instance policy then does not apply, as it never did to a
+ * scaling group's instance.
+ */
+export function keepsSavedSize(given: InstanceSpec): boolean {
+  return !isSet(compact(pickFields(given, ["memory", "vcpus", "spindles", "disks", "volumes", "nics"])));
+}
+
 /** Describes a new instance for a backup or an export. It gets saved MAC and IP addresses only if they are free. */
 export function specFromSaved(registry: State, saved: InstanceSpec, given: InstanceSpec): InstanceSpec {
   const used = new Set(

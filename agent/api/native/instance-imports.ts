@@ -5,7 +5,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { exportNameOf, findExport } from "#shared/instances/export-lookup.ts";
 import { planOnLeader } from "#shared/instances/leader-placement-steps.ts";
 import { creationOrder, defineInstance } from "#shared/manifest/instance-spec.ts";
-import { specOfExport } from "#shared/manifest/saved-specs.ts";
+import { keepsSavedSize, specOfExport } from "#shared/manifest/saved-specs.ts";
 
 import { requireInstance, requireInstanceName } from "./instances.ts";
 import { JOB_NOTE } from "./jobs.ts";
@@ -55,11 +55,13 @@ export const instanceImportRoutes = defineRoutes("Instances", (route, { queries,
         ...(from !== undefined && { src_path: from }),
         ...(host !== undefined && { pnode: host }),
       };
+      const order = creationOrder(context, instance, spec);
       return submitJob(jobs, request, reply, {
         name: "OP_INSTANCE_CREATE",
         params: { disks: [], nics: [], mode: "import", instance_name: name, ...shown, start: state === "up" },
         ...planOnLeader({
-          ...creationOrder(context, instance, spec),
+          ...order,
+          where: { ...order.where, ignorePolicy: keepsSavedSize({}) },
           what: "import_instance",
           from: { peer: source.host.peer, name: found.name },
         }),

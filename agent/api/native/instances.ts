@@ -38,7 +38,7 @@ import { defineRoutes, READ_CLUSTER, WRITE } from "./route-access.ts";
 import { chooseFromAllHosts, warningsOf, type Chosen } from "./backup-lookup.ts";
 import type { BackupListing, Found } from "#agent/ports/backup-store.ts";
 import { disksOfBackup, whyDisksDiffer } from "#shared/instances/saved-disks.ts";
-import { specFromSaved } from "#shared/manifest/saved-specs.ts";
+import { keepsSavedSize, specFromSaved } from "#shared/manifest/saved-specs.ts";
 import { hvparamsInEffect, parametersOf } from "#shared/model/hypervisor-parameters.ts";
 import { INSTANCE_BACKUPS_SINCE, whyNoBackups, type InstanceBackup } from "#shared/model/instance-backups.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
@@ -101,6 +101,7 @@ export const instanceRoutes = defineRoutes("Instances", (route, deps) => {
           : {
               ...order,
               what: "import_instance",
+              where: { ...order.where, ignorePolicy: keepsSavedSize(given) },
               from: { peer: backup.peer, name: backup.id, isBackup: true, ...authenticationOf(backup) },
             },
       );

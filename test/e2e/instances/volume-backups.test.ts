@@ -86,7 +86,7 @@ beforeAll(async () => {
 afterAll(() => stack.disposeAsync());
 
 test("a program's disks and directory are backed up unasked, at one instant, and come back in place and as a copy", async () => {
-  const program = { image: "counter", memory: "64M", disks: ["1G", "1G"] };
+  const program = { image: "counter", memory: "128M", disks: ["1G", "1G"] };
   await apply({ instances: { app: program, cache: { ...program, backup_interval_h: 0 } } });
   await expect.poll(() => backupsOf("app"), LONG).toMatchObject([{ kind: "scheduled", encrypted: true }]);
   expect(await typed("muster instances snapshot app")).toMatch(/writes paused for \d+\.\d+ s/);
@@ -103,7 +103,7 @@ test.runIf(HAS_CONTAINERS)(
   async () => {
     const filling = `[ -e /a/kept ] || { head -c 8000000 /dev/urandom >/a/kept; head -c 60000000 /dev/urandom >/b/gone; sync; rm /b/gone; sync; }`;
     const params = { do: `${filling}; ${counter("/a/n", "/b/n", "/c/n")}` };
-    const volumes = { "/a": "1G", "/b": "1G", "/c": "100G" };
+    const volumes = { "/a": "1G", "/b": "1G", "/c": "20G" };
     await apply({
       instances: { shop: { image: "box", memory: "256M", volumes, params, backup_interval_h: 0 } },
     });
@@ -136,10 +136,12 @@ test("a scaling group's instances come back from an export, and on another host 
   await typed(
     `muster instances export ${near} --to ${own.name} --yes; muster instances restore ${near} --export --force`,
   );
-  await typed(`muster instances import copy --from ${near}`);
+  await typed(`muster instances import copy --from ${near} --on ${own.name}`);
   expect(await restoredCountOf("copy")).toBeGreaterThan(0);
 
-  await typed(`muster instances snapshot ${far}`);
+  await typed(
+    `muster instances snapshot ${far}; muster instances create twin --from ${far} --on ${own.name}`,
+  );
   await agents[2]?.stop("SIGKILL");
   await expect.poll(async () => (await shown(far)).status, LONG).toBe("ERROR_nodedown");
   const { id } = await newestOf(far);
@@ -154,7 +156,7 @@ test("a scaling group's instances come back from an export, and on another host 
   await expect(typed(`muster instances restore ${far} --force`)).rejects.toThrow("is damaged");
   expect(await typed("muster status")).toContain(`${far} has lost its disks`);
   await typed(`cp disks.tar.zst.age ${directory}; muster instances restore ${far} --force`);
-  await restoredCountOf(far);
+  expect(await restoredCountOf(far)).toBe(await restoredCountOf("twin"));
   const restored = await shown(far);
   expect(restored).toMatchObject({
     uuid: members.find(({ name }) => name === far)?.uuid,
