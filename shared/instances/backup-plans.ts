@@ -74,7 +74,7 @@ export function onItsHost(
     : unreachableFailure(host);
 }
 
-/** Groups the backups that can expire by instance: the scheduled ones, whoever made them. */
+/** Groups the backups that can expire by instance: the scheduled ones of any incarnation or cluster. */
 export function scheduledBackups(
   backups: readonly InstanceBackup[],
 ): ReadonlyMap<string, readonly InstanceBackup[]> {

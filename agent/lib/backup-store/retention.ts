@@ -17,7 +17,7 @@ interface Deps<M extends StoredBackup> {
   readonly store: BackupStore<M>;
 }
 
-/** The backups of one database or instance that can expire, whoever made them. */
+/** The backups of one database or instance that can expire, of any incarnation or cluster. */
 interface Series {
   readonly list: () => Promise<readonly StoredBackup[]>;
   readonly keepMs: number;
