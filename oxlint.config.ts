@@ -214,6 +214,7 @@ export const WALLS: Walls = {
   web: [
     OWN,
     "#shared/contract/**",
+    "#shared/lib/backup-choice.ts",
     "#shared/lib/error-message.ts",
     "#shared/lib/human-readable-format.ts",
     "preact",

@@ -1,3 +1,4 @@
+import type { StoredIncarnationList } from "#shared/contract/backup-incarnations.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { S3Credentials } from "#shared/lib/s3-credentials.ts";
 import type { StoredBackup } from "#shared/model/stored-backups.ts";
@@ -47,4 +48,9 @@ export interface BackupListing<M extends StoredBackup> {
 export interface LocalBackupStore {
   readonly report: BackupStoreReport | null;
   onChange(listener: () => void): Disposable;
+}
+
+/** Lists what each incarnation of the cluster has in this host's backup store. */
+export interface IncarnationListing {
+  list(signal: AbortSignal): Promise<StoredIncarnationList>;
 }

@@ -36,6 +36,8 @@ export type ReadStoredBackup = (
   readonly state: RegistryState;
   /** The cluster's latest incarnation in the store. */
   readonly lastIncarnation: number;
+  /** Doubts about the chosen backup. */
+  readonly warnings: readonly string[];
   /** Installs the backup's login keys on this host. Null if it has none. */
   readonly restoreLoginKeys: (() => Promise<void>) | null;
 }>;

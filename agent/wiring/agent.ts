@@ -276,6 +276,7 @@ async function startWorkloads(
     instances,
     balancers,
     releaseTasks,
+    storeIncarnations,
     restart,
     taskHandlers = () => [],
   }: {
@@ -284,6 +285,7 @@ async function startWorkloads(
     readonly instances: InstanceManager;
     readonly balancers: Balancers;
     readonly releaseTasks: readonly TaskHandler[];
+    readonly storeIncarnations: { readonly taskHandler: TaskHandler };
     readonly restart: { readonly handler: TaskHandler };
     readonly taskHandlers?: BuildTaskHandlers;
   },
@@ -306,6 +308,7 @@ async function startWorkloads(
     ...databaseCreator.taskHandlers,
     ...instances.taskHandlers,
     ...releaseTasks,
+    storeIncarnations.taskHandler,
     ...lvm,
     deletionHook,
     restart.handler,

@@ -32,6 +32,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import type { ImageFiles } from "#agent/ports/images.ts";
 import type { InstanceManager } from "#agent/instances/instance-manager.ts";
+import type { IncarnationListing } from "#agent/ports/backup-store.ts";
 
 /** The REST API's listeners and the components behind them. */
 export interface ApiComponents {
@@ -91,7 +92,7 @@ export async function buildApi(
   {
     certificate,
     ...parts
-  }: Pick<ServerDeps, "services" | "instances" | "imageFiles"> &
+  }: Pick<ServerDeps, "services" | "instances" | "imageFiles" | "storeIncarnations"> &
     LocalWorkloads & { readonly certificate: OwnCertificate },
 ): Promise<ApiComponents> {
   const { config, clock, part } = base;
@@ -215,6 +216,7 @@ interface ServerDeps extends BootstrapComponents {
   readonly metricHistory: RecentHistory;
   readonly instances: Pick<InstanceManager, "consoles" | "usages" | "backups" | "retainedFiles">;
   readonly imageFiles: ImageFiles;
+  readonly storeIncarnations: IncarnationListing;
   readonly inventory: Host["inventory"];
   readonly certificate: CertificateRenewer;
   readonly authority: ClusterCa;
@@ -256,6 +258,7 @@ function buildServer(
       instanceBackups: instances.backups.mesh,
       retainedFiles: instances.retainedFiles,
       imageFiles: served.imageFiles,
+      storeIncarnations: served.storeIncarnations,
       secrets: logins.secrets,
       authorities: served.authority,
       incarnation: () => cluster.identity?.incarnation ?? null,

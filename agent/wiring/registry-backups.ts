@@ -2,6 +2,9 @@ import { join } from "node:path";
 
 import { localRegistryBackups } from "#agent/cluster/backup/schedule.ts";
 import { StoreBackups, type StoreBackupSetting } from "#agent/cluster/backup/store-backups.ts";
+import { StoreIncarnations } from "#agent/cluster/backup/store-incarnations.ts";
+import { DATABASE_BACKUPS } from "#agent/databases/backups/peer-transfer.ts";
+import { INSTANCE_BACKUPS } from "#agent/instances/backups/backup-files.ts";
 import type { Config } from "#agent/config/config.ts";
 import { BackupScheduler } from "#agent/lib/backup-store/scheduler.ts";
 import type { ApiComponents } from "./api.ts";
@@ -19,6 +22,14 @@ export function openStoreBackups(
   const backups = new StoreBackups({ ...deps, log: part("backup") }, storeSettingOf(settings.config));
   settings.watch(storeSettingOf, (setting) => backups.configure(setting));
   return backups;
+}
+
+export function openStoreIncarnations(
+  { settings, clock }: WiringContext,
+  { replica: registry }: ClusterComponents,
+): StoreIncarnations {
+  const kinds = { databases: DATABASE_BACKUPS, instances: INSTANCE_BACKUPS };
+  return new StoreIncarnations({ registry, clock, kinds }, () => storeSettingOf(settings.config));
 }
 
 export function startRegistryBackups(

@@ -7,7 +7,7 @@ import { InstanceManager } from "#agent/instances/instance-manager.ts";
 import { addressOfMultiaddr } from "#agent/cluster/bootstrap/preflight/host-addresses.ts";
 import type { ClusterComponents } from "./cluster.ts";
 import type { WiringContext, Host } from "./host.ts";
-import { openStoreBackups } from "./registry-backups.ts";
+import { openStoreBackups, openStoreIncarnations } from "./registry-backups.ts";
 import type { ApiComponents } from "./api.ts";
 import { balancerMetrics } from "#agent/telemetry/metrics/balancer-metrics.ts";
 import { DEFAULT_THREADS_MAX } from "#shared/elastic/haproxy/config.ts";
@@ -203,6 +203,7 @@ export async function openInstances(base: WiringContext, cluster: ClusterCompone
     images,
     imageFiles: images.files,
     storeBackups: archive,
+    storeIncarnations: openStoreIncarnations(base, cluster),
   };
 }
 

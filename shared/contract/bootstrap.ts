@@ -71,6 +71,8 @@ export const RecoveryOutline = Type.Object({
   rejoin: Type.Array(Type.Object({ uid: Type.Integer(), name: Type.String() })),
   unreachable: Type.Array(Type.Object({ address: Type.String(), cause: Type.String() })),
   losses: Type.Array(Type.String()),
+  /** Doubts about a backup from a backup store. */
+  warnings: Type.Optional(Type.Array(Type.String())),
 });
 export type RecoveryOutline = Static<typeof RecoveryOutline>;
 

@@ -188,7 +188,7 @@ export const ManifestDiff = Type.Object({
   changes: Type.Array(ManifestChange),
   ...Losses.properties,
   notes: Type.Array(Type.String()),
-  /** The checksums of the image files that must be uploaded before the manifest is applied. */
+  /** The checksums of the manifest's image files that no host has. Those of a new image must be uploaded before it is applied. */
   missing_files: Type.Array(Type.String()),
 });
 export type ManifestDiff = Static<typeof ManifestDiff>;

@@ -17,6 +17,8 @@ import { RETAINED_FILES_SINCE, retainedEntryOf } from "#shared/model/retained-fi
 import { retainsFiles } from "#shared/registry/queries/retained-files.ts";
 import { diskLabelOf, RESTORE_RETAINED_TASK, type RestoreRetainedParams } from "./retained-file-plans.ts";
 import { unbackedVolumesOf } from "./unbacked-volumes.ts";
+import { epochMs, isoSeconds } from "#shared/lib/time.ts";
+import { DELETE_INCARNATION_TASK } from "#shared/registry/queries/stored-incarnations.ts";
 
 const MIB = 2 ** 20;
 /** The rules levels of the first agents that retain superseded files, and removed disks. */
@@ -112,6 +114,10 @@ export function instanceTaskLosses(
 ): Loss[] {
   return tasks.flatMap(({ peer, params }) => {
     if (work === DELETE_BACKUP_TASK) return dataLoss(`Backup ${String(params["backup"])} is deleted.`);
+    if (work === DELETE_INCARNATION_TASK)
+      return dataLoss(
+        `${String(params["count"])} backups of the incarnation ${String(params["tag"])} are deleted. It last stored one at ${isoSeconds(epochMs(Number(params["newestMs"])))}; if it still runs, it loses them.`,
+      );
     const instance = view.registry.instances.get(String(params["uuid"]));
     const host = view.registry.members.get(peer);
     if (instance === undefined || host === undefined) return [];

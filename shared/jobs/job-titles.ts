@@ -46,6 +46,7 @@ const TITLES: Readonly<Record<string, string | ((params: Params) => string)>> = 
   OP_BACKUP_EXPORT: "Export instance %",
   INSTANCE_SNAPSHOT: "Back up instance %",
   INSTANCE_RESTORE: "Restore instance %",
+  INCARNATION_BACKUPS_DELETE: "Delete the backups of incarnation %",
   INSTANCE_BACKUP_DELETE: "Delete a backup of instance %",
 
   CLUSTER_CREATE: "Create scaling group %",

@@ -2,7 +2,7 @@ import { Type, type Static } from "typebox";
 
 import { Sha256 } from "./images.ts";
 import { Nullable } from "./nullable.ts";
-import { StoredBackup } from "./stored-backups.ts";
+import { Ancestry, StoredBackup } from "./stored-backups.ts";
 
 const Count = Type.Integer({ minimum: 0 });
 const Text = Type.String({ maxLength: 4096 });
@@ -19,6 +19,8 @@ export const RegistryBackup = Type.Object({
   ...Common,
   clusterName: Text,
   incarnation: Count,
+  /** The incarnations that this one descends from. Absent unless it was recovered by 0.6 or later. */
+  ancestors: Type.Optional(Ancestry.properties.ancestors),
   /** Index of the last log entry in the backup. */
   index: Count,
   /** Checksums of the image files that the backup's images need. */

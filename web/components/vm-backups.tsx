@@ -1,5 +1,6 @@
 import { nativeRequest } from "#shared/contract/native-request.ts";
 import type { InstanceBackupList } from "#shared/contract/workloads.ts";
+import { backupNote, restoreBodyOf } from "#shared/lib/backup-choice.ts";
 import { callApi } from "#web/data/api-client.ts";
 import { bytes } from "#web/data/formatting.ts";
 import { useQuery, type QueryResult } from "#web/data/query-hooks.ts";
@@ -38,11 +39,17 @@ export function VmBackups(props: {
     >
       {backups.length === 0 && <p class="muted">None yet.</p>}
       <ul class="list">
-        {backups.map(({ id, at_ms, kind, bytes: size }) => (
+        {backups.map(({ id, at_ms, kind, bytes: size, ...standing }) => (
           <Item
             key={id}
             title={<RelativeTime ms={at_ms} />}
-            about={`${new Date(at_ms).toLocaleString()} · ${kind === "scheduled" ? "scheduled" : "kept until deleted"}`}
+            about={[
+              new Date(at_ms).toLocaleString(),
+              kind === "scheduled" ? "scheduled" : "kept until deleted",
+              backupNote({ id, ...standing }),
+            ]
+              .filter(Boolean)
+              .join(" · ")}
           >
             <span class="muted">{bytes(size)}</span>
             {uuid === null ? (
@@ -62,7 +69,7 @@ export function VmBackups(props: {
                 {...withLossPreview(() =>
                   nativeRequest("POST /instances/:instance/restore", {
                     instance: uuid,
-                    body: { backup: id },
+                    body: restoreBodyOf({ id, ...standing }),
                   }),
                 )}
                 done={`${name} is restored`}

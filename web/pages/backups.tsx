@@ -1,5 +1,6 @@
 import type { BackupList } from "#shared/contract/databases.ts";
 import { nativeRequest } from "#shared/contract/native-request.ts";
+import { backupNote, restoreBodyOf } from "#shared/lib/backup-choice.ts";
 import { callApi, send } from "#web/data/api-client.ts";
 import { useQuery, useWatched } from "#web/data/query-hooks.ts";
 import { bytes, capitalize, count, formatList } from "#web/data/formatting.ts";
@@ -112,7 +113,7 @@ export function BackupItems({ backups }: Pick<BackupList, "backups">) {
   if (backups.length === 0) return <p class="muted">None yet.</p>;
   return (
     <ul class="list">
-      {backups.map(({ id, replicaset, called, node, at_ms, host, bytes: size }) => (
+      {backups.map(({ id, replicaset, called, node, at_ms, host, bytes: size, ...standing }) => (
         <Item
           key={id}
           title={
@@ -120,7 +121,9 @@ export function BackupItems({ backups }: Pick<BackupList, "backups">) {
               <RelativeTime ms={at_ms} />, on {host}
             </span>
           }
-          about={new Date(at_ms).toLocaleString()}
+          about={[new Date(at_ms).toLocaleString(), backupNote({ id, ...standing })]
+            .filter(Boolean)
+            .join(" · ")}
         >
           <span class="muted">{bytes(size)}</span>
           {!called ? (
@@ -140,7 +143,10 @@ export function BackupItems({ backups }: Pick<BackupList, "backups">) {
               needs="admin"
               ask={`Restore ${called}?`}
               {...withLossPreview(() =>
-                nativeRequest("POST /databases/:node/restore", { node: replicaset, body: { backup: id } }),
+                nativeRequest("POST /databases/:node/restore", {
+                  node: replicaset,
+                  body: restoreBodyOf({ id, ...standing }),
+                }),
               )}
               done={`${called} is restored`}
             >

@@ -54,6 +54,7 @@ import { instanceBackupRoutes } from "./instance-backups.ts";
 import { retainedFileRoutes } from "./retained-files.ts";
 import type { NativeDeps } from "./native-deps.ts";
 import { backupCoverageRoutes } from "./backup-coverage.ts";
+import { backupIncarnationRoutes } from "./backup-incarnations.ts";
 
 /** muster's own API, for the CLI, probes and other agents: docs/reference/api/native.md. */
 export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }> = async (app, deps) => {
@@ -79,6 +80,7 @@ export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }>
   await app.register(eventRoutes, options);
   await app.register(backupRoutes, options);
   await app.register(backupCoverageRoutes, options);
+  await app.register(backupIncarnationRoutes, options);
   await app.register(tokenRoutes, options);
   await app.register(loginTokenRoutes, options);
   await app.register(auditRoutes, options);

@@ -25,6 +25,8 @@ import { missingFiles, requireFiles } from "./images.ts";
 import type { NativeDeps } from "./native-deps.ts";
 import type { ImageSpec } from "#shared/contract/manifest-fields.ts";
 import { sitesOf } from "#shared/registry/queries/sites.ts";
+import { pulledImageName } from "#shared/model/images.ts";
+import { findImageVersion, versionsOfImage } from "#shared/registry/queries/images.ts";
 
 const BARRIER_MS_MAX = 10_000;
 /** How often a submission is repeated because another job took its ID. */
@@ -49,7 +51,11 @@ export async function requireManifestSupport({ registry, queries }: Deps): Promi
 
 export async function diffManifest(deps: Deps, request: FastifyRequest, input: Input): Promise<ManifestDiff> {
   const draft = await plan(deps, writeContext(request), input);
-  return toDiff(draft, await outcomeOf(deps, draft), await missingFiles(deps.imageFiles, newImagesOf(draft)));
+  const missing = await missingFiles(deps.imageFiles, [
+    ...newImagesOf(draft),
+    ...namedImagesOf(draft, input),
+  ]);
+  return toDiff(draft, await outcomeOf(deps, draft), missing);
 }
 
 export async function applyManifest(
@@ -129,6 +135,19 @@ function newImagesOf({ before, state }: Draft) {
   return [...state.images.values()].flatMap(({ id, definition }) =>
     before.registry.images.has(id) ? [] : definition,
   );
+}
+
+/** Returns the images that a valid manifest defines or pulls. The hosts may have lost the files of an unchanged one. */
+function namedImagesOf({ state }: Draft, { manifest, pulled = {} }: Input) {
+  const defined = Object.keys((manifest as Manifest).images ?? {}).flatMap(
+    (name) => findImageVersion(state, name) ?? [],
+  );
+  const ofPulls = Object.entries(pulled).flatMap(([reference, { file }]) =>
+    versionsOfImage(state, pulledImageName(reference)).filter(
+      ({ definition }) => typeof file === "object" && definition.file?.checksum === file.checksum,
+    ),
+  );
+  return [...defined, ...ofPulls].map(({ definition }) => definition);
 }
 
 async function outcomeOf(deps: Deps, { before, state, losses, changes }: Draft): Promise<Outcome> {

@@ -1,5 +1,5 @@
 import type { ApiDeps } from "#agent/api/ports.ts";
-import type { BackupListing } from "#agent/ports/backup-store.ts";
+import type { BackupListing, IncarnationListing } from "#agent/ports/backup-store.ts";
 import type { Authorities } from "#agent/ports/credentials.ts";
 import type { Secrets } from "#agent/ports/database-logins.ts";
 import type { ImageFiles } from "#agent/ports/images.ts";
@@ -29,6 +29,8 @@ export interface NativeDeps extends ApiDeps {
   readonly usages?: Usages;
   /** Lists the hosts' backups of VMs. If absent, none are listed. */
   readonly instanceBackups?: BackupListing<InstanceBackup>;
+  /** Lists this host's backup store by incarnation. If absent, it counts as empty. */
+  readonly storeIncarnations?: IncarnationListing;
   /** Lists the hosts' retained files. If absent, none are listed. */
   readonly retainedFiles?: RetainedFileListing;
   /** Source of recent metrics. If absent, the metric history routes are disabled. */

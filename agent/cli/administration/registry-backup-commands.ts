@@ -1,6 +1,7 @@
 import type { Command } from "commander";
 
 import { coverageCommand } from "#agent/cli/backups/backup-coverage.ts";
+import { incarnationCommands } from "#agent/cli/backups/backup-incarnations.ts";
 import { restoreLostCommand } from "#agent/cli/backups/restore-lost.ts";
 import { CliError } from "#agent/cli/client/api-client.ts";
 import {
@@ -19,6 +20,7 @@ export function backupCommands(program: Command): void {
     .description("list the backups of all data, restore lost data, or save the registry");
   coverageCommand(backup);
   restoreLostCommand(backup);
+  incarnationCommands(backup);
 
   clientCommand(backup, "save", "save the agent's copy of the registry to a new file")
     .argument("<file>", "file to create; protect it as you would the users' passwords")

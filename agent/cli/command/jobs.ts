@@ -102,7 +102,7 @@ export type JobRequest = NativeRequest<EndpointReturning<{ job: number }>>;
 
 export async function runJob(target: Target, request: JobRequest): Promise<Job> {
   const { job: id, warnings = [] }: StartedJob = await sendRequest(target, request);
-  for (const warning of warnings) printError(escapeControls(`warning: ${warning}`));
+  for (const warning of warnings) printError(`warning: ${warning}`);
   return waitForJobSuccess(target, id);
 }
 

@@ -90,7 +90,10 @@ async function apply(options: ApplyOptions): Promise<void> {
   if (!options.json && text !== "") printLine(`${text}\n`);
   if (isPreview) throw new DryRunExit(diff);
   const needsForce = !options.force && diff.losses.some((loss) => loss.needs_force);
-  if (diff.changes.length === 0) return print(options, { ...diff, job: null }, () => "nothing to change");
+  if (diff.changes.length === 0) {
+    const summary = await uploadLostFiles(target, files, diff.missing_files, options);
+    return print(options, { ...diff, job: null }, () => summary);
+  }
   // The cluster is named after the plan, where a long plan cannot scroll it out of sight.
   if (!options.json) process.stdout.write(clusterHeading(diff));
   const asks =
@@ -106,6 +109,27 @@ async function apply(options: ApplyOptions): Promise<void> {
   if (applied.job !== null) await waitForJobSuccess(target, applied.job);
   const { length } = applied.changes;
   print(options, applied, () => `applied ${length} ${length === 1 ? "change" : "changes"}`);
+}
+
+/** Uploads the files of unchanged images that no host has, and returns what was done. */
+async function uploadLostFiles(
+  target: Target,
+  files: LocalImageFiles,
+  missing: readonly string[],
+  { dryRun }: ApplyOptions,
+): Promise<string> {
+  const local = missing.filter((checksum) => files.checksums.includes(checksum));
+  for (const checksum of missing.filter((one) => !local.includes(one)))
+    printError(
+      escapeControls(
+        `warning: no host has the image file ${checksum}; give its path, or run \`muster images upload FILE\``,
+      ),
+    );
+  if (local.length === 0) return "nothing to change";
+  const what = `${local.length} image ${local.length === 1 ? "file" : "files"} that no host`;
+  if (dryRun === true) return `would upload ${what} has`;
+  await files.upload(target, local);
+  return `uploaded ${what} had`;
 }
 
 async function withChecksums(

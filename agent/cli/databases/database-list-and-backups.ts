@@ -22,6 +22,7 @@ import {
   unreachableHostWarnings,
 } from "#agent/cli/output/format-backups.ts";
 import { bytes, table, formatTime } from "#agent/cli/output/format-table.ts";
+import { printError } from "#agent/cli/output/terminal-output.ts";
 import type { BackupList, DatabaseList } from "#shared/contract/databases.ts";
 import { nativeRequest } from "#shared/contract/native-request.ts";
 import { backupFromListing, restoreBodyOf } from "#shared/lib/backup-choice.ts";
@@ -210,10 +211,11 @@ async function dataToRestore(
     const advice = "run `muster databases backups` to list the available backups";
     throw new CliError([what, ...warnings, ...unreached, advice].join("; "));
   }
+  for (const warning of warnings) printError(`warning: ${warning}`);
   return {
     body: restoreBodyOf(backup),
     from: `backup ${backup.id} (taken ${formatTime(backup.at_ms)})`,
-    warnings: [...warnings.map((one) => `warning: ${one}`), ...(text === undefined ? unreached : [])],
+    warnings: text === undefined ? unreached : [],
   };
 }
 

@@ -155,6 +155,8 @@ muster doctor
 muster debug bundle
 muster backup list
 muster backup restore-lost --dry-run
+muster backup incarnations
+muster backup delete-incarnation 0a1b2c3d4e --dry-run
 muster backup save registry.backup --newest
 muster backup inspect registry.backup
 muster recover --file registry.backup

@@ -12,6 +12,7 @@ import {
 import { runJob } from "#agent/cli/command/jobs.ts";
 import { tableWithNotes, unreachableHostWarnings } from "#agent/cli/output/format-backups.ts";
 import { bytes, formatTime } from "#agent/cli/output/format-table.ts";
+import { printError } from "#agent/cli/output/terminal-output.ts";
 import { nativeRequest } from "#shared/contract/native-request.ts";
 import type { InstanceBackupList } from "#shared/contract/workloads.ts";
 import { backupFromListing, restoreBodyOf } from "#shared/lib/backup-choice.ts";
@@ -93,11 +94,16 @@ export function instanceBackupCommands(instances: Command): void {
       const target = await targetOf(options);
       const [{ uuid, name }, listed] = [await fetchInstance(target, text), await listBackups(target)];
       const { backup, warnings } = backupFromListing(listed.backups, id, (one) => one.instance_uuid === uuid);
-      const notes = [...warnings.map((one) => `warning: ${one}`), ...unreachableHostWarnings(listed)];
+      const notes = unreachableHostWarnings(listed);
       if (backup === undefined)
         throw new CliError(
-          [id === undefined ? `${name} has no backup` : `backup ${id} was not found`, ...notes].join("; "),
+          [
+            id === undefined ? `${name} has no backup` : `backup ${id} was not found`,
+            ...warnings,
+            ...notes,
+          ].join("; "),
         );
+      for (const warning of warnings) printError(`warning: ${warning}`);
       const from = `backup ${backup.id} (taken ${formatTime(backup.at_ms)})`;
       const request = nativeRequest("POST /instances/:instance/restore", {
         instance: uuid,

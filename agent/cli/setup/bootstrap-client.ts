@@ -1,5 +1,6 @@
 import { call, CliError, type ApiResponse, type Target } from "#agent/cli/client/api-client.ts";
 import { table } from "#agent/cli/output/format-table.ts";
+import { printError } from "#agent/cli/output/terminal-output.ts";
 import {
   BootstrapResponse,
   BootstrapErrorBody,
@@ -83,6 +84,18 @@ export async function previewRecovery(target: Target, body: object): Promise<Rec
   return found;
 }
 
+/**
+ * Prints the doubts about the backup that a recovery from a store is about to take. They come from a dry run, because
+ * the recovery's own status may need credentials. The recovery itself reports what makes the dry run fail.
+ */
+export async function warnAboutStoredBackup(target: Target, body: object): Promise<void> {
+  const outline = await previewRecovery(target, body).catch((error: unknown) => {
+    if (error instanceof CliError) return null;
+    throw error;
+  });
+  for (const warning of outline?.warnings ?? []) printError(`warning: ${warning}`);
+}
+
 /** Returns the bootstrap error as one line starting with its code, or null if there is none. */
 export function failureOf(progress: BootstrapProgress): string | null {
   if (progress === null || progress.bootstrap_status.state !== "error") return null;
@@ -159,6 +172,7 @@ export function formatRecoveryPreview(outline: RecoveryOutline): string {
   }
   for (const { address, cause } of unreachable) lines.push(`Could not query ${address}: ${cause}`);
   for (const loss of losses) lines.push(`May be lost: ${loss}`);
+  for (const warning of outline.warnings ?? []) lines.push(escapeControls(`warning: ${warning}`));
   return lines.join("\n");
 }
 

@@ -26,6 +26,7 @@ import {
   formatBootstrapProgress,
   stepText,
   type BootstrapProgress,
+  warnAboutStoredBackup,
 } from "./bootstrap-client.ts";
 import {
   connectToStore,
@@ -149,6 +150,7 @@ async function recover(nodes: readonly string[], options: RecoverOptions): Promi
     return print(options, outline, () => formatRecoveryPreview(outline));
   }
   if (options.allowImages) await allowImages(await targetOf(options));
+  if (store !== null) await warnAboutStoredBackup(await targetOf(options), withAuth(body, credentials));
   await run(options, "recover_cluster", credentials, body);
   if (store === null) return;
   const target = withFallbackCredentials(await targetOf(options), credentials);

@@ -1,17 +1,27 @@
 import { readFile } from "node:fs/promises";
 import { isAbsolute, join } from "node:path";
 
+import { authenticatingStore } from "#agent/lib/backup-store/authenticating-store.ts";
 import { openStore } from "#agent/lib/backup-store/open-store.ts";
 import type { BackupStoreSetting } from "#agent/ports/backup-store.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { LoginKeyBackup } from "#agent/ports/database-logins.ts";
 import type { ReadStoredBackup } from "#agent/ports/registry-backup.ts";
-import { chooseStoredBackup } from "#shared/cluster/bootstrap/choose-stored-backup.ts";
+import {
+  chooseStoredBackup,
+  mostTrusted,
+  recoveryWarnings,
+} from "#shared/cluster/bootstrap/choose-stored-backup.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { parseBackupKeys } from "#shared/lib/backup-encryption-keys.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { parseS3Credentials } from "#shared/lib/s3-credentials.ts";
-import { parseS3Endpoint, S3_DEFAULTS, type RecoveryStore } from "#shared/model/registry-backups.ts";
+import {
+  parseS3Endpoint,
+  S3_DEFAULTS,
+  type RecoveryStore,
+  type RegistryBackup,
+} from "#shared/model/registry-backups.ts";
 import { byNewestBackup } from "#shared/registry/queries/registry-backups.ts";
 import { unpackBackup } from "./serialization.ts";
 import {
@@ -35,7 +45,8 @@ export function storedBackupReader(deps: Deps, { dataDir }: { readonly dataDir: 
   return async (request, clusterName, signal) => {
     const keys =
       request.encryption_key === undefined ? null : parsed("encryption_key", request, parseBackupKeys);
-    const store = await openStore(deps, { ...locationOf(request), keepMs: 0, dataDir }, REGISTRY_BACKUPS);
+    const opened = await openStore(deps, { ...locationOf(request), keepMs: 0, dataDir }, REGISTRY_BACKUPS);
+    const store = keys === null ? opened : authenticatingStore(deps, opened, async () => keys);
     const all = await store.list(signal).catch((error: unknown) => {
       signal.throwIfAborted();
       const cause = errorMessage(error);
@@ -45,37 +56,50 @@ export function storedBackupReader(deps: Deps, { dataDir }: { readonly dataDir: 
     const chosen = chooseStoredBackup(all, { clusterName, id: request.backup });
     if (typeof chosen === "string") throw invalid(null, `${store.location} ${chosen}`);
     const { id, keyId } = chosen;
-    if (keyId !== null && keys === null)
-      throw invalid(
-        "encryption_key",
-        `backup ${id} is encrypted; give the backup key with --backup-key-file`,
-      );
-    if (keyId !== null && keys?.map(keyIdOf).includes(keyId) !== true)
-      throw invalid(
-        "encryption_key",
-        `backup ${id} was encrypted with another backup key than the given one`,
-      );
-
+    const isNamed = request.backup !== undefined;
     const series = all.filter(({ clusterId }) => clusterId === chosen.clusterId).toSorted(byNewestBackup);
+    requireKeyOf(chosen, keys, "");
+    // A key file from before a rotation must not select an old backup.
+    if (!isNamed)
+      requireKeyOf(series[0] ?? chosen, keys, `; --backup ${id} selects the newest one that it opens`);
+
+    const trusted = isNamed ? series : mostTrusted(series);
     await using staging = await makeStaging(dataDir);
     try {
       await fetchFiles(store, chosen, { directory: staging.path, keys: async () => keys ?? [] }, signal);
       const read = (name: string) => readFile(join(staging.path, name));
       const loginKeys =
         keyId === null ? null : (await read(LOGIN_KEYS_FILE)).toString().split("\n").filter(Boolean);
+      const { head, state } = unpackBackup(await read(REGISTRY_FILE));
+      const isAsDescribed = head.index === chosen.index && head.incarnation === chosen.incarnation;
+      if (!isAsDescribed && !isNamed && trusted.length > 1)
+        throw new Error("its backup.json has been changed");
       return {
-        ...unpackBackup(await read(REGISTRY_FILE)),
+        head,
+        state,
+        warnings: recoveryWarnings(all, chosen, { isNamed }),
         path: `${store.location.replace(/\/$/, "")}/${id}`,
-        lastIncarnation: series[0]?.incarnation ?? chosen.incarnation,
+        lastIncarnation: mostTrusted(series)[0]?.incarnation ?? chosen.incarnation,
         restoreLoginKeys: loginKeys && (() => deps.loginKeys.import(loginKeys)),
       };
     } catch (error) {
       signal.throwIfAborted();
-      const previous = series[series.indexOf(chosen) + 1];
+      const previous = trusted[trusted.indexOf(chosen) + 1];
       const hint = previous === undefined ? "" : `; --backup ${previous.id} selects the one before`;
       throw invalid(null, `backup ${id} cannot be read: ${errorMessage(error)}${hint}`);
     }
   };
+}
+
+function requireKeyOf({ id, keyId }: RegistryBackup, keys: readonly string[] | null, hint: string): void {
+  if (keyId === null) return;
+  if (keys === null)
+    throw invalid("encryption_key", `backup ${id} is encrypted; give the backup key with --backup-key-file`);
+  if (!keys.map(keyIdOf).includes(keyId))
+    throw invalid(
+      "encryption_key",
+      `backup ${id} was encrypted with another backup key than the given one${hint}`,
+    );
 }
 
 function locationOf(request: RecoveryStore): Pick<BackupStoreSetting, "place" | "bucket"> {

@@ -21,17 +21,19 @@ import { newBackupId } from "#shared/registry/queries/backup-ids.ts";
 import { loginKeyOf } from "#shared/registry/queries/database-login-encryption.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import {
-  byNewestBackup,
+  clusterBackups,
   expiredRegistryBackups,
   hasData,
   isRegistryBackupDue,
-  ownBackups,
+  lastRegistryBackup,
   unusedImageBackups,
   uploadedImageFiles,
+  usableImageBackups,
 } from "#shared/registry/queries/registry-backups.ts";
 import { CHECK_INTERVAL_MS, healthyIdentity, type RegistrySource } from "./schedule.ts";
 import { packBackup } from "./serialization.ts";
 import {
+  archivedImages,
   clearStaging,
   fetchFiles,
   IMAGE_BACKUPS,
@@ -41,12 +43,15 @@ import {
   makeStaging,
   REGISTRY_BACKUPS,
   REGISTRY_FILE,
+  withArchived,
 } from "./stored-files.ts";
 import { verifyBackup } from "./verify.ts";
 
 /** The shortest time between two backups. */
 const GAP_MS = 10_000;
 const FIRST_RETRY_MS = 10_000;
+/** The longest time in which a lost or archived file goes unnoticed. */
+const LIST_INTERVAL_MS = 3_600_000;
 /** Agents before this rules level delete objects that they do not know. */
 const SHARED_STORE_SINCE = 4;
 /** The subjects besides the checksums of image files. */
@@ -74,7 +79,10 @@ interface Contents {
   readonly listedMs: number;
   readonly keyId: string | null;
   last: RegistryBackup | null;
-  readonly images: Set<string>;
+  /** The checksums of the image files that can be read. */
+  images: Set<string>;
+  /** The ids of those that only reading showed to be archived. */
+  readonly archived: ReadonlySet<string>;
 }
 
 /** Copies the registry, the login keys and the image files to the backup store while this host leads, and reads image files back. */
@@ -131,7 +139,8 @@ export class StoreBackups implements ImageArchive, StoreBackupHealth, AsyncDispo
   ): Promise<boolean> {
     const { encryptionKeyFile } = this.#setting;
     const { images } = await this.#stores;
-    const copies = ownBackups(this.#deps.registry.state, await images.list(signal))
+    // `use` verifies the checksum, so any incarnation's copy will do, even an unauthenticated one.
+    const copies = clusterBackups(this.#deps.registry.state, await images.list(signal))
       .filter((one) => one.checksum === checksum)
       .toSorted((a, b) => b.at - a.at);
     for (const copy of copies)
@@ -207,24 +216,29 @@ export class StoreBackups implements ImageArchive, StoreBackupHealth, AsyncDispo
   async #list(signal: AbortSignal): Promise<Contents> {
     const { registry, identity, clock } = this.#deps;
     const [setting, stores, known] = [this.#setting, this.#stores, this.#contents];
-    const keyIds = (await keysOf(setting))?.map(keyIdOf) ?? [];
-    const keyId = keyIds.at(-1) ?? null;
-    if (known?.keyId === keyId && clock.monotonicMs() - known.listedMs < setting.intervalMs) return known;
+    const keyId = (await keysOf(setting))?.map(keyIdOf).at(-1) ?? null;
+    const validMs = Math.min(setting.intervalMs, LIST_INTERVAL_MS);
+    if (known?.keyId === keyId && clock.monotonicMs() - known.listedMs < validMs) return known;
     const { backups, images } = await stores;
-    const [newest] = ownBackups(registry.state, await backups.list(signal))
-      .filter(({ incarnation }) => incarnation === identity()?.incarnation)
-      .toSorted(byNewestBackup);
-    const readable = ownBackups(registry.state, await images.list(signal)).filter(
-      (one) => one.keyId === null || keyIds.includes(one.keyId),
-    );
+    const last = lastRegistryBackup(registry.state, await backups.list(signal), identity()?.incarnation ?? 0);
+    const listed = await images.list(signal);
+    const archived = await archivedImages(images, usableImageBackups(registry.state, listed), signal);
     const contents = {
       listedMs: clock.monotonicMs(),
       keyId,
-      last: newest?.keyId === keyId ? newest : null,
-      images: new Set(readable.map(({ checksum }) => checksum)),
+      last: last?.keyId === keyId ? last : null,
+      images: this.#readableImages(withArchived(listed, archived)),
+      archived,
     };
     if (setting === this.#setting) this.#contents = contents;
     return contents;
+  }
+
+  #readableImages(listed: readonly ImageBackup[]): Set<string> {
+    const usable = usableImageBackups(this.#deps.registry.state, listed);
+    // With a key, only a backup whose key is still there is authenticated.
+    const readable = usable.filter(({ keyId, authenticated }) => keyId === null || authenticated === true);
+    return new Set(readable.map(({ checksum }) => checksum));
   }
 
   async #saveImage(checksum: string, signal: AbortSignal): Promise<void> {
@@ -265,7 +279,8 @@ export class StoreBackups implements ImageArchive, StoreBackupHealth, AsyncDispo
     const verdict = await verifyBackup(join(staging.path, REGISTRY_FILE), head.bytes, this.#deps);
     if ("problem" in verdict) throw new Error(`backup verification failed: the file ${verdict.problem}`);
     const { cluster_name: clusterName, incarnation, index } = head;
-    const manifest = { ...origin, clusterName, incarnation, index, images };
+    const ancestors = registry.state.cluster?.ancestry?.ancestors;
+    const manifest = { ...origin, clusterName, incarnation, ...(ancestors && { ancestors }), index, images };
     const saved = await this.#save(
       backups,
       { directory: staging.path, files: Object.keys(files), manifest },
@@ -321,7 +336,7 @@ export class StoreBackups implements ImageArchive, StoreBackupHealth, AsyncDispo
   async #prune(saved: RegistryBackup, { incarnation }: ClusterIdentity, signal: AbortSignal): Promise<void> {
     const { registry, clock } = this.#deps;
     const [{ keepMs }, { backups, images }] = [this.#setting, await this.#stores];
-    const limits = { incarnation, beforeMs: clock.now() - keepMs };
+    const limits = { incarnation, nowMs: clock.now(), keepMs };
     const expired = expiredRegistryBackups(registry.state, await backups.list(signal), limits);
     await removeBackups(
       { ...this.#deps, store: backups },
@@ -331,8 +346,11 @@ export class StoreBackups implements ImageArchive, StoreBackupHealth, AsyncDispo
     // A locked backup stays, and so must its images. A listing without the new backup proves nothing.
     const kept = await backups.list(signal);
     if (!kept.some(({ id }) => id === saved.id)) return;
-    const unused = unusedImageBackups(registry.state, await images.list(signal), kept, clock.now());
-    for (const { checksum } of unused) this.#contents?.images.delete(checksum);
+    const contents = this.#contents;
+    const listed = withArchived(await images.list(signal), contents?.archived ?? new Set());
+    const unused = unusedImageBackups(registry.state, listed, kept, limits);
+    if (contents !== null)
+      contents.images = this.#readableImages(listed.filter((one) => !unused.includes(one)));
     await removeBackups(
       { ...this.#deps, store: images },
       unused.map(({ id }) => id),

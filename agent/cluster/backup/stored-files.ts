@@ -4,10 +4,12 @@ import { join } from "node:path";
 
 import { fetchBackup } from "#agent/lib/backup-store/download.ts";
 import { decrypt } from "#agent/lib/backup-store/encryption.ts";
+import { IS_ARCHIVED } from "#agent/lib/backup-store/file-check.ts";
 import type { BackupKind, BackupSource } from "#agent/lib/backup-store/store-interface.ts";
 import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { reserveOf } from "#shared/instances/disk-space-reserve.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import { formatBytes } from "#shared/lib/human-readable-format.ts";
 import { ImageBackup, RegistryBackup } from "#shared/model/registry-backups.ts";
 import { ENCRYPTED_VERSION, type StoredBackup } from "#shared/model/stored-backups.ts";
@@ -58,4 +60,24 @@ export async function fetchFiles(
   const identities = backup.version === ENCRYPTED_VERSION ? await keys() : null;
   await fetchBackup(source, backup, directory, signal);
   if (identities !== null) await decrypt(backup, { keys: identities, directory }, signal);
+}
+
+/** Reads the last byte of each image file, and returns the ids of the archived ones. S3's Intelligent-Tiering does not list them as such. */
+export async function archivedImages(
+  source: BackupSource,
+  images: readonly StoredBackup[],
+  signal: AbortSignal,
+): Promise<Set<string>> {
+  const archived = new Set<string>();
+  for (const { id, files } of images)
+    for (const { name, bytes } of files)
+      await source.readChunk(id, name, Math.max(0, bytes - 1), signal).catch((error: unknown) => {
+        signal.throwIfAborted();
+        if (errorMessage(error).includes("InvalidObjectState")) archived.add(id);
+      });
+  return archived;
+}
+
+export function withArchived(images: readonly ImageBackup[], archived: ReadonlySet<string>): ImageBackup[] {
+  return images.map((one) => (archived.has(one.id) ? { ...one, problem: IS_ARCHIVED } : one));
 }

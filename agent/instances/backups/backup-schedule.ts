@@ -40,6 +40,8 @@ export class BackupSchedule implements AsyncDisposable {
   readonly #scheduler: BackupScheduler;
   /** By instance, the time of its newest scheduled backup, and how many attempts have been cut short since. */
   readonly #known = new Map<string, { readonly newestMs: number | null; readonly interruptions: number }>();
+  /** The instances whose newest backup is looked up again, because its files may have been deleted or archived. */
+  #unchecked = new Set<string>();
   #prunedMs: number;
   #watching: Disposable | null = null;
 
@@ -115,7 +117,8 @@ export class BackupSchedule implements AsyncDisposable {
   async #isDue(uuid: string, signal: AbortSignal): Promise<boolean> {
     const { registry, self, clock, newestOf } = this.#deps;
     if (uuid === EXPIRY) return clock.monotonicMs() - this.#prunedMs >= PRUNE_INTERVAL_MS;
-    if (!this.#known.has(uuid)) this.#learn(uuid, await newestOf(uuid, signal));
+    if (!this.#known.has(uuid) || this.#unchecked.has(uuid)) this.#learn(uuid, await newestOf(uuid, signal));
+    this.#unchecked.delete(uuid);
     const newestMs = this.#known.get(uuid)?.newestMs ?? null;
     const instance = registry.state.instances.get(uuid);
     return instance?.host === self && isBackupDue(registry.state, instance, newestMs, clock.now());
@@ -145,6 +148,7 @@ export class BackupSchedule implements AsyncDisposable {
     // Backups can also vanish from the store.
     this.#known.clear();
     this.#prunedMs = this.#deps.clock.monotonicMs();
+    this.#unchecked = new Set(this.#known.keys());
     return this.#deps.prune(signal);
   }
 }

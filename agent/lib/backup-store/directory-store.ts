@@ -10,6 +10,7 @@ import { UNFINISHED_MS_MAX } from "#shared/registry/queries/backup-ids.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
 import type { StoredBackup } from "#shared/model/stored-backups.ts";
+import { withFileCheck } from "./file-check.ts";
 import {
   MANIFEST_FILE,
   parseManifest,
@@ -50,7 +51,13 @@ export class DirectoryStore<M extends StoredBackup> implements BackupStore<M> {
         const text = await readFile(join(this.location, name, MANIFEST_FILE), "utf8").catch(() => null);
         const manifest = text === null ? null : parseManifest(this.#kind, text);
         // Skip a backup copied under another name: it cannot be read by its id, and retention would count it twice.
-        return manifest?.id === name ? manifest : null;
+        if (manifest?.id !== name) return null;
+        return withFileCheck(manifest, (file) =>
+          stat(join(this.location, name, file)).then(
+            ({ size }) => ({ bytes: size }),
+            () => undefined,
+          ),
+        );
       }),
     );
     return found.flatMap((one) => one ?? []);

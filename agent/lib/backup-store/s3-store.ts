@@ -7,6 +7,8 @@ import type { BucketSetting } from "#agent/ports/backup-store.ts";
 import { UNFINISHED_MS_MAX } from "#shared/registry/queries/backup-ids.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { StoredBackup } from "#shared/model/stored-backups.ts";
+import { withFileCheck } from "./file-check.ts";
+import { S3Inventory, type ListedObject } from "./s3-inventory.ts";
 import { BucketClient, BucketError, xmlTexts, type Method, type RequestOptions } from "./s3-client.ts";
 import {
   MANIFEST_FILE,
@@ -43,13 +45,15 @@ export class S3Store<M extends StoredBackup> implements BackupStore<M> {
   readonly #clock: Clock;
   readonly #client: BucketClient;
   readonly #prefix: string;
-  /** Manifests by backup id. Safe to cache because they are immutable. */
-  readonly #manifestCache = new Map<string, M>();
+  readonly #inventory: S3Inventory;
+  /** Manifests by backup id, each with the ETag that the inventory had for it. */
+  readonly #manifestCache = new Map<string, { readonly manifest: M; readonly etag: string | undefined }>();
 
   constructor(kind: BackupKind<M>, deps: { readonly clock: Clock }, setting: BucketSetting) {
     this.#kind = kind;
     this.#clock = deps.clock;
     this.#client = new BucketClient(deps, setting);
+    this.#inventory = new S3Inventory({ ...deps, listObjects: (...args) => this.#listObjects(...args) });
     const prefix = setting.prefix.replaceAll(/^\/+|\/+$/g, "");
     this.#prefix = [prefix, kind.directory].map((part) => part && `${part}/`).join("");
     this.location = `s3://${setting.bucket}/${this.#prefix}`;
@@ -58,10 +62,16 @@ export class S3Store<M extends StoredBackup> implements BackupStore<M> {
   async list(signal: AbortSignal): Promise<readonly M[]> {
     const found: M[] = [];
     const ids = await this.#listIds(signal);
+    const objects = await this.#inventory.objectsOf(ids, signal);
+    const read = async (id: string): Promise<M | null> => {
+      const listed = objects.get(`${id}/${MANIFEST_FILE}`);
+      const manifest = await this.#readManifest(id, listed?.etag, signal);
+      // A backup that was finished after the inventory cannot be checked against it.
+      if (manifest === null || listed === undefined) return manifest;
+      return withFileCheck(manifest, (name) => objects.get(`${id}/${name}`));
+    };
     for (let from = 0; from < ids.length; from += CONCURRENT_READS_MAX) {
-      const batch = await Promise.all(
-        ids.slice(from, from + CONCURRENT_READS_MAX).map((id) => this.#readManifest(id, signal)),
-      );
+      const batch = await Promise.all(ids.slice(from, from + CONCURRENT_READS_MAX).map(read));
       found.push(...batch.flatMap((one) => one ?? []));
     }
     for (const id of this.#manifestCache.keys()) if (!ids.includes(id)) this.#manifestCache.delete(id);
@@ -117,9 +127,10 @@ export class S3Store<M extends StoredBackup> implements BackupStore<M> {
     return this.#client.request(method, this.#prefix + name, options, signal);
   }
 
-  async #readManifest(id: string, signal: AbortSignal): Promise<M | null> {
+  async #readManifest(id: string, etag: string | undefined, signal: AbortSignal): Promise<M | null> {
     const cached = this.#manifestCache.get(id);
-    if (cached !== undefined) return cached;
+    if (cached !== undefined && cached.etag === etag) return cached.manifest;
+    this.#manifestCache.delete(id);
     const chunks: Uint8Array[] = [];
     try {
       for (let at = 0; ; at += chunks.at(-1)?.length ?? 0) {
@@ -135,7 +146,7 @@ export class S3Store<M extends StoredBackup> implements BackupStore<M> {
     }
     const manifest = parseManifest(this.#kind, Buffer.concat(chunks).toString("utf8"));
     if (manifest?.id !== id) return null;
-    this.#manifestCache.set(id, manifest);
+    this.#manifestCache.set(id, { manifest, etag });
     return manifest;
   }
 
@@ -149,15 +160,18 @@ export class S3Store<M extends StoredBackup> implements BackupStore<M> {
     );
   }
 
-  async #listObjects(
-    below: string,
-    signal: AbortSignal,
-  ): Promise<readonly { readonly name: string; readonly atMs: number }[]> {
+  async #listObjects(below: string, signal: AbortSignal): Promise<readonly ListedObject[]> {
     const pages = await this.#listPages({ prefix: this.#prefix + below }, signal);
     return pages.flatMap((xml) =>
       [...xml.matchAll(/<Contents>(.*?)<\/Contents>/gs)].flatMap(([, inner = ""]) => {
-        const [[key = ""], [at = ""]] = [xmlTexts(inner, "Key"), xmlTexts(inner, "LastModified")];
-        return [{ name: key.slice(this.#prefix.length), atMs: Date.parse(at) }];
+        const text = (name: string): string => xmlTexts(inner, name)[0] ?? "";
+        return {
+          name: text("Key").slice(this.#prefix.length),
+          atMs: Date.parse(text("LastModified")),
+          bytes: Number(text("Size")),
+          etag: text("ETag"),
+          storageClass: text("StorageClass"),
+        };
       }),
     );
   }

@@ -44,6 +44,8 @@ export interface RecoveryPlan {
   readonly unreachable: readonly { readonly address: string; readonly cause: string }[];
   /** Descriptions of what the recovery may lose; empty if every member's registry copy was inspected. */
   readonly losses: readonly string[];
+  /** Doubts about a backup from a backup store. Absent if there are none. */
+  readonly warnings?: readonly string[];
 }
 
 /** Cluster status that an agent reports, without authentication, to a recovering host. */
@@ -73,7 +75,11 @@ export interface Survey {
   readonly witnesses: readonly AgentClusterStatus[];
   readonly unseen: readonly UnavailableCopy[];
   /** Set if the backup file comes from a backup store, which may also hold later incarnations. */
-  readonly stored?: { readonly lastIncarnation: number; readonly hasLoginKeys: boolean };
+  readonly stored?: {
+    readonly lastIncarnation: number;
+    readonly hasLoginKeys: boolean;
+    readonly warnings?: readonly string[];
+  };
 }
 
 export interface CopyChoice {
@@ -82,6 +88,8 @@ export interface CopyChoice {
   readonly candidates: readonly CopyInfo[];
   /** Descriptions of registry copies and agents that were found but excluded from the recovery. */
   readonly leftOut: readonly string[];
+  /** Doubts about a backup from a backup store. Absent if there are none. */
+  readonly warnings?: readonly string[];
   /** Cluster incarnation after the recovery. */
   readonly incarnation: number;
 }
@@ -130,12 +138,13 @@ export function chooseCopy(
     candidates: [chosen, ...others].toSorted(byNewestCopy),
     leftOut: [...leftOut, ...named, ...(lacksKeys ? [NO_LOGIN_KEYS] : [])],
     incarnation: newest + 1,
+    ...(stored?.warnings?.length && { warnings: stored.warnings }),
   };
 }
 
 /** Builds the recovery plan. `after` is the registry state that the recovery will produce. */
 export function buildRecoveryPlan(
-  { chosen, candidates, leftOut, incarnation }: CopyChoice,
+  { chosen, candidates, leftOut, incarnation, warnings }: CopyChoice,
   after: Readonly<RegistryState>,
   context: { readonly self: MemberId; readonly unseen: readonly UnavailableCopy[] },
 ): RecoveryPlan {
@@ -145,7 +154,16 @@ export function buildRecoveryPlan(
   const rejoin = members.flatMap(({ peer, uid, name }) => (peer === context.self ? [] : [{ uid, name }]));
   const unreachable = context.unseen.map(({ address, cause }) => ({ address, cause }));
   const losses = [...backupLosses(chosen, candidates), ...unavailableLosses(context.unseen), ...leftOut];
-  return { candidates, chosen, incarnation, uid: own.uid, rejoin, unreachable, losses };
+  return {
+    candidates,
+    chosen,
+    incarnation,
+    uid: own.uid,
+    rejoin,
+    unreachable,
+    losses,
+    ...(warnings && { warnings }),
+  };
 }
 
 /** Returns the cluster id shared by all registry copies, or null if there are none. Throws if they differ. */

@@ -1,11 +1,17 @@
 import { Type } from "typebox";
 
 import { BackupCoverage } from "#shared/contract/backup-coverage.ts";
+import { StoredIncarnationList } from "#shared/contract/backup-incarnations.ts";
 import { StartedJob } from "#shared/contract/databases.ts";
 
 /** The native routes for the backups of all data. */
 export const BACKUP_ROUTES = {
   "GET /backup-coverage": { response: { 200: BackupCoverage } },
+  "GET /backup-incarnations": { response: { 200: StoredIncarnationList } },
+  "DELETE /backup-incarnations/:tag": {
+    params: Type.Object({ tag: Type.String({ minLength: 1, maxLength: 128 }) }),
+    response: { 202: StartedJob },
+  },
   "POST /lost-data/:uuid/restore": {
     params: Type.Object({ uuid: Type.String({ minLength: 1, maxLength: 128 }) }),
     body: Type.Object({

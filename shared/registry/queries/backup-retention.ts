@@ -27,8 +27,8 @@ export function expiredBackups(
   { lacksBytes, ...retention }: Retention & { readonly lacksBytes: number },
 ): readonly string[] {
   const beforeMs = retention.nowMs - retention.keepMs;
-  const own = series.filter((one) => ownerOfBackup(state, one) === "own");
-  const inherited = ofSilentAncestors(state, series, retention);
+  const own = series.filter((one) => isTakenOver(state, one));
+  const inherited = ofSilentAncestors(state, series, retention).filter((one) => !own.includes(one));
   const byAncestor = Map.groupBy(inherited, (one) => incarnationTagOf(state, one));
   return [
     ...removable(state, own, { beforeMs, lacksBytes }),
@@ -36,11 +36,34 @@ export function expiredBackups(
   ];
 }
 
+/** Selects the backups that this cluster may delete once they have expired. */
+export function deletableBackups<B extends BackupOrigin>(
+  state: State,
+  backups: readonly B[],
+  retention: Retention,
+  evidence: readonly BackupOrigin[] = backups,
+): B[] {
+  const inherited = new Set(ofSilentAncestors(state, backups, retention, evidence));
+  return backups.filter((one) => inherited.has(one) || isTakenOver(state, one));
+}
+
+/**
+ * Whether this incarnation made a backup, or a host did that has since left the ancestor for this incarnation, as after
+ * the loss of most voters. A host that replaces another has a later `addedAt`, even under the same name.
+ */
+function isTakenOver(state: State, backup: BackupOrigin): boolean {
+  const owner = ownerOfBackup(state, backup);
+  if (owner !== "ancestor") return owner === "own";
+  return state.members
+    .values()
+    .some(({ name, addedAt, failedAt }) => name === backup.host && addedAt <= backup.at && failedAt === null);
+}
+
 /**
  * Selects the inherited backups of those ancestors that have added nothing to `evidence` for a whole retention period
  * since the recovery. A running ancestor expires its backups itself, by its own settings.
  */
-export function ofSilentAncestors<B extends BackupOrigin>(
+function ofSilentAncestors<B extends BackupOrigin>(
   state: State,
   backups: readonly B[],
   { nowMs, keepMs }: Retention,

@@ -3,7 +3,8 @@ import { filesOf } from "#shared/model/images.ts";
 import type { ImageBackup, RegistryBackup } from "#shared/model/registry-backups.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { Topic } from "#shared/registry/tables.ts";
-import { isOwnBackup, UNFINISHED_MS_MAX } from "./backup-ids.ts";
+import { incarnationTagOf, isOwnBackup, ownTagOf, tagOfId, UNFINISHED_MS_MAX } from "./backup-ids.ts";
+import { deletableBackups, retentionTimeOf, type Retention } from "./backup-retention.ts";
 
 // When the registry is backed up, and which of its backups and image files the backup store keeps.
 
@@ -64,13 +65,43 @@ export function uploadedImageFiles({ images }: State): string[] {
   return [...new Set(files.flatMap(({ url, checksum }) => (url === undefined ? checksum : [])))];
 }
 
-/** Selects what this cluster has stored. Both the name and the manifest must say so. */
-export function ownBackups<M extends RegistryBackup | ImageBackup>(state: State, all: readonly M[]): M[] {
-  return all.filter((one) => one.clusterId === state.cluster?.id && isOwnBackup(state, one));
+/** Selects what any incarnation of this cluster has stored. Both the name and the manifest must say so. */
+export function clusterBackups<M extends RegistryBackup | ImageBackup>(state: State, all: readonly M[]): M[] {
+  return all.filter((one) => one.clusterId === state.cluster?.id && incarnationTagOf(state, one) !== null);
 }
 
 export function byNewestBackup(a: RegistryBackup, b: RegistryBackup): number {
   return b.incarnation - a.incarnation || b.index - a.index || b.at - a.at;
+}
+
+/** Identifies the incarnation of a registry backup. Two drills have the same number, and recoveries before 0.6 the same tag. */
+export function incarnationKeyOf({ id, incarnation }: RegistryBackup): string {
+  return `${tagOfId(id)} ${incarnation}`;
+}
+
+/**
+ * Returns the backup that the next one is timed from. Null if another cluster has been recovered from this one since:
+ * only a newer backup shows a later recovery that this incarnation went on.
+ */
+export function lastRegistryBackup(
+  state: State,
+  all: readonly RegistryBackup[],
+  incarnation: number,
+): RegistryBackup | null {
+  const [series, tag] = [clusterBackups(state, all), ownTagOf(state)];
+  const [last] = series
+    .filter(
+      (one) => tagOfId(one.id) === tag && one.incarnation === incarnation && one.authenticated !== false,
+    )
+    .toSorted(byNewestBackup);
+  if (last === undefined || last.problem !== undefined) return null;
+  const forks = series.flatMap(({ ancestors = [] }) => ancestors);
+  return forks.some((one) => one.tag === tag && one.untilMs >= last.at) ? null : last;
+}
+
+/** Selects the image files that this cluster can count on. */
+export function usableImageBackups(state: State, all: readonly ImageBackup[]): ImageBackup[] {
+  return clusterBackups(state, all).filter((one) => isOwnBackup(state, one) && isSound(one));
 }
 
 /**
@@ -80,30 +111,53 @@ export function byNewestBackup(a: RegistryBackup, b: RegistryBackup): number {
 export function expiredRegistryBackups(
   state: State,
   all: readonly RegistryBackup[],
-  { incarnation, beforeMs }: { readonly incarnation: number; readonly beforeMs: number },
+  { incarnation, ...retention }: Retention & { readonly incarnation: number },
 ): RegistryBackup[] {
-  const own = ownBackups(state, all).filter((one) => one.incarnation <= incarnation);
-  const dayOf = (backup: RegistryBackup | undefined): number => Math.floor((backup?.at ?? NaN) / DAY_MS);
-  return [...Map.groupBy(own.toSorted(byNewestBackup), (one) => one.incarnation).values()].flatMap((series) =>
-    series.filter((one, i) => {
-      const isSurplus = i >= BACKUPS_RETAINED && dayOf(one) === dayOf(series[i - 1]);
-      return i > 0 && (one.at < beforeMs || isSurplus);
-    }),
+  const own = deletableBackups(state, clusterBackups(state, all), retention).filter(
+    (one) => one.incarnation <= incarnation,
   );
+  const isExpired = (one: RegistryBackup): boolean =>
+    retentionTimeOf(one) < retention.nowMs - retention.keepMs;
+  const dayOf = (backup: RegistryBackup | undefined): number => Math.floor((backup?.at ?? NaN) / DAY_MS);
+  return [...Map.groupBy(own.toSorted(byNewestBackup), incarnationKeyOf).values()].flatMap((listed) => {
+    // Forged and damaged backups take no place among the kept ones.
+    const series = listed.some(isSound) ? listed.filter(isSound) : listed;
+    const thinned = series.filter((one, i) => {
+      const isSurplus = i >= BACKUPS_RETAINED && dayOf(one) === dayOf(series[i - 1]);
+      return i > 0 && (isExpired(one) || isSurplus);
+    });
+    return [...thinned, ...listed.filter((one) => !series.includes(one) && isExpired(one))];
+  });
 }
 
-/** Selects the cluster's image files that neither the registry nor a kept backup names. A new one may be about to be named. */
+/** Returns the checksums of the files that the registry names, or a backup of any of the cluster's incarnations. */
+export function neededImageFiles(state: State, kept: readonly RegistryBackup[]): Set<string> {
+  return new Set([
+    ...uploadedImageFiles(state),
+    ...clusterBackups(state, kept).flatMap(({ images }) => images),
+  ]);
+}
+
+/**
+ * Selects the cluster's image files that are not needed, and the unreadable ones that have been stored again. A new one
+ * may be about to be named.
+ */
 export function unusedImageBackups(
   state: State,
   all: readonly ImageBackup[],
   kept: readonly RegistryBackup[],
-  nowMs: number,
+  retention: Retention,
 ): ImageBackup[] {
-  const used = new Set([
-    ...uploadedImageFiles(state),
-    ...ownBackups(state, kept).flatMap(({ images }) => images),
-  ]);
-  return ownBackups(state, all).filter(
-    ({ checksum, at }) => !used.has(checksum) && nowMs - at > UNFINISHED_MS_MAX,
-  );
+  const needed = neededImageFiles(state, kept);
+  const usable = new Set(usableImageBackups(state, all).map(({ checksum }) => checksum));
+  return deletableBackups(state, clusterBackups(state, all), retention, [...all, ...kept]).filter((one) => {
+    const isReplaced = one.problem !== undefined && usable.has(one.checksum);
+    return (
+      (isReplaced || !needed.has(one.checksum)) && retention.nowMs - retentionTimeOf(one) > UNFINISHED_MS_MAX
+    );
+  });
+}
+
+function isSound({ authenticated, problem }: RegistryBackup | ImageBackup): boolean {
+  return authenticated !== false && problem === undefined;
 }

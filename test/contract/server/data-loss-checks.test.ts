@@ -228,6 +228,7 @@ describe("a dry run", () => {
       "users role": "ann operator",
       "users delete": "ann",
       images: "app",
+      "backup delete-incarnation": "0a1b2c3d4e",
       secrets: "key",
       databases: "shop",
       "databases scale": "shop 1",
@@ -253,6 +254,7 @@ describe("a dry run", () => {
     expect(refused).toEqual([
       "databases logins rotate",
       "databases logins remove",
+      "backup delete-incarnation",
       "databases cutover",
       "databases restore",
       "instances move",

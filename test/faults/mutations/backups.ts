@@ -25,7 +25,7 @@ export const BACKUPS: MutationGroup = {
       edits: [
         {
           file: "shared/registry/queries/registry-backups.ts",
-          find: "ownBackups(state, kept)",
+          find: "clusterBackups(state, kept)",
           put: "kept.slice(0, 0)",
         },
       ],
@@ -35,8 +35,8 @@ export const BACKUPS: MutationGroup = {
       edits: [
         {
           file: "shared/registry/queries/registry-backups.ts",
-          find: "one.clusterId === state.cluster?.id && isOwnBackup(state, one)",
-          put: "true",
+          find: "deletableBackups(state, clusterBackups(state, all), retention, [...all, ...kept])",
+          put: "all",
         },
       ],
     },
@@ -65,7 +65,7 @@ export const BACKUPS: MutationGroup = {
       edits: [
         {
           file: "shared/registry/queries/backup-retention.ts",
-          find: 'ownerOfBackup(state, one) === "own"',
+          find: 'owner === "own"',
           put: "true",
         },
       ],

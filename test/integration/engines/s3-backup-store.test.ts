@@ -23,6 +23,7 @@ import { epochMs } from "#shared/lib/time.ts";
 import { HAS_SEAWEED, startSeaweed } from "#test/support/seaweedfs-server.ts";
 import { DATABASE_BACKUPS } from "#agent/databases/backups/peer-transfer.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
+import { archivedImages } from "#agent/cluster/backup/stored-files.ts";
 
 // Tests backups against S3 servers that verify request signatures with an independent implementation.
 
@@ -228,6 +229,18 @@ test("an archived backup is skipped and kept, but a new backup has to be readabl
   expect(await direct.list(signal)).toEqual([archived, fresh]);
 });
 
+test("an image file that is archived without its listing saying so is found by reading it", async () => {
+  const source = new S3Store(DATABASE_BACKUPS, { clock }, { ...setting, prefix: "tiers" });
+  const saved = [];
+  for (const id of ["warm", "cold"])
+    saved.push(await source.save(await createBackup(id, { file: randomBytes(9) }), signal));
+  await using tiering = await startFaultProxy({
+    fails: ({ url = "" }) => url.includes("/cold/file") && [403, "InvalidObjectState"],
+  });
+  const tiered = new S3Store(DATABASE_BACKUPS, { clock }, { ...tiering, prefix: "tiers" });
+  expect(await archivedImages(tiered, saved, signal)).toEqual(new Set(["cold"]));
+});
+
 test("a session token is sent and signed", async () => {
   const keyFile = join(directory, "temporary");
   await writeFile(keyFile, "S3RVER:S3RVER\r\nFwoG/token+1==\r\n");
@@ -274,8 +287,59 @@ describe.runIf(HAS_SEAWEED)("SeaweedFS", () => {
     await fetchBackup(locked, backup, join(directory, "from-seaweed"), signal);
     expect(await locked.readChunk("real", "512/0/1 (copy)+.run", 9, signal)).toHaveLength(0);
     await locked.remove("real", signal);
-    expect(await locked.list(signal)).toEqual([]);
+    expect(await locked.list(signal), "a plain delete hides a locked backup").toEqual([]);
+
+    const versions = String((await admin.request("GET", "", { query: { versions: "" } }, signal)).body);
+    const removeAll = async (element: string) => {
+      for (const [, xml = ""] of versions.matchAll(new RegExp(`<${element}>(.*?)</${element}>`, "gs"))) {
+        const [[key = ""], [versionId = ""]] = [xmlTexts(xml, "Key"), xmlTexts(xml, "VersionId")];
+        await admin.request("DELETE", key, { query: { versionId } }, signal);
+      }
+    };
+    await expect(removeAll("Version"), "its versions cannot be deleted").rejects.toThrow("AccessDenied");
+    await removeAll("DeleteMarker");
+    expect(await locked.list(signal), "without the delete markers, it is back").toEqual([backup]);
+    await fetchBackup(locked, backup, join(directory, "from-seaweed"), signal);
+
+    const denial = {
+      Effect: "Deny",
+      Principal: "*",
+      Action: "s3:DeleteObject",
+      Resource: "arn:aws:s3:::locked/*",
+    };
+    const policy = JSON.stringify({ Version: "2012-10-17", Statement: [denial] });
+    await admin.request("PUT", "", { query: { policy: "" }, body: policy }, signal);
+    await expect(locked.remove("real", signal), "a bucket policy can deny deletes").rejects.toThrow(
+      "AccessDenied",
+    );
+    expect(await locked.list(signal)).toEqual([backup]);
   }, 120_000);
+
+  test("a listing finds missing, resized and archived files, and a changed manifest", async () => {
+    const checked = new S3Store(DATABASE_BACKUPS, { clock }, { ...real, prefix: "checked" });
+    const ids = ["sound", "missing", "resized", "archived", "changed"].map(
+      (name, n) => `2026-01-0${n + 1}T000000Z-${name}`,
+    );
+    for (const id of ids) await checked.save(await createBackup(id, { "a&b": randomBytes(9) }), signal);
+    const [, , , , changed] = await checked.list(signal);
+    await client.request("DELETE", `checked/${ids[1]}/a&b`, {}, signal);
+    await client.request("PUT", `checked/${ids[2]}/a&b`, { body: "x" }, signal);
+    const headers = { "x-amz-storage-class": "GLACIER" };
+    await client.request("PUT", `checked/${ids[3]}/a&b`, { body: randomBytes(9), headers }, signal);
+    await client.request(
+      "PUT",
+      `checked/${ids[4]}/backup.json`,
+      { body: JSON.stringify({ ...changed, at: 6 }) },
+      signal,
+    );
+    expect((await checked.list(signal)).map(({ problem, at }) => problem ?? at)).toEqual([
+      5,
+      "lacks its file a&b",
+      "has 1 bytes in a&b instead of 9",
+      "has an archived file, a&b",
+      6,
+    ]);
+  });
 
   test.each(["", "muster/"])(
     "a sweep under '%s' deletes only the cluster's stale objects and uploads",

@@ -78,6 +78,7 @@ function toPlan(plan: RecoveryPlan): RecoveryOutline {
     rejoin: [...rejoin],
     unreachable: [...unreachable],
     losses: [...losses],
+    ...(plan.warnings && { warnings: [...plan.warnings] }),
   };
 }
 

@@ -72,7 +72,7 @@ export async function recoverCluster(
   const { clusterId, incarnation, uid } = identity;
   const { where, index } = plan.chosen;
   log.warn(
-    { clusterId, incarnation, uid, from: where, index, losses: plan.losses },
+    { clusterId, incarnation, uid, from: where, index, losses: plan.losses, warnings: plan.warnings },
     "recovering the cluster",
   );
   try {

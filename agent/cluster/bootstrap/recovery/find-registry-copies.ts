@@ -117,6 +117,7 @@ class CopyFinder {
     const named = clusterName === undefined ? {} : { clusterName };
     const stored = this.#stored && {
       lastIncarnation: this.#stored.lastIncarnation,
+      warnings: this.#stored.warnings,
       hasLoginKeys: this.#stored.restoreLoginKeys !== null,
     };
     return chooseCopy(

@@ -16,7 +16,9 @@ function backupAt(hour: number, more: Partial<RegistryBackup> = {}): RegistryBac
 }
 
 const expiredHours = (all: readonly RegistryBackup[], beforeHour: number, incarnation = 1): number[] =>
-  expiredRegistryBackups(state, all, { incarnation, beforeMs: beforeHour * HOUR }).map(({ at }) => at / HOUR);
+  expiredRegistryBackups(state, all, { incarnation, nowMs: beforeHour * HOUR, keepMs: 0 }).map(
+    ({ at }) => at / HOUR,
+  );
 
 test("the store keeps the last five backups, and each day's last until it expires", () => {
   const all = [1, 2, 25, 26, 49, 50, 51, 52, 53, 54].map((hour) => backupAt(hour));

@@ -138,6 +138,20 @@ describe("the leader", () => {
     expect(await stored("registry")).toEqual([...(foreign[1] ?? []), expect.stringContaining(".one")]);
   });
 
+  test("stores lost files again within an hour, and then deletes the rest of a damaged image", async () => {
+    const { runAfter, addImage, submit } = startLeader("one");
+    await addImage("app");
+    await runAfter(0);
+    const [[image = ""], [backup = ""]] = [await stored("images"), await stored("registry")];
+    await rm(join(root, "store/images", image, "file"));
+    await rm(join(root, "store/registry", backup, "registry.backup"));
+    await runAfter(HOUR);
+    expect([await stored("images"), await stored("registry")].map(({ length }) => length)).toEqual([2, 2]);
+    await submit({ type: "zone.create", name: "zone" });
+    await runAfter(2 * DAY);
+    expect(await stored("images")).toEqual([expect.not.stringContaining(image)]);
+  });
+
   test("backs up the registry although an image file is lost, and reports that", async () => {
     const { runAfter, addImage, backups } = startLeader("one");
     await addImage("app");
@@ -237,6 +251,42 @@ describe("a recovery", () => {
     await expect(read()).rejects.toThrow(`does not match its checksum; --backup ${older} selects`);
     expect((await read({ backup: older })).state.images.size).toBe(0);
   });
+
+  test.runIf(HAS_AGE)(
+    "with a key takes an unauthenticated backup only by its ID, or as the only one",
+    async () => {
+      const [encryptionKeyFile, key] = [join(root, "key"), newKey()];
+      const plain = startLeader("one");
+      await plain.runAfter(0);
+      await plain.backups[Symbol.asyncDispose]();
+      const [id = ""] = await stored("registry");
+      const warning = expect.stringContaining(`backup ${id} is not authenticated`);
+      expect((await read({ encryption_key: key })).warnings).toEqual([warning]);
+
+      await writeFile(encryptionKeyFile, key);
+      const { runAfter, addImage } = startLeader("one", { encryptionKeyFile });
+      await addImage("app");
+      await runAfter(MINUTE);
+      expect((await read({ encryption_key: key })).warnings).toEqual([]);
+      const path = join(root, "store/registry", id, "backup.json");
+      await writeFile(path, (await readFile(path, "utf8")).replace('"index": ', '"index": 1000'));
+      const { state, warnings } = await read({ encryption_key: key });
+      expect([state.images.size, warnings]).toEqual([
+        1,
+        [expect.stringContaining(`${id} claims to be newer`)],
+      ]);
+      expect((await read({ encryption_key: key, backup: id })).warnings).toEqual([warning]);
+      await expect(read()).rejects.toThrow("its backup.json has been changed");
+
+      await writeFile(encryptionKeyFile, key + newKey());
+      await addImage("later");
+      await runAfter(MINUTE);
+      await rm(path);
+      await expect(read({ encryption_key: key }), "a key file from before a rotation").rejects.toThrow(
+        "selects the newest one that it opens",
+      );
+    },
+  );
 
   test.runIf(HAS_AGE)("gets the login keys only with the backup key, which may be replaced", async () => {
     const [encryptionKeyFile, first, second] = [join(root, "key"), newKey(), newKey()];
