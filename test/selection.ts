@@ -53,7 +53,7 @@ const JOURNEYS = [
 const VM_AND_CONTAINERS = [
   "integration/engines/{containers,container-*,virtual-machines}",
   "integration/programs/container-network",
-  "package/systemd/{vms-and-containers,compose-stack,container-fields,health-checks,containers-on-debian,lvm-volumes,wordpress}",
+  "package/systemd/{vms-and-containers,compose-stack,container-fields,health-checks,containers-on-debian,lvm-volumes,wordpress,recover-everything}",
 ];
 const INSTANCE_DRIVERS = ["integration/engines/{*instance*,elastic-*,haproxy-*,os-definitions,process-*}"];
 const VM_JOURNEYS = ["{e2e/instances,faults/netns}/{virtual-machines,vm-*,container-*}"];

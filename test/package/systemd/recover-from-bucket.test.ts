@@ -5,44 +5,27 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import type { IssueList } from "#shared/contract/issues-and-diagnostics.ts";
 import { blocksIn, printed, readPage } from "#test/support/manual/doc-commands.ts";
-import { HAS_SEAWEED, WEED } from "#test/support/seaweedfs-server.ts";
+import { HAS_SEAWEED } from "#test/support/seaweedfs-server.ts";
 
+import { CURL, ENDPOINT, joinsIn, recoverCommand, S3_SECRET, startStore, STORE, until } from "./bucket.ts";
 import { SystemdHosts } from "./hosts.ts";
 import { uncompressedPackage } from "./package-setup.ts";
 
 // Destroys the three hosts of docs/START.md, and brings their work back on three others from a bucket on a fourth.
 
 const deb = uncompressedPackage();
-const [OLD, FRESH, STORE] = [["h1", "h2", "h3"], ["h5", "h6", "h7"], "h4"];
-const ENDPOINT = "http://10.88.0.4:8333";
-const S3_SECRET = "bucket-secret-Jq7";
+const [OLD, FRESH] = [
+  ["h1", "h2", "h3"],
+  ["h5", "h6", "h7"],
+];
 const API_KEY = "api-key-Zw4";
-
-const IDENTITIES = JSON.stringify({
-  identities: [
-    { name: "tester", credentials: [{ accessKey: "tester", secretKey: S3_SECRET }], actions: ["Admin"] },
-  ],
-});
-const CURL = `curl -sSf --aws-sigv4 aws:amz:us-east-1:s3 --user tester:${S3_SECRET} -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD'`;
-const START_STORE = `
-  cd /srv; mkdir data; chmod +x weed; echo '${IDENTITIES}' >s3.json
-  systemd-run --unit=store /srv/weed server -ip=10.88.0.4 -dir=/srv/data -master.telemetry=false -master.peers=none \\
-    -master.volumeSizeLimitMB=64 -volume.max=32 -volume.minFreeSpace=0 -s3 -s3.port.iceberg=0 -s3.config=/srv/s3.json
-  for path in backups empty backups/ready; do
-    ${CURL} --retry 60 --retry-delay 1 --retry-all-errors -X PUT ${ENDPOINT}/$path
-  done`;
-
-/** Retries a shell condition for up to three minutes, and prints the status if it never holds. */
-const until = (condition: string): string =>
-  `until ${condition}; do [ $SECONDS -lt 180 ] || { muster status; journalctl -u muster -n 40 --no-pager; exit 1; }; sleep 0.5; done`;
 
 describe.skipIf(deb === "" || !HAS_SEAWEED)("a cluster that has lost all hosts", () => {
   let hosts: SystemdHosts;
   let backupKey = "";
   beforeAll(async () => {
     hosts = await SystemdHosts.boot(7);
-    await hosts.put(STORE, WEED, "/srv");
-    await hosts.run(STORE, START_STORE);
+    await startStore(hosts);
   });
   afterAll(() => hosts?.[Symbol.asyncDispose]());
 
@@ -56,17 +39,8 @@ describe.skipIf(deb === "" || !HAS_SEAWEED)("a cluster that has lost all hosts",
     (JSON.parse(await hosts.run(name, "muster status --json")) as IssueList).issues;
   const visit = (name: string) =>
     hosts.run(STORE, `curl -sSf --retry 120 --retry-delay 1 --retry-all-errors http://${name}:8080`);
-  const joinsIn = (output: string) =>
-    [...output.matchAll(/^sudo (muster join .*)$/gm)].map(([, join = ""]) => join);
-  const recover = (more = "", changes: Readonly<Record<string, string>> = {}) => {
-    const command = printed("RECOVERY", "muster recover --allow-images", {
-      "https://s3.example.com": ENDPOINT,
-      "our-backups": "backups",
-      " --s3-region eu-central-1": "",
-      ...changes,
-    });
-    return hosts.run("h5", `cd /srv; ${command} ${more}`);
-  };
+  const recover = (more = "", changes: Readonly<Record<string, string>> = {}) =>
+    hosts.run("h5", `cd /srv; ${recoverCommand(changes)} ${more}`);
 
   async function install(names: readonly string[]): Promise<void> {
     await Promise.all(
