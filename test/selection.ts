@@ -39,7 +39,7 @@ const DRIVERS = [
   "integration/engines/tarantool-shard*",
   "integration/engines/{instance-drivers,process-supervisor,proxy-process}",
   "integration/mesh/{transport-suite,byte-streams}",
-  "integration/programs/{acme-orders,container-network}",
+  "integration/programs/{acme-orders,container-network,disk-copy,write-pause}",
 ];
 
 const JOURNEYS = [

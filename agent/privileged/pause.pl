@@ -27,7 +27,7 @@ sub poll {
 	my $hasInput = select($_[0] ? $input : undef, undef, undef, $POLL_S) > 0;
 	die "the pause was ended by a signal\n" if $isEnded;
 	die "the instance has stopped\n" if textOf("/proc/$main/status") !~ /^State:\s+[^ZX]/m;
-	die "the copy took longer than $seconds s\n" if nowMs() - $startMs > $seconds * 1000;
+	die "timeout $seconds\n" if nowMs() - $startMs > $seconds * 1000;
 	return $hasInput;
 }
 

@@ -174,10 +174,10 @@ export async function openInstances(base: WiringContext, cluster: ClusterCompone
     ({ database }) => database.backups,
     (backups) => opened.backups.configure(backups),
   );
-  opened.backups.pauseS = settings.config.instances.backupPauseS;
+  opened.backups.limitPause(settings.config.instances.backupPauseS);
   settings.watch(
     ({ instances }) => instances.backupPauseS,
-    (seconds) => void (opened.backups.pauseS = seconds),
+    (seconds) => opened.backups.limitPause(seconds),
   );
   timings.add(instanceMetrics(() => opened.usage));
   const reports = new InstanceHealthMonitor({

@@ -9,9 +9,12 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { backupIntervalOf } from "#shared/registry/queries/backup-intervals.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { INSTANCE_WHY_CHARS_MAX, type InstanceReport } from "#shared/model/instance-reports.ts";
+import { PauseTooLong } from "#agent/instances/drivers/write-pause.ts";
 
 const CHECK_INTERVAL_MS = 10_000;
 const INTERRUPTIONS_MAX = 4;
+/** A backup whose pause was too long is not repeated sooner, because each attempt may pause the instance again. */
+const OVERRUN_RETRY_MS = 24 * 3_600_000;
 const PRUNE_INTERVAL_MS = 6 * 3_600_000;
 /** The subject, besides the uuids of instances, that stands for deleting expired backups. */
 const EXPIRY = "expiry";
@@ -42,6 +45,7 @@ export class BackupSchedule implements AsyncDisposable {
   readonly #known = new Map<string, { readonly newestMs: number | null; readonly interruptions: number }>();
   /** The instances whose newest backup is looked up again, because its files may have been deleted or archived. */
   #unchecked = new Set<string>();
+  readonly #overruns = new Map<string, { readonly error: PauseTooLong; readonly retryMs: number }>();
   #prunedMs: number;
   #watching: Disposable | null = null;
 
@@ -88,8 +92,9 @@ export class BackupSchedule implements AsyncDisposable {
 
   /** Forgets what is known about one instance's backups, or about all, and checks them again without delay. */
   refresh(uuid?: string): void {
-    if (uuid === undefined) this.#known.clear();
-    else this.#known.delete(uuid);
+    for (const remembered of [this.#known, this.#overruns])
+      if (uuid === undefined) remembered.clear();
+      else remembered.delete(uuid);
     this.#scheduler.retry(uuid);
   }
 
@@ -110,7 +115,8 @@ export class BackupSchedule implements AsyncDisposable {
   }
 
   #scheduled(): string[] {
-    for (const uuid of this.#known.keys()) if (!this.#isScheduled(uuid)) this.#known.delete(uuid);
+    for (const remembered of [this.#known, this.#overruns])
+      for (const uuid of remembered.keys()) if (!this.#isScheduled(uuid)) remembered.delete(uuid);
     return [...this.#deps.registry.state.instances.keys()].filter((uuid) => this.#isScheduled(uuid));
   }
 
@@ -125,12 +131,15 @@ export class BackupSchedule implements AsyncDisposable {
   }
 
   async #backUp(uuid: string, signal: AbortSignal): Promise<void> {
-    const { registry, backUp } = this.#deps;
+    const { registry, clock, backUp } = this.#deps;
     const [instance, known] = [registry.state.instances.get(uuid), this.#known.get(uuid)];
     if (instance === undefined || known === undefined) return;
+    const overrun = this.#overruns.get(uuid);
+    if (overrun !== undefined && clock.monotonicMs() < overrun.retryMs) throw overrun.error;
     try {
       this.#learn(uuid, (await backUp(instance, signal)).at);
     } catch (error) {
+      if (error instanceof PauseTooLong) this.#overruns.set(uuid, { error, retryMs: clock.monotonicMs() + OVERRUN_RETRY_MS });
       // A backup that a stop, restart or move of the instance has cut short is at first repeated without a warning.
       const isInterrupted =
         error instanceof SnapshotInterrupted || registry.state.instances.get(uuid) !== instance;

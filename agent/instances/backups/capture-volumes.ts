@@ -14,6 +14,7 @@ import { unlessChanged, type CapturedDisks } from "./backup-files.ts";
 import { DiskCopy } from "./disk-copy.ts";
 import { compress, DISKS_ARCHIVE, HOME_ARCHIVE } from "./volume-archives.ts";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
+import { PauseTooLong } from "#agent/instances/drivers/write-pause.ts";
 
 // Copies the disks of a program or container as they are at one instant. They are copied while it runs, and its writes
 // pause only for one more pass that reads them and copies what has changed. With reflinks, they pause only for a clone.
@@ -94,11 +95,7 @@ async function requireShortPause(copies: readonly DiskCopy[], pauseS: number, si
   try {
     for (const copy of copies) await copy.measure(AbortSignal.any([signal, late]));
   } catch (error) {
-    if (!late.aborted) throw error;
-    throw new Error(
-      `its writes would pause for more than ${pauseS} s; raise instances_backup_pause_s, or put instances_path on XFS or Btrfs`,
-      { cause: error },
-    );
+    throw late.aborted ? new PauseTooLong(pauseS) : error;
   }
 }
 

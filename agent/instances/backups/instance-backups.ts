@@ -71,14 +71,13 @@ type Request = Pick<HostTask, "signal" | "appendLog"> & Pick<InstanceBackup, "jo
 export class InstanceBackups implements AsyncDisposable {
   readonly mesh: MeshBackups<InstanceBackup>;
   readonly schedule: BackupSchedule;
-  /** The longest that a backup may pause the writes of a program or container. */
-  pauseS = BACKUP_PAUSE_S_DEFAULT;
   readonly #deps: Deps;
   readonly #queue = new PQueue({ concurrency: CONCURRENT_BACKUPS_MAX });
   /** By instance, the removal of what the previous agent run has left. */
   readonly #cleanups = new Map<string, Promise<void>>();
   /** By instance on this host, the monotonic time until which its last backup may have paused it. */
   readonly #pausedUntil = new Map<string, number>();
+  #pauseS = BACKUP_PAUSE_S_DEFAULT;
   #setting: Setting;
   #opened: Promise<Store> | null = null;
 
@@ -119,6 +118,12 @@ export class InstanceBackups implements AsyncDisposable {
 
   configure(setting: BackupStoreSetting): void {
     [this.#setting, this.#opened] = [{ ...setting, dataDir: this.#setting.dataDir }, null];
+    this.schedule.refresh();
+  }
+
+  /** Sets the longest that a backup may pause the writes of a program or container. */
+  limitPause(seconds: number): void {
+    this.#pauseS = seconds;
     this.schedule.refresh();
   }
 
@@ -244,7 +249,7 @@ export class InstanceBackups implements AsyncDisposable {
     const deps = { ...this.#deps, whileUndisturbed: this.#whileUndisturbed.bind(this) };
     const { files, guest } = isVm
       ? await captureVm(deps, instance, into, options)
-      : await captureVolumes(deps, instance, into, { ...options, pauseS: this.pauseS });
+      : await captureVolumes(deps, instance, into, { ...options, pauseS: this.#pauseS });
     await new WorkloadPath(into).below(SETTINGS_FILE).write(JSON.stringify(settingsForBackup(instance)));
     return {
       files: [...files, SETTINGS_FILE],

@@ -12,6 +12,15 @@ import { tryParseJson } from "#shared/lib/json.ts";
 
 const MESSAGE_BYTES_MAX = 1024;
 
+/** Writes would have to pause, or have paused, for longer than allowed. */
+export class PauseTooLong extends Error {
+  constructor(seconds: number) {
+    super(
+      `its writes would pause for more than ${seconds} s; raise instances_backup_pause_s, or put instances_path on XFS or Btrfs`,
+    );
+  }
+}
+
 export type PauseOptions = PauseTarget & { readonly seconds: number; readonly signal: AbortSignal };
 
 /** Disposing it ends the pause. */
@@ -82,6 +91,8 @@ async function begin(
 }
 
 function failure(message: string): Error {
+  const [, seconds] = /^timeout (\d+)$/m.exec(message) ?? [];
+  if (seconds !== undefined) return new PauseTooLong(Number(seconds));
   return new Error(
     `writes could not be paused: ${escapeControls(message.trim()) || "perl did not run to its end"}`,
   );

@@ -329,3 +329,13 @@ test("connections are held only for load balancers", () => {
   for (const units of [["database-a"], ["balancer-a b"], [0], "balancer-https"])
     expect(() => parse(units)).toThrow("bad unit name");
 });
+
+test("only an instance is paused, for a bounded time", () => {
+  const request = { do: "pause", unit: "instance-a", seconds: 30, disks: 2 };
+  const parse = (changes: object) => parseHelperRequest(JSON.stringify({ ...request, ...changes }));
+  expect(parse({ home: "/ignored" })).toEqual(request);
+  expect(() => parse({ unit: "database-a" })).toThrow("bad unit name");
+  for (const seconds of [0, 3601, "30"]) expect(() => parse({ seconds })).toThrow("bad duration");
+  for (const home of ["--checkpoint-action=exec=sh", "/a/../b"])
+    expect(() => parse({ disks: null, home })).toThrow("bad directory");
+});

@@ -15,6 +15,7 @@ import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { makeInstanceSpec, withHosts } from "#test/support/instances/instance-builders.ts";
+import { PauseTooLong } from "#agent/instances/drivers/write-pause.ts";
 
 const [MINUTE, HOUR, DAY] = [60_000, 3_600_000, 86_400_000];
 
@@ -76,6 +77,15 @@ test("a failed backup is reported and repeated after 15 minutes, an interrupted 
   expect(schedule.errorOf("i-1")).toBe("full");
   await deps.clock.advance(HOUR);
   expect([attempts, schedule.errorOf("i-1")]).toEqual([["i-1 0", "i-1 0", "i-1 15"], undefined]);
+});
+
+test("a backup whose pause was too long stays reported, and pauses the instance again only after a day", async () => {
+  const deps = setUp();
+  const { schedule, attempts } = await startSchedule(deps, null, [new PauseTooLong(30)]);
+  await deps.clock.advance(DAY - HOUR);
+  expect([attempts, schedule.errorOf("i-1")]).toEqual([["i-1 0"], expect.stringContaining("more than 30 s")]);
+  await deps.clock.advance(2 * HOUR);
+  expect([attempts.length, schedule.errorOf("i-1")]).toEqual([2, undefined]);
 });
 
 test("a backup that is always interrupted is reported", async () => {
