@@ -27,6 +27,7 @@ import {
 import { backupIntervalOf } from "#shared/registry/queries/backup-intervals.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
+import { ownerOfBackup } from "#shared/registry/queries/backup-ids.ts";
 
 // Plans snapshots and restores of instances, and decides when a scheduled backup is due.
 
@@ -80,6 +81,21 @@ export function scheduledBackups(
 ): ReadonlyMap<string, readonly InstanceBackup[]> {
   const scheduled = backups.filter(({ job }) => job === null);
   return Map.groupBy(scheduled, ({ instance }) => instance);
+}
+
+/**
+ * Selects the expired backups of an instance that its scaling group has replaced or removed, including the newest. Each
+ * release of a group would otherwise leave backups forever. Those of a deleted group stay.
+ */
+export function expiredOfFormerMember(
+  state: State,
+  series: readonly InstanceBackup[],
+  beforeMs: number,
+): readonly string[] {
+  const isFormerMember = ({ instance, group = "" }: InstanceBackup): boolean =>
+    state.elasticClusters.has(group) && !state.instances.has(instance);
+  if (!series.every(isFormerMember)) return [];
+  return series.flatMap((one) => (one.at < beforeMs && ownerOfBackup(state, one) === "own" ? one.id : []));
 }
 
 /** Whether an instance's scheduled backup is due. It waits for the instance's jobs, which may be replacing the disks. */

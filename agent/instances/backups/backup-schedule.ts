@@ -139,7 +139,8 @@ export class BackupSchedule implements AsyncDisposable {
     try {
       this.#learn(uuid, (await backUp(instance, signal)).at);
     } catch (error) {
-      if (error instanceof PauseTooLong) this.#overruns.set(uuid, { error, retryMs: clock.monotonicMs() + OVERRUN_RETRY_MS });
+      if (error instanceof PauseTooLong)
+        this.#overruns.set(uuid, { error, retryMs: clock.monotonicMs() + OVERRUN_RETRY_MS });
       // A backup that a stop, restart or move of the instance has cut short is at first repeated without a warning.
       const isInterrupted =
         error instanceof SnapshotInterrupted || registry.state.instances.get(uuid) !== instance;

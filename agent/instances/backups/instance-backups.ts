@@ -7,7 +7,7 @@ import { parseOrBadRequest, PlainUuid, requireInstance } from "#agent/instances/
 import { encrypt, readKeys } from "#agent/lib/backup-store/encryption.ts";
 import { MeshBackups } from "#agent/lib/backup-store/mesh-backups.ts";
 import { openStore } from "#agent/lib/backup-store/open-store.ts";
-import { prune, saveAndPrune } from "#agent/lib/backup-store/retention.ts";
+import { prune, removeBackups, saveAndPrune } from "#agent/lib/backup-store/retention.ts";
 import type { BackupStore, NewBackup } from "#agent/lib/backup-store/store-interface.ts";
 import { refusingOnError } from "#agent/lib/task-errors.ts";
 import type { BackupStoreSetting } from "#agent/ports/backup-store.ts";
@@ -18,6 +18,7 @@ import type { FileTransport } from "#agent/ports/mesh-transport.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import {
   DELETE_BACKUP_TASK,
+  expiredOfFormerMember,
   RESTORE_TASK,
   scheduledBackups,
   SNAPSHOT_TASK,
@@ -42,6 +43,7 @@ import { captureVolumes, type VolumeCaptureDeps } from "./capture-volumes.ts";
 import type { SnapshotOptions } from "#agent/instances/drivers/qemu/disk-snapshots.ts";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { settingsForBackup, specForBackup } from "#shared/manifest/saved-specs.ts";
+import { elasticNodeOf } from "#shared/registry/queries/elastic-clusters.ts";
 
 /** The schedule takes one backup at a time, so a requested snapshot need not wait for it. */
 const CONCURRENT_BACKUPS_MAX = 2;
@@ -194,9 +196,16 @@ export class InstanceBackups implements AsyncDisposable {
     const { keepMs, refusal } = this.#setting;
     if (refusal !== undefined) return;
     const [store, host] = [await this.#store, nameOf(registry.state, transport.self)];
-    for (const backups of (await this.#scheduled(store, signal)).values())
-      if (backups.some((one) => one.host === host))
-        await prune({ ...this.#deps, store }, { keepMs, list: async () => backups }, 0, signal);
+    const deps = { ...this.#deps, store };
+    for (const backups of (await this.#scheduled(store, signal)).values()) {
+      if (!backups.some((one) => one.host === host)) continue;
+      await prune(deps, { keepMs, list: async () => backups }, 0, signal);
+      await removeBackups(
+        deps,
+        expiredOfFormerMember(registry.state, backups, deps.clock.now() - keepMs),
+        signal,
+      );
+    }
   }
 
   #backUp(instance: Instance, request: Request): Promise<InstanceBackup> {
@@ -247,13 +256,14 @@ export class InstanceBackups implements AsyncDisposable {
     const { kind, disks } = instance;
     const { isVm } = INSTANCE_KINDS[kind];
     const deps = { ...this.#deps, whileUndisturbed: this.#whileUndisturbed.bind(this) };
+    const group = elasticNodeOf(deps.registry.state, instance.uuid)?.cluster;
     const { files, guest } = isVm
       ? await captureVm(deps, instance, into, options)
       : await captureVolumes(deps, instance, into, { ...options, pauseS: this.#pauseS });
     await new WorkloadPath(into).below(SETTINGS_FILE).write(JSON.stringify(settingsForBackup(instance)));
     return {
       files: [...files, SETTINGS_FILE],
-      ...(!isVm && { kind }),
+      ...(!isVm && { kind, ...(group && { group }) }),
       guest,
       disks: disks.map(({ size }) => size),
       spec: specForBackup(deps.registry.state, instance),

@@ -3,6 +3,9 @@ import { expect, test } from "vitest";
 import { recoveryJob, rollbackJob } from "#shared/manifest/group-jobs.ts";
 import { GroupWorld } from "./group-world.ts";
 import { backupIntervalOf } from "#shared/registry/queries/backup-intervals.ts";
+import { expiredOfFormerMember } from "#shared/instances/backup-plans.ts";
+import type { InstanceBackup } from "#shared/model/instance-backups.ts";
+import { newBackupId } from "#shared/registry/queries/backup-ids.ts";
 
 // A scaling group's volumes outlast its releases.
 
@@ -112,4 +115,20 @@ test("a release gives its backup_interval_h to the instances that keep their vol
   expect(intervalsOf(world)).toEqual([2, 2]);
   expect(await world.outcomeOf(world.apply(web("three")))).toBe("success");
   expect(intervalsOf(world)).toEqual([24, 24]);
+});
+
+test("all scheduled backups of an instance expire once its group has removed it, but not those of a deleted group", async () => {
+  const world = await started();
+  const { registry } = world.view;
+  const seriesOf = (instance: string, group: string) =>
+    [1000, 3000].map((at) => {
+      const id = newBackupId(registry, { at, host: "h", node: "web" }, new Set());
+      return { id, at, host: "h", instance, group } as InstanceBackup;
+    });
+  const expired = (series: readonly InstanceBackup[], beforeMs = 5000) =>
+    expiredOfFormerMember(registry, series, beforeMs).length;
+  const { id } = world.group();
+  expect([expired(seriesOf("gone", id)), expired(seriesOf("gone", id), 2000)]).toEqual([2, 1]);
+  expect(expired(seriesOf(world.instances()[0]?.uuid ?? "gone", id))).toBe(0);
+  expect(expired(seriesOf("gone", "deleted"))).toBe(0);
 });
