@@ -8,9 +8,9 @@ import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { isLowOnSpace } from "#shared/instances/disk-space-reserve.ts";
 import { InstanceBackup, type GuestState } from "#shared/model/instance-backups.ts";
-import { SnapshotInterrupted } from "#agent/instances/drivers/qemu/disk-snapshots.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
+import { SnapshotInterrupted } from "#agent/instances/drivers/snapshot-interrupted.ts";
 
 // A backup has the instance's disks, and a file with the settings that may be secret. A VM's disks are compressed qcow2
 // files, which any QEMU can boot. For other instances, see volume-archives.ts.

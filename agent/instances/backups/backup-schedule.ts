@@ -1,4 +1,3 @@
-import { SnapshotInterrupted } from "#agent/instances/drivers/qemu/disk-snapshots.ts";
 import { BackupScheduler } from "#agent/lib/backup-store/scheduler.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
@@ -10,6 +9,7 @@ import { backupIntervalOf } from "#shared/registry/queries/backup-intervals.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { INSTANCE_WHY_CHARS_MAX, type InstanceReport } from "#shared/model/instance-reports.ts";
 import { PauseTooLong } from "#agent/instances/drivers/write-pause.ts";
+import { SnapshotInterrupted } from "#agent/instances/drivers/snapshot-interrupted.ts";
 
 const CHECK_INTERVAL_MS = 10_000;
 const INTERRUPTIONS_MAX = 4;

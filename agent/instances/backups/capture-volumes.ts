@@ -2,7 +2,7 @@ import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
 
 import type { InstancePaths } from "#agent/instances/drivers/driver-interface.ts";
-import { SnapshotInterrupted, type SnapshotOptions } from "#agent/instances/drivers/qemu/disk-snapshots.ts";
+import type { SnapshotOptions } from "#agent/instances/drivers/qemu/disk-snapshots.ts";
 import type { HostDrivers } from "#agent/instances/host-drivers.ts";
 import { pack, packEntry, type ArchiveStream } from "#agent/instances/storage/archives/tar-writer.ts";
 import { rawFileOf } from "#agent/instances/storage/disks/raw-files.ts";
@@ -15,6 +15,7 @@ import { DiskCopy } from "./disk-copy.ts";
 import { compress, DISKS_ARCHIVE, HOME_ARCHIVE } from "./volume-archives.ts";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { PauseTooLong } from "#agent/instances/drivers/write-pause.ts";
+import { SnapshotInterrupted } from "#agent/instances/drivers/snapshot-interrupted.ts";
 
 // Copies the disks of a program or container as they are at one instant. They are copied while it runs, and its writes
 // pause only for one more pass that reads them and copies what has changed. With reflinks, they pause only for a clone.

@@ -7,6 +7,7 @@ import { createInterface } from "node:readline";
 
 import { childEnvironment } from "#agent/lib/child-environment.ts";
 import { pathOf, WorkloadPath } from "#agent/lib/files/workload-path.ts";
+import { SnapshotInterrupted } from "#agent/instances/drivers/snapshot-interrupted.ts";
 
 const BLOCK_BYTES = 2 ** 20;
 const ZEROS = Buffer.alloc(BLOCK_BYTES);
@@ -40,7 +41,8 @@ export class DiskCopy implements AsyncDisposable {
   /** @param path A new file in a private directory. */
   static async open(disk: string, path: string): Promise<DiskCopy> {
     const file = WorkloadPath.entry(disk);
-    if ((await file.stat()) === null) throw new Error("a disk is lost, or is created only at the next start");
+    if ((await file.stat()) === null)
+      throw new SnapshotInterrupted("a disk is lost, or is created only at the next start");
     return new DiskCopy(file, await file.open(), path);
   }
 

@@ -59,6 +59,7 @@ import { runningStatusOf } from "./running-status.ts";
 import { ProgramChecks } from "./program-checks.ts";
 import { pickFields } from "#shared/lib/pick-fields.ts";
 import { pauseProcess, type PauseOptions, type WritePause } from "./write-pause.ts";
+import { SnapshotInterrupted } from "./snapshot-interrupted.ts";
 
 const LAUNCH_FILE = fileURLToPath(new URL("./launch.sh", import.meta.url));
 const OUTPUT_SCRIPT = "keep-output.sh";
@@ -262,7 +263,8 @@ export class ProcessDriver implements Runner {
 
   async pauseWrites(uuid: string, options: PauseOptions): Promise<WritePause> {
     const tracked = await this.#find(uuid);
-    if (tracked === null || !isAlive(tracked.identity)) throw new Error("the instance has stopped");
+    if (tracked === null || !isAlive(tracked.identity))
+      throw new SnapshotInterrupted("the instance has stopped");
     return pauseProcess(tracked.identity.pid, options);
   }
 

@@ -7,10 +7,13 @@ import type { PauseRequest, PauseTarget, PrivilegedResponse } from "#agent/ports
 import { pauseCommand } from "#agent/privileged/pause.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { tryParseJson } from "#shared/lib/json.ts";
+import { SnapshotInterrupted } from "./snapshot-interrupted.ts";
 
 // The agent's end of agent/privileged/pause.pl.
 
 const MESSAGE_BYTES_MAX = 1024;
+/** The messages for an instance that is just starting or exiting. */
+const PASSING_STATES = /^the (?:instance has stopped|container has not mounted its disks)\n?$/;
 
 /** Writes would have to pause, or have paused, for longer than allowed. */
 export class PauseTooLong extends Error {
@@ -93,6 +96,7 @@ async function begin(
 function failure(message: string): Error {
   const [, seconds] = /^timeout (\d+)$/m.exec(message) ?? [];
   if (seconds !== undefined) return new PauseTooLong(Number(seconds));
+  if (PASSING_STATES.test(message)) return new SnapshotInterrupted(message.trim());
   return new Error(
     `writes could not be paused: ${escapeControls(message.trim()) || "perl did not run to its end"}`,
   );

@@ -72,7 +72,10 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "backups of VMs", () 
   afterAll(() => stack.disposeAsync());
 
   test("the manual's commands save unflushed files and all disks at one instant, and restore them", async () => {
-    const [snapshot, list, clone, restore] = commandsOf(printed("BACKUPS", "muster instances snapshot").replaceAll("shop", "vm"), 4);
+    const [snapshot, list, clone, restore] = commandsOf(
+      printed("BACKUPS", "muster instances snapshot").replaceAll("shop", "vm"),
+      4,
+    );
     await create("vm1", "--disk 1G,1G,1G --param secret=hunter2");
     await inside("vm1", `${MOUNT}; ${START_AGENT}; ${COUNT}; echo saved >/mnt/file`);
     const bootId = await inside("vm1", "cat /proc/sys/kernel/random/boot_id");

@@ -157,7 +157,7 @@ describe.skipIf(SKIP_REASON !== null)("a cluster with MariaDB that loses all hos
       report(
         await run(
           "h1",
-          `muster instances exec db -- df -h /var/lib/mysql </dev/null; time muster instances snapshot db 2>&1`,
+          `muster instances exec db -- df -h /var/lib/mysql </dev/null; muster instances snapshot db`,
         ),
       );
       const gaps = `SELECT MAX(gap) FROM (SELECT at - LAG(at) OVER (ORDER BY id) gap FROM transfers) gaps`;
@@ -198,10 +198,10 @@ describe.skipIf(SKIP_REASON !== null)("a cluster with MariaDB that loses all hos
     await Promise.all(FRESH.map(install));
     const [second = "", third = ""] = joinsIn(await run("h5", recoverCommand()));
     await Promise.all([run("h6", second), run("h7", third)]);
-    const output = await run("h5", "time muster backup restore-lost --force 2>&1");
+    const output = await run("h5", "muster backup restore-lost --force");
     report(output);
     for (const name of [...DATABASES, "db", "journal-1"])
-      expect(output).toMatch(new RegExp(`^.*\\b${name}\\b.* ago`, "m"));
+      expect(output).toMatch(new RegExp(`^\\w+ +${name}\\b.* lost +24 h +\\d\\S* \\w+ +bucket`, "m"));
     await expectAllData("h5");
     const [, inFile, onDisk] =
       /journal: +(\d+) +(\d+)/.exec(await run("h5", until("muster logs journal-1 | grep journal:"))) ?? [];

@@ -43,7 +43,7 @@ export function clusterWith(
   manifest: object = {},
   { host = HOST, level = 5 }: { readonly host?: Partial<HostInstances>; readonly level?: 4 | 5 | 6 } = {},
 ) {
-  const log = withHosts(2, { level });
+  const log = withHosts(2, { level, software: 6 });
   log.must({ type: "secret.set", name: "cert", ciphertext: "x" });
   const { view } = plan(clusterViewOf(log, [makeHostView(host), makeHostView(host)]), { images: IMAGES });
   return plan(view, manifest).view;

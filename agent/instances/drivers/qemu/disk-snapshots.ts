@@ -11,6 +11,7 @@ import { blockJobsOf, blockNodeNamesOf, progressOf } from "./block-queries.ts";
 import type { QmpClient } from "./qmp-client.ts";
 import type { VmStore } from "./vm-store.ts";
 import { raceAbort } from "#agent/lib/timeouts.ts";
+import { SnapshotInterrupted } from "#agent/instances/drivers/snapshot-interrupted.ts";
 
 // QEMU's backup jobs copy all disks as they were at one instant: a block that the guest overwrites is copied first.
 
@@ -38,9 +39,6 @@ export interface SnapshotOptions {
   /** Called repeatedly with the progress from 0 to 1. */
   readonly onProgress: (done: number) => void;
 }
-
-/** A snapshot gave way to an operation on the VM. */
-export class SnapshotInterrupted extends Error {}
 
 /** Copies the disks of running VMs to raw files. */
 export class DiskSnapshots {

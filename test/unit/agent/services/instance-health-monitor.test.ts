@@ -14,15 +14,18 @@ import { withScalingGroup } from "#test/support/instances/scaling-group.ts";
 
 const NO_CHANGES = { [Symbol.dispose]: () => undefined };
 
-test("an instance is starting until it passes, failing after three failures, and starting again after a crash", async () => {
-  const statuses = [503, 200, 503, 503, 200, 503, 503, 503];
+test("an instance is starting until it passes, failing after three failures outside a backup, and starting again after a crash", async () => {
+  const PAUSED = 504;
+  const statuses = [503, 200, 503, 503, PAUSED, 200, 503, 503, 503];
+  let status = 0;
   const seen: (string | undefined)[] = [];
   const hasReason: boolean[] = [];
   await using server = createServer((_request, response) => {
     // The monitor has recorded each result by the time that it sends the next request.
     seen.push(healthOf()?.state);
     hasReason.push(Boolean(healthOf()?.why));
-    response.writeHead(statuses.shift() ?? 500).end();
+    status = statuses.shift() ?? 500;
+    response.writeHead(status).end();
   }).listen(0, "127.0.0.1");
   await once(server, "listening");
   const { state } = withScalingGroup("senlin.policy.loadbalance-1.3", {
@@ -50,15 +53,16 @@ test("an instance is starting until it passes, failing after three failures, and
     clock: Object.assign(new SystemClock(), {
       sleep: (_ms: number, signal?: AbortSignal) => sleep(0, undefined, { signal }),
     }),
+    wasPaused: () => status === PAUSED,
     self: "peer-2",
   });
   const healthOf = () => monitor.reports().instances[0]?.health;
   monitor.start();
   onChange();
 
-  await vi.waitFor(() => expect(seen.length).toBeGreaterThan(8));
-  expect(seen.slice(0, 9)).toEqual([undefined, "starting", ...Array<string>(6).fill("passing"), "failing"]);
-  expect(hasReason.slice(1, 7)).toEqual([true, false, true, true, false, true]);
+  await vi.waitFor(() => expect(seen.length).toBeGreaterThan(9));
+  expect(seen.slice(0, 10)).toEqual([undefined, "starting", ...Array<string>(7).fill("passing"), "failing"]);
+  expect(hasReason.slice(1, 8)).toEqual([true, false, true, true, true, false, true]);
   report = { ...report, end: { why: "killed", at: 1, said: "" } };
   expect(healthOf(), "the former process's result").toBeUndefined();
   onChange();

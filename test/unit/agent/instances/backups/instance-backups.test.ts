@@ -8,7 +8,6 @@ import { expect, test, vi } from "vitest";
 import { BackupSchedule } from "#agent/instances/backups/backup-schedule.ts";
 import { DirectoryStore } from "#agent/lib/backup-store/directory-store.ts";
 import { InstanceBackups } from "#agent/instances/backups/instance-backups.ts";
-import { SnapshotInterrupted } from "#agent/instances/drivers/qemu/disk-snapshots.ts";
 import { newBackupId } from "#shared/registry/queries/backup-ids.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
@@ -16,6 +15,7 @@ import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { makeInstanceSpec, withHosts } from "#test/support/instances/instance-builders.ts";
 import { PauseTooLong } from "#agent/instances/drivers/write-pause.ts";
+import { SnapshotInterrupted } from "#agent/instances/drivers/snapshot-interrupted.ts";
 
 const [MINUTE, HOUR, DAY] = [60_000, 3_600_000, 86_400_000];
 
@@ -85,7 +85,7 @@ test("a backup whose pause was too long stays reported, and pauses the instance 
   await deps.clock.advance(DAY - HOUR);
   expect([attempts, schedule.errorOf("i-1")]).toEqual([["i-1 0"], expect.stringContaining("more than 30 s")]);
   await deps.clock.advance(2 * HOUR);
-  expect([attempts.length, schedule.errorOf("i-1")]).toEqual([2, undefined]);
+  expect([attempts[1], schedule.errorOf("i-1")]).toEqual(["i-1 1440", undefined]);
 });
 
 test("a backup that is always interrupted is reported", async () => {
