@@ -100,7 +100,7 @@ test("a program's directory is archived as it is during the pause", async () => 
   await pause.finish(async (chunk) => chunks.push(chunk));
   const input = Buffer.concat(chunks);
   expect(input.length % 512).toBe(0);
-  expect(execFileSync("tar", ["-xO", "./home/n"], { input, encoding: "utf8" })).toBe(count);
+  expect(execFileSync("tar", ["-xO", "--wildcards", "*/n"], { input, encoding: "utf8" })).toBe(count);
 });
 
 test("a directory that cannot be read fails the backup with the reason", async () => {

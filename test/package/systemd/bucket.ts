@@ -1,4 +1,3 @@
-import { printed } from "#test/support/manual/doc-commands.ts";
 import { WEED } from "#test/support/seaweedfs-server.ts";
 
 import type { SystemdHosts } from "./hosts.ts";
@@ -29,15 +28,12 @@ export async function startStore(hosts: SystemdHosts): Promise<void> {
   );
 }
 
-/** Returns the manual's command that recovers a cluster from this store. */
-export function recoverCommand(changes: Readonly<Record<string, string>> = {}): string {
-  return printed("RECOVERY", "muster recover --allow-images", {
-    "https://s3.example.com": ENDPOINT,
-    "our-backups": "backups",
-    " --s3-region eu-central-1": "",
-    ...changes,
-  });
-}
+/** Replacements that make the manual's `muster recover` read from this store. */
+export const FROM_STORE = {
+  "https://s3.example.com": ENDPOINT,
+  "our-backups": "backups",
+  " --s3-region eu-central-1": "",
+};
 
 /** Retries a shell condition for up to three minutes, and prints the status if it never holds. */
 export const until = (condition: string): string =>

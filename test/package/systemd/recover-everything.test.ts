@@ -7,7 +7,7 @@ import { debianImages, OCI_SKIP_REASON } from "#test/support/instances/oci-image
 import { printed } from "#test/support/manual/doc-commands.ts";
 import { HAS_SEAWEED } from "#test/support/seaweedfs-server.ts";
 
-import { CURL, ENDPOINT, joinsIn, recoverCommand, S3_SECRET, startStore, STORE, until } from "./bucket.ts";
+import { CURL, ENDPOINT, joinsIn, FROM_STORE, S3_SECRET, startStore, STORE, until } from "./bucket.ts";
 import { SystemdHosts } from "./hosts.ts";
 import { serveImages } from "./image-registry.ts";
 import { uncompressedPackage } from "./package-setup.ts";
@@ -73,6 +73,7 @@ const sql = (text: string): string =>
   `muster instances exec db -- sh -c 'MYSQL_PWD=$MARIADB_PASSWORD exec mariadb -N -u bank bank' <<'SQL'\n${text}\nSQL`;
 const redis = (name: string): string =>
   `redis-cli --no-auth-warning -u "$(muster databases show ${name} --json | grep -om 1 'redis://[^"]*')"`;
+const RECOVER = printed("RECOVERY", "muster recover --allow-images", FROM_STORE);
 const LIST_BUCKET = `${CURL} '${ENDPOINT}/backups?list-type=2' | grep -oP '<(Key|ETag|LastModified|Size)>[^<]*'`;
 
 describe.skipIf(SKIP_REASON !== null)("a cluster with MariaDB that loses all hosts", () => {
@@ -180,7 +181,7 @@ describe.skipIf(SKIP_REASON !== null)("a cluster with MariaDB that loses all hos
       add rule inet drill input ip saddr { 10.88.0.8, 203.0.113.8 } counter`;
       await onAll(OLD, `nft -f - <<'END'\n${counting}\nEND`);
       const before = await run(STORE, LIST_BUCKET);
-      report(await run(DRILL, `${recoverCommand()} --rehearsal; muster backup restore-lost --force`));
+      report(await run(DRILL, `${RECOVER} --rehearsal; muster backup restore-lost --force`));
       expect(await run(DRILL, "systemctl list-units --no-legend 'muster-instance-*'")).toBe("");
       await run(DRILL, "muster instances start db");
       await expectAllData(DRILL);
@@ -196,7 +197,7 @@ describe.skipIf(SKIP_REASON !== null)("a cluster with MariaDB that loses all hos
     expect(Math.min(...(await counts("h1")))).toBeGreaterThan(Math.max(...saved.counts));
     for (const name of OLD) await hosts.destroy(name);
     await Promise.all(FRESH.map(install));
-    const [second = "", third = ""] = joinsIn(await run("h5", recoverCommand()));
+    const [second = "", third = ""] = joinsIn(await run("h5", RECOVER));
     await Promise.all([run("h6", second), run("h7", third)]);
     const output = await run("h5", "muster backup restore-lost --force");
     report(output);

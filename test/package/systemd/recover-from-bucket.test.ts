@@ -7,7 +7,7 @@ import type { IssueList } from "#shared/contract/issues-and-diagnostics.ts";
 import { blocksIn, printed, readPage } from "#test/support/manual/doc-commands.ts";
 import { HAS_SEAWEED } from "#test/support/seaweedfs-server.ts";
 
-import { CURL, ENDPOINT, joinsIn, recoverCommand, S3_SECRET, startStore, STORE, until } from "./bucket.ts";
+import { CURL, ENDPOINT, joinsIn, FROM_STORE, S3_SECRET, startStore, STORE, until } from "./bucket.ts";
 import { SystemdHosts } from "./hosts.ts";
 import { uncompressedPackage } from "./package-setup.ts";
 
@@ -40,7 +40,10 @@ describe.skipIf(deb === "" || !HAS_SEAWEED)("a cluster that has lost all hosts",
   const visit = (name: string) =>
     hosts.run(STORE, `curl -sSf --retry 120 --retry-delay 1 --retry-all-errors http://${name}:8080`);
   const recover = (more = "", changes: Readonly<Record<string, string>> = {}) =>
-    hosts.run("h5", `cd /srv; ${recoverCommand(changes)} ${more}`);
+    hosts.run(
+      "h5",
+      `cd /srv; ${printed("RECOVERY", "muster recover --allow-images", { ...FROM_STORE, ...changes })} ${more}`,
+    );
 
   async function install(names: readonly string[]): Promise<void> {
     await Promise.all(

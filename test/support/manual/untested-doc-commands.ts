@@ -36,6 +36,7 @@ export const UNTESTED_COMMANDS: readonly { readonly why: string; readonly comman
       "npm run test:databases",
       "npm run test:databases -- --seeds 100",
       "npm run test:extended",
+      "npm run test:systemd -- recover-everything",
       "npm run test:failover",
       "npm run test:failover -- --from 1000001 --to 1010000",
       "npm run test:failover -- --to 10000",
