@@ -11,6 +11,7 @@ import { ACCOUNT_CONTEXT, type AcmeAccount } from "#shared/registry/records/site
 import type { RegistryState } from "#shared/registry/state.ts";
 import { generateKey, thumbprintOf } from "./keys.ts";
 import { commit, encryptPem, OrderAttempt, type AttemptDeps } from "./order-attempt.ts";
+import { isRehearsal } from "#shared/registry/queries/rehearsal.ts";
 
 const INTERVAL_MS = 1000;
 /** The longest pause after results that could not be recorded. The registry's own back-off cannot count those. */
@@ -40,7 +41,7 @@ export class CertificateController implements Controller {
   }
 
   run({ state, nowMs }: Pick<ControllerView, "state" | "nowMs">): void {
-    if (state.level < SITES_SINCE) return;
+    if (state.level < SITES_SINCE || isRehearsal(state)) return;
     const account = usableAccountOf(state);
     for (const [name, { thumbprint, stop }] of this.#attempts)
       if (thumbprint !== account?.thumbprint || state.siteCertificates.get(name)?.isUsed !== true)

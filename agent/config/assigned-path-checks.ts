@@ -11,10 +11,14 @@ import type { Config } from "./config.ts";
 
 const STICKY_BIT = 0o1000;
 
-/** A directory is either directly in `persistent_path`, or root has created it and made it writable for the agent. */
+/**
+ * A directory is either directly in `persistent_path`, or root has created it and made it writable for the agent.
+ * Without `mayWrite`, the agent only reads it, and leaves no probe file there.
+ */
 export async function checkDirectory(
   path: string,
   { dataDir, paths, instances, engines }: Config,
+  { mayWrite = true } = {},
 ): Promise<string | null> {
   const real = await resolved(path);
   const isOwn = dirname(path) === paths.persistent;
@@ -32,6 +36,7 @@ export async function checkDirectory(
   if (!isOwn && found?.isDirectory() !== true)
     return `${path} is not a directory; root must create it and make the agent's user its owner`;
   if (((found?.mode ?? 0) & STICKY_BIT) !== 0) return `${path} is a public temporary directory`;
+  if (!mayWrite) return null;
   const problem = await new BackupDirectory({ path, dataDir }).checkWritable();
   return problem?.includes("EROFS") === true
     ? `${problem}; root can allow it with \`ReadWritePaths=${path}\` in a drop-in for muster.service`

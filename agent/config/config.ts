@@ -12,6 +12,8 @@ import type { SettingKey } from "./schema.ts";
 export interface Config {
   readonly name: string;
   readonly dataDir: string;
+  /** Set while the host is in a rehearsal; see `withRehearsalLimits`. */
+  readonly isRehearsal?: true;
   readonly api: { readonly listen: readonly ApiListener[]; readonly advertise: readonly string[] };
   readonly mesh: {
     readonly listen: readonly SocketAddress[];

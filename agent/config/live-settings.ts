@@ -12,6 +12,7 @@ import { resolveConfig } from "./resolve-config.ts";
 import { SETTING_KEYS, type SettingKey } from "./schema.ts";
 import { TRAITS, unitOf } from "./setting-traits.ts";
 import { lastAssigned, SettingsCache, type CachedSettings } from "./settings-cache.ts";
+import { withRehearsalLimits } from "./rehearsal-limits.ts";
 
 /** The settings of a running agent: its own over those that the registry assigns to it. */
 export class LiveSettings implements LocalSettingsReport {
@@ -23,6 +24,7 @@ export class LiveSettings implements LocalSettingsReport {
   #running: Resolved;
   #cached: CachedSettings = { accepted: {}, rejected: {} };
   #isProvisional = true;
+  #isRehearsal = false;
   #fileProblems: readonly string[] = [];
   #saveProblems: readonly string[] = [];
   #announced: unknown;
@@ -46,12 +48,14 @@ export class LiveSettings implements LocalSettingsReport {
     );
     const settings = new LiveSettings(log, cache, local, desired);
     settings.#cached = cached;
+    settings.#isRehearsal = await cache.readRehearsal();
     return settings;
   }
 
   /** The configuration in effect. */
   get config(): Config {
     const config = withFeaturesDisabled(this.#running.config, this.#desired.rejected);
+    if (this.#isRehearsal) return withRehearsalLimits(config);
     if (!this.#isProvisional) return config;
     const backups = { ...config.database.backups, isProvisional: true };
     return { ...config, database: { ...config.database, backups } };
@@ -109,8 +113,11 @@ export class LiveSettings implements LocalSettingsReport {
    * Applies what needs no restart. Null keeps the assigned settings. Calls must not overlap.
    *
    * @param isProvisional Whether the registry may be about to assign other settings.
+   * @param isRehearsal Whether the host is in a rehearsal. Omitted while that is unknown.
    */
-  async apply(assigned: AssignedSettings | null, check: CheckChange, isProvisional: boolean): Promise<void> {
+  async apply(assigned: AssignedSettings | null, check: CheckChange, isProvisional: boolean, isRehearsal = this.#isRehearsal): Promise<void> {
+    // A restart must not find a rehearsal's settings without its limits.
+    const unsaved = isRehearsal === this.#isRehearsal ? [] : await this.#cache.writeRehearsal(isRehearsal);
     const given = assigned ?? lastAssigned(this.#cached);
     const desired = await this.preview(given, check);
     const rejected = Object.entries(given).filter(
@@ -119,12 +126,13 @@ export class LiveSettings implements LocalSettingsReport {
     this.#cached = { accepted: desired.accepted, rejected: Object.fromEntries(rejected) };
     // Only the registry can replace a damaged copy.
     const isKnown = assigned !== null || this.#cache.isIntact;
-    if (isKnown) this.#saveProblems = await this.#cache.write(this.#cached);
+    if (isKnown) this.#saveProblems = unsaved.length > 0 ? unsaved : await this.#cache.write(this.#cached);
+    this.#isRehearsal = isRehearsal;
     this.#isProvisional = isProvisional || !isKnown;
     this.#desired = desired;
     this.#advance((key) => TRAITS[key].isLive === true);
     const { pending, problems, disabled } = this.status;
-    const outcome = [desired.raw, problems, this.#isProvisional];
+    const outcome = [desired.raw, problems, this.#isProvisional, isRehearsal];
     if (isDeepStrictEqual(outcome, this.#announced)) return;
     this.#announced = outcome;
     if (pending.length > 0) this.#log.warn({ settings: pending }, "changed settings need a restart");

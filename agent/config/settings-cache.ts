@@ -1,4 +1,4 @@
-import { readFile } from "node:fs/promises";
+import { readFile, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { isDeepStrictEqual } from "node:util";
 
@@ -17,6 +17,9 @@ const FILES = [
   ["accepted", "cluster-settings.json"],
   ["rejected", "cluster-settings.rejected.json"],
 ] as const;
+
+/** Exists while the host is in a rehearsal. */
+const REHEARSAL_FILE = "rehearsal";
 
 export interface CachedSettings {
   readonly accepted: AssignedSettings;
@@ -58,6 +61,22 @@ export class SettingsCache {
       else log.warn({ path }, "ignoring a damaged copy of the cluster's settings");
     }
     return { accepted: this.#stored.get("accepted") ?? {}, rejected: this.#stored.get("rejected") ?? {} };
+  }
+
+  async readRehearsal(): Promise<boolean> {
+    return readFile(join(this.#dataDir, REHEARSAL_FILE)).then(
+      () => true,
+      () => false,
+    );
+  }
+
+  /** Returns the problems. */
+  async writeRehearsal(isRehearsal: boolean): Promise<string[]> {
+    const path = join(this.#dataDir, REHEARSAL_FILE);
+    return (isRehearsal ? writeFileAtomic(path, "", 0o600) : rm(path, { force: true })).then(
+      () => [],
+      (error: unknown) => [`cannot write ${path}: ${errorMessage(error)}`],
+    );
   }
 
   /** Writes what has changed, and returns the problems. */

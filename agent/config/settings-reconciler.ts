@@ -16,6 +16,7 @@ import type { LiveSettings } from "./live-settings.ts";
 import type { CheckChange } from "./merge-assigned-settings.ts";
 import type { SettingKey } from "./schema.ts";
 import { TRAITS, unitOf } from "./setting-traits.ts";
+import { isRehearsal } from "#shared/registry/queries/rehearsal.ts";
 
 const PATH_CHECK_MS_MAX = 3000;
 const CATCH_UP_POLL_MS = 250;
@@ -126,13 +127,15 @@ export class SettingsReconciler implements AsyncDisposable {
   }
 
   async #apply(): Promise<void> {
-    const { settings, clock } = this.#deps;
+    const { settings, registry, clock } = this.#deps;
     this.#isQueued = false;
     if (this.#stack.disposed) return;
     this.#retry?.[Symbol.dispose]();
     this.#assigned = this.#fromRegistry();
     this.#wasProvisional = this.#isProvisional();
-    await settings.apply(this.#assigned, this.#check, this.#wasProvisional);
+    // A registry that is being replayed may still be empty.
+    const rehearses = isRehearsal(registry.state) || (this.#assigned === null ? undefined : false);
+    await settings.apply(this.#assigned, this.#check, this.#wasProvisional, rehearses);
     if (this.#assigned !== null && settings.status.problems.length === 0) return;
     this.#retry = startTimer(
       clock,
@@ -153,7 +156,7 @@ export class SettingsReconciler implements AsyncDisposable {
     const path = resolve(String(effective[key]));
     return TRAITS[key].path === "file"
       ? checkFileLocation(path, config, settings.local.fileDirectories)
-      : this.#checkPath(path, () => checkDirectory(path, config));
+      : this.#checkPath(path, () => checkDirectory(path, config, { mayWrite: !isRehearsal(registry.state) }));
   };
 
   #checkPath(path: string, check: (path: string) => Promise<string | null>): Promise<string | null> {

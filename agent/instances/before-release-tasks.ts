@@ -11,6 +11,7 @@ import { AWAIT_EXIT_TASK, AWAIT_REFERENCES_TASK } from "#shared/instances/before
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { InstanceReport } from "#shared/model/instance-reports.ts";
 import { parseOrBadRequest, PlainUuid } from "./path-component-validation.ts";
+import { describeHold, holdOf } from "#shared/registry/queries/held-workloads.ts";
 
 const POLL_MS = 200;
 const CONNECT_MS_MAX = 3000;
@@ -103,6 +104,8 @@ async function awaitExit(deps: Deps, { params, signal, appendLog }: HostTask): P
     }
     const instance = registry.state.instances.get(uuid);
     if (instance?.host !== self || instance.wanted !== "up") throw failed("was stopped");
+    const hold = state === "down" ? holdOf(registry.state, instance) : null;
+    if (hold !== null) throw failed(`does not run, because ${name} ${describeHold(hold)}`);
     if (state !== seen.state) seen = { state, sinceMs: clock.monotonicMs() };
     const forMs = clock.monotonicMs() - seen.sinceMs;
     if (state === "failed" && forMs >= START_FAILURE_MS_MAX) throw failed(`could not be started: ${why}`);

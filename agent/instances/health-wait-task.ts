@@ -9,6 +9,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { AWAIT_HEALTH_TASK } from "#shared/instances/health-wait.ts";
 import { START_S_DEFAULT } from "#shared/model/health.ts";
 import { parseOrBadRequest, PlainUuid } from "./path-component-validation.ts";
+import { holdOf } from "#shared/registry/queries/held-workloads.ts";
 
 const POLL_MS = 200;
 /** A report from before the job's change may still arrive for this long, so no failure counts yet. */
@@ -31,7 +32,7 @@ export function healthWaitHandler({ registry, membership, clock }: Deps): TaskHa
       for (const uuid of parseOrBadRequest(Params, params).uuids)
         for (let limitS = START_S_DEFAULT; ; await clock.sleep(POLL_MS, signal)) {
           const instance = registry.state.instances.get(uuid);
-          if (instance?.wanted !== "up") break;
+          if (instance?.wanted !== "up" || holdOf(registry.state, instance) !== null) break;
           const unready = unreadinessOf({ registry: registry.state, membership }, instance);
           if (unready === null) break;
           limitS = Math.max(limitS, unready.startS ?? 0);

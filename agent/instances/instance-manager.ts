@@ -98,6 +98,8 @@ import { fitInstanceReports } from "#shared/model/fit-instance-reports.ts";
 import { INSTANCE_SCAN_MS } from "#shared/lib/limits.ts";
 import { watchProgram } from "#agent/host/programs/find-program.ts";
 import { insideChecksOf } from "./inside-checks.ts";
+import { describeHold, holdOf } from "#shared/registry/queries/held-workloads.ts";
+import { isRehearsal } from "#shared/registry/queries/rehearsal.ts";
 
 const InstanceTaskParams = Type.Object({ uuid: PlainUuid });
 const RecreateDisksParams = Type.Object({
@@ -356,6 +358,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     this.#stack.use(
       registry.watch(["cluster"], () => {
         if (this.#offersImages) this.#changes.schedule();
+        if (isRehearsal(registry.state)) this.#wakeAll();
       }),
     );
     // The balancers' default address and the instances' variables depend on this host's member record.
@@ -474,7 +477,10 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
           const slow = reconciler.startTimes === former ? null : reconciler.startTimes?.slowStartMessage;
           if (typeof slow === "string") appendLog(slow);
           const end = state === "up" || state === "failed" ? await reconciler.earlyExitReason(signal) : null;
-          const name = this.#deps.registry.state.instances.get(uuid)?.name ?? uuid;
+          const instance = this.#deps.registry.state.instances.get(uuid);
+          const name = instance?.name ?? uuid;
+          const hold = state === "down" && instance?.wanted === "up" && holdOf(this.#deps.registry.state, instance);
+          if (hold) appendLog(`${name} ${describeHold(hold)}`);
           if (end !== null) appendLog(`${name} started but is no longer running: ${end}`);
           return { state };
         },

@@ -56,6 +56,7 @@ import { desiredInstanceOf } from "./desired-instance.ts";
 import type { Provisioning } from "./provisioning.ts";
 import { restartsAlways } from "#shared/registry/queries/group-behavior.ts";
 import { cpuLimitOf } from "#shared/model/vcpus.ts";
+import { holdOf } from "#shared/registry/queries/held-workloads.ts";
 
 const QUORUM_TIMEOUT_MS = 2500;
 const CATCH_UP_TIMEOUT_MS = 1000;
@@ -230,6 +231,8 @@ export class ReconcileSteps {
   async #ensureRunning(instance: Instance, signal: AbortSignal): Promise<ReconcileOutcome> {
     const driver = this.#driverOf(instance);
     const status = await driver.inspect(this.#uuid);
+    if (status.state !== "up" && holdOf(this.#deps.registry.state, instance) !== null)
+      return this.#awaitRelease(instance, status, signal);
     if (oneOffOwnerOf(instance) !== undefined) return this.#runOnce(instance, driver, status, signal);
     const requestedRun = Math.max(instance.started, instance.restarted);
     if (status.state === "up") {
@@ -267,6 +270,12 @@ export class ReconcileSteps {
       if (waitMs > 0) return { state: "failed", why, hasRun: true, settled: true, waitMs };
     }
     return this.#start(instance, driver, signal);
+  }
+
+  /** Keeps a held instance from starting. One that has exited keeps its record of that. */
+  async #awaitRelease(instance: Instance, status: DriverStatus, signal: AbortSignal): Promise<ReconcileOutcome> {
+    if (status.state === "absent") await this.#ensureDisksAndReplica(instance, signal);
+    return this.#settle("down");
   }
 
   /** A one-off instance starts at most once, and stays `ended` whatever its exit code. */
@@ -335,6 +344,7 @@ export class ReconcileSteps {
     if (
       current?.host !== this.#deps.self ||
       current.wanted !== "up" ||
+      holdOf(registry.state, current) !== null ||
       current.installed !== instance.installed ||
       current.system !== instance.system ||
       !isDeepStrictEqual([current.env, current.files], [instance.env, instance.files]) ||

@@ -9,6 +9,7 @@ import { DELETION_HOOK_TASK, type DeletionHookParams } from "#shared/elastic/pla
 import { backoffMs } from "#shared/lib/backoff.ts";
 import type { PendingNodeRemoval } from "#shared/registry/records/pending-elastic-node-removal.ts";
 import { postJson } from "./http-post.ts";
+import { isRehearsal } from "#shared/registry/queries/rehearsal.ts";
 
 const CONCURRENT_CALLS_MAX = 8;
 const CALL_TIMEOUT_MS = 10_000;
@@ -58,6 +59,10 @@ export function deletionHookHandler(
       const cluster = registry.state.elasticClusters.get(id);
       const hook = cluster === undefined ? null : effectivePolicies(registry.state, cluster).deletion?.hook;
       if (typeof hook?.url !== "string") return null;
+      if (isRehearsal(registry.state)) {
+        task.appendLog("The webhook was not called: this cluster is a rehearsal.");
+        return null;
+      }
       const url = new URL(hook.url);
       const waiting = [...registry.state.departures.values()].filter(
         (one) => one.waits && one.action === action,

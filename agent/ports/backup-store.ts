@@ -29,7 +29,7 @@ export interface BackupStoreSetting {
   readonly keepMs: number;
   /** Why the host neither writes nor expires backups. The other fields then serve only to read existing ones. */
   readonly refusal?: string;
-  /** Set while these settings may be outdated. Scheduled backups and expiry wait meanwhile. */
+  /** Set while these settings may be outdated, and in a rehearsal. Scheduled backups and expiry wait meanwhile. */
   readonly isProvisional?: boolean;
 }
 

@@ -7,6 +7,7 @@ import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { findServiceCluster } from "#shared/registry/queries/service-clusters.ts";
 import type { ServiceSetting } from "#shared/services/service-config.ts";
 import type { ServiceLocalState } from "./local-state.ts";
+import { isRehearsal } from "#shared/registry/queries/rehearsal.ts";
 
 const HOOK_MS_MAX = 60_000;
 const BACKOFF_INITIAL_MS = 10_000;
@@ -75,9 +76,10 @@ export class ServiceHooks implements AsyncDisposable {
     }
   }
 
-  /** Returns whether the service should be disabled, or null if the registry is not available yet. */
+  /** Returns whether the service should be disabled, or null in a rehearsal and while the registry is not available. */
   #shouldBeDisabled({ cluster, binary, disabled }: ServiceSetting): boolean | null {
     const { state } = this.#deps.registry;
+    if (isRehearsal(state)) return null;
     if (disabled || cluster === null) return disabled;
     return state.cluster === null ? null : (findServiceCluster(state, cluster, binary)?.disabled ?? false);
   }

@@ -21,7 +21,9 @@ import { ServiceLocalState } from "./local-state.ts";
 import { agentService, databaseServices, type BuiltInService } from "./built-in.ts";
 import { registrationOf } from "./parse-registration.ts";
 import { type MonitorDeps, ServiceMonitor } from "./service-monitor.ts";
+import { isRehearsal } from "#shared/registry/queries/rehearsal.ts";
 
+const LOCAL_HOSTS = ["localhost", "127.0.0.1", "::1"];
 const TICK_MS = 1000;
 /** Service status changes within this window are published together. */
 const DEBOUNCE_MS = 200;
@@ -80,7 +82,13 @@ export class Services implements LocalServices, AsyncDisposable {
     this.#localState = localState;
     this.#databaseService = databaseServices(deps);
     const commands = this.#stack.use(new CommandRunner(deps, { owner: options.uuid }));
-    this.#checks = { clock, commands, processes: new ProcessTable(clock) };
+    const whyNotContacted = (host: string): string | null => {
+      const { state } = deps.registry;
+      if (!isRehearsal(state)) return null;
+      const isOwn = [...LOCAL_HOSTS, state.members.get(deps.self)?.addr].includes(host);
+      return isOwn ? null : "not checked, because a rehearsal contacts no other host's services";
+    };
+    this.#checks = { clock, commands, processes: new ProcessTable(clock), whyNotContacted };
   }
 
   /** Loads the services without running any checks. */

@@ -6,6 +6,7 @@ import type { ClusterIdentity } from "#agent/ports/cluster-stores.ts";
 import type { PeerAddresses, Transport } from "#agent/ports/mesh-transport.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { isVacant } from "#shared/registry/forget-original-hosts.ts";
 
 /** The registry plus its lifecycle methods. Implemented in agent/cluster/registry/registry-node.ts. */
 interface OwnedRegistry extends Registry {
@@ -155,7 +156,7 @@ export class Cluster implements ClusterRuntime, Disposable {
     const identity = this.#identity;
     if (identity === null) return;
     const { registry, transport, membership } = this.#deps;
-    const members = [...registry.state.members.values()];
+    const members = [...registry.state.members.values()].filter((one) => !isVacant(one));
     const known = new Map<MemberId, PeerAddresses>();
     if (!registry.state.members.has(transport.self)) {
       for (const contact of identity.contacts) known.set(contact.peer, contact);

@@ -50,6 +50,7 @@ import type { EngineRelease } from "#shared/model/engine-status.ts";
 import type { HostShutdown } from "#agent/host/systemd/host-shutdown.ts";
 import { OpenRequests } from "#agent/instances/balancers/open-requests.ts";
 import type { LocalBackupStore } from "#agent/ports/backup-store.ts";
+import { DataWaitController } from "#agent/controllers/data-waits.ts";
 
 /** Dependencies of a cluster member. Interfaces only, so simulations build the same member as the agent. */
 export interface MemberDeps extends Pick<RegistryNodeDeps, "createCore" | "compression"> {
@@ -139,6 +140,7 @@ export function buildMemberComponents(
         "copies",
         (registry) => new ReplicaReplacementController({ registry, membership, clock, log }),
       ),
+      controller("data_waits", (registry) => new DataWaitController({ registry, log })),
       controller("planner", (registry) => new Planner({ registry, membership, clock, log, placing })),
       ...(engines === undefined
         ? []

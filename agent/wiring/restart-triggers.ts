@@ -7,25 +7,30 @@ import { retiredPeer, type WiringContext } from "./host.ts";
 
 /**
  * `required` resolves when a job requests a restart, when this peer was permanently removed from its cluster, or when
- * it has entered one whose settings need a restart: a new member has no workloads, so it need not wait for an operator.
+ * it has entered one whose settings, or whose limits as a rehearsal, need a restart: a new member has no workloads, so it need not wait for an operator.
  */
 export function restartTriggers(
-  { settings, clock }: WiringContext,
+  { config, settings, clock }: WiringContext,
   { mesh, replica: registry, clusterSettings, settingsReconciler }: ClusterComponents,
   bootstrap: BootstrapDriver,
   restartedFor: number | null,
 ) {
   const { promise, resolve } = Promise.withResolvers<void>();
   let wasMember = isMember(bootstrap.state);
+  const lacksLimits = (): boolean => settings.config.isRehearsal === true && config.isRehearsal !== true;
   const check = async (state: BootstrapState): Promise<void> => {
     if (retiredPeer(state) === mesh.self) resolve();
     if (wasMember || state.name !== "completed") return;
     wasMember = true;
     await settingsReconciler.reconcile();
-    if (settings.status.pending.some((key) => !PROCESS_SETTINGS.includes(key))) resolve();
+    if (lacksLimits() || settings.status.pending.some((key) => !PROCESS_SETTINGS.includes(key))) resolve();
   };
   bootstrap.onChange((state) => void check(state));
   void check(bootstrap.state);
+  // The agent may have crashed as it entered a rehearsal.
+  settings.watch(lacksLimits, (lacks) => {
+    if (lacks && wasMember) resolve();
+  });
 
   let job = restartedFor;
   const requestRestart = (id: number): void => {

@@ -249,6 +249,8 @@ export const AgentStatus = Type.Object({
       created_at_ms: Type.Integer(),
       incarnation: Type.Integer(),
       recovered_at_ms: Nullable(Type.Integer()),
+      /** Present if the cluster was recovered as a rehearsal. */
+      rehearsal: Type.Optional(Type.Literal(true)),
       members: Type.Integer(),
       /** Names of the hosts that the cluster counts as failed. */
       failed: Texts,

@@ -140,6 +140,10 @@ const optionalBody = <T extends Parameters<typeof fields>[0]>(properties: T) =>
   Type.Union([fields(properties), Type.Null()]);
 const To = Type.String({ ...Name, description: "A host. Default: the one with the most free capacity." });
 
+export const StartRequest = optionalBody({
+  without_data: Type.Boolean({ description: "Stop waiting for data that a recovery has not brought back." }),
+});
+
 export const StopRequest = optionalBody({
   grace_s: Type.Integer({
     minimum: 0,

@@ -9,7 +9,7 @@ import type { HealthCheck } from "./health-check.ts";
 type ObservedState = "runs" | "unready" | "down" | "broken" | "unheard" | "gone";
 
 export interface NodeObservation {
-  /** The node's instance, its host and installation, and the work on it. The other fields start over when one of them changes. */
+  /** The node's instance, its host, installation and hold, and the work on it. The other fields start over when one of them changes. */
   readonly subject: string;
   readonly subjectSinceMs: number;
   readonly state: ObservedState;
@@ -33,6 +33,8 @@ export interface NodeCondition {
   readonly view: InstanceView | undefined;
   readonly check: HealthCheck | null;
   readonly seen: NodeObservation;
+  /** Why a recovered cluster does not start the instance. That is no failure. */
+  readonly hold?: string | undefined;
   /** Whether its agent may be restarting, its lease may last, or its host reboots. It must not be replaced yet. */
   readonly awaitsAgent: boolean;
 }
@@ -43,11 +45,12 @@ export function observeNode(
   {
     view,
     check,
+    hold,
     isRebooting,
     nowMs,
-  }: Pick<NodeCondition, "view" | "check"> & { isRebooting: boolean; nowMs: number },
+  }: Pick<NodeCondition, "view" | "check" | "hold"> & { isRebooting: boolean; nowMs: number },
 ): NodeObservation {
-  const subject = `${node.instance} ${view?.instance.term} ${view?.instance.installed} ${node.work} ${node.action} ${check?.id}`;
+  const subject = `${node.instance} ${view?.instance.term} ${view?.instance.installed} ${node.work} ${node.action} ${check?.id} ${hold !== undefined}`;
   const known = earlier?.subject === subject ? earlier : undefined;
   const state = observedStateOf(node, view, check);
   const end = view?.report?.end;

@@ -1,5 +1,5 @@
 import { isRebooting, type ClusterView } from "#shared/instances/cluster-view.ts";
-import { instanceViews, type InstanceView } from "#shared/instances/status-views.ts";
+import { instanceViews, isRunning, type InstanceView } from "#shared/instances/status-views.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { INSTANCE_LEASE_MS, REBOOT_MS_MAX } from "#shared/lib/limits.ts";
 import type { CommandOf } from "#shared/registry/command-catalog.ts";
@@ -21,6 +21,7 @@ import { unhealthyResult, healthyResult } from "./plans/cluster-actions.ts";
 import { probationMsOf } from "./reconciler/probation.ts";
 import { updateTimingOf } from "./update-timing.ts";
 import { needsFence } from "#shared/registry/queries/fencing.ts";
+import { describeHold, holdOf } from "#shared/registry/queries/held-workloads.ts";
 
 // The readiness rule of all scaling groups: a node is active while its instance runs and passes its health check.
 
@@ -129,7 +130,9 @@ function observeNodes(clusterView: ClusterView, observations: Map<string, NodeOb
     const check = view !== undefined && canBeChecked(view) ? (own.get(node.profile) ?? null) : null;
     const peer = view?.host?.peer;
     const reboots = peer !== undefined && isRebooting(clusterView, peer);
-    const seen = observeNode(observations.get(node.id), node, { view, check, isRebooting: reboots, nowMs });
+    const held = view !== undefined && isRunning(view) !== true ? holdOf(registry, view.instance) : null;
+    const hold = held === null ? undefined : `The instance ${describeHold(held)}.`;
+    const seen = observeNode(observations.get(node.id), node, { view, check, hold, isRebooting: reboots, nowMs });
     observations.set(node.id, seen);
     const awaitsReboot = reboots
       ? seen.state === "unheard" && nowMs - seen.stateSinceMs < REBOOT_MS_MAX
@@ -143,7 +146,7 @@ function observeNodes(clusterView: ClusterView, observations: Map<string, NodeOb
       needsFence(registry, view.instance);
     const awaitsAgent =
       isBrieflySilent && peer !== undefined && (isFenced || membership.view(peer).liveness !== "dead");
-    conditions.set(node.id, { node, view, check, seen, awaitsAgent: awaitsAgent || awaitsReboot });
+    conditions.set(node.id, { node, view, check, seen, hold, awaitsAgent: awaitsAgent || awaitsReboot });
   }
   return conditions;
 }
@@ -186,6 +189,7 @@ function workFailureOf(
   if (state === "runs" && healthyMs >= probationMs && (!keepsInstance || forMs >= STEADY_MS))
     return probedFailureOf(registry, condition, { ...options, forMs });
   const cluster = registry.elasticClusters.get(node.cluster ?? "");
+  if (condition.hold !== undefined) return isReconciled(cluster) ? undefined : condition.hold;
   if (state === "broken" && forMs >= FAILED_MS) {
     // A worker may finish before its probation ends. An instance with a health check must serve instead.
     const isDone = isReconciled(cluster) && condition.check === null && hasFinished(view?.report);
@@ -255,8 +259,9 @@ function probedFailureOf(
     : `The health check did not pass within ${balancing.startS} s: ${failure}`;
 }
 
-function idleStatusOf({ node, view, check, seen }: NodeCondition, nowMs: number) {
+function idleStatusOf({ node, view, check, seen, hold }: NodeCondition, nowMs: number) {
   const { id, status } = node;
+  if (hold !== undefined) return unhealthyResult(id, "warning");
   if (seen.state === "runs") return healthyResult(id);
   const health = healthOf(view, check);
   // Without a result yet, or without continuous checks, a running instance stays as it is recorded.

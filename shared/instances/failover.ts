@@ -7,6 +7,7 @@ import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { InstanceView } from "./status-views.ts";
+import { describeHold, holdOf } from "#shared/registry/queries/held-workloads.ts";
 
 /** Ganeti's auto-repair tags (harep(1)), which allow or block restarting an instance on another host. */
 const AUTOREPAIR_TAG_PREFIX = "ganeti:watcher:autorepair:";
@@ -99,6 +100,8 @@ export function problemOf(
 ): string | null {
   if (report?.isHeld === true && instance.wanted === "up")
     return "the instance is stopped while a job uses its disks, and restarts afterwards";
+  const hold = instance.wanted === "up" && status !== "running" ? holdOf(registry, instance) : null;
+  if (hold !== null) return `the instance ${describeHold(hold)}`;
   const isLost = status === "ERROR_nodedown" && instance.wanted === "up" && instance.host !== null;
   const waits = isLost ? whyNoFailover(registry, instance) : null;
   if (waits !== null) return `the instance is waiting for its host to return because ${waits}`;

@@ -14,6 +14,8 @@ import { shardingIssues } from "./sharding.ts";
 import { siteCertificateIssues } from "./site-certificates.ts";
 import { uncoveredDataIssues } from "./uncovered-data.ts";
 import { workloadIssues } from "./workloads.ts";
+import { heldWorkloadIssues } from "./held-workloads.ts";
+import { isRehearsal } from "#shared/registry/queries/rehearsal.ts";
 
 const RULES = [
   clusterIssues,
@@ -21,6 +23,7 @@ const RULES = [
   authorityIssues,
   constraintIssues,
   lostDataIssues,
+  heldWorkloadIssues,
   databaseIssues,
   shardingIssues,
   workloadIssues,
@@ -31,6 +34,8 @@ const RULES = [
   backupGapIssues,
   uncoveredDataIssues,
 ];
+/** The issues about what a rehearsal leaves undone on purpose. */
+const NOT_IN_REHEARSALS = /backup|backed_up|^site_certificate_/;
 const ORDER = Object.keys(ISSUE_KINDS);
 const byKind = (a: Pick<Issue, "kind">, b: Pick<Issue, "kind">) =>
   ORDER.indexOf(a.kind) - ORDER.indexOf(b.kind);
@@ -44,6 +49,7 @@ export function issuesOf(context: IssueContext, before: readonly Issue[] = []): 
   if (context.registry.cluster === null) return [];
   const listed = new Map(before.map(({ kind, subject, since_ms }) => [`${kind}/${subject}`, since_ms]));
   return RULES.flatMap((rule) => rule(context))
+    .filter(({ kind }) => !isRehearsal(context.registry) || !NOT_IN_REHEARSALS.test(kind))
     .toSorted(byKind)
     .map(({ kind, subject, hosts, since, on = null, ...texts }) => ({
       kind,

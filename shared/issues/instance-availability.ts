@@ -28,6 +28,7 @@ import {
 } from "./rule-types.ts";
 import { hasFinished } from "#shared/elastic/node-observations.ts";
 import { groupReasonOf } from "#shared/elastic/plain-reasons.ts";
+import { groupHoldOf, holdOf } from "#shared/registry/queries/held-workloads.ts";
 
 type Fault = "removed" | "silent" | "starting" | "failing";
 
@@ -112,6 +113,7 @@ function observerOf(context: IssueContext): (instance: Instance) => Availability
     const host = assignedHostOf(instance) ?? instance.former;
     const idle = { isServing: false, fault: null, why: null, since: null, host };
     if (instance.wanted !== "up" || instance.deleting || host === null) return idle;
+    if (holdOf(registry, instance) !== null) return idle;
     const name = nameOf(registry, host);
     const faulty = (fault: Fault, why: string, since: number | null = null) => ({
       ...idle,
@@ -211,6 +213,7 @@ function groupIssues(
 ): DetectedIssue[] {
   const { registry } = context;
   const { id, name, status, desired } = group;
+  if (groupHoldOf(registry, group) !== null) return [];
   // A group that only inherits `on-failure` may be a service, for which any exit is an outage.
   const mayFinish = group.desiredState?.restart === "on-failure";
   const observed = nodes.flatMap((node) => {

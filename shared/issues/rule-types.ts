@@ -13,6 +13,7 @@ import type { BackupStoreReport } from "#shared/model/backup-places.ts";
 
 /** All issue kinds and their severities, in display order: causes come before their effects. */
 export const ISSUE_KINDS = {
+  rehearsal: "warning",
   split: "critical",
   majority_lost: "critical",
   halted: "critical",
@@ -33,6 +34,7 @@ export const ISSUE_KINDS = {
   balancer_no_backend: "critical",
   instance_unreachable: "critical",
   instance_disks_lost: "critical",
+  workload_awaits_data: "critical",
   instance_failing: "critical",
   instance_unhealthy: "critical",
   certificate_expired: "critical",
@@ -92,6 +94,7 @@ type IssueKind = keyof typeof ISSUE_KINDS;
 
 /** The warnings about a lasting choice of the operator's. They fail no check and raise no alert. */
 export const ADVISORY_KINDS: ReadonlySet<string> = new Set<IssueKind>([
+  "rehearsal",
   "workload_ports_public",
   "backups_stay_on_hosts",
   "backups_lack_login_keys",

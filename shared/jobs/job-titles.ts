@@ -49,6 +49,7 @@ const TITLES: Readonly<Record<string, string | ((params: Params) => string)>> = 
   INCARNATION_BACKUPS_DELETE: "Delete the backups of incarnation %",
   INSTANCE_BACKUP_DELETE: "Delete a backup of instance %",
 
+  SCALING_GROUP_START: "Start scaling group %",
   CLUSTER_CREATE: "Create scaling group %",
   CLUSTER_UPDATE: ({ inputs }) => {
     const { rollback, restart } = (inputs ?? {}) as Params;

@@ -24,6 +24,8 @@ import { collectionsAt } from "./tables.ts";
 import { updateRecordVersions } from "./record-versions.ts";
 import { deleteJoinTokens } from "#shared/registry/reducers/join-token.ts";
 import { ancestryAfterRecovery } from "#shared/registry/queries/backup-ids.ts";
+import { AWAITS_DATA, usesData } from "#shared/registry/queries/awaited-data.ts";
+import { forgetOriginalHosts } from "./forget-original-hosts.ts";
 
 /** Default uid of a recovering host, as in Redis Enterprise's bootstrap requests. */
 const FIRST_UID = 1;
@@ -35,6 +37,8 @@ export interface Recovery {
   readonly uid: number | null;
   /** Allows the host's rack to differ from that of the member it replaces. */
   readonly overrideRackId?: boolean;
+  /** Makes the recovered cluster a rehearsal. The copy of a rehearsal always yields one. */
+  readonly isRehearsal?: boolean;
   readonly at: EpochMs;
   readonly incarnation: number;
   /** A random id, which distinguishes this recovery's backups from those of all others. Without it, they share a tag. */
@@ -64,19 +68,24 @@ export function recoverState(copy: Readonly<RegistryState>, recovery: Recovery):
   }
   const state = cloneState(copy);
   advance(state, recovery.at);
+  const { isRehearsal = false, member } = recovery;
+  const forgotten = isRehearsal ? forgetOriginalHosts(state, member.software_version) : [];
   const { slot, record } = ownRecord(state, recovery);
   // The host's start count may have been reset; a lower session number would be rejected as stale forever.
   state.sessions.delete(record.peer);
   const { incarnation, lineage } = recovery;
   const ancestry = lineage && ancestryAfterRecovery(copy, { lineage, host: record.name, atMs: state.at });
   state.cluster = { ...cluster, incarnation, recoveredAt: state.at, ...(ancestry && { ancestry }) };
+  if (isRehearsal) state.cluster = { ...state.cluster, rehearsal: { started: [] } };
   const touched: readonly Touched[] = [
+    ...forgotten,
     recordSet("cluster", ""),
     ...takeSlot(state, slot, record),
     ...failOthers(state, record),
     ...dropTokens(state),
     ...resetPrimaries(state),
     ...unassignInstances(state),
+    ...markUsersOfData(state),
   ];
   updateRecordVersions(state, touched);
   rehashRecords(state, touched);
@@ -211,6 +220,14 @@ function unassignInstances(state: RegistryState): Touched[] {
   }
   const uuids = new Set([...held, ...mirrored].map(({ uuid }) => uuid));
   return [...uuids].map((uuid) => recordSet("instances", uuid));
+}
+
+/** An instance that an earlier recovery has marked may be stopped for its restore, so it keeps that mark. */
+function markUsersOfData(state: RegistryState): Touched[] {
+  const users = instancesByName(state).filter((one) => !one.deleting && usesData(state, one));
+  for (const one of users)
+    state.instances.set(one.uuid, { ...one, metadata: { [AWAITS_DATA]: one.wanted, ...one.metadata } });
+  return users.map(({ uuid }) => recordSet("instances", uuid));
 }
 
 function invalidUidError(rule: string): AppError {

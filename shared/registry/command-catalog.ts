@@ -44,6 +44,7 @@ import { scalingGroupStepRules } from "#shared/registry/reducers/scaling-group-s
 import type { RegistryState } from "./state.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import type { Refusal } from "#shared/errors/kinds.ts";
+import { rehearsalRules } from "#shared/registry/reducers/rehearsal.ts";
 
 /**
  * All commands that change the registry. Each carries its own IDs, verifiers and times, because reducers must be
@@ -51,6 +52,7 @@ import type { Refusal } from "#shared/errors/kinds.ts";
  */
 export const RULES = {
   ...clusterRules,
+  ...rehearsalRules,
   ...auditRules,
   ...authorityRules,
   ...memberRules,

@@ -13,6 +13,7 @@ import { nameOf } from "#shared/registry/queries/members.ts";
 import { READ_STATUS, defineRoutes } from "./route-access.ts";
 import { currentMemberRoles } from "./member-roles.ts";
 import { clusterSummary } from "./host-and-cluster-views.ts";
+import { isRehearsal } from "#shared/registry/queries/rehearsal.ts";
 
 type Roles = ReturnType<typeof currentMemberRoles>;
 
@@ -85,6 +86,7 @@ function toCluster(queries: Queries, now: EpochMs): AgentStatus["cluster"] {
   const failed = [...members.values()].filter(({ failedAt }) => failedAt !== null);
   return {
     ...clusterSummary(cluster),
+    ...(isRehearsal(registry) && { rehearsal: true }),
     members: members.size,
     failed: failed.map((member) => member.name).toSorted(byText),
     level,

@@ -23,6 +23,7 @@ import { requireInstance, requireInstanceName } from "./instances.ts";
 import { requireInstanceHost } from "./name-lookup.ts";
 import { defineRoutes, OPERATE, WRITE } from "./route-access.ts";
 import { submitJob } from "./submit-job.ts";
+import { startByName } from "#shared/instances/start-by-name.ts";
 
 const REPLICA_MODES = { catch_up: "auto", resync: "on_secondary", move: "new_secondary" } as const;
 
@@ -67,7 +68,7 @@ export const instanceOperationRoutes = defineRoutes("Instances", (route, { queri
   route("POST /instances/:instance/start", OPERATE)
     .describe("startInstance", "Start an instance")
     .handle((request, reply) =>
-      submit(request, reply, "OP_INSTANCE_STARTUP", (one) => startInstance(queries, one)),
+      submit(request, reply, "OP_INSTANCE_STARTUP", (one) => startByName(queries, one, { withoutData: request.body?.without_data })),
     );
 
   route("POST /instances/:instance/stop", OPERATE)

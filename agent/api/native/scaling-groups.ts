@@ -46,6 +46,8 @@ import { creationJob, recoveryJob, resizeJob, restartJob, rollbackJob } from "#s
 import { isLeaving, isReconcilable, isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import { namesOf } from "#shared/model/https.ts";
 import { describeHealth } from "#shared/model/health.ts";
+import { groupStartSteps } from "#shared/instances/start-by-name.ts";
+import { submitJob } from "./submit-job.ts";
 
 const READ_GROUPS: FastifyContextConfig = {
   ...READ_CLUSTER,
@@ -136,6 +138,19 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
       const { name: by } = writeContext(request).by;
       return submit(request, reply, group, (action) => rollbackJob(queries, action, group, by), {
         rollback: true,
+      });
+    });
+
+  route("POST /elastic-clusters/:id/start", OPERATE)
+    .describe("startScalingGroup", "Let a scaling group run in a rehearsal, or without its lost data", GROUP_PATH)
+    .about("The job does not wait for the instances.")
+    .handle((request, reply) => {
+      const group = requireGroup(queries, request.params.id);
+      return submitJob(jobs, request, reply, {
+        name: "SCALING_GROUP_START",
+        params: { name: group.name },
+        steps: groupStartSteps(queries.registry, group, { withoutData: request.body?.without_data }),
+        result: null,
       });
     });
 

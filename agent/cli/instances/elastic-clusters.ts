@@ -21,7 +21,7 @@ import {
   clientCommand,
   defaultCommand,
 } from "#agent/cli/command/connection-options.ts";
-import { NoWaitExit, waitForJobSuccess } from "#agent/cli/command/jobs.ts";
+import { NoWaitExit, runJob, waitForJobSuccess } from "#agent/cli/command/jobs.ts";
 import { imageName } from "#agent/cli/images/images.ts";
 import { keyValueTable, table } from "#agent/cli/output/format-table.ts";
 import {
@@ -215,6 +215,16 @@ export function elasticCommands(program: Command): void {
         options,
       ),
     );
+
+  clientCommand(elastic, "start", "let a scaling group run in a rehearsal, or without its lost data")
+    .argument("<group>", GROUP_HELP)
+    .option("--without-data", "stop waiting for data that a recovery has not brought back")
+    .action(async (id: string, options: ConnectionOptions & { withoutData?: true }) => {
+      const target = await targetOf(options);
+      const body = { without_data: options.withoutData ?? false };
+      await runJob(target, nativeRequest("POST /elastic-clusters/:id/start", { id, body }));
+      await show(target, id, options);
+    });
 
   clientCommand(elastic, "recover", "replace failed instances and create missing ones")
     .argument("<group>", GROUP_HELP)

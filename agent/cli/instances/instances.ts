@@ -131,9 +131,11 @@ export function instanceCommands(program: Command): void {
 
   clientCommand(instances, "start", "start an instance")
     .argument("<instance>", INSTANCE_HELP)
-    .action(async (instance: string, options: ConnectionOptions) => {
+    .option("--without-data", "stop waiting for data that a recovery has not brought back")
+    .action(async (instance: string, options: ConnectionOptions & { withoutData?: true }) => {
       const target = await targetOf(options);
-      const job = await runJob(target, nativeRequest("POST /instances/:instance/start", { instance }));
+      const body = options.withoutData && { body: { without_data: true } };
+      const job = await runJob(target, nativeRequest("POST /instances/:instance/start", { instance, ...body }));
       const exitNote = await earlyExitNote(target, instance);
       print(options, job, () => `started instance ${escapeControls(instance)}${exitNote}`);
     });
@@ -270,8 +272,9 @@ async function locationText(target: Target, instance: string): Promise<string> {
 }
 
 async function earlyExitNote(target: Target, instance: string): Promise<string> {
-  const { status, last_exit: end } = await fetchInstance(target, instance);
-  if (status === "running" || end === null) return "";
+  const { status, last_exit: end, problem } = await fetchInstance(target, instance);
+  if (status === "running") return "";
+  if (end === null) return problem ? `, but ${escapeControls(problem)}` : "";
   return `, but it is no longer running: ${escapeControls([end.reason, ...end.output.slice(-1)].join(": "))}`;
 }
 

@@ -1,6 +1,6 @@
 import { Option, type Command } from "commander";
 
-import { CliError, type Credentials, type Target } from "#agent/cli/client/api-client.ts";
+import { callApi, CliError, type Credentials, type Target } from "#agent/cli/client/api-client.ts";
 import {
   readCredentials,
   print,
@@ -15,6 +15,8 @@ import {
 import { allowImages, withAllowImagesOption, type AllowImages } from "#agent/cli/images/allow-images.ts";
 import { printError, printLine } from "#agent/cli/output/terminal-output.ts";
 import { JOIN_TOKEN_PREFIX, type BootstrapStep } from "#shared/contract/bootstrap.ts";
+import { isOlder } from "#shared/lib/compare-versions.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 
 import {
   failureOf,
@@ -53,6 +55,8 @@ interface BootstrapOptions extends ConnectionOptions, AdminOptions {
   readonly overrideRackId?: true;
 }
 
+const REHEARSAL_NOTE =
+  "This is a rehearsal: the backup store is read-only, and workloads stay stopped until you start them by name.";
 const UID_MAX = 2 ** 31 - 1;
 
 export function bootstrapCommands(program: Command): void {
@@ -121,6 +125,7 @@ export function bootstrapCommands(program: Command): void {
     .option("--uid <n>", "uid of the former member that this host replaces", wholeNumber(1, UID_MAX))
     .option("--rack-id <rack>", "the rack or zone that this host is in")
     .option("--override-rack-id", "allow this host to be in a different rack than the former member")
+    .option("--rehearsal", "recover a copy that leaves the original cluster and its backup store alone")
     .option("--dry-run", "show the available copies of the registry and what may be lost, and change nothing")
     .action(recover);
 
@@ -132,6 +137,7 @@ export function bootstrapCommands(program: Command): void {
 interface RecoverOptions extends BootstrapOptions, AllowImages, StoreOptions {
   readonly file?: string;
   readonly cluster?: string;
+  readonly rehearsal?: true;
 }
 
 async function recover(nodes: readonly string[], options: RecoverOptions): Promise<void> {
@@ -143,8 +149,10 @@ async function recover(nodes: readonly string[], options: RecoverOptions): Promi
     cluster: { nodes: nodes.flatMap(splitList), name: options.cluster },
     recovery_filename: options.file,
     recovery_store: store ?? undefined,
+    rehearsal: options.rehearsal,
     node: nodeOf(options),
   };
+  if (options.rehearsal) await requireCurrentAgent(await targetOf(options));
   if (options.dryRun === true) {
     const outline = await previewRecovery(await targetOf(options), withAuth(body, credentials));
     return print(options, outline, () => formatRecoveryPreview(outline));
@@ -152,6 +160,7 @@ async function recover(nodes: readonly string[], options: RecoverOptions): Promi
   if (options.allowImages) await allowImages(await targetOf(options));
   if (store !== null) await warnAboutStoredBackup(await targetOf(options), withAuth(body, credentials));
   await run(options, "recover_cluster", credentials, body);
+  if (options.rehearsal && options.json !== true) printLine(REHEARSAL_NOTE);
   if (store === null) return;
   const target = withFallbackCredentials(await targetOf(options), credentials);
   await connectToStore(target, store, options);
@@ -166,6 +175,13 @@ async function recover(nodes: readonly string[], options: RecoverOptions): Promi
       `\nRun one of these commands on each of the other hosts within 24 hours:\n\n${joins.join("\n")}`,
     );
   printLine(`\n${joins.length > 0 ? "After that, " : ""}\`muster status\` names what is left to restore.`);
+}
+
+/** An older agent would ignore the field `rehearsal`, and recover for real. */
+async function requireCurrentAgent(target: Target): Promise<void> {
+  const { software_version: version } = await callApi(target, "GET /mesh");
+  if (isOlder(version, SOFTWARE_VERSION))
+    throw new CliError(`the agent runs muster ${version}; a rehearsal needs ${SOFTWARE_VERSION} or newer`);
 }
 
 async function tokenOf(args: readonly string[], file: string | undefined): Promise<string | null> {

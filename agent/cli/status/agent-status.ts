@@ -121,8 +121,8 @@ function levelOf({ level = 1, next_level: next = null }: NonNullable<AgentStatus
   return `${level}; to reach level ${next.level}, upgrade: ${next.held_back_by.join(" ")}`;
 }
 
-function nameOf({ name, members, incarnation }: NonNullable<AgentStatus["cluster"]>): string {
-  return `${name}, ${members} members${incarnation === 1 ? "" : `, incarnation ${incarnation}`}`;
+function nameOf({ name, members, incarnation, rehearsal }: NonNullable<AgentStatus["cluster"]>): string {
+  return `${name}, ${members} members${incarnation === 1 ? "" : `, incarnation ${incarnation}`}${rehearsal ? ", REHEARSAL" : ""}`;
 }
 
 function age(ms: number | null): string {

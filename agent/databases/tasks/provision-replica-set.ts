@@ -25,6 +25,7 @@ import { errorMessage } from "#shared/lib/error-message.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
 import { cfgAfter } from "#shared/databases/plans/update-replica-set.ts";
 import { shardingFieldsIn } from "#shared/model/sharding.ts";
+import { isRehearsal } from "#shared/registry/queries/rehearsal.ts";
 
 const DEFAULT_ZONE = "default";
 const POLL_MS = 100;
@@ -120,6 +121,7 @@ export class ReplicaSetCreator {
     const address = spec.source?.address ?? state.replicaSets.get(replicaset)?.source;
     const login = loginOf(spec.source?.login && decryptLogin(logins, replicaset, spec.source.login));
     const source = address === undefined ? null : { address, login: login ?? inherited?.source ?? null };
+    if (source !== null && isRehearsal(state)) refuse(source, "this cluster is a rehearsal");
     const cfg = model?.cfg ?? (await this.#initialOptions(spec, source, signal));
     if (source !== null) await this.#checkSource(source, spec, cfg, signal);
     const extra = login === null ? inherited : { ...NO_EXTRA_LOGINS, source: login };

@@ -5,11 +5,24 @@ import { authenticatingStore } from "./authenticating-store.ts";
 import { DirectoryStore } from "./directory-store.ts";
 import { readKeys } from "./encryption.ts";
 import type { BackupKind, BackupStore } from "./store-interface.ts";
+import { readOnlyStore } from "./read-only-store.ts";
 
-/** Opens the store that the settings select. The S3 client is imported lazily, so that only hosts with a bucket load it. */
+type Setting = BackupStoreSetting & { readonly dataDir: string };
+
+/** Opens the store that the settings select. With a `refusal`, as in a rehearsal, nothing can change it. */
 export async function openStore<M extends StoredBackup>(
   deps: { readonly clock: Clock },
-  { place: directory, bucket, dataDir, encryptionKeyFile }: BackupStoreSetting & { readonly dataDir: string },
+  setting: Setting,
+  kind: BackupKind<M>,
+): Promise<BackupStore<M>> {
+  const store = await openWritable(deps, setting, kind);
+  return setting.refusal === undefined ? store : readOnlyStore(store, setting.refusal);
+}
+
+/** The S3 client is imported lazily, so that only hosts with a bucket load it. */
+async function openWritable<M extends StoredBackup>(
+  deps: { readonly clock: Clock },
+  { place: directory, bucket, dataDir, encryptionKeyFile }: Setting,
   kind: BackupKind<M>,
 ): Promise<BackupStore<M>> {
   const store =

@@ -53,6 +53,8 @@ export interface BootstrapRequest {
   readonly recoveryFilename?: string;
   /** The backup store to recover the cluster from, instead of a file. */
   readonly recoveryStore?: RecoveryStore;
+  /** Recovers the cluster as a rehearsal, which leaves the original cluster and its backup store alone. */
+  readonly isRehearsal?: boolean;
   /** Joins only a cluster all of whose members have at least this version. */
   readonly requiredVersion?: string;
   /** Number of retries after transient errors (`connect_error`). Defaults to 0. */

@@ -100,11 +100,14 @@ function rules(action: BootstrapAction, request: BootstrapRequest, host: TargetH
 
 /** Requires a recovery to have a source: a backup file, other agents or the local registry. */
 function rulesOfSource(
-  { nodes, recoveryFilename, recoveryStore }: BootstrapRequest,
+  { nodes, recoveryFilename, recoveryStore, isRehearsal = false }: BootstrapRequest,
   { member }: TargetHost,
 ): Rule[] {
   const none = (recoveryFilename ?? recoveryStore) === undefined && nodes.length === 0 && !member;
   return [
+    [isRehearsal && member, "rehearsal", "needs an empty host, but this one is a member of a cluster"],
+    [isRehearsal && nodes.length > 0, "rehearsal", "contacts no other host; name only a backup or its store"],
+    [isRehearsal && none, "rehearsal", "needs a backup store or a registry backup"],
     [
       none,
       "recovery_filename",
@@ -142,6 +145,7 @@ function rulesOfAction(action: BootstrapAction, request: BootstrapRequest): read
   return [
     [file !== undefined, "recovery_filename", "is valid only for recover_cluster"],
     [hasStore, "recovery_store", "is valid only for recover_cluster"],
+    [request.isRehearsal === true, "rehearsal", "is valid only for recover_cluster"],
     ...(action === "create_cluster" ? rulesOfCreate(request) : rulesOfJoin(request)),
   ];
 }

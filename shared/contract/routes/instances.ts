@@ -37,6 +37,7 @@ import {
   ReinstallRequest,
   RenameRequest,
   ReplicaRequest,
+  StartRequest,
   StopRequest,
 } from "#shared/contract/workloads.ts";
 import { ImageChunk, Sha256 } from "#shared/model/images.ts";
@@ -72,7 +73,7 @@ export const INSTANCE_ROUTES = {
     response: { 200: AppliedManifest },
   },
   "DELETE /instances/:instance": { ...started, querystring: DeleteQuery },
-  "POST /instances/:instance/start": started,
+  "POST /instances/:instance/start": { ...started, body: StartRequest },
   "POST /instances/:instance/stop": { ...started, body: StopRequest },
   "POST /instances/:instance/restart": { ...started, body: StopRequest },
   "POST /instances/:instance/move": { ...started, body: MoveRequest },

@@ -8,6 +8,8 @@ import {
   ScalingGroupList,
   ScalingGroupSpec,
 } from "#shared/contract/scaling-groups.ts";
+import { StartedJob } from "#shared/contract/databases.ts";
+import { StartRequest } from "#shared/contract/workloads.ts";
 
 const started = { response: { 202: ScalingGroupJob } };
 
@@ -23,6 +25,7 @@ export const SCALING_GROUP_ROUTES = {
   },
   "POST /elastic-clusters/:id/rollback": { ...started, querystring: ForceQuery },
   "POST /elastic-clusters/:id/resize": { ...started, body: ResizeRequest },
+  "POST /elastic-clusters/:id/start": { body: StartRequest, response: { 202: StartedJob } },
   "POST /elastic-clusters/:id/restart": started,
   "POST /elastic-clusters/:id/recover": started,
   "DELETE /elastic-clusters/:id": started,

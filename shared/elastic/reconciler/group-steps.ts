@@ -16,6 +16,7 @@ import { observedMember } from "./group-members.ts";
 import { emptyStep, nextStep, type StepCommand } from "./next-step.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import { SpreadSchedule } from "./spread-schedule.ts";
+import { describeHold, groupHoldOf } from "#shared/registry/queries/held-workloads.ts";
 
 // Runs the reconciler for all groups, and decides when time alone has changed something.
 
@@ -25,6 +26,7 @@ const CHANGES_MAX = 200;
 /** A change fails once no host has fitted for this long. A new leader may lack some hosts' reports for a moment. */
 const NO_CAPACITY_MS = 3000;
 const NO_CAPACITY_RETRY_MS = 1000;
+const FAILURE_CHARS_MAX = 1024;
 
 /** What a leader remembers between rounds. Times are monotonic. */
 export class ReconcilerMemory {
@@ -118,6 +120,11 @@ function stepOf(
   const canceled = conditions.filter(({ node }) => node.move !== undefined && !live.has(node.move.action));
   if (canceled.length > 0)
     return { ...emptyStep(group), commands: canceled.map(({ node }) => ({ do: "keep", node: node.id })) };
+  const hold = groupHoldOf(view.registry, group);
+  if (hold !== null) {
+    const failure = `Scaling group ${group.name} ${describeHold(hold)}; see \`muster scaling-groups start --help\`.`;
+    return waiting.length === 0 ? null : { ...emptyStep(group), failure: failure.slice(0, FAILURE_CHARS_MAX) };
+  }
   const isIdle = isAtRest(group, conditions);
   const spreadsTo = isIdle ? spreading.hostsFor(group, nowMs) : new Set<MemberId>();
   const earlier = blocked.get(group.id);

@@ -63,6 +63,8 @@ export const ClusterInfo = Type.Object({
   recoveredAt: Type.Union([Timestamp, Type.Null()]),
   /** Set by a recovery since 0.6, at any rules level: older agents keep the field, and no reducer of theirs reads it. */
   ancestry: Type.Optional(Ancestry),
+  /** Set by a recovery as a rehearsal. `started` has the IDs of the instances and scaling groups that may run. */
+  rehearsal: Type.Optional(Type.Object({ started: Type.Array(Id) })),
   /** When the cluster record was last changed; absent before rules level 3. */
   changedAt: Type.Optional(Timestamp),
   policy: ClusterPolicy,
@@ -88,6 +90,9 @@ export const ClusterInfo = Type.Object({
   bucketBootstrap: Type.Optional(Type.Object({ pending: Type.Array(InitialBuckets) })),
 });
 export type ClusterInfo = Readonly<Static<typeof ClusterInfo>>;
+
+/** A rehearsal reaches this rules level at once, whatever the level of its backup. */
+export const REHEARSAL_SINCE = 6;
 
 /** Default wait before a failed host's replicas are recreated elsewhere; allows for a reboot or minor repair. */
 export const COPY_AFTER_MS_DEFAULT = 600_000;

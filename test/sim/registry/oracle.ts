@@ -1001,6 +1001,8 @@ export class RegistryOracle {
       case "acme.retry":
       case "acme.reencrypt":
         throw new Error("it is checked in test/unit/shared/acme/");
+      case "rehearsal.start":
+        throw new Error("it is checked in held-workloads.test.ts");
       case "user.declare":
         throw new Error("it is checked in test/contract/native/manifest.test.ts");
       case "config.move_nodes":

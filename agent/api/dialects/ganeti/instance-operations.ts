@@ -38,6 +38,7 @@ import { wrongInput, wrongState } from "./failing-job-steps.ts";
 import { defineRoutes } from "./register-route.ts";
 import { submit } from "./submit-job.ts";
 import { parametersOf, returnsJob } from "./operation-docs.ts";
+import { startByName } from "#shared/instances/start-by-name.ts";
 
 /** Operations on existing instances. Errors of a well-formed request are reported in its job. */
 export const instanceOperationRoutes = defineRoutes("Instances", (route, { queries, jobs }) => {
@@ -56,7 +57,7 @@ export const instanceOperationRoutes = defineRoutes("Instances", (route, { queri
     no_remember: queryFlag(request, "no_remember"),
   }))
     .describe("startInstance", "Start an instance", { omit: ["force"] })
-    .handle((instance) => startInstance(queries, instance));
+    .handle((instance) => startByName(queries, instance));
 
   instanceRoute("PUT /2/instances/:instance/shutdown", OPERATE, "OP_INSTANCE_SHUTDOWN", (request) => ({
     no_remember: queryFlag(request, "no_remember"),

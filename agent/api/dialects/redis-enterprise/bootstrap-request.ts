@@ -26,6 +26,7 @@ export function toBootstrapRequest(action: BootstrapAction, body: BootstrapBody)
       license: body.license,
       recoveryFilename: body.recovery_filename,
       recoveryStore: body.recovery_store,
+      isRehearsal: body.rehearsal,
       requiredVersion: body.required_version,
     }),
     nodes: toNodes(cluster.nodes),

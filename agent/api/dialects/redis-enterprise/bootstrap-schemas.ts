@@ -127,6 +127,8 @@ export const BootstrapBody = PartialObject({
   recovery_filename: Text,
   /** Muster extension. */
   recovery_store: RecoveryStore,
+  /** Muster extension. */
+  rehearsal: Type.Boolean(),
   required_version: Type.String({ maxLength: 64 }),
   max_retries: Type.Integer({ minimum: 0, maximum: BOOTSTRAP_RETRIES_MAX }),
   /** Maximum delay between bootstrap attempts, in seconds. */

@@ -119,6 +119,7 @@ async function prepare(
     member: own,
     uid,
     overrideRackId,
+    isRehearsal: request.isRehearsal === true,
     at: clock.now(),
     incarnation,
     lineage: randomUUID(),

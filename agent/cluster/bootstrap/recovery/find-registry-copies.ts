@@ -28,6 +28,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { isVacant } from "#shared/registry/forget-original-hosts.ts";
 
 const DOWNLOAD_TIMEOUT_MS = 60_000;
 
@@ -86,13 +87,13 @@ class CopyFinder {
     const own = await this.#readOwn();
     await this.#readFile();
     const states = [...this.#copies.values()].filter((held) => "members" in held);
-    await this.#query([...(await this.#namedAgents()), ...states.flatMap(memberTargets)]);
+    await this.#query([...(await this.#namedAgents()), ...states.flatMap((one) => this.#membersOf(one))]);
     for (;;) {
       this.#signal.throwIfAborted();
       const choice = this.#choose();
       const state = await this.#stateOf(choice.chosen);
       if (state === null) continue; // The download failed; choose another registry copy.
-      const more = memberTargets(state).filter(({ peer }) => !this.#queried.has(peer));
+      const more = this.#membersOf(state).filter(({ peer }) => !this.#queried.has(peer));
       if (more.length === 0 && this.#mayElect(state)) {
         await this.#waitForElection();
       } else if (more.length === 0) {
@@ -109,6 +110,11 @@ class CopyFinder {
         await this.#query(more);
       }
     }
+  }
+
+  /** A rehearsal asks nobody: the members are the original hosts, which may well be running. */
+  #membersOf(state: Readonly<RegistryState>): ReturnType<typeof memberTargets> {
+    return this.#request.isRehearsal === true ? [] : memberTargets(state).filter((one) => !isVacant(one));
   }
 
   #choose(): CopyChoice {

@@ -1,0 +1,141 @@
+import { defineIndex } from "#shared/lib/indexed-map.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { addressTargetOf } from "./addresses.ts";
+import { enginesByUuid } from "./database-nodes.ts";
+import { nodesOfCluster } from "./elastic-clusters.ts";
+import { diskOwnerOf, hasLocalDisks } from "./instances.ts";
+import { shardingRoleOf, shardsOf } from "./sharding.ts";
+import { targetsOf } from "./workload-references.ts";
+
+// After a recovery, an instance waits until its disks, its databases, and the data of the workloads that it uses are back.
+
+type State = Readonly<RegistryState>;
+
+/**
+ * The metadata key that a recovery gives each instance with data, and that the leader removes once that is back. The
+ * value is the instance's desired state at the recovery. Metadata exists at every rules level that a backup may have.
+ */
+export const AWAITS_DATA = "awaits_data";
+
+const byMark = defineIndex(({ metadata }: Instance) => [AWAITS_DATA in metadata ? AWAITS_DATA : undefined]);
+
+export function markedInstances({ instances }: State): Instance[] {
+  return [...byMark(instances).get(AWAITS_DATA)];
+}
+
+/** Returns the command that ends an instance's wait for good. */
+export function endOfWait({ uuid, metadata: { [AWAITS_DATA]: _mark, ...metadata } }: Instance) {
+  return { type: "instance.change", uuid, metadata } as const;
+}
+
+export function usesData(state: State, instance: Instance): boolean {
+  const { addresses, databases } = targetsOf(state, instance);
+  return addresses.length + databases.length > 0 || hasOwnData(instance);
+}
+
+const hasOwnData = (instance: Instance): boolean => instance.made && hasLocalDisks(instance);
+
+/** Whether an instance waits for its own disks. A restore keeps it stopped until the backup is on its new disks. */
+export function awaitsDisks({ members }: State, instance: Instance): boolean {
+  const { metadata, deleting, wanted: desired, source, replica } = instance;
+  if (!(AWAITS_DATA in metadata) || deleting || !hasLocalDisks(instance)) return false;
+  if (metadata[AWAITS_DATA] === "up" && desired !== "up") return true;
+  const holders = [diskOwnerOf(instance), source, replica?.host];
+  return instance.made && !holders.some((peer) => members.get(peer ?? "")?.failedAt === null);
+}
+
+/** Describes the missing data that an instance reaches through its references, such as `the database shop`. */
+export function awaitedReferences(state: State, instance: Instance): readonly string[] {
+  return AWAITS_DATA in instance.metadata && !instance.deleting ? graphOf(state).missingFor(instance) : [];
+}
+
+const graphs = new WeakMap<object, { readonly key: string; readonly graph: DataGraph }>();
+
+/** Thousands of instances ask about the same few workloads, so the results last until the registry changes. */
+function graphOf(state: State): DataGraph {
+  const { instances, members, masters, replicaSets, elasticNodes } = state.topicVersions;
+  const key = [instances, members, masters, replicaSets, elasticNodes].join();
+  const known = graphs.get(state);
+  if (known?.key === key) return known.graph;
+  const graph = new DataGraph(state);
+  graphs.set(state, { key, graph });
+  return graph;
+}
+
+/** The missing data that a workload or an instance has or uses itself, and the workloads that it uses. */
+interface Needs {
+  readonly missing: ReadonlySet<string>;
+  readonly addresses: ReadonlySet<string>;
+}
+
+class DataGraph {
+  readonly #state: State;
+  readonly #workloads = new Map<string, Needs>();
+  readonly #databases = new Map<string, readonly string[]>();
+
+  constructor(state: State) {
+    this.#state = state;
+  }
+
+  missingFor(instance: Instance): readonly string[] {
+    const targets = targetsOf(this.#state, instance);
+    const missing = new Set(targets.databases.flatMap((name) => this.#ofDatabase(name)));
+    // Iterating a set also visits what is added meanwhile, and a cycle adds nothing.
+    const reached = new Set(targets.addresses);
+    for (const name of reached) {
+      const needs = this.#ofWorkload(name);
+      for (const one of needs.missing) missing.add(one);
+      for (const one of needs.addresses) reached.add(one);
+    }
+    return [...missing];
+  }
+
+  #ofWorkload(name: string): Needs {
+    const state = this.#state;
+    const known = this.#workloads.get(name);
+    if (known !== undefined) return known;
+    const needs = { missing: new Set<string>(), addresses: new Set<string>() };
+    for (const instance of instancesAt(state, name)) {
+      if (!(AWAITS_DATA in instance.metadata) || instance.deleting) continue;
+      if (awaitsDisks(state, instance)) needs.missing.add(`the disks of ${instance.name}`);
+      const { databases, addresses } = targetsOf(state, instance);
+      for (const one of databases.flatMap((database) => this.#ofDatabase(database))) needs.missing.add(one);
+      for (const one of addresses) needs.addresses.add(one);
+    }
+    this.#workloads.set(name, needs);
+    return needs;
+  }
+
+  /** A router or a shard is of no use without all shards. */
+  #ofDatabase(name: string): readonly string[] {
+    const state = this.#state;
+    const known = this.#databases.get(name);
+    if (known !== undefined) return known;
+    const set = state.replicaSets.values().find((one) => one.name === name);
+    const shards = set === undefined || shardingRoleOf(state, set) === "none" ? [] : shardsOf(state);
+    const missing = (set === undefined ? [] : [set, ...shards])
+      .filter((one) => !isBack(state, one))
+      .map((one) => `the database ${one.name ?? one.uuid}`);
+    this.#databases.set(name, missing);
+    return missing;
+  }
+}
+
+function instancesAt(state: State, name: string): readonly Instance[] {
+  const target = addressTargetOf(state, name);
+  if (target === null) return [];
+  if ("instance" in target) return [target.instance];
+  return nodesOfCluster(state, target.group.id).flatMap((node) => state.instances.get(node.instance) ?? []);
+}
+
+/** A recovery clears every primary, and no empty replica is elected. A set that follows a source never has one. */
+function isBack(state: State, { uuid, source, nodes }: ReplicaSet): boolean {
+  if (source !== undefined) {
+    const hosted = enginesByUuid(state);
+    return nodes.some((node) => hosted.has(node.uuid));
+  }
+  const primary = state.masters.get(uuid);
+  return typeof primary?.node === "string" && primary.writer?.term === primary.term;
+}
