@@ -13,10 +13,14 @@ import {
   JOB_REPORT_LINES_MAX,
 } from "#shared/registry/limits.ts";
 import type { TaskOutcome } from "#shared/registry/records/job.ts";
+import { backoffMs } from "#shared/lib/backoff.ts";
+import { asTransient } from "./transient-errors.ts";
 
 /** First rules level at which jobs record how long their host tasks ran. */
 const TASK_TIMING_LEVEL = 3;
 const REPORT_RETRY_MS = 1000;
+const RERUN_MS = 250;
+const RERUN_MS_MAX = 15_000;
 
 interface Deps {
   readonly registry: Pick<Registry, "submit" | "state">;
@@ -79,18 +83,46 @@ export class TaskRun {
   }
 
   async #outcome(): Promise<TaskOutcome> {
-    const { id, work, params } = this.ref;
+    const { work } = this.ref;
     const { signal } = this.#stop;
     if (signal.aborted) return STOPPED;
     try {
       if (this.#handler === null) throw new AppError("unknown_command", { type: work });
-      const appendLog = (line: string): void => this.#appendLog(line);
-      const result = await this.#handler.execute({ job: id, params, signal, appendLog });
+      const result = await this.#execute(this.#handler);
       return withinSizeLimit({ ok: true, result: result ?? null }) ?? { ok: true, result: null };
     } catch (error) {
       if (signal.aborted) return STOPPED;
       const refusal = error instanceof AppError ? error.toRefusal() : this.#incident(error);
       return withinSizeLimit({ ok: false, error: refusal }) ?? { ok: false, error: this.#incident(error) };
+    }
+  }
+
+  /** Runs the handler, and again after each transient error. The leader ends that at the step's deadline. */
+  async #execute(handler: TaskHandler): Promise<unknown> {
+    const { clock, log } = this.#deps;
+    const { id, work, params } = this.ref;
+    const { signal } = this.#stop;
+    const appendLog = (line: string): void => this.#appendLog(line);
+    let streak: { count: number; sinceMs: number; text: string } | null = null;
+    for (;;) {
+      const startedMs = clock.monotonicMs();
+      try {
+        return await handler.execute({ job: id, params, signal, appendLog });
+      } catch (error) {
+        const transient = asTransient(work, error);
+        if (transient === null || signal.aborted) throw error;
+        const { text, retryMsMax } = transient;
+        const nowMs = clock.monotonicMs();
+        // An attempt that lasted long has got past the earlier errors.
+        if (streak?.text !== text || nowMs - startedMs >= retryMsMax) streak = { count: 0, sinceMs: nowMs, text };
+        if (nowMs - streak.sinceMs >= retryMsMax) throw error;
+        log.warn({ job: id, work, err: error }, "job task failed for a transient reason; retrying");
+        appendLog(`${text}; trying again.`);
+        // Once the line is committed, the cluster works again, and a late command that expects the job's former version is refused.
+        await this.#pendingReport;
+        await clock.sleep(backoffMs(streak.count, RERUN_MS, RERUN_MS_MAX), signal);
+        streak.count += 1;
+      }
     }
   }
 

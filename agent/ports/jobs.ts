@@ -15,9 +15,9 @@ export interface TaskHandler {
   /** Name of the task type, as given in the `work` field of a job's `hosts` step. */
   readonly name: string;
   /**
-   * Runs the task and returns a small result without secrets for the job's caller. Must be idempotent: after a restart
-   * or a lost report, it is called again for a partly or fully completed task. Rejects with `AppError` on failure, and
-   * promptly on abort.
+   * Runs the task and returns a small result without secrets for the job's caller. Must be idempotent: after a restart,
+   * a lost report or a transient error, it is called again for a partly or fully completed task. Rejects with `AppError`
+   * on failure, and promptly on abort. It must pass on the errors of agent/jobs/transient-errors.ts unchanged.
    */
   execute(task: HostTask): Promise<unknown>;
 }

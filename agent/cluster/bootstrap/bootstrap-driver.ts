@@ -89,6 +89,7 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
     request: BootstrapRequest,
     signal: AbortSignal,
   ): Promise<Validation> {
+    this.#checkRehearsal(action, request);
     const step = stepBootstrap(this.#state, await this.#requestedEvent(action));
     if ("refused" in step) throw this.#refusal(step.refused);
     this.#check(action, request);
@@ -123,6 +124,7 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
       const text = "this agent has left its cluster and is restarting with a new key; try again in a moment";
       throw new AppError("overloaded", { what: "this agent" }, text);
     }
+    this.#checkRehearsal(action, request);
     await this.#send(await this.#requestedEvent(action), request);
   }
 
@@ -183,6 +185,11 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
       this.#notify();
     }
     for (const effect of step.effects) await this.#perform(effect, request);
+  }
+
+  /** Comes before the usual refusal of a member, whose advice to leave the cluster would harm the original. */
+  #checkRehearsal(action: BootstrapAction, request: BootstrapRequest): void {
+    if (request.isRehearsal === true) this.#check(action, request);
   }
 
   #check(action: BootstrapAction, request: BootstrapRequest): void {

@@ -20,7 +20,7 @@ import {
   whyTooLarge,
   whyUnreadable,
 } from "#shared/databases/backup-policy.ts";
-import type { DumpLocation, RestoreParams } from "#shared/databases/plans/backup-restore-reinitialize.ts";
+import { COPY_MS_MAX, type DumpLocation, type RestoreParams } from "#shared/databases/plans/backup-restore-reinitialize.ts";
 import { decrypt, readKeys } from "#agent/lib/backup-store/encryption.ts";
 import { fetchBackup, fetchManifest } from "#agent/lib/backup-store/download.ts";
 import { memoryBytesToLoad, verifyDump } from "#agent/databases/backups/verify-dump.ts";
@@ -36,7 +36,6 @@ import { describeDump } from "#agent/databases/engines/redis/rdb-header.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import { DATABASE_BACKUPS } from "#agent/databases/backups/peer-transfer.ts";
 
-const SUBMIT_MS = 10_000;
 const POLL_INTERVAL_MS = 500;
 const VERIFY_DIRECTORY = "open";
 const IMPORTED_FILE = "dump.rdb";
@@ -97,19 +96,23 @@ export async function runRestoreTask(task: HostTask, parts: Parts): Promise<obje
       throw refused(errorMessage(error));
     });
     appendLog("The backup is verified. Replacing the database's data with it.");
+    // The command stays pending through an election. If it could commit later, no rerun may touch the staged files.
     const { result } = await registry.submit(
       { type: "master.restore", replicaset, node: uuid, job },
-      { by: "agent", timeoutMs: SUBMIT_MS, signal },
+      { by: "agent", timeoutMs: COPY_MS_MAX, signal },
     );
-    if (!result.ok) {
+    // A previous run's command may have come first.
+    if (!result.ok && restore()?.job !== job) {
       await reinitializer.staged.remove();
       throw AppError.of(result.refusal);
     }
   }
+  // A cancellation, a timeout or a later step's failure cannot undo the restore, so the job's log says that it happened.
+  appendLog("The restore is committed: the database gets the backup's data, however this job ends.");
   for (;;) {
     const now = restore();
     if (now?.job !== job) throw refused("a later restore of this replica set superseded this one");
-    if (now.awaited !== true && (await report())?.takesWrites === true) break;
+    if (now.awaited !== true && (await report().catch(() => null))?.takesWrites === true) break;
     // After an early failover, another replica serves the restored data.
     const { writer } = registry.state.masters.get(replicaset) ?? {};
     if (writer !== undefined && writer.node !== uuid && writer.term > now.index) break;

@@ -2,7 +2,7 @@ import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.t
 import { PRIVATE_PORTS_SINCE } from "#shared/registry/queries/private-ports.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { HOST_TASK, JOIN_TASK, unfinishedTasks } from "./provisioning-tasks.ts";
+import { HOST_TASK, JOIN_TASK, unfinishedTasks, type JoinTaskParams } from "./provisioning-tasks.ts";
 
 /**
  * Port ranges for replica sets (as in Redis Enterprise) and for their nodes. They are separate because the proxy binds
@@ -17,8 +17,11 @@ export function usedPorts(registry: Readonly<RegistryState>): ReadonlySet<number
   for (const { port, readPort } of registry.replicaSets.values())
     for (const one of [port, readPort]) if (one !== undefined) used.add(one);
   // Include the ports of databases that are still being created.
-  for (const { params } of unfinishedTasks(registry, [HOST_TASK, JOIN_TASK]))
-    used.add(Number(params["port"]));
+  for (const { params } of unfinishedTasks(registry, [HOST_TASK, JOIN_TASK])) {
+    // Between its start and its registration, a replica's port is only in the task that forms the set.
+    const { port, nodes = [] } = params as Partial<JoinTaskParams>;
+    for (const one of [port, ...nodes.map((node) => node.port)]) used.add(Number(one));
+  }
   return used;
 }
 

@@ -37,11 +37,11 @@ export function usesData(state: State, instance: Instance): boolean {
 
 const hasOwnData = (instance: Instance): boolean => instance.made && hasLocalDisks(instance);
 
-/** Whether an instance waits for its own disks. A restore keeps it stopped until the backup is on its new disks. */
+/** Whether an instance waits for its own disks. A restore or a rebuild keeps it stopped until its new disks are complete. */
 export function awaitsDisks({ members }: State, instance: Instance): boolean {
-  const { metadata, deleting, wanted: desired, source, replica } = instance;
+  const { metadata, deleting, wanted: desired, source, replica, awaitsBackup } = instance;
   if (!(AWAITS_DATA in metadata) || deleting || !hasLocalDisks(instance)) return false;
-  if (metadata[AWAITS_DATA] === "up" && desired !== "up") return true;
+  if (awaitsBackup !== undefined || (metadata[AWAITS_DATA] === "up" && desired !== "up")) return true;
   const holders = [diskOwnerOf(instance), source, replica?.host];
   return instance.made && !holders.some((peer) => members.get(peer ?? "")?.failedAt === null);
 }

@@ -13,6 +13,8 @@ import type { Issue } from "#shared/model/issues.ts";
 import { RedisClient } from "#test/integration/engines/database-clients.ts";
 import {
   formCluster,
+  killProcessesUnder,
+  processesUnder,
   TestFleet,
   untilSupportedLevel,
   type AgentProcess,
@@ -125,6 +127,11 @@ export async function startProduction(stack: AsyncDisposableStack) {
     on,
     shop,
     webhookCalls,
+    destroy: async () => {
+      await Promise.all(hosts.map((host) => host.stop("SIGKILL")));
+      for (const { dir } of hosts)
+        await expect.poll(() => killProcessesUnder(dir).then(() => processesUnder(dir)), LONG).toEqual([]);
+    },
     /** The flags of `recover` that name the store. */
     store: `--s3-endpoint ${endpoint} --s3-bucket backups --s3-key-file s3.key --backup-key-file backup.key`,
     /** The workloads whose program has started since the backups, sorted. */

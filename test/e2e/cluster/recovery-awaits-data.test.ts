@@ -1,6 +1,5 @@
 import { expect, test } from "vitest";
 
-import { killProcessesUnder } from "#test/support/fleet/agent-processes.ts";
 import { mentioned } from "#test/support/manual/doc-commands.ts";
 
 import { LONG, startProduction } from "./production-cluster.ts";
@@ -8,9 +7,8 @@ import { LONG, startProduction } from "./production-cluster.ts";
 test("after a recovery, each workload starts once its data is back or given up", async () => {
   await using stack = new AsyncDisposableStack();
   const production = await startProduction(stack);
-  const { hosts, on, store, starts, issuesOn } = production;
-  await Promise.all(hosts.map((host) => host.stop("SIGKILL")));
-  for (const { dir } of hosts) await killProcessesUnder(dir);
+  const { on, store, starts, issuesOn } = production;
+  await production.destroy();
   const [first, second] = [await production.addHost(), await production.addHost()];
   await Promise.all([first.start(), second.start()]);
   const output = await on(first, `muster recover ${store}`);

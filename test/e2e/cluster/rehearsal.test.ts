@@ -85,8 +85,7 @@ test("a rehearsal beside the running cluster changes no byte of its bucket, and 
   }
 
   // Redis and HAProxy record no destinations, so listeners take production's ports while the rehearsal restarts.
-  await Promise.all(hosts.map((host) => host.stop("SIGKILL")));
-  for (const { dir } of hosts) await killProcessesUnder(dir);
+  await production.destroy();
   const trapped: string[] = [];
   const replicas = access.nodes.map(({ address }) => address);
   const agents = hosts.flatMap((one) => [one.apiPort, one.meshPort].map((port) => `${one.address}:${port}`));
