@@ -103,7 +103,7 @@ export class TaskRun {
     const { id, work, params } = this.ref;
     const { signal } = this.#stop;
     const appendLog = (line: string): void => this.#appendLog(line);
-    let streak: { count: number; sinceMs: number; text: string } | null = null;
+    let streak = { count: 0, sinceMs: 0, text: "" };
     for (;;) {
       const startedMs = clock.monotonicMs();
       try {
@@ -114,7 +114,7 @@ export class TaskRun {
         const { text, retryMsMax } = transient;
         const nowMs = clock.monotonicMs();
         // An attempt that lasted long has got past the earlier errors.
-        if (streak?.text !== text || nowMs - startedMs >= retryMsMax) streak = { count: 0, sinceMs: nowMs, text };
+        if (streak.text !== text || nowMs - startedMs >= retryMsMax) streak = { count: 0, sinceMs: nowMs, text };
         if (nowMs - streak.sinceMs >= retryMsMax) throw error;
         log.warn({ job: id, work, err: error }, "job task failed for a transient reason; retrying");
         appendLog(`${text}; trying again.`);

@@ -6,6 +6,7 @@ import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { Source } from "./desired-state.ts";
 import { DEFAULT_USER } from "./proxy-user-variants.ts";
+import { engineOfCfg } from "./database-spec.ts";
 
 interface Login {
   readonly user: string | null;
@@ -41,8 +42,10 @@ export function proxyAccessOf(
 ): ProxyAccess | null {
   const { port, tls, nodes = [] } = [...registry.replicaSets.values()].find((one) => one.name === name) ?? {};
   const locations = nodeLocationsOf(registry);
-  const [engine] = nodes.flatMap(({ uuid }) => locations.get(uuid)?.engine ?? []);
   const [node] = nodes.flatMap(({ uuid }) => registry.nodes.get(uuid) ?? []);
+  // After a recovery, a workload may be started without a database that no host runs yet.
+  const assumed = registry.cluster?.recoveredAt ? (engineOfCfg(node?.cfg ?? {}) ?? "redis") : undefined;
+  const [engine = assumed] = nodes.flatMap(({ uuid }) => locations.get(uuid)?.engine ?? []);
   if (port === undefined || engine === undefined || node === undefined) return null;
   const [user = null, password = null] = openLogins(node).user?.split(/:(.*)/s) ?? [];
   // The proxy is on the caller's own host, so TLS is used only where it is required.

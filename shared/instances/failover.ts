@@ -42,6 +42,8 @@ export function nextFailoverStep(
 ): "release" | "place" | "abandon" | null {
   const { host, released, made, wanted: desired, deleting, source, unfencedAt } = instance;
   if (unfencedAt !== undefined) {
+    // A successor would not know what this instance waits for.
+    if (!deleting && holdOf(view.registry, instance) !== null) return null;
     const holder = diskOwnerOf(instance) ?? "";
     if (!view.isMember(holder)) return "abandon";
     // There is no lease to wait for, but a restarting agent gets the same time.

@@ -28,6 +28,7 @@ const OPERATOR_ROUTES = [
   "POST /muster/v1/elastic-clusters/:id/recover",
   "POST /muster/v1/elastic-clusters/:id/resize",
   "POST /muster/v1/elastic-clusters/:id/restart",
+  "POST /muster/v1/elastic-clusters/:id/start",
   "POST /muster/v1/hosts/:name/drain",
   "PUT /muster/v1/hosts/:name/role",
   "POST /muster/v1/instances/:instance/migrate",

@@ -61,6 +61,25 @@ async function listening(server: Server, port = 0): Promise<string> {
 }
 
 describe("a polled service", () => {
+  test("is checked in a rehearsal only if it is on this host", async () => {
+    await registry.submit(makeCluster(), { by: "agent" });
+    const { cluster } = registry.state;
+    registry.replace({ ...registry.state, cluster: cluster && { ...cluster, rehearsal: { started: [] } } });
+    let connections = 0;
+    await using own = createServer((_, response) => response.end());
+    await using other = createServer().on("connection", () => (connections += 1));
+    await once(other.listen(0, "127.0.0.2"), "listening");
+    const address = `127.0.0.2:${(other.address() as AddressInfo).port}`;
+    const services = await start(new SystemClock(), [
+      { binary: "own", check: { http: await listening(own) } },
+      { binary: "http", check: { http: `http://${address}/` } },
+      { binary: "tcp", check: { tcp: address } },
+    ]);
+    const isSkipped = (name: string) => reportOf(services, name)?.output.includes("rehearsal") === true;
+    await until(() => reportOf(services, "own")?.state === "pass" && isSkipped("http") && isSkipped("tcp"));
+    expect(connections).toBe(0);
+  });
+
   test("fails when it stops responding and passes when it recovers", async () => {
     const server = createServer((_, response) => response.end("hello"));
     const http = await listening(server);
