@@ -115,7 +115,12 @@ export class LiveSettings implements LocalSettingsReport {
    * @param isProvisional Whether the registry may be about to assign other settings.
    * @param isRehearsal Whether the host is in a rehearsal. Omitted while that is unknown.
    */
-  async apply(assigned: AssignedSettings | null, check: CheckChange, isProvisional: boolean, isRehearsal = this.#isRehearsal): Promise<void> {
+  async apply(
+    assigned: AssignedSettings | null,
+    check: CheckChange,
+    isProvisional: boolean,
+    isRehearsal = this.#isRehearsal,
+  ): Promise<void> {
     // A restart must not find a rehearsal's settings without its limits.
     const unsaved = isRehearsal === this.#isRehearsal ? [] : await this.#cache.writeRehearsal(isRehearsal);
     const given = assigned ?? lastAssigned(this.#cached);

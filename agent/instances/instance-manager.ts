@@ -479,7 +479,8 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
           const end = state === "up" || state === "failed" ? await reconciler.earlyExitReason(signal) : null;
           const instance = this.#deps.registry.state.instances.get(uuid);
           const name = instance?.name ?? uuid;
-          const hold = state === "down" && instance?.wanted === "up" && holdOf(this.#deps.registry.state, instance);
+          const hold =
+            state === "down" && instance?.wanted === "up" && holdOf(this.#deps.registry.state, instance);
           if (hold) appendLog(`${name} ${describeHold(hold)}`);
           if (end !== null) appendLog(`${name} started but is no longer running: ${end}`);
           return { state };

@@ -273,7 +273,11 @@ export class ReconcileSteps {
   }
 
   /** Keeps a held instance from starting. One that has exited keeps its record of that. */
-  async #awaitRelease(instance: Instance, status: DriverStatus, signal: AbortSignal): Promise<ReconcileOutcome> {
+  async #awaitRelease(
+    instance: Instance,
+    status: DriverStatus,
+    signal: AbortSignal,
+  ): Promise<ReconcileOutcome> {
     if (status.state === "absent") await this.#ensureDisksAndReplica(instance, signal);
     return this.#settle("down");
   }

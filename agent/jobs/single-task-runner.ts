@@ -114,7 +114,8 @@ export class TaskRun {
         const { text, retryMsMax } = transient;
         const nowMs = clock.monotonicMs();
         // An attempt that lasted long has got past the earlier errors.
-        if (streak.text !== text || nowMs - startedMs >= retryMsMax) streak = { count: 0, sinceMs: nowMs, text };
+        if (streak.text !== text || nowMs - startedMs >= retryMsMax)
+          streak = { count: 0, sinceMs: nowMs, text };
         if (nowMs - streak.sinceMs >= retryMsMax) throw error;
         log.warn({ job: id, work, err: error }, "job task failed for a transient reason; retrying");
         appendLog(`${text}; trying again.`);

@@ -1,4 +1,8 @@
-import { BACKUP_TASK, EXPORT_TASK, RESTORE_TASK } from "#shared/databases/plans/backup-restore-reinitialize.ts";
+import {
+  BACKUP_TASK,
+  EXPORT_TASK,
+  RESTORE_TASK,
+} from "#shared/databases/plans/backup-restore-reinitialize.ts";
 import { HOST_TASK, JOIN_TASK } from "#shared/databases/plans/provisioning-tasks.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { ErrorKind } from "#shared/errors/kinds.ts";
@@ -47,5 +51,7 @@ export function asTransient(work: string, error: unknown): TransientError | null
   const kind: ErrorKind = error.kind;
   const [own, foreign] = [OF_THE_REGISTRY[kind], OF_A_PEER[kind]];
   if (own !== undefined) return { text: own, retryMsMax: Infinity };
-  return foreign !== undefined && WAITS_FOR_PEERS.has(work) ? { text: foreign, retryMsMax: PEER_RETRY_MS_MAX } : null;
+  return foreign !== undefined && WAITS_FOR_PEERS.has(work)
+    ? { text: foreign, retryMsMax: PEER_RETRY_MS_MAX }
+    : null;
 }

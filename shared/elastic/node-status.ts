@@ -132,7 +132,13 @@ function observeNodes(clusterView: ClusterView, observations: Map<string, NodeOb
     const reboots = peer !== undefined && isRebooting(clusterView, peer);
     const held = view !== undefined && isRunning(view) !== true ? holdOf(registry, view.instance) : null;
     const hold = held === null ? undefined : `The instance ${describeHold(held)}.`;
-    const seen = observeNode(observations.get(node.id), node, { view, check, hold, isRebooting: reboots, nowMs });
+    const seen = observeNode(observations.get(node.id), node, {
+      view,
+      check,
+      hold,
+      isRebooting: reboots,
+      nowMs,
+    });
     observations.set(node.id, seen);
     const awaitsReboot = reboots
       ? seen.state === "unheard" && nowMs - seen.stateSinceMs < REBOOT_MS_MAX

@@ -33,7 +33,9 @@ export function groupStartSteps(
   { id }: ElasticCluster,
   options: StartOptions,
 ): readonly StepSpec[] {
-  const instances = nodesOfCluster(registry, id).flatMap((node) => registry.instances.get(node.instance) ?? []);
+  const instances = nodesOfCluster(registry, id).flatMap(
+    (node) => registry.instances.get(node.instance) ?? [],
+  );
   return liftingSteps(registry, id, instances, options);
 }
 

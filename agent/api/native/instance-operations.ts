@@ -68,7 +68,9 @@ export const instanceOperationRoutes = defineRoutes("Instances", (route, { queri
   route("POST /instances/:instance/start", OPERATE)
     .describe("startInstance", "Start an instance")
     .handle((request, reply) =>
-      submit(request, reply, "OP_INSTANCE_STARTUP", (one) => startByName(queries, one, { withoutData: request.body?.without_data })),
+      submit(request, reply, "OP_INSTANCE_STARTUP", (one) =>
+        startByName(queries, one, { withoutData: request.body?.without_data }),
+      ),
     );
 
   route("POST /instances/:instance/stop", OPERATE)

@@ -142,7 +142,11 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
     });
 
   route("POST /elastic-clusters/:id/start", OPERATE)
-    .describe("startScalingGroup", "Let a scaling group run in a rehearsal, or without its lost data", GROUP_PATH)
+    .describe(
+      "startScalingGroup",
+      "Let a scaling group run in a rehearsal, or without its lost data",
+      GROUP_PATH,
+    )
     .about("The job does not wait for the instances.")
     .handle((request, reply) => {
       const group = requireGroup(queries, request.params.id);

@@ -135,7 +135,10 @@ export function instanceCommands(program: Command): void {
     .action(async (instance: string, options: ConnectionOptions & { withoutData?: true }) => {
       const target = await targetOf(options);
       const body = options.withoutData && { body: { without_data: true } };
-      const job = await runJob(target, nativeRequest("POST /instances/:instance/start", { instance, ...body }));
+      const job = await runJob(
+        target,
+        nativeRequest("POST /instances/:instance/start", { instance, ...body }),
+      );
       const exitNote = await earlyExitNote(target, instance);
       print(options, job, () => `started instance ${escapeControls(instance)}${exitNote}`);
     });

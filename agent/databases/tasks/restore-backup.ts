@@ -20,7 +20,11 @@ import {
   whyTooLarge,
   whyUnreadable,
 } from "#shared/databases/backup-policy.ts";
-import { COPY_MS_MAX, type DumpLocation, type RestoreParams } from "#shared/databases/plans/backup-restore-reinitialize.ts";
+import {
+  COPY_MS_MAX,
+  type DumpLocation,
+  type RestoreParams,
+} from "#shared/databases/plans/backup-restore-reinitialize.ts";
 import { decrypt, readKeys } from "#agent/lib/backup-store/encryption.ts";
 import { fetchBackup, fetchManifest } from "#agent/lib/backup-store/download.ts";
 import { memoryBytesToLoad, verifyDump } from "#agent/databases/backups/verify-dump.ts";

@@ -123,7 +123,9 @@ function stepOf(
   const hold = groupHoldOf(view.registry, group);
   if (hold !== null) {
     const failure = `Scaling group ${group.name} ${describeHold(hold)}; see \`muster scaling-groups start --help\`.`;
-    return waiting.length === 0 ? null : { ...emptyStep(group), failure: failure.slice(0, FAILURE_CHARS_MAX) };
+    return waiting.length === 0
+      ? null
+      : { ...emptyStep(group), failure: failure.slice(0, FAILURE_CHARS_MAX) };
   }
   const isIdle = isAtRest(group, conditions);
   const spreadsTo = isIdle ? spreading.hostsFor(group, nowMs) : new Set<MemberId>();

@@ -93,7 +93,10 @@ export async function startProduction(stack: AsyncDisposableStack) {
   await untilSupportedLevel(...hosts);
   const on = (host: AgentProcess, script: string) => runShellOn(host, script, root);
   const [first] = hosts;
-  await writeFile(join(root, "app.yaml"), manifest(`http://127.0.0.1:${(receiver.address() as AddressInfo).port}/`));
+  await writeFile(
+    join(root, "app.yaml"),
+    manifest(`http://127.0.0.1:${(receiver.address() as AddressInfo).port}/`),
+  );
   const seeds = hosts.map(({ address, meshPort }) => `${address}:${meshPort}`).join();
   await on(
     first,
@@ -109,7 +112,8 @@ export async function startProduction(stack: AsyncDisposableStack) {
   await client.write(address, "who", "production");
   await on(first, "muster databases backup shop; muster databases backup ledger");
   // The registry is backed up after a new secret, and then contains everything above.
-  const saves = () => first.output.split("\n").filter((line) => line.includes("saved to the backup store")).length;
+  const saves = () =>
+    first.output.split("\n").filter((line) => line.includes("saved to the backup store")).length;
   for (const name of ["first", "second"]) {
     const before = saves();
     await on(first, `echo x | muster secrets set ${name}`);

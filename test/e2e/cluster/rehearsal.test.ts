@@ -59,7 +59,9 @@ test("a rehearsal beside the running cluster changes no byte of its bucket, and 
   await expect(on(first, "muster instances export clock")).rejects.toThrow();
   const follow = `muster databases create mirror --replicas 1 --from redis://${original.address}:${access.port}`;
   await expect(on(first, follow)).rejects.toThrow("is a rehearsal");
-  await expect(on(first, "muster scaling-groups resize api 3")).rejects.toThrow("until it is started by name");
+  await expect(on(first, "muster scaling-groups resize api 3")).rejects.toThrow(
+    "until it is started by name",
+  );
   await on(first, "muster instances create extra --image worker --env OSP_WHO=extra");
   expect(await on(first, "muster instances show billing")).toContain("until it is started by name");
   expect((await issuesOn(second)).find(({ kind }) => kind === "rehearsal")?.summary).toContain("billing");

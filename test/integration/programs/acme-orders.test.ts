@@ -85,25 +85,28 @@ async function setUp(lifetimeS = 3600) {
   return { registry, state, pebble: await useNewCa(), useNewCa, real, lead, pemOf, untilIssued };
 }
 
-test.each([false, true])("only a cluster that is no rehearsal prepares an order (rehearsal: %s)", async (isRehearsal) => {
-  const registry = new LocalRegistry();
-  registry.replace(withHosts(2, { level: 6 }).state);
-  const { state } = registry;
-  setSites(state, SHOP);
-  await registry.submit(setAcme({ accept_terms: "on" }), { by: "admin" });
-  if (isRehearsal) Object.assign(state, { cluster: { ...state.cluster, rehearsal: { started: [] } } });
-  const submit = vi.spyOn(registry, "submit");
-  new CertificateController({
-    registry,
-    secrets,
-    client: { placeOrder: vi.fn(), completeOrder: vi.fn() },
-    membership: balancingHosts(state),
-    clock: { now: () => epochMs(Date.now()) },
-    isLost: () => false,
-    log: new RecordingLog(),
-  }).run({ state, nowMs: 0 });
-  expect(submit).toHaveBeenCalledTimes(isRehearsal ? 0 : 1);
-});
+test.each([false, true])(
+  "only a cluster that is no rehearsal prepares an order (rehearsal: %s)",
+  async (isRehearsal) => {
+    const registry = new LocalRegistry();
+    registry.replace(withHosts(2, { level: 6 }).state);
+    const { state } = registry;
+    setSites(state, SHOP);
+    await registry.submit(setAcme({ accept_terms: "on" }), { by: "admin" });
+    if (isRehearsal) Object.assign(state, { cluster: { ...state.cluster, rehearsal: { started: [] } } });
+    const submit = vi.spyOn(registry, "submit");
+    new CertificateController({
+      registry,
+      secrets,
+      client: { placeOrder: vi.fn(), completeOrder: vi.fn() },
+      membership: balancingHosts(state),
+      clock: { now: () => epochMs(Date.now()) },
+      isLost: () => false,
+      log: new RecordingLog(),
+    }).run({ state, nowMs: 0 });
+    expect(submit).toHaveBeenCalledTimes(isRehearsal ? 0 : 1);
+  },
+);
 
 describe.runIf(HAS_PEBBLE)("ordering from Pebble", { timeout: 90_000 }, () => {
   test("a certificate that lives for seconds is renewed with a new key", async () => {

@@ -22,7 +22,9 @@ const ERRORS = {
 /** Runs a job whose task fails `failures` times. Returns the job, and how often the task ran. */
 async function run(work: string, error: AppError, failures: number, cancelsAt = Infinity) {
   const [registry, clock] = [new LocalRegistry(), new FakeClock()];
-  await registry.submit(makeCluster(makeMember(1, { peer: SELF, software_version: "0.2.0" })), { by: "agent" });
+  await registry.submit(makeCluster(makeMember(1, { peer: SELF, software_version: "0.2.0" })), {
+    by: "agent",
+  });
   await registry.submit({ type: "level.raise", to: 2 }, { by: "agent" });
   let runs = 0;
   const execute = async (): Promise<null> => {
@@ -31,13 +33,23 @@ async function run(work: string, error: AppError, failures: number, cancelsAt = 
     if (runs <= failures) throw error;
     return null;
   };
-  await using tasks = new HostTasks({ registry, clock, log: new RecordingLog() }, { self: SELF, handlers: [{ name: work, execute }] });
+  await using tasks = new HostTasks(
+    { registry, clock, log: new RecordingLog() },
+    { self: SELF, handlers: [{ name: work, execute }] },
+  );
   tasks.start();
   const steps = [{ do: "hosts" as const, work, timeout_ms: 3_600_000, tasks: [{ peer: SELF, params: {} }] }];
-  await registry.submit(jobCommand({ ops: [{ name: "TEST", params: {}, steps }] }, { name: "a" }), { by: "a" });
+  await registry.submit(jobCommand({ ops: [{ name: "TEST", params: {}, steps }] }, { name: "a" }), {
+    by: "a",
+  });
   const job = () => registry.state.jobs.get(1);
   await clock.until(() => hasEnded(job() ?? { status: "running" }), 3_600_000, 1000);
-  return { status: job()?.status, error: job()?.ops[0]?.error?.kind, log: job()?.log.map(({ text }) => text), runs };
+  return {
+    status: job()?.status,
+    error: job()?.ops[0]?.error?.kind,
+    log: job()?.log.map(({ text }) => text),
+    runs,
+  };
 }
 
 test.each([
@@ -63,5 +75,8 @@ test("a host that stays unreachable fails the job before its deadline, with that
 });
 
 test("a cancellation ends the retries", async () => {
-  expect(await run(RESTORE_TASK, ERRORS.election, Infinity, 3)).toMatchObject({ status: "canceled", runs: 3 });
+  expect(await run(RESTORE_TASK, ERRORS.election, Infinity, 3)).toMatchObject({
+    status: "canceled",
+    runs: 3,
+  });
 });

@@ -27,16 +27,29 @@ const WORKLOADS = {
 };
 
 function original(): RegistryLog {
-  const log = withReplicaSet(["a", "b", "c"], { level: 6, engine: "redis", set: { name: "shop", port: 10_007 } });
+  const log = withReplicaSet(["a", "b", "c"], {
+    level: 6,
+    engine: "redis",
+    set: { name: "shop", port: 10_007 },
+  });
   for (const [n, [name, more]] of Object.entries(WORKLOADS).entries()) {
-    log.must({ type: "instance.create", ...makeInstanceSpec(n), name, nics: [], host: "peer-2", ...more } as Command);
+    log.must({
+      type: "instance.create",
+      ...makeInstanceSpec(n),
+      name,
+      nics: [],
+      host: "peer-2",
+      ...more,
+    } as Command);
     log.must({ type: "instance.made", uuid: `i-${n}` });
   }
   return log;
 }
 
 function recovered({ isRehearsal = false, from = original() } = {}): RegistryLog {
-  const member = makeMember(90 + (from.state.cluster?.incarnation ?? 0), { software_version: versionOfLevel(6) });
+  const member = makeMember(90 + (from.state.cluster?.incarnation ?? 0), {
+    software_version: versionOfLevel(6),
+  });
   const incarnation = (from.state.cluster?.incarnation ?? 0) + 1;
   const state = recoverState(from.state, { member, uid: 1, at: epochMs(5000), incarnation, isRehearsal });
   // A new log numbers its commands from the start.
@@ -45,7 +58,8 @@ function recovered({ isRehearsal = false, from = original() } = {}): RegistryLog
 }
 
 const named = (log: RegistryLog, name: string) => instanceNamed(log.state, name) as Instance;
-const missing = (log: RegistryLog, name: string) => holdOf(log.state, named(log, name))?.missing.toSorted() ?? [];
+const missing = (log: RegistryLog, name: string) =>
+  holdOf(log.state, named(log, name))?.missing.toSorted() ?? [];
 
 function setPrimary({ state }: RegistryLog, node: string | null): void {
   const role = { former: null, host: null, next: null, released: false, position: null, version: 1 };
@@ -55,7 +69,7 @@ function setPrimary({ state }: RegistryLog, node: string | null): void {
 
 function start(log: RegistryLog, name: string, withoutData = false): void {
   for (const step of startByName(clusterViewOf(log, []), named(log, name), { withoutData }).steps)
-    if (step.do === "commands") for (const command of step.commands) log.must(command as Command);
+    if (step.do === "commands") for (const command of step.commands) log.must(command);
 }
 
 test("nothing is held in a cluster that was not recovered, although its database has no primary", () => {
@@ -96,7 +110,11 @@ test("only --without-data ends a wait early, also for the workload's users", () 
   start(log, "api");
   expect(missing(log, "api")).not.toEqual([]);
   start(log, "api", true);
-  expect([missing(log, "api"), missing(log, "web"), missing(log, "worker")]).toEqual([[], [], ["the database shop"]]);
+  expect([missing(log, "api"), missing(log, "web"), missing(log, "worker")]).toEqual([
+    [],
+    [],
+    ["the database shop"],
+  ]);
 });
 
 test("in a rehearsal, only a start by name lets an instance run", () => {
@@ -119,7 +137,7 @@ test("a rehearsal's registry has no address or identity of an original host, and
     ...from.state.nodes.values().map(({ uri }) => uri),
   ];
   expect(traces.filter((one) => text.includes(`"${one}"`))).toEqual([]);
-  expect([...state.members.values()].map(({ uid }) => uid).toSorted()).toEqual([1, 2, 3]);
+  expect(new Set(state.members.values().map(({ uid }) => uid))).toEqual(new Set([1, 2, 3]));
   expect(invariantViolations(state)).toEqual([]);
   expect(stateHash(decodeState(encodeState(state)))).toBe(stateHash(state));
   expect(stateHash(from.state)).toBe(before);

@@ -14,7 +14,15 @@ test("a store that is opened with a refusal can be read, and rejects every chang
   await writeFile(join(dataDir, "file"), "contents");
   const { signal } = new AbortController();
   const [deps, setting] = [{ clock: new FakeClock() }, { place: join(dataDir, "store"), dataDir, keepMs: 0 }];
-  const fields = { version: 1, host: "h", at: 1, job: null, clusterId: "c", keyId: null, checksum: "0".repeat(64) } as const;
+  const fields = {
+    version: 1,
+    host: "h",
+    at: 1,
+    job: null,
+    clusterId: "c",
+    keyId: null,
+    checksum: "0".repeat(64),
+  } as const;
   const backup = (id: string) => ({ directory: dataDir, files: ["file"], manifest: { ...fields, id } });
   await (await openStore(deps, setting, IMAGE_BACKUPS)).save(backup("old"), signal);
   const before = await readdir(setting.place, { recursive: true });
