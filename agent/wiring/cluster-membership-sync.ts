@@ -6,7 +6,7 @@ import type { ClusterIdentity } from "#agent/ports/cluster-stores.ts";
 import type { PeerAddresses, Transport } from "#agent/ports/mesh-transport.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { isVacant } from "#shared/registry/forget-original-hosts.ts";
+import { isVacant } from "#shared/registry/queries/rehearsal.ts";
 
 /** The registry plus its lifecycle methods. Implemented in agent/cluster/registry/registry-node.ts. */
 interface OwnedRegistry extends Registry {

@@ -106,7 +106,7 @@ export const ScalingGroupDetail = Type.Object({
       address: Nullable(Text),
       /** The instance's own name and status. Absent if it does not exist, and before 0.5. */
       observed: Type.Optional(
-        Type.Pick(InstanceDetail, ["name", "status", "state", "is_failing", "problem"]),
+        Type.Pick(InstanceDetail, ["name", "status", "state", "is_failing", "is_waiting", "problem"]),
       ),
     }),
   ),

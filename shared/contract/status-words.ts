@@ -4,7 +4,7 @@ import type { InstanceDetail } from "./workloads.ts";
 
 // The statuses that the CLI and the dashboard show. The API's own values are Ganeti's and Senlin's, and scripts rely on them.
 
-type InstanceFacts = Pick<InstanceDetail, "status" | "state" | "is_failing" | "health"> &
+type InstanceFacts = Pick<InstanceDetail, "status" | "state" | "is_failing" | "is_waiting" | "health"> &
   Partial<Pick<InstanceDetail, "problem">>;
 
 interface ShownStatus {
@@ -42,6 +42,7 @@ export function severityWord({ severity, advisory }: Issue): Issue["severity"] |
 
 export function instanceStatusWord(instance: InstanceFacts): string {
   const { status, state, is_failing: isFailing, health = "", problem } = instance;
+  if (instance.is_waiting) return "waiting";
   if (status !== "running" && status !== "ERROR_down") return INSTANCE_WORDS[status] ?? status;
   if (isFailing) return "failed";
   if (status === "running") return state === "up" ? (HEALTH_WORDS[health] ?? "running") : "stopping";

@@ -7,6 +7,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import type { Source } from "./desired-state.ts";
 import { DEFAULT_USER } from "./proxy-user-variants.ts";
 import { engineOfCfg } from "./database-spec.ts";
+import { wasRecovered } from "#shared/registry/queries/awaited-data.ts";
 
 interface Login {
   readonly user: string | null;
@@ -44,7 +45,7 @@ export function proxyAccessOf(
   const locations = nodeLocationsOf(registry);
   const [node] = nodes.flatMap(({ uuid }) => registry.nodes.get(uuid) ?? []);
   // After a recovery, a workload may be started without a database that no host runs yet.
-  const assumed = registry.cluster?.recoveredAt ? (engineOfCfg(node?.cfg ?? {}) ?? "redis") : undefined;
+  const assumed = wasRecovered(registry) ? (engineOfCfg(node?.cfg ?? {}) ?? "redis") : undefined;
   const [engine = assumed] = nodes.flatMap(({ uuid }) => locations.get(uuid)?.engine ?? []);
   if (port === undefined || engine === undefined || node === undefined) return null;
   const [user = null, password = null] = openLogins(node).user?.split(/:(.*)/s) ?? [];

@@ -7,7 +7,7 @@ import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { InstanceView } from "./status-views.ts";
-import { describeHold, holdOf } from "#shared/registry/queries/held-workloads.ts";
+import { describeHold, holdOf, type Hold } from "#shared/registry/queries/held-workloads.ts";
 
 /** Ganeti's auto-repair tags (harep(1)), which allow or block restarting an instance on another host. */
 const AUTOREPAIR_TAG_PREFIX = "ganeti:watcher:autorepair:";
@@ -95,6 +95,11 @@ export function whyNoFailover(registry: RegistryState, instance: Instance): stri
   return null;
 }
 
+/** Returns the hold of an instance that should run, and does not. */
+export function holdOfView(registry: RegistryState, { instance, status }: Pick<InstanceView, "instance" | "status">): Hold | null {
+  return instance.wanted === "up" && status !== "running" ? holdOf(registry, instance) : null;
+}
+
 /** Returns what keeps an instance from running as it should, or null. */
 export function problemOf(
   registry: RegistryState,
@@ -102,7 +107,7 @@ export function problemOf(
 ): string | null {
   if (report?.isHeld === true && instance.wanted === "up")
     return "the instance is stopped while a job uses its disks, and restarts afterwards";
-  const hold = instance.wanted === "up" && status !== "running" ? holdOf(registry, instance) : null;
+  const hold = holdOfView(registry, { instance, status });
   if (hold !== null) return `the instance ${describeHold(hold)}`;
   const isLost = status === "ERROR_nodedown" && instance.wanted === "up" && instance.host !== null;
   const waits = isLost ? whyNoFailover(registry, instance) : null;

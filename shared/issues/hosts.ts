@@ -22,11 +22,13 @@ import {
 } from "./rule-types.ts";
 import { undrain } from "./remedies.ts";
 import { instancesOn } from "#shared/registry/queries/host-load.ts";
+import { isVacant } from "#shared/registry/queries/rehearsal.ts";
 
 const AGENT_LOG = "journalctl -u muster -p warning -n 30 --no-pager";
 
 export function hostIssues(context: IssueContext): DetectedIssue[] {
-  const members = membersByUid(context.registry);
+  // A vacant slot has the name of an original host, to which no remedy may point.
+  const members = membersByUid(context.registry).filter((one) => !isVacant(one));
   return [
     ...hostDownIssues(context, members),
     ...wrongAddressIssues(context, members),

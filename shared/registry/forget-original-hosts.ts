@@ -2,15 +2,12 @@ import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import { recordDeleted, recordSet, type Touched } from "#shared/registry/reducers/result-types.ts";
 import type { RegistryState } from "./state.ts";
+import { VACANT_PREFIX } from "#shared/registry/queries/rehearsal.ts";
 
 // A rehearsal cannot contact the original hosts, because its registry has neither their addresses nor their identities.
 
 /** A vacant slot's `addr`. Nothing is placed on such a slot, so nothing connects to it. */
 const NO_ADDRESS = "0.0.0.0";
-const VACANT_PREFIX = "vacant-";
-
-/** Whether a member's slot waits for a host of the rehearsal. Its peer ID belongs to no agent. */
-export const isVacant = ({ peer }: { readonly peer: string }): boolean => peer.startsWith(VACANT_PREFIX);
 
 /**
  * Replaces each member by a vacant slot, as if an empty host had taken it. Its data is then lost, and a host can join

@@ -6,6 +6,7 @@ import type { StoredBackup } from "#shared/model/stored-backups.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import { backupToRestore, standingOf } from "#shared/registry/queries/usable-backups.ts";
 import { warningsAbout } from "#shared/lib/backup-choice.ts";
+import { isVacant } from "#shared/registry/queries/rehearsal.ts";
 
 /** Lists backups and the unreachable hosts. Queries all hosts, since backups stay behind when their subject moves. */
 export async function listAllBackups<M extends StoredBackup>(
@@ -15,7 +16,7 @@ export async function listAllBackups<M extends StoredBackup>(
   const queried = [...registry.members.keys()].filter((peer) => membership.isAlive(peer));
   const { backups = [], silent = [] } = (await listing?.survey(queried)) ?? {};
   const reported = new Set(queried).difference(new Set(silent));
-  const unreached = membersByUid(registry).filter(({ peer }) => !reported.has(peer));
+  const unreached = membersByUid(registry).filter((one) => !reported.has(one.peer) && !isVacant(one));
   return { backups, unreached: unreached.map(({ name }) => name) };
 }
 

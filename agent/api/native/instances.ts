@@ -10,7 +10,7 @@ import { INSTANCE_NAME_RULE, InstanceName } from "#shared/contract/manifest.ts";
 import { InstanceSpec } from "#shared/contract/manifest-fields.ts";
 import type { InstanceDetail, InstanceSummary } from "#shared/contract/workloads.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { problemOf } from "#shared/instances/failover.ts";
+import { holdOfView, problemOf } from "#shared/instances/failover.ts";
 import { planOnLeader } from "#shared/instances/leader-placement-steps.ts";
 import {
   instanceView,
@@ -199,6 +199,7 @@ function toSummary(
     uuid,
     status,
     is_failing: isFailing(queries, view),
+    ...(holdOfView(queries.registry, view) && { is_waiting: true }),
     ...(report?.health && { health: report.health.state }),
     state,
     host: host?.name ?? null,

@@ -10,7 +10,7 @@ import { clusterSubject, orderJobSpec, type ActionRequest } from "#shared/elasti
 import { balancerAddressesOf } from "#shared/elastic/balancer-backends.ts";
 import { profilesColocatedWith } from "#shared/elastic/colocation.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { problemOf } from "#shared/instances/failover.ts";
+import { holdOfView, problemOf } from "#shared/instances/failover.ts";
 import { instanceViews, isRunning, type InstanceView } from "#shared/instances/status-views.ts";
 import { pinImage } from "#shared/instances/image-offers.ts";
 import { isFailing } from "#shared/issues/instance-failure.ts";
@@ -305,7 +305,7 @@ function toDetail(queries: Queries, group: ElasticCluster): ScalingGroupDetail {
 function toObserved(queries: Queries, view: InstanceView) {
   const { name, wanted: state } = view.instance;
   const problem = problemOf(queries.registry, view);
-  return { name, status: view.status, state, is_failing: isFailing(queries, view), problem };
+  return { name, status: view.status, state, is_failing: isFailing(queries, view), ...(holdOfView(queries.registry, view) && { is_waiting: true as const }), problem };
 }
 
 /** Muster's own profile type calls its image `system`; Senlin's types call it `image`. */

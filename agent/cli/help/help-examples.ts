@@ -61,6 +61,7 @@ muster scaling-groups show workers
 muster scaling-groups update workers --image worker --port 8080 --health-path /health
 muster scaling-groups rollback workers
 muster scaling-groups restart workers
+muster scaling-groups start workers --without-data
 muster scaling-groups resize workers 5
 muster scaling-groups recover workers
 muster scaling-groups delete workers --dry-run
@@ -160,6 +161,7 @@ muster backup delete-incarnation 0a1b2c3d4e --dry-run
 muster backup save registry.backup --newest
 muster backup inspect registry.backup
 muster recover --file registry.backup
+muster recover --rehearsal --backup-path /mnt/backups --backup-key-file backup.key
 muster recover --s3-endpoint https://s3.example.com --s3-bucket backups --s3-key-file s3.key --dry-run
 
 muster nodes list

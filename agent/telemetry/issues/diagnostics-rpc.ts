@@ -23,6 +23,7 @@ import { RPC } from "./host-rpcs.ts";
 
 import { probeMemberPorts, probeWatchdog, measureSyncLatency } from "./port-and-disk-probes.ts";
 import { readOutput, type OutputChunk } from "./workload-output.ts";
+import { isRehearsal, isVacant } from "#shared/registry/queries/rehearsal.ts";
 
 const APPLIED_TIMEOUT_MS = 1000;
 const PROBE_TIMEOUT_MS = 4000;
@@ -99,8 +100,9 @@ export class MeshDiagnostics implements Diagnostics {
     const { transport, registry, membership, inventory, clock, certificate } = this.#deps;
     const { name: host, dataDir: directory } = this.#options;
     const { state } = registry;
-    const unresponsive = [...state.members.keys()].filter((peer) => !membership.isAlive(peer));
-    const members = this.#selectPeers([...unresponsive, ...state.members.keys()]).flatMap(
+    const peers = [...state.members.keys()].filter((peer) => !isVacant({ peer }));
+    const unresponsive = peers.filter((peer) => !membership.isAlive(peer));
+    const members = this.#selectPeers([...unresponsive, ...peers]).flatMap(
       (peer) => state.members.get(peer) ?? [],
     );
     const others = members.map(async (member) => {
@@ -182,6 +184,7 @@ export class MeshDiagnostics implements Diagnostics {
   async #backupDirectory(): Promise<DoctorMeasurements["backups"]> {
     const { dataDir, database } = this.#options;
     const { place: path, bucket, refusal } = database.backups;
+    if (isRehearsal(this.#deps.registry.state)) return undefined;
     if (refusal !== undefined) return { path, fault: refusal };
     if (bucket !== undefined) return undefined;
     this.#backupProbe ??= new BackupDirectory({ path, dataDir })

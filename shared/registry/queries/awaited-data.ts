@@ -21,8 +21,10 @@ export const AWAITS_DATA = "awaits_data";
 
 const byMark = defineIndex(({ metadata }: Instance) => [AWAITS_DATA in metadata ? AWAITS_DATA : undefined]);
 
-export function markedInstances({ instances }: State): Instance[] {
-  return [...byMark(instances).get(AWAITS_DATA)];
+export const wasRecovered = ({ cluster }: State): boolean => (cluster?.incarnation ?? 1) > 1;
+
+export function markedInstances(state: State): Instance[] {
+  return wasRecovered(state) ? [...byMark(state.instances).get(AWAITS_DATA)] : [];
 }
 
 /** Returns the command that ends an instance's wait for good. */

@@ -4,7 +4,7 @@ import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { addressTargetOf } from "./addresses.ts";
-import { awaitedReferences, awaitsDisks, markedInstances } from "./awaited-data.ts";
+import { awaitedReferences, awaitsDisks, markedInstances, wasRecovered } from "./awaited-data.ts";
 import { elasticNodeOf, nodesOfCluster } from "./elastic-clusters.ts";
 
 // Why a recovered cluster does not start a workload. A hold prevents starts, and stops nothing that runs.
@@ -12,7 +12,7 @@ import { elasticNodeOf, nodesOfCluster } from "./elastic-clusters.ts";
 type State = Readonly<RegistryState>;
 
 export interface Hold {
-  /** Whether the workload is in a rehearsal, and nobody has started it by name. */
+  /** Whether the workload is in a rehearsal, and has not been started by name. */
   readonly needsStart: boolean;
   /** Describes the data that is not back yet. */
   readonly missing: readonly string[];
@@ -20,6 +20,7 @@ export interface Hold {
 
 /** Returns what keeps an instance from starting, or null. A `before_release` is held like its workload. */
 export function holdOf(state: State, instance: Instance): Hold | null {
+  if (!wasRecovered(state)) return null;
   const owner = oneOffOwnerOf(instance);
   const target = owner === undefined ? null : addressTargetOf(state, owner);
   if (target !== null)
@@ -34,9 +35,8 @@ export function holdOf(state: State, instance: Instance): Hold | null {
  * not waited for, and a group may always shrink to nothing.
  */
 export function groupHoldOf(state: State, { id, desired }: ElasticCluster): Hold | null {
-  if (desired === 0) return null;
-  const nodes = state.cluster?.incarnation === 1 ? [] : nodesOfCluster(state, id);
-  const missing = nodes.flatMap(({ instance: uuid, due }) => {
+  if (desired === 0 || !wasRecovered(state)) return null;
+  const missing = nodesOfCluster(state, id).flatMap(({ instance: uuid, due }) => {
     const instance = state.instances.get(uuid);
     if (instance === undefined) return [];
     return due === "replace" ? awaitedReferences(state, instance) : missingFor(state, instance);

@@ -1,6 +1,7 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { isVacant } from "./rehearsal.ts";
 
 /** Hosts that fail within this time of each other have failed at once. */
 const AT_ONCE_MS = 300_000;
@@ -24,7 +25,7 @@ export function massFailureOf(
   { members, at }: Pick<RegistryState, "members" | "at">,
   isSilent: (peer: MemberId) => boolean,
 ): MassFailure | null {
-  const hosts = [...members.values()].filter((one) => one.status === "active" && !one.outOfService);
+  const hosts = [...members.values()].filter((one) => one.status === "active" && !one.outOfService && !isVacant(one));
   const timeOf = ({ failedAt }: Member): number => failedAt ?? at;
   const all = hosts.filter(({ peer }) => isSilent(peer)).toSorted((a, b) => timeOf(a) - timeOf(b));
   const replacementsMax = Math.ceil((hosts.length - all.length) / HOSTS_PER_REPLACEMENT);

@@ -65,6 +65,7 @@ test("a rehearsal beside the running cluster changes no byte of its bucket, and 
   await on(first, "muster instances create extra --image worker --env OSP_WHO=extra");
   expect(await on(first, "muster instances show billing")).toContain("until it is started by name");
   expect((await issuesOn(second)).find(({ kind }) => kind === "rehearsal")?.summary).toContain("billing");
+  expect(await on(first, "muster instances")).toMatch(/^clock +waiting /m);
   expect(await starts()).toEqual([]);
 
   // A workload that is started by name still waits for its data.

@@ -28,7 +28,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { isVacant } from "#shared/registry/forget-original-hosts.ts";
+import { isVacant } from "#shared/registry/queries/rehearsal.ts";
 
 const DOWNLOAD_TIMEOUT_MS = 60_000;
 
@@ -112,7 +112,7 @@ class CopyFinder {
     }
   }
 
-  /** A rehearsal asks nobody: the members are the original hosts, which may well be running. */
+  /** A rehearsal queries no member: they are the original hosts, which may well be running. */
   #membersOf(state: Readonly<RegistryState>): ReturnType<typeof memberTargets> {
     return this.#request.isRehearsal === true ? [] : memberTargets(state).filter((one) => !isVacant(one));
   }
