@@ -96,7 +96,10 @@ export function whyNoFailover(registry: RegistryState, instance: Instance): stri
 }
 
 /** Returns the hold of an instance that should run, and does not. */
-export function holdOfView(registry: RegistryState, { instance, status }: Pick<InstanceView, "instance" | "status">): Hold | null {
+export function holdOfView(
+  registry: RegistryState,
+  { instance, status }: Pick<InstanceView, "instance" | "status">,
+): Hold | null {
   return instance.wanted === "up" && status !== "running" ? holdOf(registry, instance) : null;
 }
 

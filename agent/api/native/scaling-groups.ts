@@ -305,7 +305,14 @@ function toDetail(queries: Queries, group: ElasticCluster): ScalingGroupDetail {
 function toObserved(queries: Queries, view: InstanceView) {
   const { name, wanted: state } = view.instance;
   const problem = problemOf(queries.registry, view);
-  return { name, status: view.status, state, is_failing: isFailing(queries, view), ...(holdOfView(queries.registry, view) && { is_waiting: true as const }), problem };
+  return {
+    name,
+    status: view.status,
+    state,
+    is_failing: isFailing(queries, view),
+    ...(holdOfView(queries.registry, view) && { is_waiting: true as const }),
+    problem,
+  };
 }
 
 /** Muster's own profile type calls its image `system`; Senlin's types call it `image`. */

@@ -155,7 +155,9 @@ async function recover(nodes: readonly string[], options: RecoverOptions): Promi
   if (options.rehearsal) await requireCurrentAgent(await targetOf(options));
   if (options.dryRun === true) {
     const outline = await previewRecovery(await targetOf(options), withAuth(body, credentials));
-    return print(options, outline, () => [formatRecoveryPreview(outline), ...(options.rehearsal ? [REHEARSAL_NOTE] : [])].join("\n"));
+    return print(options, outline, () =>
+      [formatRecoveryPreview(outline), ...(options.rehearsal ? [REHEARSAL_NOTE] : [])].join("\n"),
+    );
   }
   if (options.allowImages) await allowImages(await targetOf(options));
   if (store !== null) await warnAboutStoredBackup(await targetOf(options), withAuth(body, credentials));

@@ -25,7 +25,9 @@ export function massFailureOf(
   { members, at }: Pick<RegistryState, "members" | "at">,
   isSilent: (peer: MemberId) => boolean,
 ): MassFailure | null {
-  const hosts = [...members.values()].filter((one) => one.status === "active" && !one.outOfService && !isVacant(one));
+  const hosts = [...members.values()].filter(
+    (one) => one.status === "active" && !one.outOfService && !isVacant(one),
+  );
   const timeOf = ({ failedAt }: Member): number => failedAt ?? at;
   const all = hosts.filter(({ peer }) => isSilent(peer)).toSorted((a, b) => timeOf(a) - timeOf(b));
   const replacementsMax = Math.ceil((hosts.length - all.length) / HOSTS_PER_REPLACEMENT);

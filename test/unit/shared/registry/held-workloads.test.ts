@@ -155,10 +155,21 @@ test.each([false, true])("the recovery of a rehearsal is a rehearsal (with the f
 
 test("no vacant slot keeps the rehearsal of an older cluster from the level that older agents cannot join", () => {
   const copy = emptyState();
-  const lines = readFileSync(new URL("released-0.5.0.jsonl", import.meta.url), "utf8").trimEnd().split("\n");
+  const lines = readFileSync(new URL("released-0.5.0.jsonl", import.meta.url), "utf8")
+    .trimEnd()
+    .split("\n");
   for (const [i, line] of lines.entries())
-    applyEntry(copy, { index: i + 1, term: 1, kind: "command", data: (JSON.parse(line) as { data: string }).data });
+    applyEntry(copy, {
+      index: i + 1,
+      term: 1,
+      kind: "command",
+      data: (JSON.parse(line) as { data: string }).data,
+    });
   const { state } = recovered({ isRehearsal: true, from: new RegistryLog(copy) });
-  expect([state.level, membersBlockingLevel(state, 6, state.at), invariantViolations(state)]).toEqual([5, [], []]);
+  expect([state.level, membersBlockingLevel(state, 6, state.at), invariantViolations(state)]).toEqual([
+    5,
+    [],
+    [],
+  ]);
   expect(stateHash(decodeState(encodeState(state)))).toBe(stateHash(state));
 });
