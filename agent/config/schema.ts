@@ -215,6 +215,11 @@ const TABLE = {
   workload_ports_from: list(
     "who may connect to instance and replica ports: members, and further networks (CIDR); an empty list admits everyone; see docs/guides/NETWORKS.md",
   ),
+  image_retention: choice(
+    "whether to remove old unused image versions that `muster apply` added; auto is on, unless the cluster was created before 0.6; only for the whole cluster; see docs/guides/IMAGES.md",
+    ["auto", "on", "off"],
+    "auto",
+  ),
   "acme.accept_terms": choice(
     "whether you accept the terms of service of the CA at acme.directory, which lets muster order certificates for sites; only for the whole cluster; see docs/guides/SITES.md",
     ["on", "off"],

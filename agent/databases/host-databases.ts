@@ -209,6 +209,13 @@ export class Databases implements AsyncDisposable {
     return this.#hasInherited.promise;
   }
 
+  /** Returns the directories of former replicas, except one in which a declared database runs. */
+  async leftoverPaths(): Promise<readonly string[]> {
+    const isUsed = (path: string) =>
+      this.#entries.some(({ setting }) => `${setting.workDir}/`.startsWith(`${path}/`));
+    return (await this.#provisioned.formerPaths()).filter((path) => !isUsed(path));
+  }
+
   settingOf(uuid: string): EngineSetting | undefined {
     return this.#entries.find(({ localState }) => localState.current.uuid === uuid)?.setting;
   }

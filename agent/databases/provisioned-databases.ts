@@ -96,6 +96,16 @@ export class ProvisionedDatabases {
     return former;
   }
 
+  /** Returns the paths that are named like the retained data of removed databases. */
+  async formerPaths(): Promise<string[]> {
+    const names = existsSync(this.#directory) ? await readdir(this.#directory) : [];
+    const own = new Set((await this.#file.read()).databases.map(({ name }) => name));
+    const former = names.filter(
+      (name) => name.replace(/~\d+$/, "").endsWith(RETAINED_SUFFIX) && !own.has(name),
+    );
+    return former.map((name) => join(this.#directory, name));
+  }
+
   async #moveAside(path: string): Promise<void> {
     if (existsSync(path)) await rename(path, await this.#numbered(path));
   }

@@ -100,6 +100,7 @@ import { watchProgram } from "#agent/host/programs/find-program.ts";
 import { insideChecksOf } from "./inside-checks.ts";
 import { describeHold, holdOf } from "#shared/registry/queries/held-workloads.ts";
 import { isRehearsal } from "#shared/registry/queries/rehearsal.ts";
+import type { LeftoverPaths } from "#agent/ports/leftovers.ts";
 
 const InstanceTaskParams = Type.Object({ uuid: PlainUuid });
 const RecreateDisksParams = Type.Object({
@@ -443,6 +444,10 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
   reportBalancing(report: BalancerReport | undefined): void {
     this.#balancing = report;
     this.#changes.schedule();
+  }
+
+  get exports(): LeftoverPaths {
+    return { leftoverPaths: () => this.#exports.leftoverPaths(), onDeleted: () => this.#measure() };
   }
 
   get balancerOffer(): BalancerOffer {

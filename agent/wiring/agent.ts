@@ -31,6 +31,7 @@ import { HostShutdown } from "#agent/host/systemd/host-shutdown.ts";
 import { isHostShutdown, type StopCause } from "#agent/host/systemd/stop-cause.ts";
 import { isMember } from "#shared/cluster/bootstrap/state-machine.ts";
 import { startRegistryBackups, startStoreReporter } from "./registry-backups.ts";
+import { startBoundingData } from "./bounded-data.ts";
 import { restartTriggers } from "./restart-triggers.ts";
 import {
   openBalancers,
@@ -122,7 +123,8 @@ async function build(settings: LiveSettings, options: StartOptions, from?: Hando
   const services = await openServices(base, host, cluster, databases);
   const proxy = await openProxy(base, cluster);
   const firewall = stack.use(openFirewall(base, host, cluster, reports));
-  const served = { ...files, services, certificate, instances, reports, databases, firewall };
+  const bounded = startBoundingData(base, cluster, { instances, databases });
+  const served = { ...files, ...bounded, services, certificate, instances, reports, databases, firewall };
   const api = await buildApi(base, host, cluster, served);
 
   // Resume the previous agent run's bootstrap and cluster membership before accepting any request.
@@ -149,8 +151,7 @@ async function build(settings: LiveSettings, options: StartOptions, from?: Hando
     restartRequired: Promise.race([restart.required, databases.hasInherited]).then(() => listeners.hold()),
     reload: () => cluster.settingsReconciler.reload().then(api.reload),
     healthy: () => !running.disposed && cluster.replica.healthy(),
-    summary: () =>
-      systemdStatusLine(self.apiUrls, cluster.replica.state.cluster?.name ?? null, cluster.replica.status()),
+    summary: () => summaryOf(self.apiUrls, cluster.replica),
     stop: async (cause = "stop") => {
       ending = cause;
       if (isHostShutdown(cause)) await shutdown.prepare({ isReboot: cause === "reboot" });
@@ -166,6 +167,10 @@ async function build(settings: LiveSettings, options: StartOptions, from?: Hando
       });
     },
   };
+}
+
+function summaryOf(urls: readonly string[], registry: Registry): string {
+  return systemdStatusLine(urls, registry.state.cluster?.name ?? null, registry.status());
 }
 
 async function openContext(
@@ -277,6 +282,7 @@ async function startWorkloads(
     balancers,
     releaseTasks,
     storeIncarnations,
+    leftovers,
     restart,
     taskHandlers = () => [],
   }: {
@@ -286,6 +292,7 @@ async function startWorkloads(
     readonly balancers: Balancers;
     readonly releaseTasks: readonly TaskHandler[];
     readonly storeIncarnations: { readonly taskHandler: TaskHandler };
+    readonly leftovers: { readonly taskHandler: TaskHandler };
     readonly restart: { readonly handler: TaskHandler };
     readonly taskHandlers?: BuildTaskHandlers;
   },
@@ -311,6 +318,7 @@ async function startWorkloads(
     storeIncarnations.taskHandler,
     ...lvm,
     deletionHook,
+    leftovers.taskHandler,
     restart.handler,
   ];
   stack.use(new HostTasks(parts, { self: mesh.self, handlers: [...own, ...taskHandlers(parts)] })).start();

@@ -33,6 +33,7 @@ import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import type { ImageFiles } from "#agent/ports/images.ts";
 import type { InstanceManager } from "#agent/instances/instance-manager.ts";
 import type { IncarnationListing } from "#agent/ports/backup-store.ts";
+import type { LeftoverListing } from "#agent/ports/leftovers.ts";
 
 /** The REST API's listeners and the components behind them. */
 export interface ApiComponents {
@@ -92,7 +93,7 @@ export async function buildApi(
   {
     certificate,
     ...parts
-  }: Pick<ServerDeps, "services" | "instances" | "imageFiles" | "storeIncarnations"> &
+  }: Pick<ServerDeps, "services" | "instances" | "imageFiles" | "storeIncarnations" | "leftovers"> &
     LocalWorkloads & { readonly certificate: OwnCertificate },
 ): Promise<ApiComponents> {
   const { config, clock, part } = base;
@@ -217,6 +218,7 @@ interface ServerDeps extends BootstrapComponents {
   readonly instances: Pick<InstanceManager, "consoles" | "usages" | "backups" | "retainedFiles">;
   readonly imageFiles: ImageFiles;
   readonly storeIncarnations: IncarnationListing;
+  readonly leftovers: LeftoverListing;
   readonly inventory: Host["inventory"];
   readonly certificate: CertificateRenewer;
   readonly authority: ClusterCa;
@@ -257,6 +259,7 @@ function buildServer(
       usages: instances.usages,
       instanceBackups: instances.backups.mesh,
       retainedFiles: instances.retainedFiles,
+      leftovers: served.leftovers,
       imageFiles: served.imageFiles,
       storeIncarnations: served.storeIncarnations,
       secrets: logins.secrets,

@@ -21,6 +21,7 @@ import { certificateStatusesOf } from "#shared/acme/certificate-status.ts";
 import type { BackupHealth, StoreBackupHealth } from "#agent/ports/registry-backup.ts";
 import type { LocalInstances } from "#agent/ports/instances.ts";
 import type { WorkloadLogQuery } from "#agent/ports/issues-and-diagnostics.ts";
+import type { LeftoverMonitor } from "#agent/telemetry/issues/leftover-monitor.ts";
 
 export interface LocalWorkloads {
   readonly databases: Pick<Databases, "settingOf">;
@@ -28,6 +29,7 @@ export interface LocalWorkloads {
   readonly images: Pick<RegistryImages, "lostFiles">;
   readonly storeBackups: StoreBackupHealth;
   readonly firewall: Pick<WorkloadFirewall, "issues">;
+  readonly leftoverMonitor: Pick<LeftoverMonitor, "issues">;
 }
 
 /** Builds issue detection and diagnostics for operators. Nothing is checked until this host is running. */
@@ -67,6 +69,7 @@ export function openIssues(
     backups,
     storeBackups,
     firewall,
+    leftoverMonitor: parts.leftoverMonitor,
     log: part("issues"),
   };
   const options = settings.options(({ database }) => ({

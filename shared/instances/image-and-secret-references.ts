@@ -1,6 +1,8 @@
 import { byText } from "#shared/lib/canonical-json.ts";
 import type { Reference } from "#shared/model/references.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import type { InstanceBackup } from "#shared/model/instance-backups.ts";
+import { isOwnBackup } from "#shared/registry/queries/backup-ids.ts";
 import { findImageVersion } from "#shared/registry/queries/images.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import { usersOfImages, usersOfSecrets } from "#shared/registry/queries/workload-references.ts";
@@ -42,6 +44,15 @@ export function findReferences({
     for (const { name, system } of membership.view(peer).report?.instances?.exports ?? [])
       add(["images", system], { kind: "export", name });
   return found;
+}
+
+/** Returns the image versions of this cluster's backups of instances. The registry does not know those. */
+export function imagesOfBackups(
+  state: Readonly<RegistryState>,
+  backups: readonly Omit<InstanceBackup, "files">[],
+): ReadonlySet<string> {
+  const images = backups.flatMap((one) => (isOwnBackup(state, one) ? [one.spec["image"]] : []));
+  return new Set(images.filter((image) => typeof image === "string"));
 }
 
 /** Yields the specs from which instances may be created later, each with its holder. */

@@ -12,6 +12,7 @@ import { portAdmissionIssues } from "./port-admission.ts";
 import { settingsIssues } from "./settings.ts";
 import { shardingIssues } from "./sharding.ts";
 import { siteCertificateIssues } from "./site-certificates.ts";
+import { unboundedDataIssues } from "./unbounded-data.ts";
 import { uncoveredDataIssues } from "./uncovered-data.ts";
 import { workloadIssues } from "./workloads.ts";
 import { heldWorkloadIssues } from "./held-workloads.ts";
@@ -33,6 +34,7 @@ const RULES = [
   portAdmissionIssues,
   backupGapIssues,
   uncoveredDataIssues,
+  unboundedDataIssues,
 ];
 /** The issues about what a rehearsal leaves undone on purpose. */
 const NOT_IN_REHEARSALS = /backup|backed_up|^site_certificate_/;

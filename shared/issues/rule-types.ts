@@ -87,8 +87,10 @@ export const ISSUE_KINDS = {
   workload_ports_public: "warning",
   backups_stay_on_hosts: "warning",
   backups_lack_login_keys: "warning",
-  older_disks_not_backed_up: "warning",
+  backups_lack_older_disks: "warning",
   elastic_inherited_behavior: "warning",
+  images_never_expire: "warning",
+  leftovers_take_space: "warning",
 } as const;
 type IssueKind = keyof typeof ISSUE_KINDS;
 
@@ -98,8 +100,10 @@ export const ADVISORY_KINDS: ReadonlySet<string> = new Set<IssueKind>([
   "workload_ports_public",
   "backups_stay_on_hosts",
   "backups_lack_login_keys",
-  "older_disks_not_backed_up",
+  "backups_lack_older_disks",
   "elastic_inherited_behavior",
+  "images_never_expire",
+  "leftovers_take_space",
 ]);
 
 /** The output of an issue rule. See `Issue` in the model. */

@@ -70,7 +70,7 @@ export function uncoveredDataIssues(context: IssueContext): DetectedIssue[] {
 
 const OLDER = {
   ...TEXTS.unscheduled,
-  kind: "older_disks_not_backed_up",
+  kind: "backups_lack_older_disks",
   summary: "There are no regular backups of the volumes or disks of",
 } as const;
 

@@ -10,6 +10,7 @@ const TITLES: Readonly<Record<string, string | ((params: Params) => string)>> = 
   APPLY: manifestTitle,
   RESTART_AGENTS: "Restart agents",
   DRAIN_HOST: "Drain host %",
+  DELETE_LEFTOVER: "Delete leftover %",
 
   CREATE_DATABASE: "Create database %",
   CHANGE_DATABASE: "Change database %",

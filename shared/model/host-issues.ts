@@ -27,6 +27,7 @@ export type HostIssueKind =
   | "authority_unreadable"
   | "backup_failed"
   | "backup_gap"
+  | "leftovers"
   | "firewall_failed"
   | "ports_public"
   | "logins_unreadable"

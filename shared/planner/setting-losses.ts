@@ -10,6 +10,7 @@ import { assignedSettings } from "#shared/registry/queries/settings.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { sitesOf } from "#shared/registry/queries/sites.ts";
 import { backupIntervalOf } from "#shared/registry/queries/backup-intervals.ts";
+import { IMAGE_RETENTION_SETTING, UNUSED_VERSIONS_KEPT } from "#shared/registry/queries/image-retention.ts";
 
 type State = Readonly<RegistryState>;
 /** Whether a host's own file, environment or flags override a setting. False if that is unknown. */
@@ -87,6 +88,21 @@ const RULES: Readonly<Record<string, Rule>> = {
     matters: hasDatabases,
     lossOf: ({ to, hosts }) =>
       to === 0 && requestedLoss("data", `Automatic database backups stop on ${hosts}.`),
+  },
+  [IMAGE_RETENTION_SETTING]: {
+    matters: ({ images }) => images.values().some(({ expires }) => expires),
+    lossOf: ({ from = "auto", to = "auto" }, { cluster }) => {
+      const isOn = (value: SettingValue) =>
+        value === "on" || (value === "auto" && !cluster?.predatesImageRetention);
+      return (
+        isOn(to) &&
+        !isOn(from) &&
+        requestedLoss(
+          "data",
+          `Of the unused image versions that a manifest added, only the ${UNUSED_VERSIONS_KEPT} newest of each image stay.`,
+        )
+      );
+    },
   },
   "database.backup_path": BACKUP_LOCATION,
   "database.backup_s3_endpoint": BACKUP_LOCATION,

@@ -20,6 +20,7 @@ export const RISKS: ReadonlyMap<string, Risk> = new Map([
   ["POST /muster/v1/leave", "requested"],
   ["POST /muster/v1/cluster/yield", "requested"],
   ["DELETE /muster/v1/backup-incarnations/:tag", "requested"],
+  ["POST /muster/v1/leftovers/delete", "requested"],
   ["POST /muster/v1/lost-data/:uuid/restore", "requested"],
   ["POST /muster/v1/databases/:node/renew", "requested"],
   ["POST /muster/v1/databases/:node/restore", "requested"],

@@ -7,10 +7,34 @@ import { membersByUid } from "#shared/registry/queries/members.ts";
 import { backupToRestore, standingOf } from "#shared/registry/queries/usable-backups.ts";
 import { warningsAbout } from "#shared/lib/backup-choice.ts";
 import { isVacant } from "#shared/registry/queries/rehearsal.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+
+export type HostsView = Pick<Queries, "registry" | "membership"> & {
+  readonly agent: { readonly peer: MemberId };
+};
+
+/** Asks all hosts for the files that they keep. Returns those newest first, and the hosts that did not respond. */
+export async function askAllHosts<T extends { readonly at: number }>(
+  { registry, membership }: HostsView,
+  ask: (peer: MemberId) => Promise<readonly T[] | null> | undefined,
+) {
+  const responses = await Promise.all(
+    membersByUid(registry).filter((member) => !isVacant(member)).map(async ({ peer, name: host }) => {
+      const files = membership.isAlive(peer) ? await ask(peer) : null;
+      return { peer, host, files };
+    }),
+  );
+  return {
+    found: responses
+      .flatMap(({ files, ...holder }) => (files ?? []).map((one) => ({ ...one, ...holder })))
+      .toSorted((a, b) => b.at - a.at),
+    unreached: responses.filter(({ files }) => files === null).map(({ host }) => host),
+  };
+}
 
 /** Lists backups and the unreachable hosts. Queries all hosts, since backups stay behind when their subject moves. */
 export async function listAllBackups<M extends StoredBackup>(
-  { registry, membership }: Queries,
+  { registry, membership }: HostsView,
   listing: BackupListing<M> | undefined,
 ) {
   const queried = [...registry.members.keys()].filter((peer) => membership.isAlive(peer));
@@ -68,7 +92,7 @@ export function warningsOf(backup: Pick<Chosen<StoredBackup>, "warnings"> | null
 
 /** Like `listAllBackups`, but lists a bucket only once if all hosts that respond use one. */
 export async function listStoredBackups<M extends StoredBackup>(
-  queries: Queries,
+  queries: HostsView,
   listing: BackupListing<M> | undefined,
 ): ReturnType<typeof listAllBackups<M>> {
   const { registry, membership, agent } = queries;

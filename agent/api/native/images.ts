@@ -9,12 +9,13 @@ import { liveReportOf } from "#shared/instances/cluster-view.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import { imageAddition, maskedDefinition } from "#shared/manifest/sections/images.ts";
 import { filesOf, imageId, type ImageDefinition } from "#shared/model/images.ts";
-import { findReferences } from "#shared/instances/image-and-secret-references.ts";
+import { findReferences, imagesOfBackups } from "#shared/instances/image-and-secret-references.ts";
 import { allImageVersions } from "#shared/registry/queries/images.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import { IMAGES_SINCE } from "#shared/registry/records/image.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
+import { listStoredBackups } from "./backup-lookup.ts";
 import { ADMIN_READ, defineRoutes, READ_CLUSTER, WRITE } from "./route-access.ts";
 import { architectureOf } from "#shared/instances/image-offers.ts";
 
@@ -25,65 +26,72 @@ const READ_IMAGES: FastifyContextConfig = {
 const FILE_PATH = { pathParams: { checksum: "The file's SHA-256, in hex." } };
 
 /** Routes for the images in the registry, and for their files. */
-export const imageRoutes = defineRoutes("Images and secrets", (route, { commands, queries, imageFiles }) => {
-  const requireSupport = (): void =>
-    requireRulesLevel(queries.registry, IMAGES_SINCE, "images in the registry");
+export const imageRoutes = defineRoutes(
+  "Images and secrets",
+  (route, { commands, queries, imageFiles, instanceBackups }) => {
+    const requireSupport = (): void =>
+      requireRulesLevel(queries.registry, IMAGES_SINCE, "images in the registry");
 
-  route("GET /images", READ_IMAGES)
-    .describe("listImages", "List the images in the registry and in the hosts' settings")
-    .handle(async (request) => {
-      requireSupport();
-      return { images: listImages(queries, canSeeSecrets(request)), ...describeHosts(queries) };
-    });
+    route("GET /images", READ_IMAGES)
+      .describe("listImages", "List the images in the registry and in the hosts' settings")
+      .handle(async (request) => {
+        requireSupport();
+        return { images: listImages(queries, canSeeSecrets(request)), ...describeHosts(queries) };
+      });
 
-  route("POST /images", WRITE)
-    .describe("addImage", "Add a version of an image, unless the newest is the same")
-    .about("Upload each file first, and name it by its `checksum`; or give its `url` and `checksum`.")
-    .handle(async (request) => {
-      requireSupport();
-      const { name, ...spec } = request.body;
-      const command = imageAddition(queries, ["image"], name, spec);
-      await requireFiles(imageFiles, [command.definition]);
-      await commands.submit(command, writeContext(request, { topic: "images", id: "" }));
-      const id = imageId(name, command.version);
-      const added = listImages(queries, true).find((one) => one.id === id);
-      if (added === undefined) throw new AppError("not_found", { what: `the image ${id}` });
-      return added;
-    });
+    route("POST /images", WRITE)
+      .describe("addImage", "Add a version of an image, unless the newest is the same")
+      .about("Upload each file first, and name it by its `checksum`; or give its `url` and `checksum`.")
+      .handle(async (request) => {
+        requireSupport();
+        const { name, ...spec } = request.body;
+        const command = imageAddition(queries, ["image"], name, spec);
+        await requireFiles(imageFiles, [command.definition]);
+        await commands.submit(command, writeContext(request, { topic: "images", id: "" }));
+        const id = imageId(name, command.version);
+        const added = listImages(queries, true).find((one) => one.id === id);
+        if (added === undefined) throw new AppError("not_found", { what: `the image ${id}` });
+        return added;
+      });
 
-  route("DELETE /images/:image", WRITE)
-    .describe("removeImage", "Remove all versions of an image, or one")
-    .with({ pathParams: { image: "`NAME` or `NAME+VERSION`." } })
-    .handle(async (request) => {
-      requireSupport();
-      const { image } = request.params;
-      const versions = listImages(queries, false).filter(({ id, name }) => [id, name].includes(image));
-      if (versions.length === 0) throw new AppError("not_found", { what: `the image ${image}` });
-      const chosen = request.query.unused
-        ? versions.slice(0, -1).filter((one) => usersOf(one).length === 0)
-        : versions;
-      const ids = chosen.map(({ id }) => id);
-      await commands.submit(
-        { type: "image.remove", ids },
-        writeContext(request, { topic: "images", id: "" }),
-      );
-      return { removed: ids };
-    });
+    route("DELETE /images/:image", WRITE)
+      .describe("removeImage", "Remove all versions of an image, or one")
+      .with({ pathParams: { image: "`NAME` or `NAME+VERSION`." } })
+      .handle(async (request) => {
+        requireSupport();
+        const { image } = request.params;
+        const { backups = [] } = request.query.unused
+          ? await listStoredBackups(queries, instanceBackups)
+          : {};
+        const backedUp = imagesOfBackups(queries.registry, backups);
+        const versions = listImages(queries, false).filter(({ id, name }) => [id, name].includes(image));
+        if (versions.length === 0) throw new AppError("not_found", { what: `the image ${image}` });
+        const chosen = request.query.unused
+          ? versions.slice(0, -1).filter((one) => usersOf(one).length === 0 && !backedUp.has(one.id))
+          : versions;
+        const ids = chosen.map(({ id }) => id);
+        await commands.submit(
+          { type: "image.remove", ids },
+          writeContext(request, { topic: "images", id: "" }),
+        );
+        return { removed: ids };
+      });
 
-  route("PUT /image-files/:checksum", WRITE)
-    .describe("uploadImageFile", "Upload the next chunk of a file", FILE_PATH)
-    .about(
-      "Send the chunks in order, through any agent. A file that no image names is deleted after an hour.",
-    )
-    .handle(async ({ params, body }) => {
-      requireSupport();
-      return { complete: await imageFiles.write(params.checksum, body) };
-    });
+    route("PUT /image-files/:checksum", WRITE)
+      .describe("uploadImageFile", "Upload the next chunk of a file", FILE_PATH)
+      .about(
+        "Send the chunks in order, through any agent. A file that no image names is deleted after an hour.",
+      )
+      .handle(async ({ params, body }) => {
+        requireSupport();
+        return { complete: await imageFiles.write(params.checksum, body) };
+      });
 
-  route("GET /image-files/:checksum", ADMIN_READ)
-    .describe("downloadImageFile", "Download a chunk of a file", FILE_PATH)
-    .handle(async ({ params, query }) => imageFiles.read(params.checksum, query.offset ?? 0));
-});
+    route("GET /image-files/:checksum", ADMIN_READ)
+      .describe("downloadImageFile", "Download a chunk of a file", FILE_PATH)
+      .handle(async ({ params, query }) => imageFiles.read(params.checksum, query.offset ?? 0));
+  },
+);
 
 /** Returns the checksums of the uploaded files that these images need and no live host has. */
 export async function missingFiles(
@@ -111,7 +119,7 @@ export async function requireFiles(
 
 function listImages(queries: Queries, showsSecrets: boolean): Image[] {
   const references = findReferences(queries).images;
-  return allImageVersions(queries.registry).map(({ definition, createdAt, ...image }) => ({
+  return allImageVersions(queries.registry).map(({ definition, createdAt, expires: _expires, ...image }) => ({
     ...image,
     ...(showsSecrets ? definition : maskedDefinition(definition)),
     created_at_ms: createdAt,

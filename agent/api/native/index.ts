@@ -55,6 +55,7 @@ import { retainedFileRoutes } from "./retained-files.ts";
 import type { NativeDeps } from "./native-deps.ts";
 import { backupCoverageRoutes } from "./backup-coverage.ts";
 import { backupIncarnationRoutes } from "./backup-incarnations.ts";
+import { leftoverRoutes } from "./leftovers.ts";
 
 /** muster's own API, for the CLI, probes and other agents: docs/reference/api/native.md. */
 export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }> = async (app, deps) => {
@@ -81,6 +82,7 @@ export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }>
   await app.register(backupRoutes, options);
   await app.register(backupCoverageRoutes, options);
   await app.register(backupIncarnationRoutes, options);
+  await app.register(leftoverRoutes, options);
   await app.register(tokenRoutes, options);
   await app.register(loginTokenRoutes, options);
   await app.register(auditRoutes, options);

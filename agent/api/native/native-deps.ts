@@ -10,6 +10,7 @@ import type { LocalServices } from "#agent/ports/services.ts";
 import type { ClusterSettings } from "#agent/ports/settings.ts";
 import type { BackupHeader } from "#shared/contract/registry-backup-format.ts";
 import type { InstanceBackup } from "#shared/model/instance-backups.ts";
+import type { LeftoverListing } from "#agent/ports/leftovers.ts";
 
 export interface NativeDeps extends ApiDeps {
   /** The cluster's incarnation as this agent has it on disk; null before it is in a cluster. */
@@ -33,6 +34,8 @@ export interface NativeDeps extends ApiDeps {
   readonly storeIncarnations?: IncarnationListing;
   /** Lists the hosts' retained files. If absent, none are listed. */
   readonly retainedFiles?: RetainedFileListing;
+  /** Lists the hosts' leftover directories. If absent, none are listed. */
+  readonly leftovers?: LeftoverListing;
   /** Source of recent metrics. If absent, the metric history routes are disabled. */
   readonly metricHistory?: RecentHistory;
   /** Reads the agents' logs. If absent, the API returns them empty. */

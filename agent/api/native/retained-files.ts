@@ -3,9 +3,9 @@ import { restoreRetained } from "#shared/instances/retained-file-plans.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import { RETAINED_FILES_SINCE } from "#shared/model/retained-files.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
-import { membersByUid } from "#shared/registry/queries/members.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
+import { askAllHosts } from "./backup-lookup.ts";
 import { requireInstance } from "./instances.ts";
 import { JOB_NOTE } from "./jobs.ts";
 import type { NativeDeps } from "./native-deps.ts";
@@ -61,21 +61,6 @@ export const retainedFileRoutes = defineRoutes("Instances", (route, deps) => {
     });
 });
 
-/** Asks all hosts for their retained files. Returns those newest first, and the hosts that did not respond. */
-async function survey(
-  { queries: { registry, membership }, retainedFiles }: NativeDeps,
-  match: string | null,
-) {
-  const responses = await Promise.all(
-    membersByUid(registry).map(async ({ peer, name: host }) => {
-      const files = membership.isAlive(peer) ? await retainedFiles?.on(peer, match) : null;
-      return { peer, host, files };
-    }),
-  );
-  return {
-    found: responses
-      .flatMap(({ files, ...holder }) => (files ?? []).map((one) => ({ ...one, ...holder })))
-      .toSorted((a, b) => b.at - a.at),
-    unreached: responses.filter(({ files }) => files === null).map(({ host }) => host),
-  };
+function survey({ queries, retainedFiles }: NativeDeps, match: string | null) {
+  return askAllHosts(queries, (peer) => retainedFiles?.on(peer, match));
 }

@@ -2,6 +2,7 @@ import type { Command } from "commander";
 
 import { coverageCommand } from "#agent/cli/backups/backup-coverage.ts";
 import { incarnationCommands } from "#agent/cli/backups/backup-incarnations.ts";
+import { leftoverCommands } from "#agent/cli/backups/leftovers.ts";
 import { restoreLostCommand } from "#agent/cli/backups/restore-lost.ts";
 import { CliError } from "#agent/cli/client/api-client.ts";
 import {
@@ -21,6 +22,7 @@ export function backupCommands(program: Command): void {
   coverageCommand(backup);
   restoreLostCommand(backup);
   incarnationCommands(backup);
+  leftoverCommands(backup);
 
   clientCommand(backup, "save", "save the agent's copy of the registry to a new file")
     .argument("<file>", "file to create; protect it as you would the users' passwords")

@@ -19,7 +19,7 @@ export const RISKY_COMMANDS: readonly (readonly string[])[] = [
   ["databases", "logins", "rotate"],
   ["databases", "logins", "remove"],
   ...Object.entries({
-    backup: ["restore-lost", "delete-incarnation"],
+    backup: ["restore-lost", "delete-incarnation", "delete-leftovers"],
     databases: ["scale", "switchover", "upgrade", "change", "cutover", "restore", "resync", "delete"],
     instances: [
       "stop",

@@ -158,6 +158,8 @@ muster backup list
 muster backup restore-lost --dry-run
 muster backup incarnations
 muster backup delete-incarnation 0a1b2c3d4e --dry-run
+muster backup leftovers
+muster backup delete-leftovers export/host1/web --dry-run
 muster backup save registry.backup --newest
 muster backup inspect registry.backup
 muster recover --file registry.backup

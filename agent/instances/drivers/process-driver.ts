@@ -48,7 +48,7 @@ import { findOverMemoryLimit } from "./process-stats.ts";
 import { InstancePortAllocator } from "./port-allocator.ts";
 import { readOutputLog } from "./output-reader.ts";
 import { resolveProgram, instanceEnvironment, ownVariables, withImagePath } from "./program-environment.ts";
-import { directorySizeBytes } from "./directory-size.ts";
+import { directorySizeBytes } from "#agent/lib/directory-size.ts";
 import { usageOf } from "./resource-usage.ts";
 import { exists } from "./file-exists.ts";
 import { SECRETS_MOUNT_POINT } from "#agent/ports/privileged.ts";

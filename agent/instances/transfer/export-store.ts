@@ -102,6 +102,20 @@ export class Exports {
       .slice(0, EXPORTS_PER_HOST_MAX);
   }
 
+  /** Returns the directories of this cluster's exports. One from before 0.4 does not name its cluster. */
+  async leftoverPaths(): Promise<readonly string[]> {
+    // A host that may not write to the directory must not delete from it either.
+    if ((this.#refusal?.() ?? null) !== null) return [];
+    const own = [undefined, this.#deps.registry.state.cluster?.id];
+    const paths = [];
+    for (const name of ((await readdir(this.#rootDirectory).catch(ignoreMissing)) ?? []).filter(isComplete)) {
+      const found = await readManifest(join(this.#rootDirectory, name)).catch(() => null);
+      if (found?.name.toLowerCase() === name && own.includes(found.cluster))
+        paths.push(this.directoryOf(name));
+    }
+    return paths;
+  }
+
   /** Runs the export task on the host that will store the export. */
   async write({ params, signal }: HostTask): Promise<null> {
     const { uuid, from } = parseOrBadRequest(ExportParams, params);

@@ -41,6 +41,7 @@ interface Deps extends CheckDeps {
   readonly backups: Pick<BackupHealth, "failure">;
   readonly storeBackups?: StoreBackupHealth;
   readonly firewall?: { readonly issues: readonly IssueObservation[] };
+  readonly leftoverMonitor?: { readonly issues: readonly IssueObservation[] };
   readonly certificate: () => LocalAgentStatus["certificate"];
 }
 
@@ -128,6 +129,7 @@ export class HostIssueMonitor implements LocalHostIssues, Disposable {
     // A trial's hosts share the addresses of a developer's machine.
     seen.push(
       ...(this.#deps.firewall?.issues ?? []).filter(({ kind }) => !this.#isTrial || kind !== "ports_public"),
+      ...(this.#deps.leftoverMonitor?.issues ?? []),
     );
     // An empty list would claim that this host's databases work.
     const { engines = [] } = (this.#databaseCheck.firstMs === null && registry.state.members.get(self)) || {};

@@ -3,6 +3,7 @@ import { Type } from "typebox";
 import { BackupCoverage } from "#shared/contract/backup-coverage.ts";
 import { StoredIncarnationList } from "#shared/contract/backup-incarnations.ts";
 import { StartedJob } from "#shared/contract/databases.ts";
+import { Leftover } from "#shared/model/leftovers.ts";
 
 /** The native routes for the backups of all data. */
 export const BACKUP_ROUTES = {
@@ -10,6 +11,15 @@ export const BACKUP_ROUTES = {
   "GET /backup-incarnations": { response: { 200: StoredIncarnationList } },
   "DELETE /backup-incarnations/:tag": {
     params: Type.Object({ tag: Type.String({ minLength: 1, maxLength: 128 }) }),
+    response: { 202: StartedJob },
+  },
+  "GET /leftovers": {
+    response: {
+      200: Type.Object({ leftovers: Type.Array(Leftover), not_reached: Type.Array(Type.String()) }),
+    },
+  },
+  "POST /leftovers/delete": {
+    body: Type.Object({ ids: Type.Array(Type.String({ maxLength: 1024 }), { minItems: 1, maxItems: 32 }) }),
     response: { 202: StartedJob },
   },
   "POST /lost-data/:uuid/restore": {

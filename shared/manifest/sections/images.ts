@@ -27,6 +27,7 @@ import {
 import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import { withStableRelease } from "#shared/registry/reducers/desired-state-updates.ts";
 import { requireRulesLevelFor } from "#shared/registry/rules-level-requirements.ts";
+import { IMAGE_RETENTION_SINCE } from "#shared/registry/records/image.ts";
 
 /** Hides the query of a URL, which may be a signature, and passwords in the arguments. */
 export function maskedDefinition(definition: ImageDefinition): ImageDefinition {
@@ -111,7 +112,15 @@ export function imageAddition(
   return addition;
 }
 
-export function planImage(draft: Draft, path: DocumentPath, command: CommandOf<"image.add">): void {
+/** @param isPinned Whether the manifest lists the version by its number, which keeps it from expiring. */
+export function planImage(
+  draft: Draft,
+  path: DocumentPath,
+  addition: CommandOf<"image.add">,
+  isPinned = false,
+): void {
+  const expires = !isPinned && draft.state.level >= IMAGE_RETENTION_SINCE;
+  const command = { ...addition, ...(expires && { expires }) };
   const name = imageId(command.name, command.version);
   if (isSame(draft.state.images.get(name)?.definition, command.definition)) return;
   const before = findImageVersion(draft.state, command.name)?.definition ?? null;
@@ -146,7 +155,7 @@ export const imagesSection: Section = {
     );
     for (const [text, spec] of numberedFirst) {
       const path = ["images", text];
-      yield planImage(draft, path, imageAddition(draft.view, path, text, spec));
+      yield planImage(draft, path, imageAddition(draft.view, path, text, spec), text.includes("+"));
     }
   },
   *prune(draft, { images = {} }) {

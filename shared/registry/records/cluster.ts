@@ -86,6 +86,8 @@ export const ClusterInfo = Type.Object({
   implicitShards: Type.Optional(Type.Array(Id)),
   /** When the cluster reached `PRIVATE_PORTS_SINCE`, if it had instances or scaling groups then. */
   openPortsUntil: Type.Optional(Timestamp),
+  /** Set if the cluster was upgraded to `IMAGE_RETENTION_SINCE`; see `imageRetentionOf`. */
+  predatesImageRetention: Type.Optional(Type.Literal(true)),
   /** Present once vshard's buckets exist or are being created. `pending` lists those not yet confirmed. */
   bucketBootstrap: Type.Optional(Type.Object({ pending: Type.Array(InitialBuckets) })),
 });

@@ -4,6 +4,7 @@ import { ImageDefinition } from "#shared/model/images.ts";
 import { Count, Id, Timestamp } from "./shared-field-schemas.ts";
 
 export const IMAGES_SINCE = 4;
+export const IMAGE_RETENTION_SINCE = 6;
 
 /** One immutable version of an image. An instance names the version, so it runs the same release on every host. */
 export const ImageVersion = Type.Object({
@@ -14,6 +15,8 @@ export const ImageVersion = Type.Object({
   definition: ImageDefinition,
   by: Id,
   createdAt: Timestamp,
+  /** Set if a manifest added the version, so that `expiredImageVersions` may select it. Since level 6. */
+  expires: Type.Optional(Type.Literal(true)),
 });
 export type ImageVersion = Readonly<Static<typeof ImageVersion>>;
 

@@ -16,6 +16,7 @@ import {
 } from "#shared/registry/limits.ts";
 import { usersOfImages } from "#shared/registry/queries/workload-references.ts";
 import {
+  IMAGE_RETENTION_SINCE,
   IMAGES_SINCE,
   REMOVED_IMAGES_SINCE,
   type ImageVersion,
@@ -24,6 +25,7 @@ import {
 import { definitionDigest } from "#shared/registry/queries/images.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { ruleSince } from "./define-command.ts";
+import { newSince } from "./level-gated-fields.ts";
 import { relaxedSince } from "./level-gated-values.ts";
 import { done, recordDeleted, recordSet, refuse, type Touched } from "./result-types.ts";
 
@@ -48,14 +50,27 @@ const GatedDefinition = relaxedSince(
 
 const addImage = ruleSince(
   IMAGES_SINCE,
-  { name: ImageName, version: ImageVersionNumber, definition: GatedDefinition },
-  ({ images, removedImages }, { name, version, definition }, { at, by }) => {
+  {
+    name: ImageName,
+    version: ImageVersionNumber,
+    definition: GatedDefinition,
+    expires: newSince(IMAGE_RETENTION_SINCE, Type.Optional(Type.Literal(true))),
+  },
+  ({ images, removedImages }, { name, version, definition, expires }, { at, by }) => {
     const id = imageId(name, version);
     const existing = images.get(id);
-    if (existing !== undefined)
-      return canonicalJson(existing.definition) === canonicalJson(definition)
-        ? done([])
-        : refuse("change_refused", { what: `add the image ${id}`, reason: "that version already exists" });
+    if (existing !== undefined) {
+      if (canonicalJson(existing.definition) !== canonicalJson(definition))
+        return refuse("change_refused", {
+          what: `add the image ${id}`,
+          reason: "that version already exists",
+        });
+      // A version that is also added by hand stays.
+      const { expires: didExpire, ...lasting } = existing;
+      if (expires || !didExpire) return done([]);
+      images.set(id, lasting);
+      return done([recordSet("images", id)]);
+    }
     const removed = removedImages.get(id);
     if (removed !== undefined && removed.digest !== definitionDigest(definition)) {
       const reason = "a removed version with other contents had that number; choose another number";
@@ -63,7 +78,7 @@ const addImage = ruleSince(
     }
     if (images.size >= IMAGE_VERSIONS_MAX)
       return refuse("limit_reached", { what: "image versions", limit: IMAGE_VERSIONS_MAX });
-    images.set(id, { id, name, version, definition, by, createdAt: at });
+    images.set(id, { id, name, version, definition, by, createdAt: at, ...(expires && { expires }) });
     const restored = removedImages.delete(id) ? [recordDeleted("removedImages", id)] : [];
     return done([recordSet("images", id), ...restored]);
   },

@@ -9,6 +9,11 @@ import { backfillSetUids } from "./replica-set-uids.ts";
 import { implicitShardsOf } from "#shared/registry/queries/sharding.ts";
 import { SHARDING_ROLES_SINCE } from "#shared/registry/records/sharding.ts";
 import { INCARNATION_TAGS_SINCE } from "#shared/registry/queries/backup-ids.ts";
+import { IMAGE_RETENTION_SINCE } from "#shared/registry/records/image.ts";
+import { hasData } from "#shared/registry/queries/registry-backups.ts";
+
+/** Every cluster starts at level 1. A new one has risen to its agents' level long before this age. */
+const NEW_CLUSTER_MS_MAX = 60_000;
 
 /**
  * Submitted by the leader once all members support the next rules level, which applies from the next entry on. Agents
@@ -34,6 +39,8 @@ const raiseLevel = rule({ to: Type.Integer({ minimum: 2 }) }, (state, { to }, { 
     const olderAgents = { ...ancestry.olderAgents, untilMs: at };
     state.cluster = { ...state.cluster, ancestry: { ...ancestry, olderAgents } };
   }
+  if (to === IMAGE_RETENTION_SINCE && (hasData(state) || at - state.cluster.createdAt > NEW_CLUSTER_MS_MAX))
+    state.cluster = { ...state.cluster, predatesImageRetention: true };
   state.level = to;
   // The hash of a configuration version depends on the rules level.
   const versions = [...state.configVersions.keys()].map((version) =>

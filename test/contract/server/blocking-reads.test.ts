@@ -219,6 +219,7 @@ const ALIASES = /^\/(?:volume\/v3|v3\/:project)\/./;
 const NON_REGISTRY_ROUTES = [
   "/muster/v1/backup-coverage",
   "/muster/v1/backup-incarnations",
+  "/muster/v1/leftovers",
   "/muster/v1/instance-backups",
   "/muster/v1/retained-files",
   "/muster/v1/image-files/:checksum",

@@ -240,6 +240,7 @@ describe("a dry run", () => {
       "instances export": `web --to ${api.name}`,
       "scaling-groups": "farm",
       "scaling-groups resize": "farm 0",
+      "backup delete-leftovers": "export/host-1/web",
       sharding: "shop",
       "topology rollback": "1",
     };
@@ -255,6 +256,7 @@ describe("a dry run", () => {
       "databases logins rotate",
       "databases logins remove",
       "backup delete-incarnation",
+      "backup delete-leftovers",
       "databases cutover",
       "databases restore",
       "instances move",

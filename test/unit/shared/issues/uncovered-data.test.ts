@@ -85,11 +85,11 @@ test.each<[string, Case, string[]]>([
   ["backups on its host", { ...DAILY, ...ON_HOST }, ["!disks_backed_up_on_host", "backups_stay_on_hosts"]],
   ["a first backup on its host", { ...DAILY, ...ON_HOST, ageH: 1 }, ["backups_stay_on_hosts"]],
   ["backups in a trial cluster", { ...DAILY, store: { place: "host", isTrial: true } }, []],
-  ["no schedule since before the upgrade", OLDER, ["older_disks_not_backed_up"]],
+  ["no schedule since before the upgrade", OLDER, ["backups_lack_older_disks"]],
   [
     "an old backup, as an older VM",
     { ...DAILY, ...OLDER, kind: "vm", backupH: 49 },
-    ["older_disks_not_backed_up"],
+    ["backups_lack_older_disks"],
   ],
   [
     "backups on its host, as an older VM",

@@ -1,4 +1,4 @@
-import { runTool } from "#agent/lib/run-tool.ts";
+import { runTool } from "./run-tool.ts";
 
 export async function directorySizeBytes(directory: string): Promise<number> {
   const command = ["du", "--summarize", "--one-file-system", "--block-size=1", "--", directory] as const;
