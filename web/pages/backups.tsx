@@ -10,15 +10,16 @@ import { Field } from "#web/components/form-fields.tsx";
 import { Card, Empty, Item, Loaded, Page } from "#web/components/page-layout.tsx";
 import { BackUpButton } from "#web/components/issue-list.tsx";
 import { RelativeTime } from "#web/components/small-display-components.tsx";
-import { useVmBackups, VmBackups } from "#web/components/vm-backups.tsx";
+import { useInstanceBackups, InstanceBackups } from "#web/components/instance-backups.tsx";
 
 const SHOWN_MAX = 10;
 
 export function Backups() {
   const status = useWatched(nativeRequest("GET /status"));
   const query = useQuery(nativeRequest("GET /databases/backups"), ["jobs"]);
-  const ofVms = useVmBackups().value?.backups ?? [];
-  const instances = useWatched(ofVms.length > 0 ? nativeRequest("GET /instances") : null).value?.instances;
+  const ofInstances = useInstanceBackups().value?.backups ?? [];
+  const instances = useWatched(ofInstances.length > 0 ? nativeRequest("GET /instances") : null).value
+    ?.instances;
   return (
     <Page title="Backups" about="Backups of the cluster registry, of databases, volumes and disks.">
       <BackupCoverage />
@@ -89,8 +90,8 @@ export function Backups() {
         )}
       </Loaded>
       {instances &&
-        [...Map.groupBy(ofVms, (one) => one.instance_uuid)].map(([uuid, own]) => (
-          <VmBackups
+        [...Map.groupBy(ofInstances, (one) => one.instance_uuid)].map(([uuid, own]) => (
+          <InstanceBackups
             key={uuid}
             title={`Instance ${own[0]?.instance}`}
             name={own[0]?.instance ?? uuid}

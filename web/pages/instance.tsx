@@ -10,7 +10,7 @@ import { Card, DefinitionList, Loaded, Page } from "#web/components/page-layout.
 import { Issues } from "#web/components/issue-list.tsx";
 import { HostLink, Stat, RelativeTime } from "#web/components/small-display-components.tsx";
 import { StatusBadge } from "#web/components/status-badge.tsx";
-import { useVmBackups, VmBackups } from "#web/components/vm-backups.tsx";
+import { useInstanceBackups, InstanceBackups } from "#web/components/instance-backups.tsx";
 import { imageLabel, KIND_NAMES } from "#web/components/workload-fields.tsx";
 import { callApi } from "#web/data/api-client.ts";
 
@@ -25,8 +25,9 @@ export function Instance({ called }: { readonly called: string }) {
   const issues = useSnapshot().issues.filter(
     ({ kind, subject }) => kind.startsWith("instance_") && subject === name,
   );
+  const hasDisks = (query.value?.disks_mb.length ?? 0) > 0;
   const isVm = query.value?.kind === "vm";
-  const backups = useVmBackups(isVm);
+  const backups = useInstanceBackups(hasDisks);
   const actions =
     query.value?.state === "up" && query.value.status !== "USER_down" ? (
       <>
@@ -132,12 +133,12 @@ export function Instance({ called }: { readonly called: string }) {
                 }}
               />
             </Card>
-            {isVm && (
+            {hasDisks && (
               <Loaded read={backups}>
                 {(all) => (
                   <>
                     <UnreachableHostsNote hosts={all.not_reached} />
-                    <VmBackups
+                    <InstanceBackups
                       title="Backups"
                       name={name}
                       uuid={uuid}

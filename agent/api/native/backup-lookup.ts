@@ -19,10 +19,12 @@ export async function askAllHosts<T extends { readonly at: number }>(
   ask: (peer: MemberId) => Promise<readonly T[] | null> | undefined,
 ) {
   const responses = await Promise.all(
-    membersByUid(registry).filter((member) => !isVacant(member)).map(async ({ peer, name: host }) => {
-      const files = membership.isAlive(peer) ? await ask(peer) : null;
-      return { peer, host, files };
-    }),
+    membersByUid(registry)
+      .filter((member) => !isVacant(member))
+      .map(async ({ peer, name: host }) => {
+        const files = membership.isAlive(peer) ? await ask(peer) : null;
+        return { peer, host, files };
+      }),
   );
   return {
     found: responses

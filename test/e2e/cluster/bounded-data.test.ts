@@ -55,7 +55,7 @@ test("leftovers are listed, summed up in status, and deleted only on confirmatio
     muster databases create kept.former --replicas 2; muster databases backup kept.former
     muster databases backup shop; muster databases delete shop --force
     muster images add idle -- sleep 999
-    muster instances create box --image idle --disk 64M; muster instances export box --yes`);
+    muster instances create box --image idle --disk 1G; muster instances export box --to ${other.name} --yes`);
   const listed = async () =>
     (JSON.parse(await typed("muster backup leftovers --json")) as { leftovers: Leftover[] }).leftovers;
   const all = await listed();

@@ -16,7 +16,10 @@ import { runShellOn } from "#test/support/host-shell.ts";
 import { mentioned } from "#test/support/manual/doc-commands.ts";
 
 const LONG = { timeout: 90_000, interval: 200 };
-const ENV = { MUSTER_IMAGES: JSON.stringify([{ name: "idle", command: ["sleep", "100000"] }]) };
+/** Prints what its disk begins with, and signs an empty one with its name. */
+const SIGNER = `found=$(head -c 64 "$DISK_0_PATH" | tr -d '\\0'); echo "found: $found."
+  [ -n "$found" ] || printf %s "$INSTANCE_NAME" 1<>"$DISK_0_PATH"; exec sleep 9999`;
+const ENV = { MUSTER_IMAGES: JSON.stringify([{ name: "signer", command: ["sh", "-c", SIGNER] }]) };
 
 test("one command restores all lost data, continues past a failure, and spares what is back", async () => {
   await using fleet = await TestFleet.create({ env: ENV });
@@ -27,7 +30,7 @@ test("one command restores all lost data, continues past a failure, and spares w
   const typed = (script: string) => runShellOn(host, script, root);
   const listed = async () => (JSON.parse(await typed("muster backup list --json")) as BackupCoverage).data;
   const namesIn = async (state: string) =>
-    (await listed()).flatMap((one) => (one.state === state ? one.name : []));
+    (await listed()).flatMap((one) => (one.state === state ? (one.group ?? one.name) : []));
   const withKey = async (name: string, value?: string) => {
     const { user, password, port } = JSON.parse(
       await typed(`muster databases show ${name} --json`),
@@ -56,6 +59,12 @@ test("one command restores all lost data, continues past a failure, and spares w
   expect(await typed("muster backup restore-lost")).toContain("no data is lost");
 
   for (const name of ["shop", "orders"]) await typed(`muster databases backup ${name}`);
+  const signer = "image: signer, memory: 128M, disks: [1G]";
+  await typed(
+    `echo '{ instances: { solo: { ${signer} } }, scaling_groups: { farm: { size: 2, ${signer} } } }' | muster apply -f -`,
+  );
+  const instances = (await listed()).flatMap(({ kind, name }) => (kind === "instance" ? name : []));
+  for (const name of instances) await typed(`muster instances backup ${name}`);
   await typed("muster backup save registry.backup");
   await host.stop("SIGKILL");
   await killProcessesUnder(root);
@@ -63,9 +72,9 @@ test("one command restores all lost data, continues past a failure, and spares w
   await host.start();
   await typed(`muster recover --file ${root}/registry.backup --uid 1`);
 
-  await expect.poll(() => namesIn("lost"), LONG).toEqual(["cache", "orders", "shop"]);
+  await expect.poll(() => namesIn("lost"), LONG).toEqual(["cache", "orders", "shop", "farm", "farm", "solo"]);
   expect(await typed("muster backup restore-lost --dry-run")).toMatch(
-    /shop +lost +1 h +[\d.]+ s[^]*2 backups/,
+    /shop +lost +1 h +[\d.]+ s[^]*solo:0 +lost +24 h[^]*5 backups/,
   );
   await expect(typed("muster backup restore-lost")).rejects.toThrow("Use --force");
 
@@ -76,6 +85,8 @@ test("one command restores all lost data, continues past a failure, and spares w
   await expect(typed("muster backup restore-lost --force")).rejects.toThrow("could not restore orders");
   expect(await withKey("shop")).toBe("shop");
   await withKey("shop", "later");
+  for (const name of instances)
+    await expect.poll(() => typed(`muster logs ${name}`), LONG).toContain(`found: ${name}.`);
 
   await writeFile(file, content);
   await expect.poll(() => namesIn("lost"), LONG).toEqual(["cache", "orders"]);

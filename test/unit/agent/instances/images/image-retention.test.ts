@@ -90,5 +90,5 @@ test("close to the limit, fewer unused versions stay, but each image's newest do
     }
   const expired = expiredImageVersions(cluster.state, new Set());
   expect(images.size - expired.length).toBe(CROWDED_VERSIONS);
-  expect(expired.filter((id) => /\+1[06]$/.test(id))).toEqual([]);
+  expect(expired.filter((id) => /\d\+10$|\+16$/.test(id))).toEqual([]);
 });

@@ -9,12 +9,12 @@ import { Action, withLossPreview } from "./action-button.tsx";
 import { Card, Item } from "./page-layout.tsx";
 import { RelativeTime } from "./small-display-components.tsx";
 
-export function useVmBackups(isNeeded = true): QueryResult<InstanceBackupList> {
+export function useInstanceBackups(isNeeded = true): QueryResult<InstanceBackupList> {
   return useQuery(isNeeded ? nativeRequest("GET /instance-backups") : null, ["jobs"]);
 }
 
-/** One VM's backups. `uuid` is null if the VM has been deleted. */
-export function VmBackups(props: {
+/** One instance's backups. `uuid` is null if the instance has been deleted. */
+export function InstanceBackups(props: {
   readonly title: string;
   readonly name: string;
   readonly uuid: string | null;
@@ -74,7 +74,10 @@ export function VmBackups(props: {
                 )}
                 done={`${name} is restored`}
               >
-                <p>The VM's disks return to their state of {new Date(at_ms).toLocaleString()}.</p>
+                <p>
+                  The instance's disks and volumes return to their state of {new Date(at_ms).toLocaleString()}
+                  .
+                </p>
               </Action>
             )}
           </Item>
