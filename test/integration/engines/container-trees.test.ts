@@ -50,7 +50,7 @@ describe.skipIf(SKIP_REASON !== null)(SKIP_REASON ?? "a container's files", () =
     const deps = { clock: new SystemClock(), log: new RecordingLog(), onEnd() {}, rulesLevel: () => 5 };
     const systems = [parseSystem(image, 1) as SystemSetting];
     const options = { self: SELF, dataDir: directory, systems, local: directory, homeMb: 0 };
-    driver = stack.use(await openDrivers(deps, options)).drivers.container as ContainerDriver;
+    driver = stack.use(await openDrivers(deps, options)).drivers.container;
   });
   afterEach(() => stack.disposeAsync());
 

@@ -18,7 +18,7 @@ const [CLUSTER, OTHER] = ["10.88.0.1", "198.51.100.1"];
 const SERVER = `image: shop, container_port: 80, command: [httpd, -f, -p, "80", -h, /www], files: { /www/index.html: { text: page } }`;
 const MANIFEST = `images: { shop: { file: "oci:layout:1" } }
 instances:
-  old: { ${SERVER} }
+  old: { ${SERVER}, volumes: { /data: 1G } }
   user: { ${SERVER}, env: { OLD: { address: old } } }`;
 const PASTAS = "pgrep '^pas(ta|st)' || true";
 
@@ -63,6 +63,20 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
       await eventually("muster instances | grep -c ' running '").toBe("2\n");
       expect([await run(PASTAS), await run(THROUGH_ADDRESS)]).toEqual([before, "page"]);
       expect(await run("muster apply -f shop.yaml")).toContain("nothing to change");
+    });
+
+    test("and their volumes are backed up only after an opt-in, without a restart", async () => {
+      const before = await run(
+        `muster instances exec old -- sh -c 'echo kept >/data/file' </dev/null; ${PASTAS}`,
+      );
+      await eventually("muster status --json").toContain("older_disks_not_backed_up");
+      expect(await run("muster instances backups")).toContain("no backups");
+      await run("muster instances modify old --backup-every 24");
+      await eventually("muster instances backups").toMatch(/old +scheduled .* frozen/);
+      expect(await run(PASTAS)).toBe(before);
+      await run("muster instances create copy --from old");
+      await eventually("muster instances exec copy -- cat /data/file </dev/null").toBe("kept\n");
+      await run("muster instances delete copy --yes");
     });
 
     test("are named by status while their host lacks nftables", async () => {
