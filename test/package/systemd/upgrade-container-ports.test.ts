@@ -69,7 +69,7 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
       const before = await run(
         `muster instances exec old -- sh -c 'echo kept >/data/file' </dev/null; ${PASTAS}`,
       );
-      await eventually("muster status --json").toContain("older_disks_not_backed_up");
+      await eventually("muster status --json").toContain("backups_lack_older_disks");
       expect(await run("muster instances backups")).toContain("no backups");
       await run("muster instances modify old --backup-every 24");
       await eventually("muster instances backups").toMatch(/old +scheduled .* frozen/);
