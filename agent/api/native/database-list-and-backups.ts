@@ -168,7 +168,7 @@ async function restoreInPlace(
       reason: `its replica is on ${name}, which is down; start, replace or remove that host first`,
     });
   const data = await (file === undefined
-    ? storedBackup(queries, backup, peer).then((found) => backupSource(found, authenticated))
+    ? storedBackup(queries, backup, peer, authenticated).then((found) => backupSource(found, authenticated))
     : uploadedDump(queries, files, file));
   return restoreJobSpec(peer, set.uuid, { node, ...data });
 }
@@ -190,9 +190,16 @@ async function restoreOnNewReplicas(
 }
 
 /** Finds a backup for a restore on `peer`. One on another host is transferred over the mesh. */
-async function storedBackup(queries: Queries, backup: string, peer: MemberId): Promise<FoundBackup> {
+async function storedBackup(
+  queries: Queries,
+  backup: string,
+  peer: MemberId,
+  mustBeAuthenticated = false,
+): Promise<FoundBackup> {
   const local = (await queries.databaseBackups?.of([peer]))?.find(({ id }) => id === backup);
-  return local ?? chooseFromAllHosts(queries, queries.databaseBackups, backup);
+  // An agent before 0.6 does not say whether a backup is authenticated, but another host may.
+  if (local !== undefined && (local.authenticated === true || !mustBeAuthenticated)) return local;
+  return chooseFromAllHosts(queries, queries.databaseBackups, backup);
 }
 
 function backupSource(found: FoundBackup, mustBeAuthenticated?: boolean): Omit<RestoreParams, "node"> {

@@ -8,8 +8,76 @@ export const BACKUPS: MutationGroup = {
     "test/unit/agent/config/read-config-sources.test.ts",
     "test/unit/agent/databases/backups/schedule-and-retention.test.ts",
     "test/unit/shared/databases/backup-policy.test.ts",
+    "test/unit/shared/registry/backup-incarnations.test.ts",
+    "test/unit/agent/lib/backup-store/authentication.test.ts",
   ],
   mutations: [
+    {
+      name: "store: a drill inherits what production stores after the recovery",
+      edits: [
+        { file: "shared/registry/queries/backup-ids.ts", find: " && backup.at <= one.untilMs", put: "" },
+      ],
+    },
+    {
+      name: "store: a restore by name takes another incarnation's backup",
+      edits: [{ file: "shared/lib/backup-choice.ts", find: 'owner !== "other_incarnation" && ', put: "" }],
+    },
+    {
+      name: "store: a restore by name prefers a newer unauthenticated backup",
+      edits: [{ file: "shared/lib/backup-choice.ts", find: "Number(authenticated === false)", put: "0" }],
+    },
+    {
+      name: "store: a drill expires the backups of a running ancestor",
+      edits: [
+        { file: "shared/registry/queries/backup-retention.ts", find: " && !running.has(tag)", put: "" },
+      ],
+    },
+    {
+      name: "store: a recovery chooses between incarnations that ran side by side",
+      edits: [
+        {
+          file: "shared/cluster/bootstrap/choose-stored-backup.ts",
+          find: "rivals.length === 0",
+          put: "true",
+        },
+      ],
+    },
+    {
+      name: "store: a recovery takes a changed manifest",
+      edits: [
+        {
+          file: "shared/cluster/bootstrap/choose-stored-backup.ts",
+          find: "mostTrusted(matching)",
+          put: "matching",
+        },
+      ],
+    },
+    {
+      name: "store: the checksums of the files are not authenticated",
+      edits: [
+        {
+          file: "agent/lib/backup-store/authentication.ts",
+          find: "mac: undefined,",
+          put: "mac: undefined, files: undefined,",
+        },
+      ],
+    },
+    {
+      name: "store: a restore does not verify the manifest again",
+      edits: [
+        { file: "agent/lib/backup-store/download.ts", find: "authenticated === true &&", put: "false &&" },
+      ],
+    },
+    {
+      name: "store: an image counts although its file is missing",
+      edits: [
+        {
+          file: "shared/registry/queries/registry-backups.ts",
+          find: "isOwnBackup(state, one) && isSound(one)",
+          put: "isOwnBackup(state, one)",
+        },
+      ],
+    },
     {
       name: "recovery: the login keys are stored without encryption",
       edits: [
