@@ -99,6 +99,19 @@ test("an instance is reported while it waits for other instances to start", asyn
   expect(await settled()).toBe("up");
 });
 
+test("a rehearsal does not start an instance, until it is started by name", async () => {
+  const { registry, uuid, submit, settled } = await startReconciler({ fields: { wanted: "down" } });
+  const rehearse = (started: string[]) =>
+    Object.assign(registry.state, {
+      cluster: { ...registry.state.cluster, incarnation: 2, rehearsal: { started } },
+    });
+  rehearse([]);
+  await submit({ type: "instance.start", uuid });
+  expect(await settled()).toBe("down");
+  rehearse([uuid]);
+  expect(await settled()).toBe("up");
+});
+
 test("a stop right after a restart shuts the instance down without waiting out the grace period", async () => {
   const { uuid, submit, settled } = await startReconciler();
   expect(await settled()).toBe("up");
