@@ -176,7 +176,9 @@ async function recover(nodes: readonly string[], options: RecoverOptions): Promi
     printLine(
       `\nRun one of these commands on each of the other hosts within 24 hours:\n\n${joins.join("\n")}`,
     );
-  printLine(`\n${joins.length > 0 ? "After that, " : ""}\`muster status\` names what is left to restore.`);
+  printLine(
+    `\n${joins.length > 0 ? "After that, " : ""}\`muster backup restore-lost\` shows the age of each backup, and restores the databases, volumes and disks.`,
+  );
 }
 
 /** An older agent would ignore the field `rehearsal`, and recover for real. */
