@@ -64,7 +64,7 @@ export async function restoreDisks(deps: RestoreDeps, sources: Sources, task: Ho
   task.appendLog(`fetching backup ${id}`);
   const backup = { id, authenticated, source: sources.sourceAt(from), keyFile: sources.encryptionKeyFile };
   const target = { instance, owner: await deps.ownerOf(instance.system) };
-  const saved = await replaceDirectory(deps, instance, { isNew, signal: task.signal }, (into) =>
+  const saved = await replaceDirectory(deps, instance, { ...task, isNew }, (into) =>
     whileSpaceLasts(dirname(into), task.signal, (signal) =>
       unpack(backup, { ...target, into }, { ...task, signal }),
     ),

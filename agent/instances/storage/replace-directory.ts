@@ -32,7 +32,7 @@ export interface ReplacementDeps {
 export async function replaceDirectory<T>(
   { registry, storage, hold }: ReplacementDeps,
   instance: Instance,
-  { isNew, signal }: { readonly isNew: boolean; readonly signal: AbortSignal },
+  { isNew, signal, appendLog }: Pick<HostTask, "signal" | "appendLog"> & { readonly isNew: boolean },
   fill: (arriving: string) => Promise<T>,
 ): Promise<T> {
   const directory = storage.directoryOf(instance);
@@ -47,6 +47,7 @@ export async function replaceDirectory<T>(
   // The log index makes the name of the retired files unique.
   if (!isEmpty) await storage.retire({ ...instance, installed: registry.state.index });
   await adoptDirectory(arriving, directory, instance);
+  if (!isNew) appendLog("The disks are replaced.");
   return result;
 }
 

@@ -176,7 +176,7 @@ export class Exports {
     const manifest = await replaceDirectory(
       this.#deps,
       instance,
-      { isNew: !inPlace, signal },
+      { ...task, isNew: !inPlace },
       async (into) => {
         const directory = inPlace ? join(into, "export") : into;
         await transfers.download({ kind: "export", of: name }, from, { ...arrival, into: directory });
