@@ -75,7 +75,13 @@ export interface StepDeps {
   >;
   readonly storage: Pick<
     InstanceStorage,
-    "ensure" | "ensureWhileRunning" | "retire" | "removeRetired" | "remove" | "directoryOf"
+    | "ensure"
+    | "ensureWhileRunning"
+    | "retire"
+    | "retireIfSuperseded"
+    | "removeRetired"
+    | "remove"
+    | "directoryOf"
   >;
   readonly primary: Pick<ReplicationPrimary, keyof ReplicationPrimary>;
   readonly transfers: Pick<DiskTransfers, "fetch">;
@@ -526,9 +532,12 @@ export class ReconcileSteps {
       return { state: "stopping", settled: false, waitMs: 0 };
     }
     if (instance.replica?.host === self) return STANDING_BY;
-    // The instance's disks, if any, have arrived on its new host.
+    // The instance's disks, if any, have arrived on its new host, or were restored or rebuilt there.
     if (host !== null && source !== self) {
-      if (!DISK_TEMPLATES[diskTemplate].isShared) await storage.remove(this.#uuid, diskTemplate);
+      if (!DISK_TEMPLATES[diskTemplate].isShared) {
+        await storage.retireIfSuperseded(instance);
+        await storage.remove(this.#uuid, diskTemplate);
+      }
       await driver.remove(this.#uuid);
     }
     return GONE;

@@ -177,6 +177,8 @@ export function instanceDepartureLosses(state: State, peer: string): Loss[] {
 function reinstallLoss(state: State, before: Instance, after: Instance): Loss {
   const { name, disks } = before;
   const host = nameOf(state, assignedHostOf(before) ?? "");
+  if (after.awaitsBackup !== undefined || before.awaitsBackup !== undefined)
+    return dataLoss(`Instance ${name} gives up ${contentOf(disks)} on ${host}, which may have newer data.`);
   if (assignedHostOf(after) !== assignedHostOf(before))
     return dataLoss(`Instance ${name} gets empty disks, and loses ${contentOf(disks)} on ${host}.`);
   if (hasOnlyVolumes(before))

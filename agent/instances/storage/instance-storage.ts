@@ -145,6 +145,12 @@ export class InstanceStorage {
     });
   }
 
+  /** Retires an instance's files if it has got other disks without this host, because they were never copied. */
+  async retireIfSuperseded(instance: StoredInstance): Promise<void> {
+    const { installed = Infinity } = (await readMarker(this.directoryOf(instance))) ?? {};
+    if (installed < instance.installed) await this.retire({ ...instance, installed });
+  }
+
   /** Retires some files of a stopped instance, and moves received ones with raw disks into their place. */
   async replaceFiles(
     instance: StoredInstance,

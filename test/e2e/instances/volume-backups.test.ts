@@ -95,6 +95,12 @@ test("a program's disks and directory are backed up unasked, at one instant, and
   );
   expect(await restoredCountOf("app")).toBe(await restoredCountOf("app2"));
   expect([(await shown("app")).backup_interval_h, await backupsOf("cache")]).toEqual([24, []]);
+
+  const { uuid, host } = await shown("app");
+  const directory = join(agents.find(({ name }) => name === host)?.dir ?? "", "persist/instances", uuid);
+  await typed(`muster instances stop app; rm -r ${directory}; muster instances start app || true`);
+  await typed("muster instances restore app --force; muster instances start app");
+  expect(await restoredCountOf("app")).toBe(await restoredCountOf("app2"));
   await typed("for name in app app2 cache; do muster instances delete $name --force --yes; done");
 });
 
@@ -163,4 +169,8 @@ test("a scaling group's instances come back from an export, and on another host 
     scaling_group: "web",
   });
   await expect.poll(() => typed("muster scaling-groups"), LONG).toMatch(/web +running/);
+
+  // The former host has newer data than the backup.
+  await agents[2]?.start();
+  await expect.poll(() => typed(`muster instances retained ${far}`), LONG).toContain(agents[2]?.name);
 });

@@ -6,6 +6,7 @@ export const DISKLESS_STUBS = {
     ensure: async () => ({ home: "/", disks: [] }),
     ensureWhileRunning: async () => ({ home: "/", disks: [] }),
     retire: noop,
+    retireIfSuperseded: noop,
     removeRetired: noop,
     remove: noop,
     directoryOf: () => "/",
