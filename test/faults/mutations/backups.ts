@@ -10,8 +10,41 @@ export const BACKUPS: MutationGroup = {
     "test/unit/shared/databases/backup-policy.test.ts",
     "test/unit/shared/registry/backup-incarnations.test.ts",
     "test/unit/agent/lib/backup-store/authentication.test.ts",
+    "test/unit/shared/instances/backup-intervals.test.ts",
+    "test/integration/programs/disk-copy.test.ts",
+    "test/integration/programs/write-pause.test.ts",
   ],
   mutations: [
+    {
+      name: "volumes: an upgrade schedules backups of existing volumes",
+      edits: [
+        {
+          file: "shared/registry/queries/backup-intervals.ts",
+          find: " || hasOldDisks(state, instance)",
+          put: "",
+        },
+      ],
+    },
+    {
+      name: "volumes: a discarded block keeps its former data in the copy",
+      edits: [
+        {
+          file: "agent/instances/backups/disk-copy.ts",
+          find: "this.#scan(this.#fingerprints.keys(),",
+          put: "this.#scan([],",
+        },
+      ],
+    },
+    {
+      name: "volumes: a program's processes in other sessions keep writing",
+      edits: [
+        { file: "agent/privileged/pause.pl", find: "!$members{$_} && $members{ $parents{$_} }", put: "0" },
+      ],
+    },
+    {
+      name: "volumes: a pause has no deadline",
+      edits: [{ file: "agent/privileged/pause.pl", find: "nowMs() - $startMs > $seconds * 1000", put: "0" }],
+    },
     {
       name: "store: a drill inherits what production stores after the recovery",
       edits: [
