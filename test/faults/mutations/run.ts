@@ -17,7 +17,7 @@ import type { Mutation, MutationGroup } from "./mutation.ts";
 
 const ROOT = fileURLToPath(new URL("../../..", import.meta.url));
 const NOT_COPIED = new Set([".git", ".muster-dev", "build", "dist", "node_modules"]);
-const PROJECTS = ["unit", "tidy", "contract", "sim", "engines"];
+const PROJECTS = ["unit", "tidy", "contract", "sim", "engines", "programs"];
 /** A mutation can cause an endless loop, which vitest's own timeouts do not interrupt. */
 const RUN_MS_MAX = 300_000;
 

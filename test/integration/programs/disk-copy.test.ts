@@ -38,7 +38,7 @@ test("after any writes and discards, an update makes the copy equal to the disk"
       }
     },
   );
-  await fc.assert(property, { numRuns: 40 });
+  await fc.assert(property, { numRuns: 40, endOnFailure: true });
 });
 
 test("the holes of a huge disk are neither read nor stored", async () => {
