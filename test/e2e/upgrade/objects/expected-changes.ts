@@ -25,6 +25,8 @@ export const EXPECTED_CHANGES: readonly ExpectedChange[] = [
   { until: "0.5.0", pattern: /^removed port tcp \S+: haproxy in \S+\/balancers\/address-\d+, socket \d+$/ },
   // The registry records until when new workloads listened on all addresses.
   { until: "0.5.0", pattern: /^added record cluster openPortsUntil:/ },
+  // The registry records that old image versions stay, until an operator decides otherwise.
+  { until: "0.5.0", pattern: /^added record cluster predatesImageRetention:/ },
   // The watchdog renews leases without agents, over UDP on the mesh's port.
   { until: "0.4.0", pattern: /^added port udp .*\/watchdog,/ },
   // A dedicated router, which these releases failed to start, accepts connections.
