@@ -165,7 +165,7 @@ describe.skipIf(CHROMIUM === null)("in the dashboard", () => {
 
       await cli.runJson("instances", "delete", "vm1", "--force");
       await go("backups");
-      await open("Restore", {}, page.locator("section").filter({ hasText: /VM vm1.*Deleted/ }));
+      await open("Restore", {}, page.locator("section").filter({ hasText: /Instance vm1.*Deleted/ }));
       await confirm("vm1 is restored");
       expect((await read<InstanceDetail>("instances/vm1")).uuid).not.toBe(uuid);
       await stop();
