@@ -16,6 +16,8 @@ my ($seconds, $main, $mode, @arguments) = @ARGV;
 # The numbers of these requests are the same on amd64 and arm64.
 my ($FIFREEZE, $FITHAW, $LOOP_MAJOR) = (0xc0045877, 0xc0045878, 7);
 my $POLL_S = 0.02;
+# For example, the script of an aborted backup may have thawed the same disks.
+my $BROKEN = "another process has ended the pause\n";
 my (@frozen, %stopped, $archiver, $startMs, $isEnded);
 
 sub textOf { open(my $file, '<', $_[0]) or return ''; local $/; return <$file> // '' }
@@ -99,8 +101,9 @@ sub archive {
 		open(STDIN, '<', '/dev/null') && open(STDERR, '>&', $errors) && exec(@as, @tar) or POSIX::_exit(127);
 	}
 	poll(0) until waitpid($archiver, WNOHANG);
-	$archiver = undef;
-	return if $? == 0;
+	(my $status, $archiver) = ($?, undef);
+	die $BROKEN if grep { isRunning($_) } processesOf($user);
+	return if $status == 0;
 	seek($errors, 0, 0) && read($errors, my $reason, 300);
 	die "its directory cannot be read: " . ($reason // '') =~ s/[\0\n].*//sr . "\n";
 }
@@ -118,7 +121,7 @@ eval {
 	archive(@arguments) if $mode eq 'stop';
 };
 my $error = $@;
-ioctl($_, $FITHAW, 0) for reverse @frozen;
+ioctl($_, $FITHAW, 0) or $error ||= $BROKEN for reverse @frozen;
 kill('KILL', $archiver) && waitpid($archiver, 0) if $archiver;
 kill 'CONT', keys %stopped;
 print $isPaused ? "\0" : '', $error || int(nowMs() - $startMs) . "\n";

@@ -12,8 +12,12 @@ import { SnapshotInterrupted } from "./snapshot-interrupted.ts";
 // The agent's end of agent/privileged/pause.pl.
 
 const MESSAGE_BYTES_MAX = 1024;
-/** The messages for an instance that is just starting or exiting. */
-const PASSING_STATES = /^the (?:instance has stopped|container has not mounted its disks)\n?$/;
+/** The script's errors that an attempt a moment later does not have. */
+const PASSING_ERRORS = new Set([
+  "the instance has stopped",
+  "the container has not mounted its disks",
+  "another process has ended the pause",
+]);
 
 /** Writes would have to pause, or have paused, for longer than allowed. */
 export class PauseTooLong extends Error {
@@ -96,7 +100,7 @@ async function begin(
 function failure(message: string): Error {
   const [, seconds] = /^timeout (\d+)$/m.exec(message) ?? [];
   if (seconds !== undefined) return new PauseTooLong(Number(seconds));
-  if (PASSING_STATES.test(message)) return new SnapshotInterrupted(message.trim());
+  if (PASSING_ERRORS.has(message.trim())) return new SnapshotInterrupted(message.trim());
   return new Error(
     `writes could not be paused: ${escapeControls(message.trim()) || "perl did not run to its end"}`,
   );

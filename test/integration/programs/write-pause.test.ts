@@ -80,6 +80,18 @@ describe.each(["program", ...(CAN_MOUNT ? (["container"] as const) : [])] as con
       await expect(pause.finish(() => Promise.resolve())).rejects.toThrow("would pause for more than 2 s");
     });
 
+    test("fails the backup if an earlier pause ends during it", async () => {
+      await using workload = await startWorkload(kind);
+      const earlier = await workload.pause();
+      using pause = await workload.pause();
+      const count = await workload.untilBlocked();
+      earlier[Symbol.dispose]();
+      await workload.untilAbove(count + 1);
+      await expect(pause.finish(() => Promise.resolve())).rejects.toThrow(
+        "another process has ended the pause",
+      );
+    });
+
     test("ends when the main process is killed, so that the others can exit", async () => {
       await using workload = await startWorkload(kind);
       using pause = await workload.pause();
