@@ -13,7 +13,7 @@ describe.each(MUTATION_GROUPS)("mutations of $area", ({ tests, mutations }) => {
   test("the listed tests exist and are part of `.ci/run`", () => {
     expect(tests).not.toEqual([]);
     for (const path of tests) {
-      expect(path).toMatch(/^test\/(?:unit|tidy|contract|sim|integration\/engines)\//);
+      expect(path).toMatch(/^test\/(?:unit|tidy|contract|sim|integration\/(?:engines|programs))\//);
       if (path.startsWith("test/integration/")) expect(LANDING_SETS.drivers()).toContain(path);
       expect(existsSync(join(ROOT, path)), path).toBe(true);
     }
