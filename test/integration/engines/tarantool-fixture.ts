@@ -193,7 +193,8 @@ export class TarantoolProcess {
     for (const one of childPids) process.kill(one, "SIGSTOP");
     await freezeIdle(pid);
     return () => {
-      for (const one of [pid, ...childPids]) process.kill(one, "SIGCONT");
+      // The children go first, because a running Tarantool reaps those that have exited.
+      for (const one of [...childPids, pid]) process.kill(one, "SIGCONT");
     };
   }
 

@@ -188,6 +188,8 @@ describe.skipIf(deb === "")("the getting started guide", () => {
     adminPassword = /^user admin, password (\S+)/m.exec(output)?.[1] ?? "";
     const joins = [...output.matchAll(/^sudo (muster join .*)$/gm)].map(([, join = ""]) => join);
     await Promise.all([hosts.run("h2", joins[0] ?? ""), hosts.run("h3", joins[1] ?? "")]);
+    // Hosts that join at once hear of each other a moment later.
+    await untilAlive(hosts, NAMES.length);
     for (const [file, language] of Object.entries({ "app.py": "python", "cluster.yaml": "yaml" }))
       await hosts.run("h2", `cat >/srv/${file} <<'END'\n${blocksIn(readPage("START"), language)[0]}\nEND`);
 
