@@ -27,7 +27,7 @@ export interface ReplacementDeps {
 
 /**
  * Replaces an instance's directory with one that `fill` writes. The instance runs until that is complete, and its host
- * retains the former files, unless they are new or stand in for lost ones.
+ * retains the former files, unless the instance is new.
  */
 export async function replaceDirectory<T>(
   { registry, storage, hold }: ReplacementDeps,
@@ -43,9 +43,8 @@ export async function replaceDirectory<T>(
   await makeDirectory(arriving, 0o711);
   const result = await fill(arriving);
   using _held = await hold(instance.uuid, signal);
-  const isEmpty = isNew || registry.state.instances.get(instance.uuid)?.awaitsBackup !== undefined;
   // The log index makes the name of the retired files unique.
-  if (!isEmpty) await storage.retire({ ...instance, installed: registry.state.index });
+  if (!isNew) await storage.retire({ ...instance, installed: registry.state.index });
   await adoptDirectory(arriving, directory, instance);
   if (!isNew) appendLog("The disks are replaced.");
   return result;
