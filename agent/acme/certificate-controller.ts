@@ -5,13 +5,13 @@ import { acmeSettingsOf } from "#shared/acme/settings.ts";
 import { trackLostKeys, trackNames } from "#shared/acme/tracked-names.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
-import { SITES_SINCE } from "#shared/model/https.ts";
 import { challengeThumbprintOf } from "#shared/registry/queries/site-certificates.ts";
 import { ACCOUNT_CONTEXT, type AcmeAccount } from "#shared/registry/records/site-certificate.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { generateKey, thumbprintOf } from "./keys.ts";
 import { commit, encryptPem, OrderAttempt, type AttemptDeps } from "./order-attempt.ts";
 import { isRehearsal } from "#shared/registry/queries/rehearsal.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 const INTERVAL_MS = 1000;
 /** The longest pause after results that could not be recorded. The registry's own back-off cannot count those. */
@@ -41,7 +41,7 @@ export class CertificateController implements Controller {
   }
 
   run({ state, nowMs }: Pick<ControllerView, "state" | "nowMs">): void {
-    if (state.level < SITES_SINCE || isRehearsal(state)) return;
+    if (state.level < SINCE.sites || isRehearsal(state)) return;
     const account = usableAccountOf(state);
     for (const [name, { thumbprint, stop }] of this.#attempts)
       if (thumbprint !== account?.thumbprint || state.siteCertificates.get(name)?.isUsed !== true)

@@ -9,11 +9,11 @@ import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import { assignedSettings, scopesOf, type SettingChange } from "#shared/registry/queries/settings.ts";
 import type { Member } from "#shared/registry/records/member.ts";
-import { SETTINGS_SINCE } from "#shared/registry/records/setting.ts";
 import type { ApiDeps, Queries, WriteContext } from "./ports.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import type { AssignedSettings } from "#shared/model/settings.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 const HOSTS_AT_ONCE = 64;
 const BARRIER_MS_MAX = 10_000;
@@ -30,7 +30,7 @@ interface Proposal {
 }
 
 export function requireSettingsSupport({ registry }: Queries, needs = "cluster-wide settings"): void {
-  requireRulesLevel(registry, SETTINGS_SINCE, needs);
+  requireRulesLevel(registry, SINCE.settings, needs);
 }
 
 /** Validates the changes on every host in their scope, commits them, and waits until those hosts have applied them. */

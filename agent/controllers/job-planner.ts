@@ -13,10 +13,9 @@ import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import type { Expectation } from "#shared/registry/command-envelope.ts";
 import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { PlacementLock } from "./placement-lock.ts";
 
-/** First registry rules level at which one log entry can hold several job plans. */
-const BATCH_PLANNING_LEVEL = 3;
 /**
  * After this many conflicts with concurrent changes, plans are submitted without preconditions. Their commands are
  * still validated individually.
@@ -62,7 +61,7 @@ export class Planner implements Controller {
     const expect = this.#conflicts < CONFLICTS_MAX ? found.expect : [];
     this.#isChanging = true;
     this.#placementLock.acquire(this);
-    void this.#plan({ ...found, expect }, state.level >= BATCH_PLANNING_LEVEL).finally(() => {
+    void this.#plan({ ...found, expect }, state.level >= SINCE.batchPlanning).finally(() => {
       this.#isChanging = false;
       this.#placementLock.release();
       this.#runAgain?.(0);

@@ -5,17 +5,14 @@ import type { Registry } from "#agent/ports/registry.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
 import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import { ENCRYPT_BATCH_NODES_MAX } from "#shared/registry/limits.ts";
-import {
-  isKeyExposed,
-  loginKeyOf,
-  LOGINS_LEVEL,
-} from "#shared/registry/queries/database-login-encryption.ts";
+import { isKeyExposed, loginKeyOf } from "#shared/registry/queries/database-login-encryption.ts";
 import { acmeKeysOf } from "#shared/registry/queries/site-certificates.ts";
 import { secretContext } from "#shared/registry/records/secret.ts";
 import type { LoginKey } from "#shared/registry/records/database-login-encryption-key.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 const COMMAND_CHARS_MAX = 128 * 1024;
 const BACKOFF_INITIAL_MS = 500;
@@ -53,7 +50,7 @@ export class LoginEncryption implements Controller {
   }
 
   run({ state, alive, nowMs }: ClusterView): void {
-    if (state.cluster === null || state.level < LOGINS_LEVEL) return;
+    if (state.cluster === null || state.level < SINCE.encryptedLogins) return;
     if (this.#isBusy || nowMs < this.#notBeforeMs) return;
     const { keys } = this.#deps;
     const key = loginKeyOf(state);

@@ -3,8 +3,8 @@ import type { Log } from "#agent/ports/log.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { changedServiceClusters } from "#shared/services/service-cluster-host-changes.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
-const SERVICE_CLUSTERS_LEVEL = 2;
 const COMPARE_INTERVAL_MS = 1000;
 const RETRY_MS = 5000;
 const REFUSED_RETRY_MS = 60_000;
@@ -36,7 +36,7 @@ export class ServiceClusterController implements Controller {
 
   run({ state, nowMs }: ClusterView): void {
     if (
-      state.level < SERVICE_CLUSTERS_LEVEL ||
+      state.level < SINCE.serviceClusters ||
       state.cluster === null ||
       this.#isReporting ||
       nowMs < this.#waitsUntilMs

@@ -14,10 +14,9 @@ import {
 } from "#shared/registry/limits.ts";
 import type { TaskOutcome } from "#shared/registry/records/job.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { asTransient } from "./transient-errors.ts";
 
-/** First rules level at which jobs record how long their host tasks ran. */
-const TASK_TIMING_LEVEL = 3;
 const REPORT_RETRY_MS = 1000;
 const RERUN_MS = 250;
 const RERUN_MS_MAX = 15_000;
@@ -156,7 +155,7 @@ export class TaskRun {
       try {
         // Older members drop a task's duration, so send it only once all members store it.
         const { ran, ...outcome } = end ?? {};
-        const reportFields = registry.state.level < TASK_TIMING_LEVEL ? outcome : { ...outcome, ran };
+        const reportFields = registry.state.level < SINCE.taskTiming ? outcome : { ...outcome, ran };
         await registry.submit(isLast ? { ...command, ...reportFields } : command, { by: "agent", signal });
         if (isLast) return;
       } catch (error) {

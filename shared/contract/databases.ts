@@ -9,8 +9,6 @@ import { SyncStatus } from "#shared/model/sync-status.ts";
 import { BackupStanding } from "#shared/model/stored-backups.ts";
 import { BackupInterval } from "#shared/model/instance-backups.ts";
 
-export { DATABASE_ACCESS_SINCE } from "#shared/registry/records/replica-set.ts";
-export { SHARDING_ROLES_SINCE } from "#shared/registry/records/sharding.ts";
 export type { ShardingStatus } from "#shared/model/sharding-status.ts";
 export { DatabasePassword, LoginRole };
 

@@ -10,7 +10,6 @@ export {
   IMAGE_CHUNK_BYTES,
   IMAGE_FILE_FIELDS,
   IMAGE_REFERENCE,
-  LAYERS_SINCE,
   IMAGES_OPT_IN_FILE,
 } from "#shared/model/images.ts";
 export { SECRET_BYTES_MAX };

@@ -5,8 +5,9 @@ import { EXTRA_LOGINS_MAX, LoginRole } from "#shared/model/database-logins.ts";
 import { isManaged } from "#shared/registry/queries/managed-replica-sets.ts";
 import { EncryptedLogin, type DecryptedNode } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import type { DesiredEngineState, Login, PreviousPassword, RoleLogin } from "./desired-state.ts";
-import { AGENT_USER, DEFAULT_USER, PORT_USERS_LEVEL } from "./proxy-user-variants.ts";
+import { AGENT_USER, DEFAULT_USER } from "./proxy-user-variants.ts";
 
 /** The user that the replicas of a database that muster created log in as. */
 export const REPLICATION_USER = "replicator";
@@ -37,8 +38,6 @@ export type LoginChange = Readonly<Static<typeof LoginChange>>;
 /** The roles of further logins by name, as a job carries them. Null removes a login; unnamed ones stay. */
 export const LoginRoles = Type.Record(Type.String(), Type.Union([LoginRole, Type.Null()]));
 export type LoginRoles = Readonly<Static<typeof LoginRoles>>;
-/** The rules level from which every host applies `LoginRoles`. */
-export const LOGIN_ROLES_SINCE = 5;
 
 /** Parses `name:password`. The password may contain colons, the name may not. */
 export function loginOf(text: string | undefined): Login | null {
@@ -63,7 +62,7 @@ export function furtherLoginsOf(
   const { logins, previous } = extraLoginsOf(node);
   const user = loginOf(node.user);
   const isMirrored =
-    level >= PORT_USERS_LEVEL && isManaged(set) && user !== null && user.name !== DEFAULT_USER;
+    level >= SINCE.portUsers && isManaged(set) && user !== null && user.name !== DEFAULT_USER;
   if (!isMirrored) return node.extraLogins === undefined ? {} : { logins, previousPasswords: previous };
   const mirrored = previous.filter(({ name }) => name === user.name);
   return {

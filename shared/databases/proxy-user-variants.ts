@@ -3,9 +3,6 @@ import type { Login } from "./desired-state.ts";
 // A server cannot see which port a client came through, but it can see the client's user. So the proxy logs the application in as a variant of its
 // user, with the same password and other permissions. This prevents mistakes; it does not restrain a client that names a variant on purpose.
 
-/** From this rules level, agents support port users and every `safe` Redis member keeps an append-only file. */
-export const PORT_USERS_LEVEL = 4;
-
 /** Role of a proxy port's database user. `safe` may write where the application's user may not; `read` never. */
 export type PortRole = "safe" | "read";
 

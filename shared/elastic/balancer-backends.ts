@@ -2,11 +2,7 @@ import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.t
 import type { MemberId } from "#shared/lib/ids.ts";
 import { groupOf } from "#shared/registry/queries/host-groups.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
-import {
-  DEFAULT_HOSTS_SINCE,
-  type Binding,
-  type ElasticCluster,
-} from "#shared/registry/records/elastic-cluster.ts";
+import type { Binding, ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { Policy } from "#shared/registry/records/elastic-profile-and-policy.ts";
 import { IMAGES_OPT_IN_FILE } from "#shared/model/images.ts";
@@ -22,6 +18,7 @@ import { policyType, propertiesOf } from "./profile-policy-validation.ts";
 import { isLeaving } from "#shared/registry/queries/reconciled-groups.ts";
 import { balancerOf } from "./health-check.ts";
 import { healthMapOf, runsInside } from "#shared/model/health.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 const INSTALL_HAPROXY = `install haproxy on a host that allows images (${IMAGES_OPT_IN_FILE}) or sets balancer_listen to an address`;
 
@@ -123,7 +120,8 @@ export function resolveVipAddress(
     return `Port ${HTTP_PORT} is needed to obtain the certificate of ${validated}; choose another.`;
   // A changed load balancer stays on the hosts that it has.
   const former = balancerBindingOf(registry.elasticClusters.get(cluster.id));
-  const isDefault = former === undefined ? registry.level >= DEFAULT_HOSTS_SINCE : former.usesDefaultHosts;
+  const isDefault =
+    former === undefined ? registry.level >= SINCE.defaultBalancerHosts : former.usesDefaultHosts;
   const hosts: Hosts = isDefault === true ? { usesDefaultHosts: true } : {};
   const [first] = listenersOf(view, balancing, hosts);
   if (first !== undefined) return { address: balancing.address ?? first.address, ...hosts };

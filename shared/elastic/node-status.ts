@@ -4,8 +4,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { INSTANCE_LEASE_MS, REBOOT_MS_MAX } from "#shared/lib/limits.ts";
 import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import { isAwaitedBy, isLeaving, isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
-import { RECONCILED_SINCE } from "#shared/registry/records/desired-state.ts";
-import { ROLLOUTS_SINCE, type ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import { balancingOf } from "./effective-policies.ts";
 import { healthCheckOf, type HealthCheck } from "./health-check.ts";
@@ -22,6 +21,7 @@ import { probationMsOf } from "./reconciler/probation.ts";
 import { updateTimingOf } from "./update-timing.ts";
 import { needsFence } from "#shared/registry/queries/fencing.ts";
 import { describeHold, holdOf } from "#shared/registry/queries/held-workloads.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 // The readiness rule of all scaling groups: a node is active while its instance runs and passes its health check.
 
@@ -43,14 +43,14 @@ export type ProbeBackend = (
 /** Returns whether a leaving node may still have requests at one of its cluster's load balancers. Never waits. */
 export type HasRequests = (cluster: ElasticCluster, node: ElasticNode) => boolean;
 
-/** Below `RECONCILED_SINCE`, the leader asks for health checks, and only in these actions. */
+/** Below `SINCE.reconciledGroups`, the leader asks for health checks, and only in these actions. */
 const PROBED_ACTIONS = ["CLUSTER_UPDATE", "NODE_MOVE"];
 
 interface EvaluationOptions {
   readonly nowMs: number;
   /** IDs of the actions in progress. */
   readonly live: ReadonlySet<string>;
-  /** If omitted, a running instance counts as healthy below `RECONCILED_SINCE`. */
+  /** If omitted, a running instance counts as healthy below `SINCE.reconciledGroups`. */
   readonly probe?: ProbeBackend | undefined;
   /** If omitted, no instance has requests. */
   readonly hasRequests?: HasRequests | undefined;
@@ -126,7 +126,7 @@ function observeNodes(clusterView: ClusterView, observations: Map<string, NodeOb
     let own = checks.get(node.cluster);
     if (own === undefined) checks.set(node.cluster, (own = new Map()));
     if (!own.has(node.profile))
-      own.set(node.profile, registry.level < RECONCILED_SINCE ? null : healthCheckOf(registry, node));
+      own.set(node.profile, registry.level < SINCE.reconciledGroups ? null : healthCheckOf(registry, node));
     const check = view !== undefined && canBeChecked(view) ? (own.get(node.profile) ?? null) : null;
     const peer = view?.host?.peer;
     const reboots = peer !== undefined && isRebooting(clusterView, peer);
@@ -170,7 +170,7 @@ function isNewlyDrained(
   { nowMs, hasRequests }: EvaluationOptions,
 ) {
   const cluster = registry.elasticClusters.get(node.cluster ?? "");
-  if (registry.level < RECONCILED_SINCE || seen.leavingSinceMs === null) return false;
+  if (registry.level < SINCE.reconciledGroups || seen.leavingSinceMs === null) return false;
   if (cluster === undefined || !isLeaving(cluster, node)) return false;
   const isOverdue = nowMs - seen.leavingSinceMs >= updateTimingOf(registry, cluster).drainS * 1000;
   return isOverdue || hasRequests?.(cluster, node) !== true;
@@ -214,7 +214,7 @@ function overdueReason(
   { view, check, seen }: NodeCondition,
   { nowMs, probationMs }: { readonly nowMs: number; readonly probationMs: number },
 ): string | undefined {
-  if (registry.level < RECONCILED_SINCE) return undefined;
+  if (registry.level < SINCE.reconciledGroups) return undefined;
   const { startS } = updateTimingOf(registry, cluster, healthOf(view, check));
   const ranMs = nowMs - (seen.firstRunMs ?? nowMs);
   const crash = seen.hasCrashed ? lastExitOf(view) : null;
@@ -241,7 +241,7 @@ export function isFailureUnseen(registry: Registry, node: ElasticNode): boolean 
 
 function isInProbedAction(registry: Registry, node: ElasticNode): boolean {
   const { action, actionName = "" } = registry.elasticClusters.get(node.cluster ?? "") ?? {};
-  return registry.level >= ROLLOUTS_SINCE && action === node.action && PROBED_ACTIONS.includes(actionName);
+  return registry.level >= SINCE.rollouts && action === node.action && PROBED_ACTIONS.includes(actionName);
 }
 
 /** Returns like `workFailureOf`, for a running instance whose host may be too old to report its health. */
@@ -250,7 +250,7 @@ function probedFailureOf(
   { node, view }: NodeCondition,
   { forMs, probe }: EvaluationOptions & { readonly forMs: number },
 ): string | null | undefined {
-  if (probe === undefined || registry.level >= RECONCILED_SINCE || !isInProbedAction(registry, node))
+  if (probe === undefined || registry.level >= SINCE.reconciledGroups || !isInProbedAction(registry, node))
     return null;
   const [balancing, host, port] = [
     balancingOf(registry, node.cluster),

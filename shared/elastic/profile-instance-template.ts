@@ -25,6 +25,7 @@ import {
   type ProfileOptions,
 } from "./instance-profile.ts";
 import { vcpusFor, whyInvalidVcpus } from "#shared/model/vcpus.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 /** Nova's default flavors: vCPUs, memory in MiB, disk in GiB. The first five also have the IDs 1 to 5. */
 const FLAVORS: Readonly<Record<string, readonly [vcpus: number, memory: number, disk: number]>> = {
@@ -68,7 +69,7 @@ export function resolveTemplate(
   const settings = parse(propertiesOf(known, spec));
   if (typeof settings === "string") return settings;
   const [long] = Object.keys(longParamsOf(settings.params));
-  if (long !== undefined && view.registry.level < LONG_PARAMS_SINCE)
+  if (long !== undefined && view.registry.level < SINCE.longParams)
     return `Parameter '${long}' is limited to ${INSTANCE_PARAM_CHARS_MAX} characters until all hosts have been upgraded.`;
   const [later] = laterPropertiesOf(spec).find(([, level]) => level > view.registry.level) ?? [];
   if (later !== undefined) return `A profile cannot have ${later} until all hosts have been upgraded.`;
@@ -87,9 +88,6 @@ export function imageOfProfile({ type, spec }: Pick<Profile, "type" | "spec">): 
   const settings = known && PROFILE_PARSERS.get(known.name)?.(propertiesOf(known, spec));
   return typeof settings === "object" ? settings.system : null;
 }
-
-/** The rules level from which agents read long instance parameters from the profile. */
-const LONG_PARAMS_SINCE = 3;
 
 /** Returns the parameters too long for an instance record. The host reads them from the profile instead. */
 function longParamsOf(params: Readonly<Record<string, string>>): Record<string, string> {

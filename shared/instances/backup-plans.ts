@@ -1,11 +1,6 @@
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import {
-  INSTANCE_BACKUPS_SINCE,
-  VOLUME_BACKUPS_SINCE,
-  whyNoBackups,
-  type InstanceBackup,
-} from "#shared/model/instance-backups.ts";
+import { whyNoBackups, type InstanceBackup } from "#shared/model/instance-backups.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
@@ -28,6 +23,7 @@ import { backupIntervalOf } from "#shared/registry/queries/backup-intervals.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import { ownerOfBackup } from "#shared/registry/queries/backup-ids.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 // Plans snapshots and restores of instances, and decides when a scheduled backup is due.
 
@@ -45,8 +41,8 @@ export type Located = Pick<InstanceBackup, "id" | "kind" | "disks" | "spec" | "a
 
 /** Throws `upgrade_required` if an agent of the cluster may be unable to back up an instance of this kind. */
 export function requireBackupsSupported(state: State, kind: Instance["kind"]): void {
-  if (INSTANCE_KINDS[kind].isVm) requireRulesLevel(state, INSTANCE_BACKUPS_SINCE, "backups of VMs");
-  else requireRulesLevel(state, VOLUME_BACKUPS_SINCE, "backups of programs and containers");
+  if (INSTANCE_KINDS[kind].isVm) requireRulesLevel(state, SINCE.vmBackups, "backups of VMs");
+  else requireRulesLevel(state, SINCE.volumeBackups, "backups of programs and containers");
 }
 
 export function snapshotInstance(view: ClusterView, instance: Instance): InstancePlan {

@@ -13,17 +13,15 @@ import type { ClusterView } from "./cluster-view.ts";
 import { EXPORT_TASK, IMPORT_TASK, RECREATE_DISKS_TASK } from "./operation-plans.ts";
 import { DELETE_BACKUP_TASK, RESTORE_TASK } from "./backup-plans.ts";
 import { hasOnlyVolumes } from "#shared/registry/queries/instance-volumes.ts";
-import { RETAINED_FILES_SINCE, retainedEntryOf } from "#shared/model/retained-files.ts";
+import { retainedEntryOf } from "#shared/model/retained-files.ts";
 import { retainsFiles } from "#shared/registry/queries/retained-files.ts";
 import { diskLabelOf, RESTORE_RETAINED_TASK, type RestoreRetainedParams } from "./retained-file-plans.ts";
 import { unbackedVolumesOf } from "./unbacked-volumes.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { DELETE_INCARNATION_TASK } from "#shared/registry/queries/stored-incarnations.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 const MIB = 2 ** 20;
-/** The rules levels of the first agents that retain superseded files, and removed disks. */
-const FILES_KEPT_SINCE = 4;
-const REMOVED_DISKS_KEPT_SINCE = 5;
 /** Begins the last sentence of a loss, which says how to undo it. */
 const WAY_BACK = " To get them back,";
 
@@ -98,7 +96,7 @@ function diskLosses(state: State, before: Instance, after: Instance): Loss[] {
     if (to === -1) {
       const restore = restoreCommand(before.name, uuid, diskLabelOf(one, from));
       const wayBack = `add the disk again and run ${restore}`;
-      const kept = retention(state, before, { since: REMOVED_DISKS_KEPT_SINCE, wayBack });
+      const kept = retention(state, before, { since: SINCE.removedDisksKept, wayBack });
       return dataLoss(`${disk} (${formatBytes(size * MIB)}) is deleted. ${kept}`);
     }
     return requestedLoss(
@@ -224,7 +222,7 @@ function retention(
 ): string {
   if (!keepsFiles(state, instance, since) || DISK_TEMPLATES[instance.diskTemplate].inVolumes)
     return "The previous data is not kept.";
-  const isRestorable = wayBack !== undefined && state.level >= RETAINED_FILES_SINCE;
+  const isRestorable = wayBack !== undefined && state.level >= SINCE.retainedFiles;
   return `The previous files stay on the host for a day, if there is free space.${isRestorable ? `${WAY_BACK} ${wayBack}.` : ""}`;
 }
 
@@ -232,6 +230,10 @@ function restoreCommand(instance: string, id: string, disk?: string): string {
   return `\`muster instances restore ${instance} --retained ${id}${disk === undefined ? "" : ` --disk ${shellQuote(disk)}`}\``;
 }
 
-function keepsFiles({ members }: State, instance: Instance, since = FILES_KEPT_SINCE): boolean {
+function keepsFiles(
+  { members }: State,
+  instance: Instance,
+  since: number = SINCE.supersededFilesKept,
+): boolean {
   return levelOfVersion(members.get(assignedHostOf(instance) ?? "")?.software_version ?? "") >= since;
 }

@@ -8,7 +8,6 @@ import { volumeGroupUsageOf } from "#shared/registry/queries/instance-disks.ts";
 import { hasLocalDisks, hasLostDisks, hasUnreplicatedData } from "#shared/registry/queries/instances.ts";
 import { invalidFields } from "#shared/model/instance-fields.ts";
 import { optionsOf, type Instance, type InstanceOptions } from "#shared/registry/records/instance.ts";
-import { ROLLBACK_SINCE } from "#shared/registry/records/job.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import {
   allocate,
@@ -38,7 +37,6 @@ import {
   instancePlan,
   type InstancePlan,
 } from "./job-steps.ts";
-import { RETAINED_FILES_SINCE } from "#shared/model/retained-files.ts";
 import { RESTORE_TASK } from "./backup-plans.ts";
 import { findExport } from "./export-lookup.ts";
 import { sharedCpuModel } from "./cpu-selection.ts";
@@ -46,6 +44,7 @@ import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import { hostLoad } from "#shared/registry/queries/host-load.ts";
 import type { AllocationRequest } from "./host-evaluation.ts";
 import { authenticationOf } from "#shared/registry/queries/usable-backups.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 // Plans every instance operation. All dialects use these plans and add their own operation names and parameters.
 
@@ -60,7 +59,6 @@ export const IMPORT_TASK = "instances.import";
 export const RECREATE_DISKS_TASK = "instances.remake";
 export const PREPARE_IMAGE_TASK = "instances.prepare-image";
 export const ImageTaskParams = Type.Object({ image: Type.String() });
-const PREPARE_IMAGE_SINCE = 5;
 
 const DEFAULT_GRACE_S = 120;
 
@@ -172,7 +170,7 @@ export function restartInstance(
 /** Has a container's host unpack its next image. A running container is then down only briefly, or not at all if that fails. */
 export function prepareImageSteps(view: ClusterView, instance: Instance, image: string): readonly StepSpec[] {
   const host = hostOf(view, instance);
-  if (instance.kind !== "container" || view.registry.level < PREPARE_IMAGE_SINCE) return [];
+  if (instance.kind !== "container" || view.registry.level < SINCE.preparedImages) return [];
   return host === null || !isHostResponsive(view, host)
     ? []
     : [hostTaskStep(PREPARE_IMAGE_TASK, host, { image }, DISK_TASK_TIMEOUT_MS)];
@@ -309,7 +307,7 @@ export function importInstance(
   const start = [commands({ type: "instance.start", uuid }), settleStep(uuid, host, START_MS_MAX)];
   // A failed import deletes the instance. It has not run before its disks arrive, so nothing is lost.
   const rollback: StepSpec[] =
-    view.registry.level < ROLLBACK_SINCE
+    view.registry.level < SINCE.rollbackSteps
       ? []
       : [
           { do: "commands", commands: [{ type: "instance.delete", uuid }], only: "rollback" },
@@ -409,7 +407,7 @@ export function deleteInstance(
     timeout_ms: START_MS_MAX + graceS * 1000,
   };
   const stop: Command = { type: "instance.stop", uuid, grace_s: graceS };
-  const retain = retains && view.registry.level >= RETAINED_FILES_SINCE;
+  const retain = retains && view.registry.level >= SINCE.retainedFiles;
   const deletion: Command = { type: "instance.delete", uuid, ...(retain && { retain }) };
   return instancePlan(uuid, host, [...unmirrored, commands(stop, deletion), gone]);
 }

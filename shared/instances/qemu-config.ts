@@ -3,6 +3,7 @@ import { Type, type Static } from "typebox";
 import type { HypervisorParameters } from "#shared/model/hypervisor-parameters.ts";
 import type { DiskForm } from "#shared/model/instance-reports.ts";
 import { PLAIN_UUID } from "#shared/registry/records/shared-field-schemas.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 // Describes a VM as QEMU options and QMP arguments (qemu(1) and the "QMP Reference Manual").
 
@@ -75,15 +76,13 @@ export interface Hypervisor {
  * corrupts the guest. It tracks any other size correctly.
  */
 const PADDING_KIB = 8;
-/** The first rules level at which every host can receive a VM with padded memory or a guest agent's channel. */
-const NEW_HARDWARE_LEVEL = 4;
 
 /** The QEMU ID of the guest agent's channel. */
 export const GUEST_AGENT_CHANNEL = "agent";
 
 /** Adds the guest agent's channel, and the padding that makes an emulated VM safe to live-migrate. */
 export function withNewHardware(machine: VmHardware, rulesLevel: number): VmHardware {
-  if (rulesLevel < NEW_HARDWARE_LEVEL) return machine;
+  if (rulesLevel < SINCE.newVmHardware) return machine;
   return { ...machine, hasAgentChannel: true, ...(machine.accelerator === "tcg" && { isPadded: true }) };
 }
 

@@ -1,10 +1,11 @@
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
-import { VOLUME_BACKUPS_SINCE, whyNoBackups } from "#shared/model/instance-backups.ts";
+import { whyNoBackups } from "#shared/model/instance-backups.ts";
 import type { InstanceExport } from "#shared/model/instance-reports.ts";
 import { hasLostDisks, hasUnreplicatedData } from "#shared/registry/queries/instances.ts";
 import { authenticationOf } from "#shared/registry/queries/usable-backups.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { onItsHost, RESTORE_TASK, type Located } from "./backup-plans.ts";
 import type { ClusterView } from "./cluster-view.ts";
 import {
@@ -93,7 +94,7 @@ function restoreOnNewHost(
       type: "instance.stop",
       uuid,
       ...(offline && { offline }),
-      ...(view.registry.level >= VOLUME_BACKUPS_SINCE && { awaits_backup: awaits }),
+      ...(view.registry.level >= SINCE.volumeBackups && { awaits_backup: awaits }),
     });
   const steps = [
     stop(true),

@@ -2,8 +2,8 @@ import { isBackupLate } from "#shared/databases/backup-policy.ts";
 import { cliNameOrId, formatNameList } from "#shared/lib/human-readable-format.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
-import { VOLUME_BACKUPS_SINCE } from "#shared/model/instance-backups.ts";
 import { hasOldDisks } from "#shared/registry/queries/backup-intervals.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 import { lostInstances } from "./lost-data.ts";
 import { isAliveOrSuspect, type DetectedIssue, type IssueContext } from "./rule-types.ts";
@@ -41,7 +41,7 @@ const TEXTS: Readonly<Record<Gap, Pick<DetectedIssue, "kind" | "summary" | "mean
 
 export function uncoveredDataIssues(context: IssueContext): DetectedIssue[] {
   const { registry } = context;
-  if (registry.level < VOLUME_BACKUPS_SINCE) return [];
+  if (registry.level < SINCE.volumeBackups) return [];
   const lost = new Set(lostInstances(context));
   const gapOf = gapFinder(context);
   const gaps = Map.groupBy(storedDisks(registry), (one) => {

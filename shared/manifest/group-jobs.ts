@@ -12,10 +12,9 @@ import type { JobSpec } from "#shared/jobs/job-spec.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 import { neededBy } from "#shared/instances/image-and-secret-references.ts";
 import { isReconcilable, isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
-import { RECONCILED_SINCE } from "#shared/registry/records/desired-state.ts";
-import { ROLLOUTS_SINCE, type ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
-import { STAGES_SINCE } from "#shared/registry/records/job.ts";
+import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { beforeReleaseSteps } from "./before-release.ts";
 import type { ScalingGroup } from "./group-template.ts";
 import { definitionSteps, shrinksByScript, type GroupRequest } from "./reconciled-group-steps.ts";
@@ -46,7 +45,7 @@ export function creationJob(
   }
   if (Object.keys(group.policies).length === 0)
     return orderJobSpec(action, subject, { what: "fill" }, stepsOf(groupCreation(owner, group)));
-  requireRulesLevel(view.registry, STAGES_SINCE, "new scaling groups with policies");
+  requireRulesLevel(view.registry, SINCE.jobStages, "new scaling groups with policies");
   return actionJobSpec(action, "CLUSTER_CREATE", subject, new ScriptedGroupPlan(request, group).creation());
 }
 
@@ -75,7 +74,7 @@ export function recoveryJob(action: ActionRequest, group: ElasticCluster): JobSp
 }
 
 export function restartJob({ registry }: ClusterView, action: ActionRequest, group: ElasticCluster): JobSpec {
-  requireRulesLevel(registry, RECONCILED_SINCE, "restarts of scaling groups");
+  requireRulesLevel(registry, SINCE.reconciledGroups, "restarts of scaling groups");
   if (!isReconciled(group))
     throw refused(
       `scaling group ${group.name} is managed by Senlin's actions; restart its instances with \`muster instances restart\``,
@@ -89,7 +88,7 @@ export function rollbackJob(
   group: ElasticCluster,
   by: string,
 ): JobSpec {
-  requireRulesLevel(registry, ROLLOUTS_SINCE, "rollbacks");
+  requireRulesLevel(registry, SINCE.rollouts, "rollbacks");
   const { desiredState, previous } = group;
   if (desiredState === undefined && group.action !== null)
     throw new AppError("elastic_cluster_locked", { cluster: group.name, action: group.actionName });

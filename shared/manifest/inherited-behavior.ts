@@ -3,15 +3,12 @@ import type { ScalingGroupSpec } from "#shared/contract/scaling-groups.ts";
 import { isBalanced } from "#shared/elastic/effective-policies.ts";
 import { pickFields } from "#shared/lib/pick-fields.ts";
 import { DEFAULT_BEHAVIOR, SCRIPTED_BEHAVIOR } from "#shared/registry/queries/group-behavior.ts";
-import {
-  BEHAVIOR_SINCE,
-  RECONCILED_SINCE,
-  type BehaviorField,
-} from "#shared/registry/records/desired-state.ts";
+import type { BehaviorField } from "#shared/registry/records/desired-state.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import { levelOfVersion } from "#shared/registry/rules-level.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { invalid } from "./draft.ts";
 import type { ScalingGroup } from "./group-template.ts";
 
@@ -36,10 +33,11 @@ export function describeBehavior({ desiredState }: ElasticCluster): Behavior {
 /** Returns the behavior that a spec gives a reconciled group. Throws `upgrade_required` for a value that is too new. */
 export function defineBehavior(registry: State, spec: ScalingGroupSpec, before: Behavior | null): Behavior {
   const inherited = before?.inherited?.filter((field) => spec[field] === undefined) ?? [];
-  if (spec.restart === "on-failure") requireRulesLevel(registry, BEHAVIOR_SINCE, "restart: on-failure");
-  if (spec.auto_replace === false) requireRulesLevel(registry, BEHAVIOR_SINCE, "auto_replace: false");
-  if (spec.when_all_unhealthy) requireRulesLevel(registry, BEHAVIOR_SINCE, "when_all_unhealthy");
-  const isOlder = before === null ? registry.level < BEHAVIOR_SINCE : before.when_all_unhealthy === undefined;
+  if (spec.restart === "on-failure") requireRulesLevel(registry, SINCE.groupBehavior, "restart: on-failure");
+  if (spec.auto_replace === false) requireRulesLevel(registry, SINCE.groupBehavior, "auto_replace: false");
+  if (spec.when_all_unhealthy) requireRulesLevel(registry, SINCE.groupBehavior, "when_all_unhealthy");
+  const isOlder =
+    before === null ? registry.level < SINCE.groupBehavior : before.when_all_unhealthy === undefined;
   const whenAllUnhealthy = spec.when_all_unhealthy ?? (isOlder ? undefined : "wait");
   return {
     ...(whenAllUnhealthy && { when_all_unhealthy: whenAllUnhealthy }),
@@ -55,17 +53,18 @@ export function requireScriptedBehavior(registry: State, path: DocumentPath, spe
   // A leader that runs 0.5.0 would give the group the defaults as soon as the level rises.
   const mayBeReset = registry.members
     .values()
-    .some(({ software_version: version }) => levelOfVersion(version) === RECONCILED_SINCE);
+    .some(({ software_version: version }) => levelOfVersion(version) === SINCE.reconciledGroups);
   if (spec.exclusive === true && mayBeReset)
-    requireRulesLevel(registry, RECONCILED_SINCE, "exclusive scaling groups");
+    requireRulesLevel(registry, SINCE.reconciledGroups, "exclusive scaling groups");
   if (spec.when_all_unhealthy !== undefined) {
-    requireRulesLevel(registry, BEHAVIOR_SINCE, "when_all_unhealthy");
+    requireRulesLevel(registry, SINCE.groupBehavior, "when_all_unhealthy");
     throw invalid([...path, "when_all_unhealthy"], "is not for a group that Senlin's actions manage");
   }
   for (const field of ["restart", "auto_replace"] as const) {
     if (spec[field] === undefined) continue;
     const isScripted = spec[field] === SCRIPTED_BEHAVIOR[field];
-    if (mayBeReset || !isScripted) requireRulesLevel(registry, BEHAVIOR_SINCE, `${field}: ${spec[field]}`);
+    if (mayBeReset || !isScripted)
+      requireRulesLevel(registry, SINCE.groupBehavior, `${field}: ${spec[field]}`);
     if (!isScripted)
       throw invalid(
         [...path, field],

@@ -43,11 +43,11 @@ import {
 } from "#shared/registry/queries/instance-volumes.ts";
 import { defaultVcpus, vcpusFor } from "#shared/model/vcpus.ts";
 import { whyNoHttps } from "#shared/elastic/balancer-backends.ts";
-import { HEALTH_MAPS_SINCE, storedHealthOf } from "#shared/model/health.ts";
-import { SITES_SINCE } from "#shared/model/https.ts";
+import { storedHealthOf } from "#shared/model/health.ts";
 import { defineSite } from "./site-spec.ts";
 import { storedBackupInterval } from "#shared/registry/queries/backup-intervals.ts";
 import { requireBackupsSupported } from "#shared/instances/backup-plans.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 // Converts between an instance's record and its description, for manifests and for the native API.
 
@@ -241,8 +241,8 @@ function defineServing(
   existing: Instance | undefined,
 ): Pick<Instance, "health" | "https"> {
   const health = spec.health && isSet(spec.health) ? storedHealthOf(spec.health) : undefined;
-  if (health) requireRulesLevel(view.registry, HEALTH_MAPS_SINCE, "health checks of standalone instances");
-  if (spec.https) requireRulesLevel(view.registry, SITES_SINCE, "https of standalone instances");
+  if (health) requireRulesLevel(view.registry, SINCE.healthMaps, "health checks of standalone instances");
+  if (spec.https) requireRulesLevel(view.registry, SINCE.sites, "https of standalone instances");
   const https = spec.https && defineSite(view.registry, path, spec.https, existing?.https);
   const rule =
     https && !isSame(https, existing?.https) ? whyNoHttps(view, { id: existing?.uuid ?? "" }) : null;

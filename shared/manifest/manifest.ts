@@ -34,14 +34,13 @@ import { hasEnded, type Job } from "#shared/registry/records/job.ts";
 import { addPulledImages } from "./pulled-images.ts";
 import { withCreationBatches } from "#shared/planner/creation-batches.ts";
 import { healthWaitStages } from "#shared/instances/health-wait.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 // Turns a manifest into one job, whose stages hold the same commands and orders that the APIs submit one by one.
 
 export const APPLY_OPERATION = "APPLY";
 /** Each existing object that changes needs a lock, and a job's record must hold them all. */
 const LOCKS_MAX = 512;
-/** The rules level from which every host accepts `exported_from`. */
-const ORIGIN_SINCE = 5;
 
 /** Each section may refer to the earlier ones. Deletions come last, in reverse, so a failed job has deleted little. */
 const SECTIONS: readonly Section[] = [
@@ -128,7 +127,7 @@ export function exportManifest(
 ): { readonly manifest: Values; readonly notes: string[] } {
   const notes: string[] = [];
   const { cluster, level } = view.registry;
-  const hasNewFields = namesOrigin && level >= ORIGIN_SINCE;
+  const hasNewFields = namesOrigin && level >= SINCE.exportedFrom;
   const manifest = compact({
     exported_from: hasNewFields && cluster !== null ? { name: cluster.name, id: cluster.id } : null,
     ...Object.fromEntries(

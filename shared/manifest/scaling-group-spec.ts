@@ -33,16 +33,16 @@ import {
 import { isRecord } from "#shared/lib/json.ts";
 import { pinImage } from "#shared/instances/image-offers.ts";
 import { ownedId } from "#shared/registry/queries/reconciled-groups.ts";
-import { RECONCILED_SINCE } from "#shared/registry/records/desired-state.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import { asPolicies, shortened, withPortPolicy } from "./group-shorthand.ts";
 import { defineBehavior, describeBehavior, requireScriptedBehavior } from "./inherited-behavior.ts";
 import { invalidFields, isSet } from "#shared/model/instance-fields.ts";
 import { defaultVcpus } from "#shared/model/vcpus.ts";
 import { defineSite } from "./site-spec.ts";
-import { HEALTH_MAPS_SINCE, storedHealthOf, type HealthMap } from "#shared/model/health.ts";
+import { storedHealthOf, type HealthMap } from "#shared/model/health.ts";
 import { storedBackupInterval } from "#shared/registry/queries/backup-intervals.ts";
 import { requireBackupsSupported } from "#shared/instances/backup-plans.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 // Converts between an elastic cluster with its profile and policies, and its description as a scaling group.
 
@@ -201,7 +201,7 @@ export function defineScalingGroup(
   if (typeof group !== "string") return withStoredForm(group, before);
   requireRulesLevel(
     view.registry,
-    RECONCILED_SINCE,
+    SINCE.reconciledGroups,
     group === "health" ? "health checks without a port" : "update settings",
   );
   throw invalid(
@@ -217,7 +217,7 @@ function requireHealthMapFits(
   group: ScalingGroup,
   health: HealthMap,
 ): void {
-  requireRulesLevel(view.registry, HEALTH_MAPS_SINCE, "health as a map");
+  requireRulesLevel(view.registry, SINCE.healthMaps, "health as a map");
   const template = instanceTemplateOf(view, group);
   if (typeof template === "string") return;
   const problem = invalidFields(view.registry, template, { health, nics: group.nics }).find(

@@ -1,20 +1,14 @@
 import type { DocumentPath } from "#shared/contract/check-document.ts";
-import {
-  HTTPS_SINCE,
-  isWildcard,
-  namesOf,
-  SITES_SINCE,
-  type Https,
-  type HttpsSpec,
-} from "#shared/model/https.ts";
+import { isWildcard, namesOf, type Https, type HttpsSpec } from "#shared/model/https.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { invalid } from "./draft.ts";
 import { compact } from "./section.ts";
 
 /**
  * Returns the stored form of a workload's `https`, and throws if it is invalid. A site keeps its `redirect` unless the
- * spec names it, so that one from before `SITES_SINCE` does not open port 80 by itself.
+ * spec names it, so that one from before `SINCE.sites` does not open port 80 by itself.
  */
 export function defineSite(
   registry: Readonly<RegistryState>,
@@ -22,12 +16,12 @@ export function defineSite(
   spec: HttpsSpec,
   before: Https | undefined,
 ): Https {
-  requireRulesLevel(registry, HTTPS_SINCE, "https");
+  requireRulesLevel(registry, SINCE.https, "https");
   const given = longFormOf(spec);
   const { certificate } = given;
   const names = [...new Set(namesOf(given).map((name) => name.toLowerCase()))];
   const prefix = given.path?.replace(/\/$/, "");
-  const isNew = registry.level >= SITES_SINCE && (before === undefined || certificate === undefined);
+  const isNew = registry.level >= SINCE.sites && (before === undefined || certificate === undefined);
   const redirect = given.redirect ?? before?.redirect ?? (isNew || undefined);
   const https = {
     host: names.length === 1 ? names.join() : names,
@@ -35,9 +29,9 @@ export function defineSite(
     ...(prefix && { path: prefix }),
     ...(redirect !== undefined && { redirect }),
   };
-  if (certificate === undefined) requireRulesLevel(registry, SITES_SINCE, "https without a certificate");
+  if (certificate === undefined) requireRulesLevel(registry, SINCE.sites, "https without a certificate");
   if (names.length > 1 || names.some(isWildcard) || prefix || redirect !== undefined)
-    requireRulesLevel(registry, SITES_SINCE, "https with several names, a wildcard, a path or redirect");
+    requireRulesLevel(registry, SINCE.sites, "https with several names, a wildcard, a path or redirect");
   const rule = certificate === undefined ? names.map(whyNoAcme).find((one) => one !== null) : undefined;
   if (rule !== undefined) throw invalid([...path, "https"], `needs a certificate, because ${rule}`);
   return https;

@@ -1,6 +1,5 @@
 // `before_release` runs as a one-off instance. Its metadata says so, and whether its host has started it.
 
-export const BEFORE_RELEASE_SINCE = 5;
 /** The time limit for a standalone instance's command. A scaling group has its `timeout_s`. */
 export const BEFORE_RELEASE_TIMEOUT_S = 3600;
 

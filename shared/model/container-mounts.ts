@@ -7,8 +7,6 @@ import { SecretName, type Environment } from "./instance-environment.ts";
 
 // The volumes and files that are mounted into a container.
 
-/** The first rules level at which a container has volumes, files, or a port of its own. */
-export const CONTAINER_FIELDS_SINCE = 5;
 export const FILES_MAX = 32;
 
 /** An absolute path in its shortest form, outside the file systems that the runtime provides. */

@@ -2,8 +2,6 @@ import { Type, type Static } from "typebox";
 
 // The fields that give a container a network of its own.
 
-/** The first rules level with `uses`, several container ports, and the parts of an address as variables. */
-export const NAMES_SINCE = 6;
 export const CONTAINER_PORTS_MAX = 16;
 const USES_MAX = 64;
 

@@ -4,8 +4,6 @@ import { maskedArguments } from "#shared/lib/mask-secrets.ts";
 
 // The field `health` of scaling groups and standalone instances. Its map follows Compose's `healthcheck`.
 
-/** The first rules level at which `health` may be a map, and a standalone instance may have it. */
-export const HEALTH_MAPS_SINCE = 6;
 /** How long an instance may take to pass its first check, unless its settings ask for longer. */
 export const START_S_DEFAULT = 60;
 export const START_S_MAX = 86_400;

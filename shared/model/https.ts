@@ -2,9 +2,6 @@ import { Type, type Static } from "typebox";
 
 import { SecretName } from "./instance-environment.ts";
 
-export const HTTPS_SINCE = 5;
-/** The first rules level at which a site may have anything but one host name and a certificate from a secret. */
-export const SITES_SINCE = 6;
 export const HTTPS_PORT = 443;
 /** The port of redirects and of ACME's HTTP-01 challenges. */
 export const HTTP_PORT = 80;
@@ -34,7 +31,7 @@ const Certificate = Type.Object(
   },
 );
 
-/** The only form of `Https` below `SITES_SINCE`. */
+/** The only form of `Https` below `SINCE.sites`. */
 export const SingleHostHttps = Type.Object({ host: hostName(NAME), certificate: Certificate }, closed);
 
 /** A site, as the registry stores it: names are in lower case, a list has several, and `path` has no final slash. */

@@ -31,8 +31,6 @@ export const ImageFile = Type.Object({
 });
 export type ImageFile = Readonly<Static<typeof ImageFile>>;
 
-/** The first rules level at which a container image is stored as its layers. */
-export const LAYERS_SINCE = 5;
 /** Docker allows 127 layers. */
 export const IMAGE_BLOBS_MAX = 256;
 

@@ -3,12 +3,6 @@ import { Type, type Static } from "typebox";
 import { INSTANCE_KINDS, InstanceKind } from "./instance-reports.ts";
 import { StoredBackup } from "./stored-backups.ts";
 
-/** The first rules level with backups of VMs. */
-export const INSTANCE_BACKUPS_SINCE = 4;
-
-/** The first rules level with backups of programs and containers. */
-export const VOLUME_BACKUPS_SINCE = 6;
-
 /** Hours between an instance's scheduled backups. */
 export const BackupInterval = Type.Integer({ minimum: 0, maximum: 8760 });
 export const DAILY_H = 24;

@@ -4,8 +4,6 @@ import { formatBytes } from "#shared/lib/human-readable-format.ts";
 
 // Leftovers are copies of data that, unlike retained files, never expire.
 
-/** The rules level from which hosts delete leftovers on request. */
-export const LEFTOVERS_SINCE = 6;
 export const DELETE_LEFTOVER_TASK = "leftovers.delete";
 
 /** A replica's directory `NAME.former`, an instance's export, or the backups of a deleted database or instance. */

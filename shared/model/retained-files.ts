@@ -2,9 +2,6 @@ import { Type, type Static } from "typebox";
 
 import { InstanceKind } from "./instance-reports.ts";
 
-/** The rules level from which hosts retain all that a manifest or a scaling group removes, and can restore it. */
-export const RETAINED_FILES_SINCE = 6;
-
 export const RetainedId = Type.String({ pattern: String.raw`^[\w-]{1,128}(?:\.\d{1,16})?$` });
 
 const RetainedDisk = Type.Object({

@@ -1,12 +1,11 @@
 import { Type } from "typebox";
 
 import { INSTANCE_KINDS, type InstanceKind } from "./instance-reports.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 // An instance's `vcpus` is what placement reserves for it, and also its CPU limit. A program or container may have a
 // fraction, or 0: it then reserves nothing, and may use one CPU.
 
-/** The rules level from which `vcpus` may be 0 or a fraction. */
-export const FRACTIONAL_VCPUS_SINCE = 5;
 /** The smallest CPU quota that the kernel enforces, at its default period. */
 const LIMIT_MIN = 0.01;
 
@@ -38,7 +37,7 @@ export function defaultVcpus(
   level: number,
   { standard = 1, had }: { readonly standard?: number; readonly had?: number | undefined } = {},
 ): number {
-  return level < FRACTIONAL_VCPUS_SINCE || standard !== 1 || had === 1 ? standard : 0;
+  return level < SINCE.fractionalVcpus || standard !== 1 || had === 1 ? standard : 0;
 }
 
 /** A VM always reserves its vCPUs. */

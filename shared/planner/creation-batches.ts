@@ -14,12 +14,11 @@ import { tryCommand } from "#shared/registry/command-catalog.ts";
 import { JOB_CHARS_MAX, JOB_LOG_CHARS_MAX, JOB_REPORT_LINES_MAX } from "#shared/registry/limits.ts";
 import type { Stage } from "#shared/registry/records/job.ts";
 import { beginTransaction } from "#shared/registry/state-transaction.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 // Creates a manifest's new instances side by side. Whatever an instance must wait for is a stage of its own, so
 // consecutive creations are independent.
 
-/** The rules level from which every leader knows the order. */
-const BATCHES_SINCE = 5;
 /** Each instance gets a line in the job's log. */
 const BATCH_SIZE_MAX = JOB_REPORT_LINES_MAX;
 /** Leaves room for the steps that the orders become. */
@@ -35,7 +34,7 @@ export type CreationBatch = Static<typeof CreationBatch>;
 
 /** Merges consecutive stages that each create one instance. */
 export function withCreationBatches(stages: Stage[], level: number): Stage[] {
-  if (level < BATCHES_SINCE) return stages;
+  if (level < SINCE.creationBatches) return stages;
   const batches: { text: string; readonly first: Stage; readonly orders: unknown[]; chars: number }[] = [];
   for (const stage of stages) {
     const order = creationIn(stage);

@@ -175,7 +175,7 @@ function reasonOf(move: Job | undefined): string {
   return `: ${text.slice(0, REASON_CHARS_MAX).toWellFormed()} (job ${move.id})`;
 }
 
-/** How many moves a drain submits below `CHILD_JOBS_SINCE`, where they all enter the queue at once. */
+/** How many moves a drain submits below `SINCE.childJobs`, where they all enter the queue at once. */
 export const QUEUED_MOVES_MAX = JOBS_LIVE_MAX / 2;
 
 /** The drain for a leader that may not know its orders: it waits for moves that are already submitted. */

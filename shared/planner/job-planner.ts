@@ -25,13 +25,7 @@ import { tryCommand, type Command, type CommandOf } from "#shared/registry/comma
 import type { Expectation } from "#shared/registry/command-envelope.ts";
 import { JOB_CHARS_MAX, JOB_PLANS_MAX } from "#shared/registry/limits.ts";
 import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
-import {
-  LARGE_PLANS_SINCE,
-  hasEnded,
-  type Job,
-  type JobOp,
-  type Stage,
-} from "#shared/registry/records/job.ts";
+import { hasEnded, type Job, type JobOp, type Stage } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { beginTransaction } from "#shared/registry/state-transaction.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
@@ -48,6 +42,7 @@ import { runToCompletion, type Steps } from "#shared/lib/time-slicing.ts";
 import { forecastChange } from "#shared/elastic/reconciler/forecast.ts";
 import { CreationBatch, creationBatchPlan } from "./creation-batches.ts";
 import { splitLargeSteps } from "#shared/elastic/plans/split-large-steps.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 // An order is a job step that states a goal. When it is due, the leader expands it into concrete steps, because only
 // the leader has an up-to-date view of allocated resources.
@@ -107,7 +102,7 @@ export function plansFor(planning: PlanningContext): Plans | null {
       const { stages = [] } = registry.jobStages.get(String(id)) ?? {};
       const operation = { params: currentOpOf(due)?.params ?? {}, stages, action: actionIdOf(due), job: due };
       const { steps, log, children = [] } = planOf(dryRunContext, operation, order);
-      const parts = registry.level < LARGE_PLANS_SINCE ? steps : splitLargeSteps(steps);
+      const parts = registry.level < SINCE.largePlans ? steps : splitLargeSteps(steps);
       const plan = { id, turn, steps: parts as Plans["plans"][number]["steps"], log: [...log] };
       plans.push(plan);
       // Planning ends here, because the IDs of the children are not known before the plan commits.
@@ -135,9 +130,6 @@ function childOf({ id, by }: Job, spec: JobSpec): NonNullable<Plans["children"]>
   return { parent: id, ops, locks };
 }
 
-/** First rules level at which every leader can plan every kind of job order. */
-const ORDERS_SINCE = 3;
-
 /**
  * Prepares a job spec for submission. Its orders are expanded immediately for a dry run, or if the leader may be too
  * old for them; queued orders predate that rules level. Throws `bad_request` for an invalid order.
@@ -146,7 +138,7 @@ export function prepareJob(planning: PlanningContext, spec: JobSpec): JobSpec {
   const { level } = planning.clusterView.registry;
   for (const { steps } of spec.ops)
     for (const step of steps) if (step.do === "plan") requireValidOrder(step.order);
-  const isDeferred = spec.dry_run !== true && (level >= ORDERS_SINCE || hasQueueLock(spec));
+  const isDeferred = spec.dry_run !== true && (level >= SINCE.orders || hasQueueLock(spec));
   return isDeferred ? spec : runToCompletion(expandJob(planning, spec));
 }
 

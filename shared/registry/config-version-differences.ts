@@ -6,9 +6,6 @@ import { fnv1a52 } from "./fnv-hash.ts";
 // Consecutive versions of the database configuration differ in a few records. In memory they share the others, which
 // are immutable. This file keeps a version's stored size and the cost of its hash proportional to the difference too.
 
-/** The first rules level at which versions are stored as differences and hashed record by record. */
-export const DIFFERENCES_SINCE = 4;
-
 const LISTS = Object.keys(CONFIG_LIST_KEYS) as ListName[];
 
 /** Stands for consecutive records of the same list in the previous version. */

@@ -1,10 +1,8 @@
 import type { Refusal } from "#shared/errors/kinds.ts";
 import type { Envelope } from "./command-envelope.ts";
 import type { Login, User } from "#shared/registry/records/user.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import type { RegistryState } from "./state.ts";
-
-/** The first rules level at which permissions are checked when entries are applied. */
-const SINCE = 2;
 
 export function loginOf({ uid, verifier }: User): Login {
   return { uid, salt: verifier.salt };
@@ -43,7 +41,7 @@ export function checkWritePermission(
   { by, login }: Pick<Envelope, "by" | "login">,
   type: string,
 ): Refusal | null {
-  if (login === undefined || state.level < SINCE) return null;
+  if (login === undefined || state.level < SINCE.permissionChecks) return null;
   const user = state.users.get(by);
   if (user === undefined || !isLoginValid(login, user)) return { kind: "unauthenticated", facts: {} };
   return maySubmit(user, type) ? null : { kind: "forbidden", facts: { needs: "write" } };

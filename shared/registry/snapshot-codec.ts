@@ -4,7 +4,7 @@ import { lazyValidator, type LazyValidator } from "#shared/lib/lazy-validator.ts
 import { byText, canonicalJson } from "#shared/lib/canonical-json.ts";
 import { runToCompletion, sortedInSteps, type Steps } from "#shared/lib/time-slicing.ts";
 import { epochMs } from "#shared/lib/time.ts";
-import { DIFFERENCES_SINCE, fromDifference, toDifference } from "./config-version-differences.ts";
+import { fromDifference, toDifference } from "./config-version-differences.ts";
 import { emptyState } from "./empty-state.ts";
 import { everyRecord, rehashRecords, stateHash } from "./state-hash.ts";
 import { invariantViolationsInSteps } from "./invariants.ts";
@@ -13,6 +13,7 @@ import { ClusterInfo } from "#shared/registry/records/cluster.ts";
 import type { ConfigVersion } from "#shared/registry/records/database-config.ts";
 import { Timestamp, Count, Id } from "#shared/registry/records/shared-field-schemas.ts";
 import { Weights } from "#shared/registry/records/zone.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { versionKey, type CommandResult, type RegistryState } from "./state.ts";
 import {
   collectionsAt,
@@ -183,7 +184,7 @@ function* writeCaptured(captured: CapturedState, write: (chunk: string) => void)
       ? (a: AnyRecord, b: AnyRecord) => Number(keyOf(a)) - Number(keyOf(b))
       : (a: AnyRecord, b: AnyRecord) => byText(String(keyOf(a)), String(keyOf(b)));
     const inOrder = yield* sortedInSteps(records, order);
-    if (name === "configVersions" && captured.level >= DIFFERENCES_SINCE) {
+    if (name === "configVersions" && captured.level >= SINCE.versionDifferences) {
       const all = inOrder as readonly ConfigVersion[];
       yield* writeList(
         name,

@@ -1,8 +1,9 @@
 import { canonicalJson } from "#shared/lib/canonical-json.ts";
-import { DIFFERENCES_SINCE, hashedText } from "./config-version-differences.ts";
+import { hashedText } from "./config-version-differences.ts";
 import { fnv1a52, fnv1a64 } from "./fnv-hash.ts";
 import type { ConfigVersion } from "#shared/registry/records/database-config.ts";
 import type { Touched } from "#shared/registry/reducers/result-types.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { versionKey, type CommandResult, type RegistryState } from "./state.ts";
 import { collectionsAt, hasNumericKeys, recordsOf, type Topic } from "./tables.ts";
 
@@ -85,7 +86,7 @@ function recordHash(
 ): number | null {
   const record = recordOf(state, topic, id);
   if (record !== null) {
-    const isByRecord = topic === "configVersions" && state.level >= DIFFERENCES_SINCE;
+    const isByRecord = topic === "configVersions" && state.level >= SINCE.versionDifferences;
     const text = isByRecord ? hashedText(record as ConfigVersion, isScrub) : canonicalJson(record);
     return fnv1a52(`${key} ${state.versions.get(key) ?? 0} `, text);
   }

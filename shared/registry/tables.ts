@@ -1,15 +1,15 @@
 import type { Static, TObject } from "typebox";
 
 import { SUPPORTED_LEVEL } from "./rules-level.ts";
-import { ADDRESSES_SINCE, WorkloadAddress } from "#shared/registry/records/address.ts";
-import { AUDIT_SINCE, AuditEntry } from "#shared/registry/records/audit.ts";
+import { WorkloadAddress } from "#shared/registry/records/address.ts";
+import { AuditEntry } from "#shared/registry/records/audit.ts";
 import { ConfigVersion } from "#shared/registry/records/database-config.ts";
 import { PendingNodeRemoval } from "#shared/registry/records/pending-elastic-node-removal.ts";
 import { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import { NodeGroup } from "#shared/registry/records/host-group.ts";
 import { Instance } from "#shared/registry/records/instance.ts";
-import { Job, JobStages, STAGES_SINCE } from "#shared/registry/records/job.ts";
+import { Job, JobStages } from "#shared/registry/records/job.ts";
 import { JobFilter } from "#shared/registry/records/job-filter.ts";
 import { LoginKey } from "#shared/registry/records/database-login-encryption-key.ts";
 import { LoginToken } from "#shared/registry/records/login-token.ts";
@@ -26,16 +26,11 @@ import { Sharding } from "#shared/registry/records/sharding.ts";
 import { JoinToken } from "#shared/registry/records/join-token.ts";
 import { User } from "#shared/registry/records/user.ts";
 import { Zone } from "#shared/registry/records/zone.ts";
-import { Setting, SETTINGS_SINCE, SettingsRevision } from "#shared/registry/records/setting.ts";
-import {
-  IMAGES_SINCE,
-  REMOVED_IMAGES_SINCE,
-  RemovedImageVersion,
-  ImageVersion,
-} from "#shared/registry/records/image.ts";
-import { Secret, SECRETS_SINCE } from "#shared/registry/records/secret.ts";
+import { Setting, SettingsRevision } from "#shared/registry/records/setting.ts";
+import { RemovedImageVersion, ImageVersion } from "#shared/registry/records/image.ts";
+import { Secret } from "#shared/registry/records/secret.ts";
 import { AcmeAccount, SiteCertificate } from "#shared/registry/records/site-certificate.ts";
-import { SITES_SINCE } from "#shared/model/https.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 interface Table {
   /** Schema of a registry table's records, in memory and in snapshots. */
@@ -124,23 +119,23 @@ const TABLES = {
     key: "id",
     counter: { name: "nextAuditId", field: "id" },
     unique: [],
-    since: AUDIT_SINCE,
+    since: SINCE.audit,
   },
-  settings: { record: Setting, key: "id", unique: [], since: SETTINGS_SINCE },
+  settings: { record: Setting, key: "id", unique: [], since: SINCE.settings },
   settingsRevisions: {
     record: SettingsRevision,
     key: "revision",
     counter: { name: "nextSettingsRevision", field: "revision" },
     unique: [],
-    since: SETTINGS_SINCE,
+    since: SINCE.settings,
   },
-  images: { record: ImageVersion, key: "id", unique: [], since: IMAGES_SINCE },
-  secrets: { record: Secret, key: "name", unique: [], since: SECRETS_SINCE },
-  jobStages: { record: JobStages, key: "job", unique: [], since: STAGES_SINCE },
-  removedImages: { record: RemovedImageVersion, key: "id", unique: [], since: REMOVED_IMAGES_SINCE },
-  addresses: { record: WorkloadAddress, key: "name", unique: ["port"], since: ADDRESSES_SINCE },
-  acmeAccounts: { record: AcmeAccount, key: "id", unique: [], since: SITES_SINCE },
-  siteCertificates: { record: SiteCertificate, key: "name", unique: [], since: SITES_SINCE },
+  images: { record: ImageVersion, key: "id", unique: [], since: SINCE.images },
+  secrets: { record: Secret, key: "name", unique: [], since: SINCE.secrets },
+  jobStages: { record: JobStages, key: "job", unique: [], since: SINCE.jobStages },
+  removedImages: { record: RemovedImageVersion, key: "id", unique: [], since: SINCE.removedImages },
+  addresses: { record: WorkloadAddress, key: "name", unique: ["port"], since: SINCE.addresses },
+  acmeAccounts: { record: AcmeAccount, key: "id", unique: [], since: SINCE.sites },
+  siteCertificates: { record: SiteCertificate, key: "name", unique: [], since: SINCE.sites },
 } as const satisfies Record<string, Table>;
 
 type Tables = typeof TABLES;

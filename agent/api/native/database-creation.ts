@@ -12,7 +12,6 @@ import { REPLICAS_DEFAULT, type SetSpec } from "#shared/databases/plans/provisio
 import { AppError } from "#shared/errors/app-error.ts";
 import { EngineKind } from "#shared/model/engine-kinds.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
-import { DATABASE_ACCESS_SINCE } from "#shared/registry/records/replica-set.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
 import { warningsOf } from "./backup-lookup.ts";
@@ -22,6 +21,7 @@ import { requireShardingLevel, withStoredNames } from "./database-replica-sets.t
 import { JOB_NOTE } from "./jobs.ts";
 import { defineRoutes, WRITE } from "./route-access.ts";
 import { shardingFieldsIn } from "#shared/model/sharding.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 const MIB = 2 ** 20;
 /** Valkey is managed as Redis. Hosts that use it report both engine names. */
@@ -42,7 +42,7 @@ export const databaseCreationRoutes = defineRoutes("Databases", (route, deps) =>
       const source = from === undefined ? null : parseSourceUrl(from, body.from_password);
       const isRedisData = source !== null || checksum !== undefined;
       if (isRedisData || (body.options ?? body.tls ?? password) !== undefined)
-        requireRulesLevel(queries.registry, DATABASE_ACCESS_SINCE, "these settings for a new database");
+        requireRulesLevel(queries.registry, SINCE.databaseAccess, "these settings for a new database");
       requireShardingLevel(queries, body);
       if (from !== undefined && body.sharding === "shard")
         throw invalid(

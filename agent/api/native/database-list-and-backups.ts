@@ -24,12 +24,11 @@ import {
 } from "#shared/databases/plans/backup-restore-reinitialize.ts";
 import { hasNoHost, nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import { databaseJobSpec } from "#shared/databases/plans/plan-dispatch.ts";
-import { LOST_DATABASES_SINCE } from "#shared/databases/plans/restore-lost-database.ts";
 
 import { READ_CLUSTER, WRITE, defineRoutes, OPERATE } from "./route-access.ts";
 import { JOB_NOTE } from "./jobs.ts";
 import type { ImageFiles } from "#agent/ports/images.ts";
-import { DATABASE_ACCESS_SINCE, type ReplicaSet } from "#shared/registry/records/replica-set.ts";
+import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { BACKUPS_FEATURE } from "#shared/model/settings.ts";
 import {
   chooseFromAllHosts,
@@ -38,6 +37,7 @@ import {
   type Chosen,
 } from "./backup-lookup.ts";
 import { isSyncing } from "#shared/databases/ha/readiness.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 /** Route config for reads that include live data reported by hosts, which is not in the registry. */
 const READ_LIVE: FastifyContextConfig = {
@@ -81,7 +81,7 @@ export const databaseRoutes = defineRoutes("Databases", (route, { jobs, queries,
       `The job's result has the \`checksum\` for \`GET /image-files/{checksum}\`, which serves the file for an hour. ${JOB_NOTE}`,
     )
     .handle(async (request, reply) => {
-      requireRulesLevel(queries.registry, DATABASE_ACCESS_SINCE, "exporting RDB files");
+      requireRulesLevel(queries.registry, SINCE.databaseAccess, "exporting RDB files");
       const { peer, uuid: node } = await bestNodeToDump(queries, request.params.node);
       const job = await jobs.submit(exportJobSpec(peer, { node }), writeContext(request));
       reply.code(202);
@@ -179,7 +179,7 @@ async function restoreOnNewReplicas(
   { uuid: replicaset, name = replicaset, nodes, copies = nodes.length }: ReplicaSet,
   { backup = "", file, authenticated }: RestoreSource,
 ): Promise<JobSpec> {
-  requireRulesLevel(queries.registry, LOST_DATABASES_SINCE, "restoring a database that has no replica left");
+  requireRulesLevel(queries.registry, SINCE.lostDatabases, "restoring a database that has no replica left");
   const found =
     file === undefined ? await chooseFromAllHosts(queries, queries.databaseBackups, backup) : null;
   const data =
@@ -213,7 +213,7 @@ export async function uploadedDump(
   files: ImageFiles,
   checksum: string,
 ): Promise<Omit<RestoreParams, "node">> {
-  requireRulesLevel(registry, DATABASE_ACCESS_SINCE, "importing RDB files");
+  requireRulesLevel(registry, SINCE.databaseAccess, "importing RDB files");
   if (!(await files.exists(checksum)))
     throw new AppError("not_found", { what: `the uploaded file ${checksum}` });
   return { backup: "the uploaded file", from: agent.peer, dump: { checksum } };

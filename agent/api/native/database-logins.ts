@@ -6,13 +6,13 @@ import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import { extraLoginsAfter, loginOf, type LoginChange } from "#shared/databases/logins.ts";
 import { databaseJobSpec } from "#shared/databases/plans/plan-dispatch.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { DATABASE_ACCESS_SINCE } from "#shared/registry/records/replica-set.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
 import { jobStarter, requireSet } from "./database-lookup.ts";
 import { JOB_NOTE } from "./jobs.ts";
 import { defineRoutes, WRITE } from "./route-access.ts";
 import { isUriSafe, URI_LOGIN_RULE } from "#shared/databases/sharding/vshard-login.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 const LOGIN_PATH = { pathParams: { login: "The login's user name." } };
 const NOTE = `\`GET /databases/sets/{set}\` returns the logins. ${JOB_NOTE}`;
@@ -29,7 +29,7 @@ export const databaseLoginRoutes = defineRoutes("Databases", (route, deps) => {
     password = randomPassword(),
   ) => {
     const { registry, logins } = queries;
-    requireRulesLevel(registry, DATABASE_ACCESS_SINCE, "changes to a database's logins");
+    requireRulesLevel(registry, SINCE.databaseAccess, "changes to a database's logins");
     const { uuid: replicaset, name = replicaset, master } = requireSet(queries, request.params.set);
     const node = registry.nodes.get(master);
     const refused = (reason: string) =>

@@ -8,18 +8,13 @@ import { databaseJobSpec, orderStep } from "#shared/databases/plans/plan-dispatc
 import { AppError } from "#shared/errors/app-error.ts";
 import { restoreMaskedSecrets } from "#shared/lib/mask-secrets.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 import { databaseView } from "./database-view.ts";
 import { backupJobOnBestNode } from "./database-list-and-backups.ts";
 import { READ_CLUSTER, WRITE, defineRoutes, OPERATE } from "./route-access.ts";
 import { JOB_NOTE } from "./jobs.ts";
-import {
-  DATABASE_ACCESS_SINCE,
-  DATABASE_BACKUP_INTERVAL_SINCE,
-} from "#shared/registry/records/replica-set.ts";
-import { DIRECT_WRITES_SINCE } from "#shared/registry/queries/direct-writes.ts";
 import { jobStarter, requireSet } from "./database-lookup.ts";
-import { SHARDING_ROLES_SINCE } from "#shared/registry/records/sharding.ts";
 import type { Queries } from "#agent/api/ports.ts";
 
 const MIB = 2 ** 20;
@@ -74,15 +69,11 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
       const { uuid: replicaset, name = replicaset } = requireSet(queries, request.params.set);
       const { copies: count, memory_mb: memory, ...changes } = withStoredNames(request.body);
       if (changes.tls !== undefined)
-        requireRulesLevel(queries.registry, DATABASE_ACCESS_SINCE, "TLS for databases");
+        requireRulesLevel(queries.registry, SINCE.databaseAccess, "TLS for databases");
       if (changes.direct_writes !== undefined)
-        requireRulesLevel(queries.registry, DIRECT_WRITES_SINCE, "ending direct writes");
+        requireRulesLevel(queries.registry, SINCE.directWrites, "ending direct writes");
       if (changes.backup_interval_h !== undefined)
-        requireRulesLevel(
-          queries.registry,
-          DATABASE_BACKUP_INTERVAL_SINCE,
-          "a database's own backup interval",
-        );
+        requireRulesLevel(queries.registry, SINCE.databaseBackupInterval, "a database's own backup interval");
       requireShardingLevel(queries, changes);
       changes.options &&= restoreMaskedSecrets(
         changes.options,
@@ -107,7 +98,7 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
     .describe("cutOverDatabase", "Stop following another Redis, and accept writes")
     .about(`Fails while that Redis gets writes, unless \`force\` is set. It is never changed. ${JOB_NOTE}`)
     .handle(async (request, reply) => {
-      requireRulesLevel(queries.registry, DATABASE_ACCESS_SINCE, "a cut-over");
+      requireRulesLevel(queries.registry, SINCE.databaseAccess, "a cut-over");
       const { uuid: replicaset, name = replicaset } = requireSet(queries, request.params.set);
       const cutover = { force: request.body?.force === true };
       return startJob(
@@ -147,7 +138,7 @@ export function requireShardingLevel(
   { sharding, weight }: Pick<Type.Static<typeof DatabaseChange>, "sharding" | "weight">,
 ): void {
   if ((sharding ?? weight) !== undefined)
-    requireRulesLevel(registry, SHARDING_ROLES_SINCE, "sharding roles and weights");
+    requireRulesLevel(registry, SINCE.shardingRoles, "sharding roles and weights");
 }
 
 type AliasedFields = Pick<

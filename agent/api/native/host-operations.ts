@@ -8,7 +8,6 @@ import { jobSpecOf, type OperationPlan } from "#shared/jobs/operation-plan.ts";
 import { drainJob, drainOperation, QUEUED_MOVES_MAX, queuedDrainJob } from "#shared/planner/drain-host.ts";
 import { possibleMoves, workloadsOn } from "#shared/planner/host-workloads.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
-import { CHILD_JOBS_SINCE } from "#shared/registry/records/job.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
 import { JOB_NOTE } from "./jobs.ts";
@@ -16,6 +15,7 @@ import { requireMember } from "./name-lookup.ts";
 import { defineRoutes, OPERATE_CLUSTER } from "./route-access.ts";
 import { submitJob } from "./submit-job.ts";
 import { runTimeSliced } from "#shared/lib/time-slicing.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 /** Routes that take a host out of service and back. */
 export const hostOperationRoutes = defineRoutes("Hosts", (route, { queries, commands, jobs, clock }, app) => {
@@ -84,7 +84,7 @@ export const hostOperationRoutes = defineRoutes("Hosts", (route, { queries, comm
     // If the host has won an election meanwhile, it hands over by itself.
     const drained = { ...roleAssignment(queries, host.peer, "drained", true), leads: false };
     const marks = host.outOfService === undefined ? [drained] : [];
-    if (queries.registry.level >= CHILD_JOBS_SINCE)
+    if (queries.registry.level >= SINCE.childJobs)
       return submit("drain", drainJob(host, marks, keepsInstances));
 
     await submit("role", jobSpecOf([{ ...roleOperation(host, "drained"), commands: marks }]));

@@ -12,12 +12,12 @@ import { filesOf, imageId, type ImageDefinition } from "#shared/model/images.ts"
 import { findReferences, imagesOfBackups } from "#shared/instances/image-and-secret-references.ts";
 import { allImageVersions } from "#shared/registry/queries/images.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
-import { IMAGES_SINCE } from "#shared/registry/records/image.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
 import { listStoredBackups } from "./backup-lookup.ts";
 import { ADMIN_READ, defineRoutes, READ_CLUSTER, WRITE } from "./route-access.ts";
 import { architectureOf } from "#shared/instances/image-offers.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 const READ_IMAGES: FastifyContextConfig = {
   ...READ_CLUSTER,
@@ -30,7 +30,7 @@ export const imageRoutes = defineRoutes(
   "Images and secrets",
   (route, { commands, queries, imageFiles, instanceBackups }) => {
     const requireSupport = (): void =>
-      requireRulesLevel(queries.registry, IMAGES_SINCE, "images in the registry");
+      requireRulesLevel(queries.registry, SINCE.images, "images in the registry");
 
     route("GET /images", READ_IMAGES)
       .describe("listImages", "List the images in the registry and in the hosts' settings")

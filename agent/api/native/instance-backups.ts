@@ -4,11 +4,11 @@ import { writeContext } from "#agent/api/http/caller-context.ts";
 import { deleteBackupStep, snapshotInstance } from "#shared/instances/backup-plans.ts";
 import { restoreInstance } from "#shared/instances/restore-plans.ts";
 import type { InstancePlan } from "#shared/instances/job-steps.ts";
-import { INSTANCE_BACKUPS_SINCE } from "#shared/model/instance-backups.ts";
 import { ENCRYPTED_VERSION } from "#shared/model/stored-backups.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { standingOf } from "#shared/registry/queries/usable-backups.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 import {
   chooseFromAllHosts,
@@ -29,7 +29,7 @@ export const instanceBackupRoutes = defineRoutes("Instances", (route, deps) => {
     op: { readonly name: string; readonly params: Readonly<Record<string, string>> },
     { steps, locks }: Pick<InstancePlan, "steps" | "locks">,
   ) => {
-    requireRulesLevel(queries.registry, INSTANCE_BACKUPS_SINCE, "backups of VMs");
+    requireRulesLevel(queries.registry, SINCE.vmBackups, "backups of VMs");
     const job = await jobs.submit({ ops: [{ ...op, steps }], locks }, writeContext(request));
     reply.code(202);
     return { job };

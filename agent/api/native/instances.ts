@@ -28,7 +28,6 @@ import { jobOfStages, requireJobFits } from "#shared/jobs/job-size.ts";
 import { maskedEnvironment } from "#shared/model/instance-environment.ts";
 import { instanceNamed, resolveInstance } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { SECRETS_SINCE } from "#shared/registry/records/secret.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
 import { JOB_NOTE } from "./jobs.ts";
@@ -40,7 +39,7 @@ import type { BackupListing, Found } from "#agent/ports/backup-store.ts";
 import { disksOfBackup, whyDisksDiffer } from "#shared/instances/saved-disks.ts";
 import { keepsSavedSize, specFromSaved } from "#shared/manifest/saved-specs.ts";
 import { hvparamsInEffect, parametersOf } from "#shared/model/hypervisor-parameters.ts";
-import { INSTANCE_BACKUPS_SINCE, whyNoBackups, type InstanceBackup } from "#shared/model/instance-backups.ts";
+import { whyNoBackups, type InstanceBackup } from "#shared/model/instance-backups.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import { incarnationTagOf } from "#shared/registry/queries/backup-ids.ts";
 import { authenticationOf } from "#shared/registry/queries/usable-backups.ts";
@@ -52,6 +51,7 @@ import { whySiteIsTaken } from "#shared/registry/queries/sites.ts";
 import { requireCertificate } from "./https-certificates.ts";
 import type { NativeDeps } from "./native-deps.ts";
 import { backupIntervalOf } from "#shared/registry/queries/backup-intervals.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 const READ_INSTANCES: FastifyContextConfig = {
   ...READ_CLUSTER,
@@ -86,7 +86,7 @@ export const instanceRoutes = defineRoutes("Instances", (route, deps) => {
       for (const field of ["host", "replica_host"] as const)
         spec[field] &&= requireInstanceHost(queries, spec[field]).name;
       if (Object.keys(spec.env ?? {}).length > 0)
-        requireRulesLevel(queries.registry, SECRETS_SINCE, "variables");
+        requireRulesLevel(queries.registry, SINCE.secrets, "variables");
       requireReferences(queries, [], spec);
       requireAddressTargets(queries, [], spec);
       const context = { view: queries, path: [], newUuid: () => randomUUID() };
@@ -160,7 +160,7 @@ export function requireInstanceBackup(
   text: string,
 ): Promise<Chosen<InstanceBackup>> {
   const { registry } = queries;
-  requireRulesLevel(registry, INSTANCE_BACKUPS_SINCE, "backups of VMs");
+  requireRulesLevel(registry, SINCE.vmBackups, "backups of VMs");
   const [named, resolved] = [instanceNamed(registry, text), resolveInstance(registry, text)];
   const isOfCluster = (one: Found<InstanceBackup>) => incarnationTagOf(registry, one) !== null;
   return chooseFromAllHosts(queries, instanceBackups, text, [

@@ -6,16 +6,12 @@ import { formatBytes, formatNameList } from "#shared/lib/human-readable-format.t
 import type { MemberId } from "#shared/lib/ids.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { requestedLoss, type Loss } from "#shared/model/data-loss-warning.ts";
-import {
-  DELETE_LEFTOVER_TASK,
-  LEFTOVERS_SINCE,
-  type Leftover,
-  type LeftoverKey,
-} from "#shared/model/leftovers.ts";
+import { DELETE_LEFTOVER_TASK, type Leftover, type LeftoverKey } from "#shared/model/leftovers.ts";
 import { ownerOfBackup } from "#shared/registry/queries/backup-ids.ts";
 import { backupsOfDeleted, type DataBackup } from "#shared/registry/queries/deleted-subjects.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 import { askAllHosts, listStoredBackups, type HostsView } from "./backup-lookup.ts";
 import { JOB_NOTE } from "./jobs.ts";
@@ -50,7 +46,7 @@ export const leftoverRoutes = defineRoutes("Cluster", (route, deps) => {
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
       const { queries, jobs } = deps;
-      requireRulesLevel(queries.registry, LEFTOVERS_SINCE, "deleting leftovers");
+      requireRulesLevel(queries.registry, SINCE.leftovers, "deleting leftovers");
       const { found, unreached } = await surveyLeftovers(deps);
       const chosen = [...new Set(request.body.ids)].map((id) => {
         const one = found.find(({ leftover }) => leftover.id === id);

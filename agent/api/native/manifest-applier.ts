@@ -17,7 +17,6 @@ import { invalid, type Draft } from "#shared/manifest/draft.ts";
 import { APPLY_OPERATION, applyJobSpec, isApplying, planManifest } from "#shared/manifest/manifest.ts";
 import { isSame } from "#shared/manifest/section.ts";
 import { configurationLosses } from "#shared/planner/configuration-losses.ts";
-import { STAGES_SINCE } from "#shared/registry/records/job.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
 import { requireCertificate } from "./https-certificates.ts";
@@ -27,6 +26,7 @@ import type { ImageSpec } from "#shared/contract/manifest-fields.ts";
 import { sitesOf } from "#shared/registry/queries/sites.ts";
 import { pulledImageName } from "#shared/model/images.ts";
 import { findImageVersion, versionsOfImage } from "#shared/registry/queries/images.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 const BARRIER_MS_MAX = 10_000;
 /** How often a submission is repeated because another job took its ID. */
@@ -46,7 +46,7 @@ interface Input {
 /** Waits for an up-to-date registry, and throws `upgrade_required` unless its rules level has manifests. */
 export async function requireManifestSupport({ registry, queries }: Deps): Promise<void> {
   await registry.readBarrier({ timeoutMs: BARRIER_MS_MAX });
-  requireRulesLevel(queries.registry, STAGES_SINCE, "manifests");
+  requireRulesLevel(queries.registry, SINCE.jobStages, "manifests");
 }
 
 export async function diffManifest(deps: Deps, request: FastifyRequest, input: Input): Promise<ManifestDiff> {

@@ -33,7 +33,6 @@ import { behaviorOf } from "#shared/registry/queries/group-behavior.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import { type ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
-import { SECRETS_SINCE } from "#shared/registry/records/secret.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
 import { requireCertificate } from "./https-certificates.ts";
@@ -47,6 +46,7 @@ import { isLeaving, isReconcilable, isReconciled } from "#shared/registry/querie
 import { namesOf } from "#shared/model/https.ts";
 import { describeHealth } from "#shared/model/health.ts";
 import { groupStartSteps } from "#shared/instances/start-by-name.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { submitJob } from "./submit-job.ts";
 
 const READ_GROUPS: FastifyContextConfig = {
@@ -104,7 +104,7 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
       const reconciles = isReconcilable(queries.registry, undefined);
       const group = defineScalingGroup(queries, [], spec, { before: null, reconciles });
       if (Object.keys(group.env ?? {}).length > 0)
-        requireRulesLevel(queries.registry, SECRETS_SINCE, "variables");
+        requireRulesLevel(queries.registry, SINCE.secrets, "variables");
       requireReferences(queries, [], group);
       requireAddressTargets(queries, [], group);
       if (group.https !== undefined) requireCertificate(deps, [], group.https);

@@ -6,8 +6,9 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import { SECRET_BYTES_MAX } from "#shared/model/instance-environment.ts";
 import { findReferences } from "#shared/instances/image-and-secret-references.ts";
-import { secretContext, SECRETS_SINCE } from "#shared/registry/records/secret.ts";
+import { secretContext } from "#shared/registry/records/secret.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 import { requireFitsSites } from "./https-certificates.ts";
 import { defineRoutes, READ_CLUSTER, WRITE } from "./route-access.ts";
@@ -22,7 +23,7 @@ const SECRET_PATH = { pathParams: { name: "Name of a secret." } };
 /** Routes for secrets. No route returns a value: only an instance gets one. */
 export const secretRoutes = defineRoutes("Images and secrets", (route, deps) => {
   const { commands, queries, secrets } = deps;
-  const requireSupport = (): void => requireRulesLevel(queries.registry, SECRETS_SINCE, "secrets");
+  const requireSupport = (): void => requireRulesLevel(queries.registry, SINCE.secrets, "secrets");
   const list = (): Secret[] => {
     const references = findReferences(queries).secrets;
     return [...queries.registry.secrets.values()]

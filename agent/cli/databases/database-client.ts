@@ -2,11 +2,8 @@ import { existsSync } from "node:fs";
 
 import { callApi, CliError, type Target } from "#agent/cli/client/api-client.ts";
 import { LocalImageFiles } from "#agent/cli/images/image-files.ts";
-import {
-  DATABASE_ACCESS_SINCE,
-  SHARDING_ROLES_SINCE,
-  type DatabaseAccess,
-} from "#shared/contract/databases.ts";
+import type { DatabaseAccess } from "#shared/contract/databases.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 export const DATABASE_HELP = "database name or replica set UUID";
 
@@ -16,11 +13,11 @@ export function fetchDatabaseAccess(target: Target, name: string): Promise<Datab
 
 /** An older agent would silently ignore the request fields that it does not know, such as the one for TLS. */
 export function requireCurrentCluster(target: Target): Promise<void> {
-  return requireLevel(target, DATABASE_ACCESS_SINCE, "0.4");
+  return requireLevel(target, SINCE.databaseAccess, "0.4");
 }
 
 export function requireShardingRoles(target: Target): Promise<void> {
-  return requireLevel(target, SHARDING_ROLES_SINCE, "0.5");
+  return requireLevel(target, SINCE.shardingRoles, "0.5");
 }
 
 async function requireLevel(target: Target, level: number, version: string): Promise<void> {

@@ -1,5 +1,6 @@
 import { callApi, ResponseError, type Target } from "#agent/cli/client/api-client.ts";
-import { LAYERS_SINCE, type Image } from "#shared/contract/images-and-secrets.ts";
+import type { Image } from "#shared/contract/images-and-secrets.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 /** What a pull needs to know about the cluster, so that it transfers only what is new. */
 export interface StoredImages {
@@ -25,5 +26,5 @@ export async function fetchStoredImages(target: Target): Promise<StoredImages> {
       () => true,
       (error: unknown) => (error instanceof ResponseError ? false : Promise.reject(error as Error)),
     );
-  return { ...list, storesLayers: (cluster?.level ?? 0) >= LAYERS_SINCE, has };
+  return { ...list, storesLayers: (cluster?.level ?? 0) >= SINCE.imageLayers, has };
 }

@@ -30,6 +30,7 @@ import {
   uploadedImageFiles,
   usableImageBackups,
 } from "#shared/registry/queries/registry-backups.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { CHECK_INTERVAL_MS, healthyIdentity, type RegistrySource } from "./schedule.ts";
 import { packBackup } from "./serialization.ts";
 import {
@@ -52,8 +53,6 @@ const GAP_MS = 10_000;
 const FIRST_RETRY_MS = 10_000;
 /** The longest time in which a lost or archived file goes unnoticed. */
 const LIST_INTERVAL_MS = 3_600_000;
-/** Agents before this rules level delete objects that they do not know. */
-const SHARED_STORE_SINCE = 4;
 /** The subjects besides the checksums of image files. */
 const [LOCATION, REGISTRY] = ["location", "registry"];
 
@@ -184,7 +183,7 @@ export class StoreBackups implements ImageArchive, StoreBackupHealth, AsyncDispo
     const { registry, self } = this.#deps;
     const { isProvisional = false, refusal } = this.#setting;
     if (registry.status().leader !== self || isProvisional || refusal !== undefined) return false;
-    return registry.state.level >= SHARED_STORE_SINCE && healthyIdentity(this.#deps) !== null;
+    return registry.state.level >= SINCE.sharedBackupStore && healthyIdentity(this.#deps) !== null;
   }
 
   /** Image files go first, so that the newest registry backup rarely names one that the store lacks. */

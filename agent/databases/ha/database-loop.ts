@@ -11,9 +11,9 @@ import type { Action, Event, Failure, Observation, Result } from "#shared/databa
 import { INITIAL_STATE, step } from "#shared/databases/ha/step.ts";
 import { POLL_MS, REPORT_MS } from "#shared/databases/ha/timing.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
-import { RESTART_NOTICE_SINCE } from "#shared/registry/records/replica-set-primary.ts";
 import { ENGINE_RESTART_GRACE_MS } from "#shared/lib/limits.ts";
 import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { DatabaseActions, type ActionDeps } from "./actions.ts";
 
 interface Deps extends ActionDeps {
@@ -216,7 +216,7 @@ export class DatabaseLoop implements AsyncDisposable {
     const isHeld = (role = this.#role): boolean => role.type === "holds" && role.term === promoted?.term;
     if (promoted === null || !isHeld() || this.state.demotion !== null || signal.aborted) return;
     // Record the long lease first, so that no failover starts before it expires.
-    const notice = restarts && registry.state.level >= RESTART_NOTICE_SINCE && { restarts };
+    const notice = restarts && registry.state.level >= SINCE.restartNotice && { restarts };
     const command = {
       type: "master.serve",
       ...promoted,

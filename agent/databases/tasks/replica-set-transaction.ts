@@ -2,9 +2,9 @@ import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Logins } from "#agent/ports/database-logins.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { ROLLBACK_SINCE } from "#shared/registry/records/job.ts";
 import type { SetCommand } from "#shared/registry/reducers/replica-set-transaction.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 export interface TransactionDeps {
   readonly registry: Registry;
@@ -21,7 +21,7 @@ export async function commitSet(
   commands: SetCommand[],
 ): Promise<void> {
   const id = String(job);
-  const isAtomic = registry.state.level >= ROLLBACK_SINCE;
+  const isAtomic = registry.state.level >= SINCE.rollbackSteps;
   for (const command of isAtomic ? [{ type: "replicaset.transact", commands } as const] : commands) {
     signal.throwIfAborted();
     const expect = { topic: "jobs", id, version: versionOf(registry.state, "jobs", id) } as const;

@@ -3,12 +3,12 @@ import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { journalFields } from "#shared/registry/append-audit-entry.ts";
 import {
-  AUDIT_EVENTS_SINCE,
   AUDIT_NAME_CHARS_MAX,
   AUDIT_OBJECTS_MAX,
   type AuditEvent,
   type Via,
 } from "#shared/registry/records/audit.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 /** Repeated events are merged into one audit entry per window of this length. */
 export const AUDIT_WINDOW_MS = 10 * 60_000;
@@ -33,7 +33,7 @@ interface Event {
  */
 export function recordEvent({ registry, log }: AuditDeps, event: Event): void {
   log.audit(journalFields(event));
-  if (registry.state.level < AUDIT_EVENTS_SINCE) return;
+  if (registry.state.level < SINCE.auditEvents) return;
   const { action, by, via } = event;
   const objects = event.objects
     .slice(0, AUDIT_OBJECTS_MAX)

@@ -10,7 +10,7 @@ import type { Transport } from "#agent/ports/mesh-transport.ts";
 import { findPrivileged } from "#agent/host/supervision/root-helper-client.ts";
 import { raceTimeout } from "#agent/lib/timeouts.ts";
 import type { Finding } from "#shared/contract/issues-and-diagnostics.ts";
-import { DELEGATION_SINCE, watchedNodeOf } from "#shared/databases/ha/failsafe-delegation.ts";
+import { watchedNodeOf } from "#shared/databases/ha/failsafe-delegation.ts";
 import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { findingsOf, type DoctorMeasurements, type PortProbe } from "#shared/issues/doctor-checks.ts";
@@ -24,6 +24,7 @@ import { RPC } from "./host-rpcs.ts";
 import { probeMemberPorts, probeWatchdog, measureSyncLatency } from "./port-and-disk-probes.ts";
 import { readOutput, type OutputChunk } from "./workload-output.ts";
 import { isRehearsal, isVacant } from "#shared/registry/queries/rehearsal.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 const APPLIED_TIMEOUT_MS = 1000;
 const PROBE_TIMEOUT_MS = 4000;
@@ -149,7 +150,7 @@ export class MeshDiagnostics implements Diagnostics {
       .get(peer)
       ?.engines?.find(({ uuid }) => appliedSetOf(state, uuid) !== undefined);
     const key = datagramKey.current();
-    if (state.level < DELEGATION_SINCE || replica === undefined || key === null) return [];
+    if (state.level < SINCE.failsafeDelegation || replica === undefined || key === null) return [];
     return probeWatchdog(watchedNodeOf(state, replica.uuid, peer), key);
   }
 

@@ -6,6 +6,7 @@ import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import { findNameConflict } from "#shared/registry/queries/members.ts";
 import type { DeclaredEngine, Member } from "#shared/registry/records/member.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 /** The host's own details that are stored in its member record. */
 export interface OwnMemberFacts {
@@ -40,11 +41,6 @@ export function sizesOf({
   };
 }
 
-/** Rules level that added engines to member records. */
-const ENGINES_SINCE = 2;
-/** Rules level that introduced renaming members. */
-const NAMES_SINCE = 2;
-
 /**
  * Returns the next command needed to bring the host's member record up to date. Returns null if it is current or
  * missing (the local registry lags, or the host was removed). Ignores address order. `level` is the registry's rules
@@ -59,7 +55,7 @@ export function nextMemberUpdate(
   const meshAddrs = own.meshAddrs.slice(0, HOST_ADDRESSES_MAX);
   const { engines = [] } = own;
   const enginesMatch =
-    level < ENGINES_SINCE || canonicalJson(record.engines ?? []) === canonicalJson(engines);
+    level < SINCE.memberEngines || canonicalJson(record.engines ?? []) === canonicalJson(engines);
   const same =
     enginesMatch &&
     sameSet(record.mesh_addrs, meshAddrs) &&
@@ -98,7 +94,7 @@ export function planMemberRename(
   if (
     record === undefined ||
     record.name === name ||
-    state.level < NAMES_SINCE ||
+    state.level < SINCE.memberRenames ||
     PLACEHOLDER_NAME.test(name)
   )
     return null;

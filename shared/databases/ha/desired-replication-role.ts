@@ -4,7 +4,6 @@ import { appliedConfiguration, indexOfVersion } from "#shared/registry/queries/d
 import { inClearText, type DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
 import type { DecryptedNode } from "#shared/registry/records/database-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { PORT_USERS_LEVEL } from "#shared/databases/proxy-user-variants.ts";
 import type { Peer, DesiredEngineState } from "#shared/databases/desired-state.ts";
 import { confirmsAtPort, majorityOf, readyMajorityOf } from "./write-quorum.ts";
 import { extraLoginsOf, furtherLoginsOf, loginOf } from "#shared/databases/logins.ts";
@@ -12,7 +11,7 @@ import { replicaTrustOf } from "#shared/databases/tls.ts";
 import { keepsDirectWrites } from "#shared/registry/queries/direct-writes.ts";
 import { substituteLoginOf } from "#shared/databases/sharding/vshard-login.ts";
 import { shardsOf } from "#shared/registry/queries/sharding.ts";
-import { SHARDING_ROLES_SINCE } from "#shared/registry/records/sharding.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 type State = Readonly<RegistryState>;
 
@@ -79,7 +78,7 @@ export function assignmentOf(
       const before = older === null ? undefined : state.configVersions.get(older);
       const own = decryptLogins(before?.nodes.find((node) => node.uuid === uuid) ?? self);
       const tls = replicaTrustOf(state, set);
-      const vshardUser = state.level < SHARDING_ROLES_SINCE ? null : substituteLoginOf(loginOf(own.user));
+      const vshardUser = state.level < SINCE.shardingRoles ? null : substituteLoginOf(loginOf(own.user));
       return {
         ...optionsOf(own),
         ...(vshardUser !== null && shardsOf(state).includes(set) && { vshardUser }),
@@ -96,9 +95,9 @@ export function assignmentOf(
           ...(known?.node === uuid && inSync !== undefined && { inSync }),
           ...(set.promise === undefined ? {} : { promise: set.promise }),
           ...(hasQuorum && quorum < majorityOf(peers.length) && { quorum }),
-          ...(state.level >= PORT_USERS_LEVEL && confirmsAtPort(applied, set) && { writesViaPort: true }),
+          ...(state.level >= SINCE.portUsers && confirmsAtPort(applied, set) && { writesViaPort: true }),
           ...(keepsDirectWrites(state, set.uuid) && { keepsDirectWrites: true }),
-          ...(state.level >= PORT_USERS_LEVEL && set.readPort !== undefined && { hasReadPort: true }),
+          ...(state.level >= SINCE.portUsers && set.readPort !== undefined && { hasReadPort: true }),
           ...(tls !== null && { tls }),
           ...(set.source !== undefined && {
             source: { address: set.source, login: extraLoginsOf(own).source ?? null },

@@ -4,9 +4,6 @@ import { isStreaming, type EngineReport } from "#shared/model/engine-status.ts";
 // A replica is ready when it can serve reads, confirm writes and take over. Jobs ask `whyNotReady` directly. The
 // primary's agent records the results in the registry, for planning, the write quorum and the read port.
 
-/** The rules level at which the registry records ready replicas, and jobs wait for them. */
-export const READINESS_SINCE = 5;
-
 export interface NotReady {
   /** Phrased to follow the replica's name. */
   readonly reason: string;

@@ -3,6 +3,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { switchoverCommand } from "./desired-replication-role.ts";
 import { electPrimary } from "./election.ts";
 import { appliedSetMembers } from "./replica-set-members.ts";
@@ -16,8 +17,6 @@ import { majorityOf, quorumOf, supportsWriteQuorum } from "./write-quorum.ts";
 // cannot reach its own, and the election would choose a replica that they can reach. A primary without a write quorum
 // stays, because it keeps acknowledging writes that no successor has.
 
-/** The first rules level at which every leader knows `blockedPorts`. */
-const BLOCKED_PORTS_LEVEL = 6;
 /** How many hosts must fail to connect. The fault of a single one may be its own. */
 const WITNESSES_MIN = 2;
 /** Interval between probes once it is clear that they lead to no failover. */
@@ -36,7 +35,7 @@ export const PORT_BLOCKED = "other hosts cannot connect to the primary's port";
 /** Looks for the cause of interrupted replication, and releases the role if a failover would help. */
 export function watchDataPath(now: Step, record: Primary, tenure: Tenure, own: EngineReport): void {
   const { state, registry, nowMs, start } = now;
-  if (registry.level < BLOCKED_PORTS_LEVEL || !isReplicationInterrupted(now, tenure, own)) {
+  if (registry.level < SINCE.blockedPorts || !isReplicationInterrupted(now, tenure, own)) {
     tenure.dataPath = null;
     return;
   }

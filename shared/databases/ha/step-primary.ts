@@ -1,4 +1,5 @@
 import type { Position } from "#shared/model/engine-status.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { isPositionExact } from "./data-position.ts";
 import { reasonField, type Held, type SetTerm } from "./desired-replication-role.ts";
 import { announceReplicas, hasOlderReplica, recordAnnouncement, recordReplica } from "./step-replicas.ts";
@@ -7,8 +8,6 @@ import { adaptLeaseLength, announceLease, recordLeaseLength } from "./step-lease
 import type { Event, State, Step, Tenure } from "./step-types.ts";
 import { POLL_MS, PROMOTION_MS, RETRY_MS, STABLE_MS, STARVED_MS_MAX, WRITE_ERROR_MS } from "./timing.ts";
 
-/** The first rules level at which the registry records the writer and its in-sync replicas. */
-const ANNOUNCEMENTS_LEVEL = 3;
 const NOT_YET = "the new primary does not accept writes yet";
 
 /** Keeps the database writable while it has the primary role and a lease, and fences it before giving the role up. */
@@ -188,7 +187,7 @@ function promote(now: Step, held: Held, tenure: Tenure, untilMs: number): void {
 function serve(now: Step, held: Held, tenure: Tenure): void {
   const { state, registry, nowMs, start } = now;
   const { replicaset, term } = held;
-  const record = registry.level < ANNOUNCEMENTS_LEVEL ? undefined : registry.masters.get(replicaset);
+  const record = registry.level < SINCE.announcements ? undefined : registry.masters.get(replicaset);
   if (record !== undefined && record.writer?.term !== term)
     start({ type: "submit", command: { type: "master.writes", replicaset, term } });
   const own = state.reportMs >= tenure.sinceMs ? state.report : null;

@@ -4,15 +4,13 @@ import type { EngineReport } from "#shared/model/engine-status.ts";
 import { shareHistory } from "#shared/model/replication-positions.ts";
 import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import type { Primary, Readiness } from "#shared/registry/records/replica-set-primary.ts";
-import { hasCaughtUp, READINESS_SINCE, whyNotReady } from "./readiness.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
+import { hasCaughtUp, whyNotReady } from "./readiness.ts";
 import type { Result, Step, Tenure } from "./step-types.ts";
 import { LAG_MS, POLL_MS, RETRY_MS } from "./timing.ts";
 import { nextQuorum } from "./write-quorum.ts";
 
 // A primary's agent watches the replicas, and records their state in the registry.
-
-/** The first rules level at which the registry records `Primary.formerQuorum`. */
-const FORMER_QUORUM_LEVEL = 6;
 
 /** Under steady writes a replica never has the very last one, so the position of the previous query counts too. */
 export function recordReplica(
@@ -51,7 +49,8 @@ export function announceReplicas(now: Step, record: Primary, tenure: Tenure, own
     node in caughtUpMs && (state.peers[node]?.respondedMs ?? 0) - (caughtUpMs[node] ?? 0) <= LAG_MS;
   const retained = tenure.dataPath?.isPending === true ? (record.synced ?? []) : [];
   const nodes = among.filter((node) => isInSync(node) || retained.includes(node));
-  const readiness = registry.level < READINESS_SINCE ? undefined : readinessOf(now, record, tenure, nodes);
+  const readiness =
+    registry.level < SINCE.readyReplicas ? undefined : readinessOf(now, record, tenure, nodes);
   const formerQuorum = formerQuorumOf(now, record, tenure, readiness?.quorum);
   for (const node of among) {
     const isSettled =
@@ -116,7 +115,7 @@ function formerQuorumOf(
   quorum: number | undefined,
 ): number | undefined {
   const lowest = formerQuorum ?? readiness?.quorum ?? Infinity;
-  if (registry.level < FORMER_QUORUM_LEVEL || quorum === undefined || lowest >= quorum) {
+  if (registry.level < SINCE.formerQuorum || quorum === undefined || lowest >= quorum) {
     tenure.raised = null;
     return undefined;
   }

@@ -4,7 +4,6 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { optionsThatVoidSafe } from "#shared/model/durability-options.ts";
-import { ROLLBACK_SINCE } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { isOwnBackup } from "#shared/registry/queries/backup-ids.ts";
 import { whyNotRestorable } from "#shared/databases/backup-policy.ts";
@@ -13,6 +12,7 @@ import { databaseJobSpec, orderStep } from "./plan-dispatch.ts";
 import { usedPorts } from "./port-allocation.ts";
 import type { SetSpec } from "./provision-replica-set.ts";
 import { authenticationOf } from "#shared/registry/queries/usable-backups.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 /** A backup and a host that can read it. */
 type Backup = Omit<DatabaseBackup, "files"> & { readonly peer: MemberId };
@@ -38,7 +38,7 @@ export function createFromBackup(state: Readonly<RegistryState>, request: SetSpe
   };
   const restore = { replicaset, backup: backup.id, from: backup.peer, ...authenticationOf(backup) };
   // Older agents can neither validate a backup's engine options nor roll back a failed database creation.
-  if (state.level < ROLLBACK_SINCE)
+  if (state.level < SINCE.rollbackSteps)
     return databaseJobSpec({ what: "create_database", set }, name, {
       after: [orderStep({ what: "restore_database", ...restore })],
     });

@@ -1,7 +1,7 @@
 import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.ts";
-import { PRIVATE_PORTS_SINCE } from "#shared/registry/queries/private-ports.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { HOST_TASK, JOIN_TASK, unfinishedTasks, type JoinTaskParams } from "./provisioning-tasks.ts";
 
 /**
@@ -27,7 +27,7 @@ export function usedPorts(registry: Readonly<RegistryState>): ReadonlySet<number
 
 /** Returns a new database's port fields. Null leaves the choice to muster, whose port is private. */
 export function portFieldsOf({ level }: Pick<RegistryState, "level">, port: number | null) {
-  return { port, ...(port === null && level >= PRIVATE_PORTS_SINCE && { private_port: true as const }) };
+  return { port, ...(port === null && level >= SINCE.privatePorts && { private_port: true as const }) };
 }
 
 interface PortRange {

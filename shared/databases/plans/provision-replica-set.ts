@@ -8,7 +8,6 @@ import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import { REPLICA_SET_NODES_MAX } from "#shared/registry/limits.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
-import { ROLLBACK_SINCE } from "#shared/registry/records/job.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -16,6 +15,7 @@ import { databaseSpec } from "#shared/databases/database-spec.ts";
 import { hasNoHost, type NodeLocation } from "#shared/databases/ha/replica-set-members.ts";
 import { majorityOf } from "#shared/databases/ha/write-quorum.ts";
 import { optionsThatVoidSafe } from "#shared/model/durability-options.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { sourceStep } from "./follow-source.ts";
 import {
   HOST_TASK,
@@ -27,8 +27,6 @@ import {
 } from "./provisioning-tasks.ts";
 import { NODE_PORTS, portFor, portOf, SET_PORTS, usedPorts } from "./port-allocation.ts";
 import { byFewestPrimaries, hostsFor, replicaNameOn } from "./replica-placement.ts";
-import { SHARDING_ROLES_SINCE } from "#shared/registry/records/sharding.ts";
-import { READINESS_SINCE } from "#shared/databases/ha/readiness.ts";
 import { COPY_MS_MAX } from "./backup-restore-reinitialize.ts";
 import { oldestFirst } from "./engine-versions.ts";
 
@@ -61,11 +59,7 @@ export function createDatabaseSteps(
 ): Plan {
   const { name, engine, replicaset } = spec;
   const what = `create the database ${name}`;
-  if (
-    view.registry.level < SHARDING_ROLES_SINCE &&
-    view.registry.shardings.size > 0 &&
-    ENGINES[engine].shards
-  )
+  if (view.registry.level < SINCE.shardingRoles && view.registry.shardings.size > 0 && ENGINES[engine].shards)
     return refused(what, "until all hosts run muster 0.5, the new database would become a shard");
   const obstacle =
     whyNoSharding(view.registry, engine, spec) ??
@@ -96,7 +90,7 @@ export function createDatabaseSteps(
     { do: "answer", result: { replicaset, name } },
     ...(restore === undefined ? [] : [restore]),
   ];
-  if (view.registry.level >= ROLLBACK_SINCE) {
+  if (view.registry.level >= SINCE.rollbackSteps) {
     const abandon = {
       type: "replicaset.abandon",
       uuid: replicaset,
@@ -243,7 +237,7 @@ export function whyNoSharding(
   { sharding, weight }: Pick<SetSpec, "sharding" | "weight">,
 ): string | null {
   if ((sharding ?? weight) === undefined) return null;
-  if (level < SHARDING_ROLES_SINCE) return "sharding roles and weights need muster 0.5 on all hosts";
+  if (level < SINCE.shardingRoles) return "sharding roles and weights need muster 0.5 on all hosts";
   return ENGINES[engine].shards || sharding === "none" ? null : "sharding needs Tarantool";
 }
 
@@ -274,7 +268,7 @@ export function readySteps(
   { level }: Readonly<RegistryState>,
   nodes: readonly { readonly uuid: string; readonly peer: MemberId }[],
 ): StepSpec[] {
-  if (level < READINESS_SINCE || nodes.length === 0) return [];
+  if (level < SINCE.readyReplicas || nodes.length === 0) return [];
   const tasks = nodes.map(({ uuid: node, peer }) => ({ peer, params: { node } }));
   return [{ do: "hosts", work: READY_TASK, timeout_ms: COPY_MS_MAX, tasks }];
 }

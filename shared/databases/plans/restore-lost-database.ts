@@ -11,9 +11,6 @@ import { portOf } from "./port-allocation.ts";
 import { hostStep, joinStep, refused, type PlacedSet, type Plan } from "./provision-replica-set.ts";
 import { byFewestPrimaries, hostsFor, memoryOf } from "./replica-placement.ts";
 
-/** The rules level from which new replicas inherit the logins of a set that keeps none of its members. */
-export const LOST_DATABASES_SINCE = 5;
-
 /** The replicas to create for a set that has none left. Only a replica's host records its engine. */
 export const NewReplicas = Type.Object({
   engine: EngineKind,

@@ -1,9 +1,10 @@
 import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
-import { ROLLBACK_SINCE, type HostsStep, type TaskOutcome } from "#shared/registry/records/job.ts";
+import type { HostsStep, TaskOutcome } from "#shared/registry/records/job.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { CHANGE_TASK, FOLLOW_TASK, VALIDATE_TASK, type SetChange } from "./update-replica-set.ts";
 import { HOST_TASK, JOIN_TASK, type JoinTaskParams } from "./provisioning-tasks.ts";
 import { RESTORE_TASK } from "./backup-restore-reinitialize.ts";
@@ -52,7 +53,7 @@ export function overdueOutcome(
         : null;
     }
     case CHANGE_TASK:
-      if (state.level < ROLLBACK_SINCE)
+      if (state.level < SINCE.rollbackSteps)
         return unconfirmed("the change may be only partly stored; repeat the command to complete it");
       return isCommitted(state, job, params as SetChange) ? { ok: true, result: null } : null;
     case FOLLOW_TASK:

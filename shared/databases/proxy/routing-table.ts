@@ -1,7 +1,6 @@
 import { portOf } from "#shared/databases/plans/port-allocation.ts";
-import { PORT_USERS_LEVEL } from "#shared/databases/proxy-user-variants.ts";
 import { confirmsAtPort, readyMajorityOf } from "#shared/databases/ha/write-quorum.ts";
-import { DELEGATION_SINCE, watchedNodeOf } from "#shared/databases/ha/failsafe-delegation.ts";
+import { watchedNodeOf } from "#shared/databases/ha/failsafe-delegation.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { furtherLoginsOf, loginOf } from "#shared/databases/logins.ts";
 import { replicaTrustOf } from "#shared/databases/tls.ts";
@@ -18,6 +17,7 @@ import {
   type AdvertisedNode,
   type AdvertisedSet,
 } from "#shared/databases/discovery/advertised-sets.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 import type { Endpoint, Route, Server } from "./control-messages.ts";
 
@@ -37,7 +37,7 @@ export function routesOf(state: Readonly<RegistryState>, context: RoutingContext
   const sets = new Map(replicaSets.filter(isProxied).map((set) => [set.uuid, set]));
   if (sets.size === 0) return [];
   const locations = nodeLocationsOf(state);
-  const hasPortUsers = state.level >= PORT_USERS_LEVEL;
+  const hasPortUsers = state.level >= SINCE.portUsers;
   const decrypted = ({ uuid }: AdvertisedNode): DecryptedNode | null => {
     const node = nodes.find((one) => one.uuid === uuid);
     return node === undefined ? null : context.openLogins(node);
@@ -89,7 +89,7 @@ export function routesOf(state: Readonly<RegistryState>, context: RoutingContext
   const routes = advertisedSets(state, context.isAlive, EngineKind.enum).flatMap((advertised) => {
     const current = routesTo(advertised);
     const isFollowing = sets.get(advertised.uuid)?.source !== undefined;
-    if (state.level < DELEGATION_SINCE || isFollowing || current.length === 0) return current;
+    if (state.level < SINCE.failsafeDelegation || isFollowing || current.length === 0) return current;
     const { master, takesWrites, epoch: term } = advertised;
     const all = [master, ...advertised.replicas];
     const alternatives = all.flatMap((node) => {

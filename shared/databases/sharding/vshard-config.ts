@@ -8,9 +8,9 @@ import { routersOf, shardsOf, weightOf } from "#shared/registry/queries/sharding
 import type { Configuration } from "#shared/registry/records/database-config.ts";
 import type { DecryptedNode } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
-import { SHARDING_ROLES_SINCE } from "#shared/registry/records/sharding.ts";
 import type { Weights } from "#shared/registry/records/zone.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { substituteLoginOf, URI_LOGIN_RULE } from "./vshard-login.ts";
 
 type State = Readonly<RegistryState>;
@@ -57,7 +57,7 @@ export function vshardConfig(state: State, config: Configuration, recipient: Rec
     // Muster creates users only on the primary, from where they replicate.
     const isRunByMuster = set.nodes.some((one) => declared.has(one.uuid));
     const source = isRunByMuster ? nodes.get(primary ?? set.master) : undefined;
-    const shared = source && uriPrefixOf(open(source), state.level >= SHARDING_ROLES_SINCE);
+    const shared = source && uriPrefixOf(open(source), state.level >= SINCE.shardingRoles);
     return set.nodes
       .flatMap((one) => (one.off ? [] : (nodes.get(one.uuid) ?? [])))
       .map((node) => [

@@ -1,11 +1,11 @@
 import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { Prng } from "#shared/lib/prng.ts";
-import { RETAINED_FILES_SINCE } from "#shared/model/retained-files.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import type { ElasticCluster, ElasticClusterStatus } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 // Builds the steps of elastic actions. An action makes its registry changes in one log entry, then waits until the
 // leader sees the instances in their desired state.
@@ -34,7 +34,7 @@ export function deleteNodeCommands(
   isForced: boolean,
   retains = false,
 ): readonly Command[] {
-  const retain = retains && clusterView.registry.level >= RETAINED_FILES_SINCE;
+  const retain = retains && clusterView.registry.level >= SINCE.retainedFiles;
   const isLost = ({ instance }: ElasticNode): boolean => {
     const known = clusterView.registry.instances.get(instance);
     const peer = known === undefined ? null : assignedHostOf(known);

@@ -5,7 +5,7 @@ import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
 import { JOBS_RUNNING_MAX } from "#shared/registry/limits.ts";
 import { whyAddressIsNeeded } from "#shared/registry/queries/addresses.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
-import { ROLLOUTS_SINCE, type ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import { effectivePolicies, type HealthPolicy } from "#shared/elastic/effective-policies.ts";
 import { batchesOf } from "#shared/elastic/update-batches.ts";
@@ -24,6 +24,7 @@ import { recreateCommands } from "./recreate-nodes.ts";
 import { rolloutSteps } from "./rollout.ts";
 import { namedRemovalSteps, policyFailure } from "./resize-actions.ts";
 import { countedNodesOf } from "#shared/registry/queries/reconciled-groups.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 /** Time limit for updated nodes to be active again before the next batch is updated. */
 const STILL_ACTIVE_MS_MAX = 60_000;
@@ -101,7 +102,7 @@ export function updatePlan(
   }
   const maxSize = Math.ceil(nodes.length / ROLLING_BATCHES);
   const policies = effectivePolicies(registry, cluster);
-  const isRollout = registry.level >= ROLLOUTS_SINCE && (rolling || policies.balancing !== null);
+  const isRollout = registry.level >= SINCE.rollouts && (rolling || policies.balancing !== null);
   const batches =
     policies.batches ?? (isRollout ? { minInService: 0, maxSize, pauseS: ROLLING_PAUSE_S } : null);
   const groups = batches === null ? [nodes] : batchesOf(nodes, batches);

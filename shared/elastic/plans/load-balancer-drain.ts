@@ -4,10 +4,10 @@ import type { Command } from "#shared/registry/command-catalog.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import { commands, pauseSteps, type PlanContext } from "./action-steps.ts";
-import { RECONCILED_SINCE } from "#shared/registry/records/desired-state.ts";
 import { updateTimingOf } from "#shared/elastic/update-timing.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
-/** Below `RECONCILED_SINCE`, the time that load-balanced nodes get to finish their requests. */
+/** Below `SINCE.reconciledGroups`, the time that load-balanced nodes get to finish their requests. */
 const DRAIN_S = 2;
 /** The leader ends a drain when its time is up. A job waits this much longer for that. */
 const DRAIN_MARGIN_S = 5;
@@ -30,7 +30,7 @@ export function untilDrained(
   cluster: ElasticCluster,
   graceS = 0,
 ): readonly StepSpec[] {
-  if (registry.level < RECONCILED_SINCE) return pauseSteps(Math.max(graceS, DRAIN_S));
+  if (registry.level < SINCE.reconciledGroups) return pauseSteps(Math.max(graceS, DRAIN_S));
   const conditions = [
     { topic: "elasticClusters", id: cluster.id, is: { field: "draining", in: [0], or_gone: true as const } },
   ];

@@ -3,7 +3,7 @@ import { instanceSteps, type InstanceOrder } from "#shared/instances/leader-plac
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import { elasticNodeOf } from "#shared/registry/queries/elastic-clusters.ts";
-import { ROLLOUTS_SINCE, type ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import { commands, idleStep, orderStep, pauseSteps, type PlanContext } from "./action-steps.ts";
 import { drainSteps, JOIN_S } from "./load-balancer-drain.ts";
 import { planSpares, spareRemovalSteps } from "./spare-nodes.ts";
@@ -12,6 +12,7 @@ import { updateTimingOf } from "#shared/elastic/update-timing.ts";
 import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { Condition } from "#shared/registry/records/job.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 /** How long a spare's host may take to fetch its image and start it. */
 const SPARE_START_S = 600;
@@ -31,7 +32,7 @@ export function movePlan(context: PlanContext, order: MoveOrder): Plan {
   const cluster = registry.elasticClusters.get(node?.cluster ?? "");
   const profile = registry.profiles.get(node?.profile ?? "");
   const target = restartHostIn(plain);
-  if (!node || !cluster || !profile || target === undefined || registry.level < ROLLOUTS_SINCE) return plain;
+  if (!node || !cluster || !profile || target === undefined || registry.level < SINCE.rollouts) return plain;
   if (isReconciled(cluster))
     return reconciledMove(context, { group: cluster, node }, { order, plain, target });
   if (node.status !== "active" || balancingOf(registry, cluster.id) === null) return plain;

@@ -20,11 +20,7 @@ import { recreateCommands } from "./recreate-nodes.ts";
 import { STANDALONE_PLACEMENT, growCommand, planNewInstances } from "./new-node-instances.ts";
 import { namedRemovalSteps, policyFailure } from "./resize-actions.ts";
 import { countedNodesOf } from "#shared/registry/queries/reconciled-groups.ts";
-
-/** The rules level from which the caller may choose the ID of a cluster's new node. */
-const NODES_NAMED_SINCE = 3;
-/** The rules level from which a new node may have a different profile than its cluster. */
-const OWN_PROFILE_SINCE = 3;
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 type NewNode = Pick<CommandOf<"elasticnode.create">, "id" | "name" | "role" | "metadata" | "by">;
 
@@ -53,7 +49,7 @@ export function newNodeIdOf(
   cluster: ElasticCluster,
   given: string,
 ): string {
-  return level >= NODES_NAMED_SINCE ? given : derivedNodeIdOf(cluster);
+  return level >= SINCE.chosenNodeIds ? given : derivedNodeIdOf(cluster);
 }
 
 function derivedNodeIdOf({ id, nextIndex }: ElasticCluster): string {
@@ -81,7 +77,7 @@ export function createMemberPlan(
   if (typeof growth === "string") return failureSteps(policyFailure(growth));
   const isConcurrent = cluster.action !== null;
   const hasOwnProfile =
-    profile.id !== cluster.profile && context.clusterView.registry.level >= OWN_PROFILE_SINCE;
+    profile.id !== cluster.profile && context.clusterView.registry.level >= SINCE.nodeProfiles;
   const overrides = {
     ...(isConcurrent && { action: context.action }),
     ...(hasOwnProfile && { profile: profile.id }),

@@ -9,7 +9,7 @@ import {
   ownsProfile,
   type ReconciledGroup,
 } from "#shared/registry/queries/reconciled-groups.ts";
-import { BEHAVIOR_SINCE, isAtEnd } from "#shared/registry/records/desired-state.ts";
+import { isAtEnd } from "#shared/registry/records/desired-state.ts";
 import { beginTransaction } from "#shared/registry/state-transaction.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import { observedMember } from "./group-members.ts";
@@ -17,6 +17,7 @@ import { emptyStep, nextStep, type StepCommand } from "./next-step.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import { SpreadSchedule } from "./spread-schedule.ts";
 import { describeHold, groupHoldOf } from "#shared/registry/queries/held-workloads.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 // Runs the reconciler for all groups, and decides when time alone has changed something.
 
@@ -66,7 +67,7 @@ export function groupSteps(view: ClusterView, memory: ReconcilerMemory, round: R
       if (skipped.has(group.id) || postponed.has(group) || isRunningScript(group)) continue;
       if (!isReconciled(group)) {
         // Adopting a group any earlier would change its behavior.
-        if (registry.level < BEHAVIOR_SINCE) continue;
+        if (registry.level < SINCE.groupBehavior) continue;
         if (!memory.foreign.has(group) && !ownsProfile(registry, group)) memory.foreign.add(group);
         if (!memory.foreign.has(group) && isAdoptable(registry, group))
           commands.push({ type: "scalinggroup.adopt", id: group.id });

@@ -26,12 +26,12 @@ import {
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { isManaged } from "#shared/registry/queries/managed-replica-sets.ts";
 import { usersOfDatabases } from "#shared/registry/queries/workload-references.ts";
-import { DATABASE_BACKUP_INTERVAL_SINCE, type ReplicaSet } from "#shared/registry/records/replica-set.ts";
+import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { shardingFieldsIn } from "#shared/model/sharding.ts";
 import { shardingRoleOf } from "#shared/registry/queries/sharding.ts";
-import { SHARDING_ROLES_SINCE } from "#shared/registry/records/sharding.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 type State = Readonly<RegistryState>;
 type DatabaseSpec = NonNullable<Manifest["databases"]>[string];
@@ -41,7 +41,7 @@ const MIB = 2 ** 20;
 function describe(state: State, set: ReplicaSet) {
   const { engine = "redis", memory, options } = databaseSpec(state, set.uuid);
   // Before that rules level, the role cannot be chosen.
-  const role = state.level < SHARDING_ROLES_SINCE ? "none" : shardingRoleOf(state, set);
+  const role = state.level < SINCE.shardingRoles ? "none" : shardingRoleOf(state, set);
   return {
     engine,
     replicas: set.copies ?? set.nodes.length,
@@ -82,7 +82,7 @@ function desiredOf({ state }: Draft, name: string, spec: DatabaseSpec, before: D
   if (Object.hasOwn(options, option))
     throw invalid([...path, "options", option], "is set by the field memory");
   if (spec.backup_interval_h !== undefined)
-    requireRulesLevel(state, DATABASE_BACKUP_INTERVAL_SINCE, "a database's own backup interval");
+    requireRulesLevel(state, SINCE.databaseBackupInterval, "a database's own backup interval");
   return {
     engine,
     replicas: spec.replicas ?? before?.replicas ?? Math.min(REPLICAS_DEFAULT, state.members.size),

@@ -27,7 +27,7 @@ import {
 import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import { withStableRelease } from "#shared/registry/reducers/desired-state-updates.ts";
 import { requireRulesLevelFor } from "#shared/registry/rules-level-requirements.ts";
-import { IMAGE_RETENTION_SINCE } from "#shared/registry/records/image.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 /** Hides the query of a URL, which may be a signature, and passwords in the arguments. */
 export function maskedDefinition(definition: ImageDefinition): ImageDefinition {
@@ -119,7 +119,7 @@ export function planImage(
   addition: CommandOf<"image.add">,
   isPinned = false,
 ): void {
-  const expires = !isPinned && draft.state.level >= IMAGE_RETENTION_SINCE;
+  const expires = !isPinned && draft.state.level >= SINCE.imageRetention;
   const command = { ...addition, ...(expires && { expires }) };
   const name = imageId(command.name, command.version);
   if (isSame(draft.state.images.get(name)?.definition, command.definition)) return;

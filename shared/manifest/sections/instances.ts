@@ -45,7 +45,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { lockOf } from "#shared/instances/job-steps.ts";
 import { hasOnlyVolumes } from "#shared/registry/queries/instance-volumes.ts";
 import { unbackedVolumeNotes } from "#shared/instances/unbacked-volumes.ts";
-import { VOLUME_BACKUPS_SINCE } from "#shared/model/instance-backups.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 const standaloneInstances = (state: Readonly<RegistryState>): readonly Instance[] =>
   instancesByName(state).filter((one) => isStandalone(one) && !one.deleting);
@@ -121,7 +121,7 @@ function changeSteps({ view }: Draft, before: Instance, desired: DefinedInstance
   const reinstalls = needsReinstall(before, desired);
   const options = pickFields(to, OPTION_NAMES.filter(differs));
   const template = newTemplateOf(before, desired);
-  const noInterval = view.registry.level < VOLUME_BACKUPS_SINCE ? 0 : null;
+  const noInterval = view.registry.level < SINCE.volumeBackups ? 0 : null;
   const changes = {
     ...(template && { disk_template: template }),
     ...(!reinstalls && { system }),

@@ -3,6 +3,7 @@ import type { BackupOwner } from "#shared/lib/backup-choice.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import { ANCESTORS_MAX, type Ancestry } from "#shared/model/stored-backups.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 // Other programs, other clusters and other incarnations of this cluster may use the same bucket or directory. A backup's id ends with a tag
 // of its writer, so the name of each file and upload proves who wrote it, even if backup.json was never written. A new cluster's tag comes from
@@ -16,9 +17,6 @@ export type BackupOrigin = Pick<DatabaseBackup, "id" | "at" | "host"> & { readon
 const TAG_CHARS = 10;
 const TAGGED = new RegExp(String.raw`^\d{4}-\d\d-\d\dT\d{6}Z-[\w.-]+\.([a-z\d]{${TAG_CHARS}})$`);
 const TIMED = /^(\d{4}-\d\d-\d\dT\d\d)(\d\d)(\d\dZ)-/;
-
-/** The first rules level at which every agent writes its incarnation's tag. */
-export const INCARNATION_TAGS_SINCE = 6;
 
 /** An unfinished backup older than this is no longer being written. */
 export const UNFINISHED_MS_MAX = 86_400_000;
@@ -95,7 +93,7 @@ export function ancestryAfterRecovery(
   return {
     tag: tagFrom(lineage),
     ancestors: [...(state.cluster?.ancestry?.ancestors ?? []), parent].slice(-ANCESTORS_MAX),
-    ...(state.level < INCARNATION_TAGS_SINCE && { olderAgents: { except: host } }),
+    ...(state.level < SINCE.incarnationTags && { olderAgents: { except: host } }),
   };
 }
 

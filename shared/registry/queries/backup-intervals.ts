@@ -1,13 +1,14 @@
-import { DAILY_H, VOLUME_BACKUPS_SINCE } from "#shared/model/instance-backups.ts";
+import { DAILY_H } from "#shared/model/instance-backups.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { elasticNodeOf } from "./elastic-clusters.ts";
 import { isCreatedAtLevelSix } from "./private-ports.ts";
 
 type State = Readonly<RegistryState>;
 
-/** Whether an instance, or its scaling group, already had disks before `VOLUME_BACKUPS_SINCE`. */
+/** Whether an instance, or its scaling group, already had disks before `SINCE.volumeBackups`. */
 export function hasOldDisks(state: State, instance: Instance): boolean {
   const group = state.elasticClusters.get(elasticNodeOf(state, instance.uuid)?.cluster ?? "");
   if (instance.hasNewDisks || group?.desiredState?.hasNewDisks) return false;
@@ -31,5 +32,5 @@ export function storedBackupInterval(
   hours: number | null | undefined,
   hasDisks: boolean,
 ): number | undefined {
-  return hours === 0 && (level < VOLUME_BACKUPS_SINCE || !hasDisks) ? undefined : (hours ?? undefined);
+  return hours === 0 && (level < SINCE.volumeBackups || !hasDisks) ? undefined : (hours ?? undefined);
 }

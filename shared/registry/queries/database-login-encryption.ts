@@ -6,9 +6,6 @@ import {
 import type { LoginKey } from "#shared/registry/records/database-login-encryption-key.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** The first rules level at which database logins are encrypted. */
-export const LOGINS_LEVEL = 2;
-
 /** Returns the active login encryption key; null before the first. */
 export function loginKeyOf({ loginKeys }: Pick<RegistryState, "loginKeys">): LoginKey | null {
   for (const key of loginKeys.values()) return key;

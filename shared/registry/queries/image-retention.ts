@@ -1,6 +1,7 @@
 import { IMAGE_VERSIONS_MAX } from "#shared/registry/limits.ts";
-import { IMAGE_RETENTION_SINCE, type ImageVersion } from "#shared/registry/records/image.ts";
+import type { ImageVersion } from "#shared/registry/records/image.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { allImageVersions } from "./images.ts";
 import { CLUSTER_SCOPE, settingId } from "./settings.ts";
 
@@ -14,7 +15,7 @@ export const CROWDED_VERSIONS = IMAGE_VERSIONS_MAX - 256;
 
 /** Returns whether old versions are removed. `undecided` is off: the cluster is older than the setting, and has not set it. */
 export function imageRetentionOf({ level, settings, cluster }: State): "on" | "off" | "undecided" {
-  if (level < IMAGE_RETENTION_SINCE) return "off";
+  if (level < SINCE.imageRetention) return "off";
   const value = settings.get(settingId({ scope: CLUSTER_SCOPE, key: IMAGE_RETENTION_SETTING }))?.value;
   if (value === "on" || value === "off") return value;
   return cluster?.predatesImageRetention ? "undecided" : "on";

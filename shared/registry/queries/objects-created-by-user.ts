@@ -10,9 +10,6 @@ import type { JoinToken } from "#shared/registry/records/join-token.ts";
 import type { User } from "#shared/registry/records/user.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** The first rules level at which the registry records who added each user and host. */
-export const ORIGINS_SINCE = 3;
-
 /** Objects created by a user that grant access or keep running without that user. */
 export interface CreatedObjects {
   readonly users: readonly User[];

@@ -1,9 +1,7 @@
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { elasticNodeOf } from "./elastic-clusters.ts";
-
-/** The first rules level at which the ports that muster chooses for a new workload stay off other networks. */
-export const PRIVATE_PORTS_SINCE = 6;
 
 /**
  * Whether the ports that muster chooses for an instance are private. A workload from before that level keeps listening
@@ -17,5 +15,5 @@ export function hasPrivatePorts(state: Readonly<RegistryState>, instance: Instan
 
 /** Whether the cluster had rules level 6 when a workload was created. Defaults of that level reach no older one. */
 export function isCreatedAtLevelSix(state: Readonly<RegistryState>, createdAt: number): boolean {
-  return state.level >= PRIVATE_PORTS_SINCE && createdAt > (state.cluster?.openPortsUntil ?? -1);
+  return state.level >= SINCE.privatePorts && createdAt > (state.cluster?.openPortsUntil ?? -1);
 }

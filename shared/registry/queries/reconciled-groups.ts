@@ -2,12 +2,7 @@ import { Type, type Static } from "typebox";
 import { Value } from "typebox/value";
 
 import { canonicalJson } from "#shared/lib/canonical-json.ts";
-import {
-  BEHAVIOR_SINCE,
-  RECONCILED_SINCE,
-  type DesiredState,
-  type Release,
-} from "#shared/registry/records/desired-state.ts";
+import type { DesiredState, Release } from "#shared/registry/records/desired-state.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { Profile } from "#shared/registry/records/elastic-profile-and-policy.ts";
@@ -16,6 +11,7 @@ import { deterministicId, elasticNodeOf, nodesOfCluster } from "./elastic-cluste
 import type { JobStep } from "#shared/registry/records/job.ts";
 import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { defineIndex } from "#shared/lib/indexed-map.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 /** A scaling group that the leader reconciles with its desired state. Other groups change only by Senlin's actions. */
 export type ReconciledGroup = ElasticCluster & { readonly desiredState: DesiredState };
@@ -29,7 +25,7 @@ export function isReconcilable(
   { level }: Pick<RegistryState, "level">,
   cluster: ElasticCluster | undefined,
 ): boolean {
-  return cluster === undefined ? level >= RECONCILED_SINCE : isReconciled(cluster);
+  return cluster === undefined ? level >= SINCE.reconciledGroups : isReconciled(cluster);
 }
 
 export function isInReconciledGroup(state: Readonly<RegistryState>, instance: string): boolean {
@@ -100,13 +96,13 @@ export function ownsProfile({ profiles }: Pick<RegistryState, "profiles">, clust
   return profile !== undefined && profile.id === ownedId(cluster.id, profile);
 }
 
-/** Whether the native API made this group before `RECONCILED_SINCE`, and the reconciler would leave its size alone. */
+/** Whether the native API made this group before `SINCE.reconciledGroups`, and the reconciler would leave its size alone. */
 export function isAdoptable(state: Readonly<RegistryState>, cluster: ElasticCluster): boolean {
-  if (state.level < RECONCILED_SINCE || isReconciled(cluster) || cluster.isScripted) return false;
+  if (state.level < SINCE.reconciledGroups || isReconciled(cluster) || cluster.isScripted) return false;
   if (cluster.action !== null || !ownsProfile(state, cluster)) return false;
   const nodes = nodesOfCluster(state, cluster.id);
   const hasItsSize =
-    state.level < BEHAVIOR_SINCE ? nodes.length <= cluster.desired : nodes.length === cluster.desired;
+    state.level < SINCE.groupBehavior ? nodes.length <= cluster.desired : nodes.length === cluster.desired;
   return hasItsSize && nodes.every(({ work }) => work === null);
 }
 

@@ -1,6 +1,6 @@
-import { RETAINED_FILES_SINCE } from "#shared/model/retained-files.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { isReplaced } from "./elastic-clusters.ts";
 
 /**
@@ -10,7 +10,7 @@ import { isReplaced } from "./elastic-clusters.ts";
 export function retainsFiles(state: Readonly<RegistryState>, instance: Instance): boolean {
   if (instance.retainsFiles === true || isReplaced(state, instance)) return true;
   const id = instance.metadata["elastic_node"];
-  if (id === undefined || state.level < RETAINED_FILES_SINCE) return false;
+  if (id === undefined || state.level < SINCE.retainedFiles) return false;
   const node = state.elasticNodes.get(id);
   // A group forgets a node at once if its host is down.
   if (node === undefined) return instance.deleting === true;

@@ -3,8 +3,8 @@ import { ENGINES } from "#shared/model/engine-kinds.ts";
 import type { ShardingRole } from "#shared/model/sharding.ts";
 import type { Configuration } from "#shared/registry/records/database-config.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
-import { SHARDING_ROLES_SINCE } from "#shared/registry/records/sharding.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { appliedConfiguration } from "./database-config.ts";
 import { enginesByUuid } from "./database-nodes.ts";
 import { isManaged } from "./managed-replica-sets.ts";
@@ -22,7 +22,7 @@ export function supportsSharding(
 /** A replica set's role while sharding is on. By default, one that was assembled by hand is a shard. */
 export function shardingRoleOf(state: State, set: ReplicaSet, engines = enginesByUuid(state)): ShardingRole {
   if (!supportsSharding(set, engines)) return "none";
-  const isImplicit = state.level < SHARDING_ROLES_SINCE || state.cluster?.implicitShards?.includes(set.uuid);
+  const isImplicit = state.level < SINCE.shardingRoles || state.cluster?.implicitShards?.includes(set.uuid);
   return set.sharding ?? (!isManaged(set) || isImplicit ? "shard" : "none");
 }
 

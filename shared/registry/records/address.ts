@@ -2,7 +2,6 @@ import { Type, type Static } from "typebox";
 
 import { Id } from "./shared-field-schemas.ts";
 
-export const ADDRESSES_SINCE = 5;
 /** Lies above the ports of databases and instances, and below Linux's ephemeral range. */
 export const ADDRESS_PORTS = { first: 31_000, count: 1000 };
 

@@ -2,12 +2,8 @@ import { Type, type Static } from "typebox";
 
 import { Timestamp, Count } from "./shared-field-schemas.ts";
 
-/** The first rules level with an audit log. */
-export const AUDIT_SINCE = 3;
 export const VIA_CHARS_MAX = 160;
 
-/** The first rules level at which the audit includes events that change no record. */
-export const AUDIT_EVENTS_SINCE = 4;
 export const AUDIT_EVENTS = [
   "console.open",
   "instance.exec",

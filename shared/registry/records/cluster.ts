@@ -84,17 +84,14 @@ export const ClusterInfo = Type.Object({
   directWriteSets: Type.Optional(Type.Array(Id)),
   /** See `implicitShardsOf`. */
   implicitShards: Type.Optional(Type.Array(Id)),
-  /** When the cluster reached `PRIVATE_PORTS_SINCE`, if it had instances or scaling groups then. */
+  /** When the cluster reached `SINCE.privatePorts`, if it had instances or scaling groups then. */
   openPortsUntil: Type.Optional(Timestamp),
-  /** Set if the cluster was upgraded to `IMAGE_RETENTION_SINCE`; see `imageRetentionOf`. */
+  /** Set if the cluster was upgraded to `SINCE.imageRetention`; see `imageRetentionOf`. */
   predatesImageRetention: Type.Optional(Type.Literal(true)),
   /** Present once vshard's buckets exist or are being created. `pending` lists those not yet confirmed. */
   bucketBootstrap: Type.Optional(Type.Object({ pending: Type.Array(InitialBuckets) })),
 });
 export type ClusterInfo = Readonly<Static<typeof ClusterInfo>>;
-
-/** A rehearsal reaches this rules level at once, whatever the level of its backup. */
-export const REHEARSAL_SINCE = 6;
 
 /** Default wait before a failed host's replicas are recreated elsewhere; allows for a reboot or minor repair. */
 export const COPY_AFTER_MS_DEFAULT = 600_000;

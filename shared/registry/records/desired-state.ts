@@ -6,11 +6,6 @@ import { Nullable } from "#shared/model/nullable.ts";
 import { ELASTIC_CLUSTER_NODES_MAX } from "#shared/registry/limits.ts";
 import { Count, Id } from "./shared-field-schemas.ts";
 
-/** The first rules level at which hosts report health checks, and native scaling groups are reconciled. */
-export const RECONCILED_SINCE = 5;
-/** The first rules level with `restart` and `auto_replace`, at which older groups keep their behavior when adopted. */
-export const BEHAVIOR_SINCE = 6;
-
 export const RestartPolicy = Type.Enum(["always", "on-failure"], {
   description:
     "With `on-failure`, an instance that exits with code 0 has finished, and stays down. Default: always.",
@@ -98,11 +93,11 @@ export const DesiredState = Type.Object({
   restart: Type.Optional(Type.Literal("on-failure")),
   autoReplace: Type.Optional(Type.Literal(false)),
   /**
-   * Set for a group that was adopted at `BEHAVIOR_SINCE` or later: the fields that no spec has named since, and that
+   * Set for a group that was adopted at `SINCE.groupBehavior` or later: the fields that no spec has named since, and that
    * keep their values of 0.4.0. Even if none is left, such a group surges by default only behind a load balancer.
    */
   inherited: Type.Optional(Type.Array(BehaviorField)),
-  /** Absent for a group from before `BEHAVIOR_SINCE`, which replaces, until a spec names the field. */
+  /** Absent for a group from before `SINCE.groupBehavior`, which replaces, until a spec names the field. */
   whenAllUnhealthy: Type.Optional(WhenAllUnhealthy),
   https: Type.Optional(Https),
   /** The last release that all instances ran while healthy; null if there has been none. */

@@ -5,9 +5,6 @@ import { FreeForm } from "./elastic-profile-and-policy.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import { DesiredState } from "./desired-state.ts";
 
-/** The first rules level at which updates wait for health checks and can be rolled back. */
-export const ROLLOUTS_SINCE = 4;
-
 const IN_PROGRESS = [
   "creating",
   "updating",
@@ -21,9 +18,6 @@ const IN_PROGRESS = [
 /** Status of an elastic cluster (Senlin clusters API). The `IN_PROGRESS` values apply while an action runs. */
 export const ElasticClusterStatus = Type.Enum([...IN_PROGRESS, "init", "active", "warning", "error"]);
 export type ElasticClusterStatus = Static<typeof ElasticClusterStatus>;
-
-/** The rules level from which a new load balancer also runs on hosts without `balancer_listen`. */
-export const DEFAULT_HOSTS_SINCE = 5;
 
 /** A policy that is attached to an elastic cluster. */
 export const Binding = Type.Object({

@@ -3,9 +3,6 @@ import { Type, type Static } from "typebox";
 import { ImageDefinition } from "#shared/model/images.ts";
 import { Count, Id, Timestamp } from "./shared-field-schemas.ts";
 
-export const IMAGES_SINCE = 4;
-export const IMAGE_RETENTION_SINCE = 6;
-
 /** One immutable version of an image. An instance names the version, so it runs the same release on every host. */
 export const ImageVersion = Type.Object({
   /** `NAME+VERSION`. */
@@ -19,8 +16,6 @@ export const ImageVersion = Type.Object({
   expires: Type.Optional(Type.Literal(true)),
 });
 export type ImageVersion = Readonly<Static<typeof ImageVersion>>;
-
-export const REMOVED_IMAGES_SINCE = 5;
 
 /** Reserves the number of a removed version for its definition. Backups, exports and manifests may still name it. */
 export const RemovedImageVersion = Type.Object({

@@ -19,9 +19,7 @@ import {
 } from "./instance.ts";
 import { Tags } from "./shared-field-schemas.ts";
 import { byMountPath } from "#shared/model/container-mounts.ts";
-
-/** The rules level from which a template has more than an image, sizes, parameters and variables. */
-const FULL_TEMPLATES_SINCE = 5;
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 const Text = Type.String({ minLength: 1, maxLength: INSTANCE_TEXT_CHARS_MAX });
 const { env, ...options } = INSTANCE_OPTIONS;
@@ -78,7 +76,7 @@ export const NodeTemplate = Type.Object({
     maxItems: INSTANCE_DISKS_MAX,
   }),
   disk_template: valuesSince(
-    { plain: FULL_TEMPLATES_SINCE },
+    { plain: SINCE.fullTemplates },
     Type.Enum(["diskless", "file", "sharedfile", "plain"]),
   ),
   ...TemplateSettings.properties,
@@ -87,7 +85,7 @@ export type NodeTemplate = Readonly<Static<typeof NodeTemplate>>;
 
 /** Returns the rules level from which a template's setting takes effect. Older agents drop it silently. */
 export function levelOfSetting(name: string): number {
-  return Math.max(FULL_TEMPLATES_SINCE, OPTION_LEVELS.get(name) ?? 0);
+  return Math.max(SINCE.fullTemplates, OPTION_LEVELS.get(name) ?? 0);
 }
 
 const BASIC_PROPERTIES = new Set(["system", "memory", "vcpus", "disks", "params", "env"]);

@@ -15,10 +15,7 @@ import { Timestamp, Count, Id, Uuid } from "./shared-field-schemas.ts";
 import { longerSince, relaxedSince, valuesSince } from "#shared/registry/reducers/level-gated-values.ts";
 import { pickFields } from "#shared/lib/pick-fields.ts";
 import { isSet } from "#shared/model/instance-fields.ts";
-import { SECRETS_SINCE } from "./secret.ts";
 import { Nullable } from "#shared/model/nullable.ts";
-import { BEFORE_RELEASE_SINCE } from "#shared/model/before-release.ts";
-import { ADDRESSES_SINCE } from "./address.ts";
 import {
   AddressField,
   AddressReference,
@@ -26,12 +23,13 @@ import {
   environmentWith,
 } from "#shared/model/instance-environment.ts";
 import { BackupInterval } from "#shared/model/instance-backups.ts";
-import { CONTAINER_FIELDS_SINCE, ContainerFiles, MountPath } from "#shared/model/container-mounts.ts";
-import { Vcpus, FRACTIONAL_VCPUS_SINCE } from "#shared/model/vcpus.ts";
+import { ContainerFiles, MountPath } from "#shared/model/container-mounts.ts";
+import { Vcpus } from "#shared/model/vcpus.ts";
 import { newSince } from "#shared/registry/reducers/level-gated-fields.ts";
-import { ContainerPort, NAMES_SINCE, SinglePort, Uses } from "#shared/model/container-network.ts";
+import { ContainerPort, SinglePort, Uses } from "#shared/model/container-network.ts";
 import { Health } from "#shared/model/health.ts";
 import { Https } from "#shared/model/https.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 // All sizes in MiB, as in Ganeti's remote API.
 
@@ -40,7 +38,7 @@ const Text = Type.String({ maxLength: INSTANCE_TEXT_CHARS_MAX });
 
 const InstanceDisk = relaxedSince(
   {
-    level: CONTAINER_FIELDS_SINCE,
+    level: SINCE.containerFields,
     what: "a volume",
     before: Type.Object({ mount: Type.Optional(Type.Never()) }),
   },
@@ -83,7 +81,7 @@ export const INSTANCE_FIELDS = {
   /** The instance's memory range. Placement and the memory limit use `max`. */
   memory: Type.Object({ min: Mib, max: Mib }),
   vcpus: relaxedSince(
-    { level: FRACTIONAL_VCPUS_SINCE, what: "a fraction of a vCPU", before: Type.Integer({ minimum: 1 }) },
+    { level: SINCE.fractionalVcpus, what: "a fraction of a vCPU", before: Type.Integer({ minimum: 1 }) },
     Vcpus,
   ),
   /** The instance's disk I/O load, as a number of physical disks. */
@@ -96,7 +94,11 @@ export const INSTANCE_FIELDS = {
   metadata: InstanceTexts,
 };
 
-const FIELD_OF_REFERENCE = { level: NAMES_SINCE, what: "a variable with a field", before: Type.Never() };
+const FIELD_OF_REFERENCE = {
+  level: SINCE.containerNames,
+  what: "a variable with a field",
+  before: Type.Never(),
+};
 const GatedEnvironment = relaxedSince(
   {
     level: 5,
@@ -104,7 +106,7 @@ const GatedEnvironment = relaxedSince(
     before: Type.Object({}, { propertyNames: { pattern: "^(?!(?:MUSTER|INSTANCE|DISK|NIC)_)" } }),
   },
   environmentWith(
-    relaxedSince({ level: ADDRESSES_SINCE, what: "an address", before: Type.Never() }, AddressReference),
+    relaxedSince({ level: SINCE.addresses, what: "an address", before: Type.Never() }, AddressReference),
     relaxedSince(FIELD_OF_REFERENCE, DatabaseField),
     relaxedSince(FIELD_OF_REFERENCE, AddressField),
   ),
@@ -123,21 +125,21 @@ const OPTIONS = {
     schema: commandLine("Replaces the command of a program or container whose image is in the registry."),
   },
   before_release: {
-    since: BEFORE_RELEASE_SINCE,
+    since: SINCE.beforeRelease,
     schema: commandLine(
       "A command, such as a migration, that must succeed once before a new release starts.",
     ),
   },
   container_port: {
-    since: CONTAINER_FIELDS_SINCE,
+    since: SINCE.containerFields,
     schema: relaxedSince(
-      { level: NAMES_SINCE, what: "a list of container ports", before: SinglePort },
+      { level: SINCE.containerNames, what: "a list of container ports", before: SinglePort },
       ContainerPort,
     ),
   },
-  uses: { since: NAMES_SINCE, schema: Uses },
-  files: { since: CONTAINER_FIELDS_SINCE, schema: ContainerFiles },
-  env: { since: SECRETS_SINCE, schema: GatedEnvironment },
+  uses: { since: SINCE.containerNames, schema: Uses },
+  files: { since: SINCE.containerFields, schema: ContainerFiles },
+  env: { since: SINCE.secrets, schema: GatedEnvironment },
   hvparams: { since: 3, schema: Type.With(InstanceTexts, { description: "Hypervisor parameters of a VM." }) },
 };
 type OptionName = keyof typeof OPTIONS;
@@ -171,8 +173,6 @@ export function optionsOf(values: InstanceOptions): InstanceOptions {
 export const GatedInstanceKind = valuesSince({ vm: 3, container: 3 }, Type.Enum([...InstanceKind.enum]));
 export const GatedDiskTemplate = valuesSince({ drbd: 3, plain: 3 }, Type.Enum([...DiskTemplate.enum]));
 
-/** The first rules level at which a new VM gets the best CPU model of its host group. */
-export const CPU_MODELS_SINCE = 4;
 export const CpuModel = Type.String({ pattern: String.raw`^\w[\w.-]{0,63}$` });
 
 const Host = Nullable(Id);

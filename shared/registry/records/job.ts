@@ -10,6 +10,7 @@ import {
 import { Timestamp, Count, Id, Peer } from "./shared-field-schemas.ts";
 import { valuesSince } from "#shared/registry/reducers/level-gated-values.ts";
 import { Nullable } from "#shared/model/nullable.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 /** An error stored in a job; its details (`facts`) are not validated. */
 const RefusalRecord = Type.Unsafe<Refusal>(
@@ -52,10 +53,10 @@ export type Condition = Readonly<Static<typeof Condition>>;
 
 const TimeoutMs = Type.Integer({ minimum: 1, maximum: JOB_STEP_MS_MAX });
 
-/** The first rules level at which a job operation can have rollback steps. */
-export const ROLLBACK_SINCE = 4;
 /** Marks a step that is skipped unless an earlier step of its operation fails: see `abort` in shared/registry/reducers/job-step-execution.ts. */
-const Rollback = { only: Type.Optional(valuesSince({ rollback: ROLLBACK_SINCE }, Type.Enum(["rollback"]))) };
+const Rollback = {
+  only: Type.Optional(valuesSince({ rollback: SINCE.rollbackSteps }, Type.Enum(["rollback"]))),
+};
 
 /** A job step whose registry commands are applied atomically. */
 export const CommandsStep = Type.Object({
@@ -254,11 +255,6 @@ export const Job = Type.Object({
   size: Count,
 });
 export type Job = Readonly<Static<typeof Job>>;
-
-export const CHILD_JOBS_SINCE = 5;
-export const STAGES_SINCE = 4;
-/** The rules level from which a plan may exceed `JOB_CHARS_MAX`, and a log entry's budget counts changed records. */
-export const LARGE_PLANS_SINCE = 5;
 
 /** A part of a long job. The leader moves its steps into the job when the previous stage has finished. */
 export const Stage = Type.Object({

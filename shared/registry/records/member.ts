@@ -2,6 +2,7 @@ import { Type, type Static } from "typebox";
 
 import { EngineKind } from "#shared/model/engine-kinds.ts";
 import { MEMBER_ADDRESSES_MAX } from "#shared/registry/limits.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { Address, Timestamp, Count, Peer, Uuid } from "./shared-field-schemas.ts";
 import { Provenance } from "./creator-chain.ts";
 import { HostParameterOverrides } from "./instance-policy.ts";
@@ -97,20 +98,11 @@ export const Member = Type.Object({
 });
 export type Member = Readonly<Static<typeof Member>>;
 
-/** From this rules level on, a host's workloads follow a change of its address. */
-export const ADDRESS_CHANGES_SINCE = 6;
-
-/**
- * From this rules level on, a replacement host inherits the declared databases until it reports its own, so it can
- * recover lost UUIDs.
- */
-export const ENGINES_INHERITED_SINCE = 3;
-
 /** Returns the fields, such as administrator settings, that a host inherits from the member it replaces. */
 export function inheritedMemberFields(predecessor: Member | undefined, level: number): Partial<Member> {
   const { group, tags, candidacy, hostParameters, engines } = predecessor ?? {};
   return {
-    ...(engines === undefined || level < ENGINES_INHERITED_SINCE ? {} : { engines }),
+    ...(engines === undefined || level < SINCE.inheritedEngines ? {} : { engines }),
     ...(group === undefined ? {} : { group }),
     ...(tags === undefined ? {} : { tags }),
     ...(candidacy === undefined ? {} : { candidacy }),
@@ -124,7 +116,7 @@ export function addressChangeOf(
   addr: string,
   { level, index }: { readonly level: number; readonly index: number },
 ): Pick<Member, "addrIndex"> {
-  if (predecessor === undefined || level < ADDRESS_CHANGES_SINCE) return {};
+  if (predecessor === undefined || level < SINCE.addressChanges) return {};
   const addrIndex = predecessor.addr === addr ? predecessor.addrIndex : index;
   return addrIndex === undefined ? {} : { addrIndex };
 }

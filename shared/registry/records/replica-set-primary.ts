@@ -99,6 +99,3 @@ export const Primary = Type.Object({
   history: Type.Optional(Type.Array(RoleChange)),
 });
 export type Primary = Readonly<Static<typeof Primary>>;
-
-/** The rules level of a primary's `isRestarting`. */
-export const RESTART_NOTICE_SINCE = 6;

@@ -4,12 +4,6 @@ import { Count, Id } from "./shared-field-schemas.ts";
 import { ShardingRole, ShardWeight } from "#shared/model/sharding.ts";
 import { BackupInterval } from "#shared/model/instance-backups.ts";
 
-/** The rules level with TLS, further logins, sources and RDB files. */
-export const DATABASE_ACCESS_SINCE = 4;
-
-/** The rules level from which a database can have a backup interval of its own. */
-export const DATABASE_BACKUP_INTERVAL_SINCE = 6;
-
 /** Registered nodes that hold the same data; one is the primary. A node is in at most one set. */
 export const ReplicaSet = Type.Object({
   uuid: Id,

@@ -2,8 +2,6 @@ import { Type, type Static } from "typebox";
 
 import { Id, Timestamp } from "./shared-field-schemas.ts";
 
-export const SECRETS_SINCE = 4;
-
 export const Secret = Type.Object({
   name: Id,
   /** The value in base64, encrypted like a database login for the context `secretContext(name)`. */

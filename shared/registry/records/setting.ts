@@ -4,8 +4,6 @@ import { Nullable } from "#shared/model/nullable.ts";
 import { SettingValue } from "#shared/model/settings.ts";
 import { Count, Id, Timestamp } from "./shared-field-schemas.ts";
 
-export const SETTINGS_SINCE = 4;
-
 /** An agent setting for the hosts in a scope. The registry does not interpret it: each host validates its own. */
 export const Setting = Type.Object({
   /** `SCOPE/KEY`. */

@@ -3,9 +3,6 @@ import { Type, type Static } from "typebox";
 import { Count, Id } from "./shared-field-schemas.ts";
 import { BucketRange, RebalancerOptions } from "#shared/model/sharding.ts";
 
-/** The rules level with roles and weights of replica sets, the application, and the bootstrap of buckets. */
-export const SHARDING_ROLES_SINCE = 5;
-
 /** How data is sharded across replica sets. A single record exists once sharding is enabled. */
 export const Sharding = Type.Object({
   name: Id,

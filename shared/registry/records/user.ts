@@ -19,9 +19,6 @@ export const PasswordVerifier = Type.Object({
 });
 export type PasswordVerifier = Static<typeof PasswordVerifier>;
 
-/** The rules level that introduced the `operator` role. */
-export const OPERATORS_SINCE = 3;
-
 /** Roles, most privileged first. */
 export const UserRole = Type.Enum(["admin", "operator", "viewer"]);
 

@@ -30,7 +30,6 @@ import { zonesById } from "#shared/registry/queries/zones.ts";
 import { Count, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import type { ConfigVersion, Configuration } from "#shared/registry/records/database-config.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
-import { ADDRESS_CHANGES_SINCE } from "#shared/registry/records/member.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { done, refuse, recordSet, recordDeleted, type Refused, type Touched } from "./result-types.ts";
 import { ruleSince } from "./define-command.ts";
@@ -39,7 +38,7 @@ import { withUids } from "./replica-set-uids.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { recordsOf, type AnyKey, type AnyRecord } from "#shared/registry/tables.ts";
 import { shardsOf } from "#shared/registry/queries/sharding.ts";
-import { SHARDING_ROLES_SINCE } from "#shared/registry/records/sharding.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { resetBootstrap } from "./sharding.ts";
 
 /** Publishes the staged configuration as the next version, which the databases then apply. */
@@ -91,7 +90,7 @@ const applySet = ruleSince(3, { uuid: Uuid }, (state, { uuid }, { at }) => {
       set,
       (one) => one.uuid,
     ),
-    routers: before.routers.filter((one) => state.level < SHARDING_ROLES_SINCE || !left.has(one.uuid)),
+    routers: before.routers.filter((one) => state.level < SINCE.shardingRoles || !left.has(one.uuid)),
     shardings: before.shardings,
   };
   const refused = checkApplicable(state, content);
@@ -106,7 +105,7 @@ const Uri = Type.String({ minLength: 1, maxLength: 512 });
  * do all other staged changes, and every primary.
  */
 const moveNodes = ruleSince(
-  ADDRESS_CHANGES_SINCE,
+  SINCE.addressChanges,
   { moves: Type.Array(Type.Object({ uuid: Uuid, from: Uri, to: Uri }), { maxItems: ENGINES_PER_HOST_MAX }) },
   (state, { moves }, { at }) => {
     const byUuid = new Map(moves.map((move) => [move.uuid, move]));
@@ -220,7 +219,7 @@ function carryOver(state: RegistryState, replicaset: string, version: number): T
 
 /** Returns the bucket count that vshard storages will use; undefined if there are no storages. */
 function bucketsAfter(state: RegistryState, config: Configuration): number | undefined {
-  const storages = state.level < SHARDING_ROLES_SINCE ? config.replicaSets : shardsOf(state, config);
+  const storages = state.level < SINCE.shardingRoles ? config.replicaSets : shardsOf(state, config);
   return storages.length === 0 ? undefined : config.shardings[0]?.bucketCount;
 }
 

@@ -9,12 +9,7 @@ import {
   ELASTIC_TIMEOUT_S_MAX,
 } from "#shared/registry/limits.ts";
 import { nodeCountOf, deterministicId, nodeName } from "#shared/registry/queries/elastic-clusters.ts";
-import {
-  DEFAULT_HOSTS_SINCE,
-  ElasticClusterStatus,
-  ROLLOUTS_SINCE,
-  type ElasticCluster,
-} from "#shared/registry/records/elastic-cluster.ts";
+import { ElasticClusterStatus, type ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import { type ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import { Address, Count, UserName, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { FreeForm } from "#shared/registry/records/elastic-profile-and-policy.ts";
@@ -33,7 +28,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { NodeTemplate } from "#shared/registry/records/instance-template.ts";
 import { createNodeInstance } from "./elastic-node-instance.ts";
 import { countedNodesOf, isReconciled, ownsProfile } from "#shared/registry/queries/reconciled-groups.ts";
-import { RECONCILED_SINCE } from "#shared/registry/records/desired-state.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { withStableRelease, withState } from "./desired-state-updates.ts";
 import { newSince } from "./level-gated-fields.ts";
 
@@ -146,7 +141,7 @@ const set = ruleSince(
     if (existing === undefined) return clusterNotFound(id);
     if (profile !== undefined && !state.profiles.has(profile))
       return refuse("not_found", { what: `the profile ${profile}` });
-    const isUpdate = state.level >= ROLLOUTS_SINCE && profile !== undefined && profile !== existing.profile;
+    const isUpdate = state.level >= SINCE.rollouts && profile !== undefined && profile !== existing.profile;
     const replaced = isUpdate ? state.profiles.get(existing.profile) : undefined;
     const next: ElasticCluster = {
       ...existing,
@@ -286,7 +281,7 @@ const attach = ruleSince(
     policy: Uuid,
     enabled: Type.Boolean(),
     address: Type.Optional(Address),
-    usesDefaultHosts: newSince(DEFAULT_HOSTS_SINCE, Type.Optional(Type.Literal(true))),
+    usesDefaultHosts: newSince(SINCE.defaultBalancerHosts, Type.Optional(Type.Literal(true))),
   },
   (state, { id, binding, policy, enabled, address, usesDefaultHosts }, { at }) => {
     const existing = state.elasticClusters.get(id);
@@ -362,7 +357,7 @@ function withProfileFromScript(
 ): ElasticCluster {
   if (isReconciled(after)) return withStableRelease(state, after);
   const isForeign =
-    state.level >= RECONCILED_SINCE && !ownsProfile(state, before) && ownsProfile(state, after);
+    state.level >= SINCE.reconciledGroups && !ownsProfile(state, before) && ownsProfile(state, after);
   return isForeign ? { ...after, isScripted: true } : after;
 }
 

@@ -6,7 +6,6 @@ import { instanceRules, putInstance } from "./instance.ts";
 import { type Touched } from "./result-types.ts";
 import type { EntryContext } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { SECRETS_SINCE } from "#shared/registry/records/secret.ts";
 import { pickFields } from "#shared/lib/pick-fields.ts";
 import { freeAddress, freeMac } from "#shared/registry/queries/networks.ts";
 import {
@@ -23,7 +22,7 @@ import {
 import { putFailed, putNode, type NodePlacement } from "./elastic-state-updates.ts";
 import { hasVolumes, volumeDisks, volumeSizesOf } from "#shared/registry/queries/instance-volumes.ts";
 import { sortedTags } from "#shared/registry/records/shared-field-schemas.ts";
-import { VOLUME_BACKUPS_SINCE } from "#shared/model/instance-backups.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 /** Creates a node's instance on the chosen host, or records the failure on the node. Returns the changed records. */
 export function createNodeInstance(
@@ -72,7 +71,7 @@ export function renewNodeInstance(
   const fields = instanceFieldsOf(state, node, { ...template, volumes }, { old, index: entry.index });
   if (typeof fields === "string") return fields;
   const renewed: Instance = {
-    ...(state.level < VOLUME_BACKUPS_SINCE ? old : withBackupInterval(old, fields.backup_interval_h)),
+    ...(state.level < SINCE.volumeBackups ? old : withBackupInterval(old, fields.backup_interval_h)),
     ...pickFields(
       EMPTY_OPTIONS,
       OPTION_NAMES.filter((name) => name in old),
@@ -122,7 +121,7 @@ function instanceFieldsOf(
     memory,
     vcpus,
     params,
-    ...(env !== undefined && state.level >= SECRETS_SINCE && { env }),
+    ...(env !== undefined && state.level >= SINCE.secrets && { env }),
     spindles: disks.length,
     disks: [
       ...disks.map((size, i) => ({ uuid: deterministicId("disk", seed, i), name: names[i] ?? null, size })),

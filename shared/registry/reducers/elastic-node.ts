@@ -3,7 +3,6 @@ import { Type } from "typebox";
 import { ELASTIC_CLUSTER_NODES_MAX, ELASTIC_NODES_MAX } from "#shared/registry/limits.ts";
 import { deterministicId } from "#shared/registry/queries/elastic-clusters.ts";
 import { ElasticNodeStatus, NodeWork, type ElasticNode } from "#shared/registry/records/elastic-node.ts";
-import { ROLLOUTS_SINCE } from "#shared/registry/records/elastic-cluster.ts";
 import { Count, UserName, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { FreeForm } from "#shared/registry/records/elastic-profile-and-policy.ts";
 import {
@@ -22,9 +21,9 @@ import { ElasticName, checkFreeFormSize } from "./elastic-profile-and-policy.ts"
 import { ruleSince, type EntryContext } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { NodeTemplate } from "#shared/registry/records/instance-template.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { createNodeInstance } from "./elastic-node-instance.ts";
 import { DELETION_OPTIONS } from "./instance.ts";
-import { RECONCILED_SINCE } from "#shared/registry/records/desired-state.ts";
 
 const Role = Type.String({ maxLength: 255 });
 const ReasonText = Type.String({ maxLength: 1024 });
@@ -113,7 +112,7 @@ const set = ruleSince(
 /** Stops routing new requests to these elastic nodes until the action removes them or ends. */
 const drain = ruleSince(2, { nodes: Nodes, action: Uuid }, (state, { nodes, action }, entry) => {
   const existing = existingNodes(state, nodes);
-  if (state.level < RECONCILED_SINCE)
+  if (state.level < SINCE.reconciledGroups)
     return done(existing.map((node) => putNode(state, { ...node, leaving: action })));
   const touched = existing.map(({ isDrained: _earlier, ...node }) =>
     putNode(state, { ...node, leaving: action, leavingAt: entry.index }),
@@ -123,7 +122,7 @@ const drain = ruleSince(2, { nodes: Nodes, action: Uuid }, (state, { nodes, acti
 
 /** Submitted by the leader for leaving nodes whose requests have ended. A node that has begun to leave again since is skipped. */
 const drained = ruleSince(
-  RECONCILED_SINCE,
+  SINCE.reconciledGroups,
   { nodes: Type.Array(Type.Object({ id: Uuid, since: Count }), { maxItems: ELASTIC_CLUSTER_NODES_MAX }) },
   (state, { nodes }, entry) => {
     const existing = nodes.flatMap(({ id, since }) => {
@@ -250,7 +249,7 @@ const finished = ruleSince(
         work: null,
         port,
         // A node that was drained for this work serves again at once, while the action goes on to the next.
-        ...(state.level >= ROLLOUTS_SINCE && node.leaving === node.action && { leaving: null }),
+        ...(state.level >= SINCE.rollouts && node.leaving === node.action && { leaving: null }),
         status: "active",
         reason: `${what} succeeded`,
         createdAt: node.createdAt ?? entry.at,

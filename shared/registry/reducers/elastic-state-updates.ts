@@ -10,7 +10,7 @@ import { recordSet, type Outcome, type Touched } from "./result-types.ts";
 import type { EntryContext } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
-import { RECONCILED_SINCE } from "#shared/registry/records/desired-state.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 /** Node status and messages for each kind of work (Senlin clusters API). */
 export const WORK_LABELS: Readonly<
@@ -47,7 +47,7 @@ export function putFailed(state: RegistryState, node: ElasticNode, reason: strin
     work: null,
     status: "error",
     reason,
-    ...(state.level >= RECONCILED_SINCE && { hasFailedWork: true }),
+    ...(state.level >= SINCE.reconciledGroups && { hasFailedWork: true }),
   });
   const cluster = node.cluster === null ? undefined : state.elasticClusters.get(node.cluster);
   if (cluster?.action !== node.action || cluster.failure !== null) return [touched];
@@ -114,7 +114,10 @@ export function refreshClusterStatus(
     status,
     reason,
     createdAt,
-    ...(state.level >= RECONCILED_SINCE && { draining, hasSpares: spares > 0 && count > existing.desired }),
+    ...(state.level >= SINCE.reconciledGroups && {
+      draining,
+      hasSpares: spares > 0 && count > existing.desired,
+    }),
   };
   const fields = ["working", "status", "reason", "draining", "hasSpares"] as const;
   return fields.every((field) => next[field] === existing[field]) ? [] : [putCluster(state, next)];

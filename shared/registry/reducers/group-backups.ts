@@ -1,10 +1,10 @@
 import { canonicalJson } from "#shared/lib/canonical-json.ts";
 import { isRecord } from "#shared/lib/json.ts";
-import { VOLUME_BACKUPS_SINCE } from "#shared/model/instance-backups.ts";
 import { isSet } from "#shared/model/instance-fields.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import type { EntryContext } from "./define-command.ts";
 import { putNode, runInstanceCommand } from "./elastic-state-updates.ts";
 import type { Touched } from "./result-types.ts";
@@ -23,7 +23,7 @@ export function getsFirstDisks(state: RegistryState, before: string, after: stri
     // The properties of other types of profiles do not show their disks.
     return system === undefined || isSet(disks) || isSet(volumes);
   };
-  return state.level >= VOLUME_BACKUPS_SINCE && !hasDisks(before) && hasDisks(after);
+  return state.level >= SINCE.volumeBackups && !hasDisks(before) && hasDisks(after);
 }
 
 /**
@@ -35,7 +35,7 @@ export function changeBackupIntervals(
   { id, profile }: ElasticCluster,
   entry: EntryContext,
 ): readonly Touched[] {
-  if (state.level < VOLUME_BACKUPS_SINCE) return [];
+  if (state.level < SINCE.volumeBackups) return [];
   const { backup_interval_h: hours, ...others } = propertiesOf(state, profile);
   const outdated = nodesOfCluster(state, id).filter((node) => node.profile !== profile);
   return [...Map.groupBy(outdated, (node) => node.profile)].flatMap(([former, nodes]) => {

@@ -7,7 +7,6 @@ import {
   ImageName,
   ImageVersionNumber,
   LAYERED_FIELDS,
-  LAYERS_SINCE,
 } from "#shared/model/images.ts";
 import {
   IMAGE_VERSIONS_MAX,
@@ -15,15 +14,10 @@ import {
   REMOVED_IMAGE_VERSIONS_MAX,
 } from "#shared/registry/limits.ts";
 import { usersOfImages } from "#shared/registry/queries/workload-references.ts";
-import {
-  IMAGE_RETENTION_SINCE,
-  IMAGES_SINCE,
-  REMOVED_IMAGES_SINCE,
-  type ImageVersion,
-  type RemovedImageVersion,
-} from "#shared/registry/records/image.ts";
+import type { ImageVersion, RemovedImageVersion } from "#shared/registry/records/image.ts";
 import { definitionDigest } from "#shared/registry/queries/images.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { ruleSince } from "./define-command.ts";
 import { newSince } from "./level-gated-fields.ts";
 import { relaxedSince } from "./level-gated-values.ts";
@@ -33,7 +27,7 @@ const GATED_LAYERED_FIELDS = Object.fromEntries(
   Object.entries(LAYERED_FIELDS).map(([name, schema]) => [
     name,
     relaxedSince(
-      { level: LAYERS_SINCE, what: "an image that is stored as layers", before: Type.Never() },
+      { level: SINCE.imageLayers, what: "an image that is stored as layers", before: Type.Never() },
       schema,
     ),
   ]),
@@ -49,12 +43,12 @@ const GatedDefinition = relaxedSince(
 );
 
 const addImage = ruleSince(
-  IMAGES_SINCE,
+  SINCE.images,
   {
     name: ImageName,
     version: ImageVersionNumber,
     definition: GatedDefinition,
-    expires: newSince(IMAGE_RETENTION_SINCE, Type.Optional(Type.Literal(true))),
+    expires: newSince(SINCE.imageRetention, Type.Optional(Type.Literal(true))),
   },
   ({ images, removedImages }, { name, version, definition, expires }, { at, by }) => {
     const id = imageId(name, version);
@@ -86,7 +80,7 @@ const addImage = ruleSince(
 
 /** Removes all of the given versions, or none if one is in use. */
 const removeImages = ruleSince(
-  IMAGES_SINCE,
+  SINCE.images,
   { ids: Type.Array(Type.String({ maxLength: 64 }), { maxItems: IMAGE_VERSIONS_MAX }) },
   (state, command) => {
     const ids = [...new Set(command.ids)].filter((id) => state.images.has(id));
@@ -98,7 +92,7 @@ const removeImages = ruleSince(
     }
     const versions = ids.flatMap((id) => state.images.get(id) ?? []);
     for (const id of ids) state.images.delete(id);
-    const reserved = state.level < REMOVED_IMAGES_SINCE ? [] : reserveNumbers(state, versions);
+    const reserved = state.level < SINCE.removedImages ? [] : reserveNumbers(state, versions);
     return done([...ids.map((id) => recordDeleted("images", id)), ...reserved]);
   },
 );

@@ -22,7 +22,6 @@ import {
   sortedTags,
 } from "#shared/registry/records/shared-field-schemas.ts";
 import {
-  CPU_MODELS_SINCE,
   CpuModel,
   INSTANCE_FIELDS,
   GATED_OPTIONS,
@@ -39,21 +38,16 @@ import { ruleSince, type EntryContext } from "./define-command.ts";
 import { newSince } from "./level-gated-fields.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { pickFields } from "#shared/lib/pick-fields.ts";
-import {
-  BackupInterval,
-  INSTANCE_BACKUPS_SINCE,
-  VOLUME_BACKUPS_SINCE,
-} from "#shared/model/instance-backups.ts";
-import { CONTAINER_FIELDS_SINCE } from "#shared/model/container-mounts.ts";
+import { BackupInterval } from "#shared/model/instance-backups.ts";
 import { hasVolumes, whyInvalidVolumes } from "#shared/registry/queries/instance-volumes.ts";
 import { memoryOn } from "#shared/registry/queries/host-load.ts";
-import { RETAINED_FILES_SINCE } from "#shared/model/retained-files.ts";
 import { whyInvalidVcpus } from "#shared/model/vcpus.ts";
-import { Health, HEALTH_MAPS_SINCE } from "#shared/model/health.ts";
-import { Https, SITES_SINCE } from "#shared/model/https.ts";
+import { Health } from "#shared/model/health.ts";
+import { Https } from "#shared/model/https.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import { validateSite } from "./site-rules.ts";
 import { storedBackupInterval } from "#shared/registry/queries/backup-intervals.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { relaxedSince } from "./level-gated-values.ts";
 
 const Name = Type.String({ pattern: `^[\\w-][\\w.-]{0,${INSTANCE_NAME_CHARS_MAX - 1}}$` });
@@ -62,13 +56,13 @@ const GRACE_S_DEFAULT = 120;
 const { system, memory, vcpus, spindles, disks, nics, params, metadata } = INSTANCE_FIELDS;
 /** 0 turns scheduled backups off. Null returns to the default. */
 const IntervalOrDefault = relaxedSince(
-  { level: VOLUME_BACKUPS_SINCE, what: "the default backup interval", before: BackupInterval },
+  { level: SINCE.volumeBackups, what: "the default backup interval", before: BackupInterval },
   Nullable(BackupInterval),
 );
 /** Null removes either. */
 const SERVING_FIELDS = {
-  health: newSince(HEALTH_MAPS_SINCE, Type.Optional(Nullable(Health))),
-  https: newSince(SITES_SINCE, Type.Optional(Nullable(Https))),
+  health: newSince(SINCE.healthMaps, Type.Optional(Nullable(Health))),
+  https: newSince(SINCE.sites, Type.Optional(Nullable(Https))),
 };
 /** The fields that commands copy into the record unchanged. */
 const COPIED_FIELDS = [
@@ -78,7 +72,7 @@ const COPIED_FIELDS = [
 export const DELETION_OPTIONS = {
   force: Type.Optional(Type.Boolean()),
   /** Has the host retain the instance's files instead of erasing them. */
-  retain: newSince(RETAINED_FILES_SINCE, Type.Optional(Type.Boolean())),
+  retain: newSince(SINCE.retainedFiles, Type.Optional(Type.Boolean())),
 };
 const InstanceTerm = { uuid: Uuid, term: Count };
 
@@ -89,8 +83,8 @@ const create = ruleSince(
     uuid: Uuid,
     name: Name,
     kind: GatedInstanceKind,
-    cpu_model: newSince(CPU_MODELS_SINCE, Type.Optional(CpuModel)),
-    backup_interval_h: newSince(INSTANCE_BACKUPS_SINCE, Type.Optional(BackupInterval)),
+    cpu_model: newSince(SINCE.cpuModels, Type.Optional(CpuModel)),
+    backup_interval_h: newSince(SINCE.vmBackups, Type.Optional(BackupInterval)),
     ...GATED_OPTIONS,
     ...SERVING_FIELDS,
     ...INSTANCE_FIELDS,
@@ -178,10 +172,10 @@ const change = ruleSince(
     metadata: Type.Optional(metadata),
     ...GATED_OPTIONS,
     ...SERVING_FIELDS,
-    backup_interval_h: newSince(INSTANCE_BACKUPS_SINCE, Type.Optional(IntervalOrDefault)),
+    backup_interval_h: newSince(SINCE.vmBackups, Type.Optional(IntervalOrDefault)),
     auto_balance: Type.Optional(Type.Boolean()),
     /** For a stopped container that gets its first volume, or loses its last. */
-    disk_template: newSince(CONTAINER_FIELDS_SINCE, Type.Optional(Type.Enum(["diskless", "file"]))),
+    disk_template: newSince(SINCE.containerFields, Type.Optional(Type.Enum(["diskless", "file"]))),
   },
   (state, command, entry) => {
     const { uuid, auto_balance } = command;
@@ -193,7 +187,7 @@ const change = ruleSince(
     const { backup_interval_h: hours = before, disks: newDisks = existing.disks } = command;
     const backupIntervalH = storedBackupInterval(state, hours, newDisks.length > 0);
     const getsDisks =
-      state.level >= VOLUME_BACKUPS_SINCE && existing.disks.length === 0 && newDisks.length > 0;
+      state.level >= SINCE.volumeBackups && existing.disks.length === 0 && newDisks.length > 0;
     const { disk_template: diskTemplate = existing.diskTemplate } = command;
     const isConverted = diskTemplate !== existing.diskTemplate;
     if (isConverted && existing.wanted === "up") return desiredStateConflict(existing, "change the disks of");
@@ -257,7 +251,7 @@ const stop = ruleSince(
     grace_s: Type.Optional(GraceS),
     offline: Type.Optional(Type.Boolean()),
     /** Sets or clears `awaitsBackup`. A start clears it too. */
-    awaits_backup: newSince(VOLUME_BACKUPS_SINCE, Type.Optional(Type.Boolean())),
+    awaits_backup: newSince(SINCE.volumeBackups, Type.Optional(Type.Boolean())),
   },
   (state, { uuid, grace_s: graceS = GRACE_S_DEFAULT, offline = false, ...command }, entry) => {
     const existing = state.instances.get(uuid);

@@ -9,9 +9,7 @@ import {
   currentOpIndex,
 } from "#shared/registry/queries/jobs.ts";
 import {
-  LARGE_PLANS_SINCE,
   hasEnded,
-  STAGES_SINCE,
   type HostsStep,
   type Job,
   type JobEnd,
@@ -24,6 +22,7 @@ import type { EntryContext, Rule } from "./define-command.ts";
 import { maySubmit } from "#shared/registry/permissions.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { beginTransaction } from "#shared/registry/state-transaction.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 /** A command that changes many records counts against the budget once more for each so many. */
 const RECORDS_PER_COMMAND = 2;
@@ -150,7 +149,7 @@ function runCommands(
 ): StepOutcome {
   const { state, ruleOf } = context;
   // Records name the job's user, not the agent whose log entry advanced the job.
-  const entry = state.level < STAGES_SINCE ? context.entry : { ...context.entry, by: job.by };
+  const entry = state.level < SINCE.jobStages ? context.entry : { ...context.entry, by: job.by };
   const user = state.users.get(job.by);
   const isAuthorized =
     user?.uid === job.uid && user.role !== "viewer" && commands.every(({ type }) => maySubmit(user, type));
@@ -168,7 +167,7 @@ function runCommands(
       const unknown: Refusal = { kind: "unknown_command", facts: { type: command.type } };
       return { kind: "failed", error: outcome?.refusal ?? unknown };
     }
-    if (state.level >= LARGE_PLANS_SINCE)
+    if (state.level >= SINCE.largePlans)
       context.budget -= Math.floor(outcome.touched.length / RECORDS_PER_COMMAND);
     touched.push(...outcome.touched);
     result.push(outcome.value);

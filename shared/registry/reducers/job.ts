@@ -32,9 +32,7 @@ import {
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { Count, Peer, UserName } from "#shared/registry/records/shared-field-schemas.ts";
 import {
-  LARGE_PLANS_SINCE,
   ResultStep,
-  CHILD_JOBS_SINCE,
   CommandsStep,
   Dependency,
   FailStep,
@@ -49,7 +47,6 @@ import {
   PlanStep,
   Reason,
   Stage,
-  STAGES_SINCE,
   TaskOutcome,
   UntilStep,
 } from "#shared/registry/records/job.ts";
@@ -76,7 +73,7 @@ import { ruleSince, type EntryContext } from "./define-command.ts";
 import { newSince } from "./level-gated-fields.ts";
 import { versionKey, type ResultValue, type RegistryState } from "#shared/registry/state.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
-import { RECONCILED_SINCE } from "#shared/registry/records/desired-state.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 const NewStep = Type.Union([CommandsStep, UntilStep, HostsStep, PauseStep, PlanStep, ResultStep, FailStep]);
 const NewSteps = Type.Array(NewStep, { maxItems: JOB_STEPS_MAX });
@@ -101,15 +98,13 @@ const NewJob = {
   locks: Type.Optional(Type.Array(Lock, { maxItems: JOB_LOCKS_MAX })),
   reason: Type.Optional(Type.Array(Reason, { maxItems: 16 })),
   dry_run: Type.Optional(Type.Boolean()),
-  stages: newSince(STAGES_SINCE, Type.Optional(Type.Array(Stage))),
+  stages: newSince(SINCE.jobStages, Type.Optional(Type.Array(Stage))),
 };
 
 /** A job that a plan starts on behalf of its own job's user. */
 const ChildJob = Type.Object({ parent: Count, ops: NewJob.ops, locks: NewJob.locks });
 
 const NOTHING: EmptyResult = {};
-/** The first rules level at which jobs record a timeline. */
-const TIMED_SINCE = 3;
 
 /** Builds the job command rules. `ruleOf` resolves the commands that jobs contain. */
 export function jobRules(ruleOf: JobContext["ruleOf"]) {
@@ -180,7 +175,7 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
       log: NewOp.properties.log,
       outcome: Type.Optional(TaskOutcome),
       /** How long the host ran the task, in milliseconds. */
-      ran: newSince(TIMED_SINCE, Type.Optional(Count)),
+      ran: newSince(SINCE.jobTimelines, Type.Optional(Count)),
     },
     (state, { id, turn, task, log = [], outcome, ran }, entry) => {
       if (outcome !== undefined && JSON.stringify(outcome).length > JOB_RESPONSE_CHARS_MAX)
@@ -252,7 +247,7 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
       expect: Type.Array(Expectation, { maxItems: JOB_PLANS_MAX + 1 }),
       /** Started when their parent's plan is applied. */
       children: newSince(
-        CHILD_JOBS_SINCE,
+        SINCE.childJobs,
         Type.Optional(Type.Array(ChildJob, { maxItems: JOBS_RUNNING_MAX })),
       ),
     },
@@ -343,7 +338,7 @@ function newJob(
     size: 0,
     startedAt: null,
     status: "queued",
-    ...(level < TIMED_SINCE ? {} : { times: [] }),
+    ...(level < SINCE.jobTimelines ? {} : { times: [] }),
     turn: 0,
     uid,
     waits: false,
@@ -368,7 +363,7 @@ function checkJobLimits(ops: readonly NewOp[]): Refused | null {
 
 /** A job may hold a scaling group's profile besides its steps. */
 function jobCharsMax({ level }: RegistryState, json: string): number {
-  const hasProfile = level >= RECONCILED_SINCE && json.includes('"type":"scalinggroup.define"');
+  const hasProfile = level >= SINCE.reconciledGroups && json.includes('"type":"scalinggroup.define"');
   return JOB_CHARS_MAX + (hasProfile ? PROFILE_SPEC_CHARS_MAX : 0);
 }
 
@@ -382,7 +377,7 @@ function checkJobSize(state: RegistryState, value: object): Refused | null {
 
 function checkPlannedSteps(state: RegistryState, steps: Static<typeof NewSteps>): Refused | null {
   const refused = checkJobLimits([{ name: "", params: {}, steps }]);
-  if (refused !== null || state.level < LARGE_PLANS_SINCE) return refused ?? checkJobSize(state, steps);
+  if (refused !== null || state.level < SINCE.largePlans) return refused ?? checkJobSize(state, steps);
   return JSON.stringify(steps).length <= JOB_PLAN_CHARS_MAX
     ? null
     : refuse("too_large", { what: "a job that has to wait", limit_bytes: JOB_PLAN_CHARS_MAX });

@@ -1,6 +1,6 @@
 import { instanceName } from "#shared/registry/queries/database-nodes.ts";
 import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
-import { ENGINES_INHERITED_SINCE, type Member } from "#shared/registry/records/member.ts";
+import type { Member } from "#shared/registry/records/member.ts";
 import {
   LOGIN_FIELDS,
   type LoginField,
@@ -9,6 +9,7 @@ import {
 } from "#shared/registry/records/database-node.ts";
 import { recordSet, recordDeleted, type Touched } from "./result-types.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 /**
  * Prepares a member's replacement: tombstones its peer ID and transfers its registered nodes to the new host. The
@@ -25,7 +26,7 @@ export function vacateMemberSlot(
   return [
     recordDeleted("members", replaced.peer),
     ...moveRegistration(state, replaced.uuid, to),
-    ...(state.level < ENGINES_INHERITED_SINCE ? [] : renameEngines(state, replaced, to.name)),
+    ...(state.level < SINCE.inheritedEngines ? [] : renameEngines(state, replaced, to.name)),
   ];
 }
 

@@ -2,12 +2,11 @@ import { Type } from "typebox";
 
 import { canonicalJson } from "#shared/lib/canonical-json.ts";
 import { ENGINES_PER_HOST_MAX, MEMBER_ADDRESSES_MAX } from "#shared/registry/limits.ts";
-import { originOf, ORIGINS_SINCE } from "#shared/registry/queries/objects-created-by-user.ts";
+import { originOf } from "#shared/registry/queries/objects-created-by-user.ts";
 import { ownsMemberSlot, findNameConflict } from "#shared/registry/queries/members.ts";
 import { isSameRack, spellingInUse } from "#shared/registry/queries/racks.ts";
 import { Address, Peer } from "#shared/registry/records/shared-field-schemas.ts";
 import {
-  ADDRESS_CHANGES_SINCE,
   addressChangeOf,
   DeclaredEngine,
   inheritedMemberFields,
@@ -20,6 +19,7 @@ import { vacateMemberSlot, renameNodes } from "./member-replacement.ts";
 import { rule } from "./define-command.ts";
 import { newSince } from "./level-gated-fields.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 /** Changed addresses, URLs or version, submitted by the member itself after a restart. */
 const Update = {
@@ -34,8 +34,8 @@ const Update = {
   name: newSince(2, Type.Optional(Type.String({ minLength: 1, maxLength: 253 }))),
   /** Replaces the whole list of declared databases. */
   engines: newSince(2, Type.Optional(Type.Array(DeclaredEngine, { maxItems: ENGINES_PER_HOST_MAX }))),
-  addr_nic: newSince(ADDRESS_CHANGES_SINCE, Type.Optional(Type.String({ maxLength: 64 }))),
-  addr_is_guess: newSince(ADDRESS_CHANGES_SINCE, Type.Optional(Type.Boolean())),
+  addr_nic: newSince(SINCE.addressChanges, Type.Optional(Type.String({ maxLength: 64 }))),
+  addr_is_guess: newSince(SINCE.addressChanges, Type.Optional(Type.Boolean())),
 };
 
 /** Member fields that an administrator may change. */
@@ -78,7 +78,7 @@ const addMember = rule(Candidate, (state, command, { index, at, by }) => {
     ...(tookOverAt === undefined ? {} : { tookOverAt }),
     ...inheritedMemberFields(replaced ?? existing, state.level),
     ...addressChangeOf(replaced ?? existing, command.member.addr, { level: state.level, index }),
-    ...(state.level < ORIGINS_SINCE ? {} : { from: originOf(state, by, at) }),
+    ...(state.level < SINCE.origins ? {} : { from: originOf(state, by, at) }),
   });
   touched.push(recordSet("members", peer));
   const token = command.token === undefined ? undefined : state.tokens.get(command.token);
@@ -165,7 +165,7 @@ const configureMember = rule(Configuration, (state, command, { index }) => {
 });
 
 function movedTo({ level }: RegistryState, member: Member, addr: string, index: number): Member {
-  if (level < ADDRESS_CHANGES_SINCE) return { ...member, addr };
+  if (level < SINCE.addressChanges) return { ...member, addr };
   const { addrIsGuess: _guess, ...settled } = member;
   const { addrNic: _nic, ...moved } = settled;
   return addr === member.addr ? settled : { ...moved, addr, addrIndex: index };

@@ -1,10 +1,10 @@
-import { REHEARSAL_SINCE } from "#shared/registry/records/cluster.ts";
 import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { ruleSince } from "./define-command.ts";
 import { done, recordSet } from "./result-types.ts";
 
 /** Lets an instance or a scaling group run in a rehearsal. Does nothing in any other cluster. */
-const start = ruleSince(REHEARSAL_SINCE, { id: Uuid }, (state, { id }) => {
+const start = ruleSince(SINCE.rehearsal, { id: Uuid }, (state, { id }) => {
   const { cluster, instances, elasticClusters } = state;
   if (cluster?.rehearsal === undefined || cluster.rehearsal.started.includes(id)) return done([]);
   const started = [...cluster.rehearsal.started, id].filter(

@@ -15,13 +15,13 @@ import {
   Readiness,
   type Primary,
   type RoleChange,
-  RESTART_NOTICE_SINCE,
 } from "#shared/registry/records/replica-set-primary.ts";
 import { done, refuse, recordSet, type Refused, type Touched } from "./result-types.ts";
 import { ruleSince } from "./define-command.ts";
 import { newSince } from "./level-gated-fields.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { Nullable } from "#shared/model/nullable.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 const Position = Nullable(Type.String({ maxLength: POSITION_CHARS_MAX }));
 const LeaseMs = Type.Integer({ minimum: 1, maximum: PRIMARY_LEASE_MS_MAX });
@@ -133,7 +133,7 @@ const serve = ruleSince(
   {
     ...SetTerm,
     lease_ms: Nullable(LeaseMs),
-    restarts: newSince(RESTART_NOTICE_SINCE, Type.Optional(Type.Literal(true))),
+    restarts: newSince(SINCE.restartNotice, Type.Optional(Type.Literal(true))),
   },
   (state, { replicaset, term, lease_ms: leaseMs, restarts }) => {
     const existing = state.masters.get(replicaset);

@@ -3,7 +3,6 @@ import { Type, type Static } from "typebox";
 import { REPLICA_SET_NODES_MAX } from "#shared/registry/limits.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
-import { ROLLBACK_SINCE } from "#shared/registry/records/job.ts";
 import { configurationRules } from "./database-config.ts";
 import { nodeRules } from "./database-node.ts";
 import { done, refuse, type EmptyResult, type Outcome, type Touched } from "./result-types.ts";
@@ -11,6 +10,7 @@ import { replicaSetRules } from "./replica-set.ts";
 import { ruleSince, type EntryContext, type Rule } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { beginTransaction } from "#shared/registry/state-transaction.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 const RULES = { ...nodeRules, ...replicaSetRules, ...configurationRules };
 const TYPES = [
@@ -35,7 +35,7 @@ const Commands = Type.Array(Type.Unsafe<SetCommand>(Type.Object({ type: Type.Enu
 });
 
 /** Changes a replica set and its nodes atomically, so that a host that dies midway leaves nothing staged. */
-const transact = ruleSince(ROLLBACK_SINCE, { commands: Commands }, (state, { commands }, entry) =>
+const transact = ruleSince(SINCE.rollbackSteps, { commands: Commands }, (state, { commands }, entry) =>
   atomically(state, commands, entry),
 );
 
@@ -44,7 +44,7 @@ const transact = ruleSince(ROLLBACK_SINCE, { commands: Commands }, (state, { com
  * `from_backup` is only a placeholder until the restore is committed, so it can be removed until then; its hosts keep its files.
  */
 const abandon = ruleSince(
-  ROLLBACK_SINCE,
+  SINCE.rollbackSteps,
   { uuid: Uuid, nodes: Type.Array(Uuid, { maxItems: REPLICA_SET_NODES_MAX }), from_backup: Type.Boolean() },
   (state, { uuid, nodes, from_backup }, entry) => {
     const { begun, restore } = state.masters.get(uuid) ?? {};

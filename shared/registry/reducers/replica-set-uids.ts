@@ -2,13 +2,11 @@ import { replicaSetsByUuid } from "#shared/registry/queries/replica-sets.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { recordSet, type Touched } from "./result-types.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-
-/** The first rules level at which replica sets have uids. */
-const SINCE = 3;
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 /** Allocates a replica set uid; undefined below the rules level that introduced them. */
 export function nextUid(state: RegistryState): number | undefined {
-  if (state.level < SINCE) return undefined;
+  if (state.level < SINCE.replicaSetUids) return undefined;
   const uid = state.nextSetUid;
   state.nextSetUid += 1;
   return uid;
@@ -24,7 +22,7 @@ export function withUids(state: RegistryState, sets: readonly ReplicaSet[]): Rep
 
 /** Assigns uids to existing replica sets when the cluster reaches the level that introduces them. */
 export function backfillSetUids(state: RegistryState): readonly Touched[] {
-  if (state.level !== SINCE) return [];
+  if (state.level !== SINCE.replicaSetUids) return [];
   for (const set of withUids(state, replicaSetsByUuid(state))) state.replicaSets.set(set.uuid, set);
   return [...state.replicaSets.keys()].map((id) => recordSet("replicaSets", id));
 }

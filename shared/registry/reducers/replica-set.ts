@@ -2,10 +2,9 @@ import { Type, type Static } from "typebox";
 
 import { REPLICA_SET_NODES_MAX, SET_NAME, SET_UID_MAX } from "#shared/registry/limits.ts";
 import { enginesByUuid, findNodeByName } from "#shared/registry/queries/database-nodes.ts";
-import { PRIVATE_PORTS_SINCE } from "#shared/registry/queries/private-ports.ts";
 import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
 import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
-import { DATABASE_BACKUP_INTERVAL_SINCE, type ReplicaSet } from "#shared/registry/records/replica-set.ts";
+import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import {
   done,
   refuse,
@@ -20,11 +19,11 @@ import { ruleSince } from "./define-command.ts";
 import { newSince } from "./level-gated-fields.ts";
 import { nextUid } from "./replica-set-uids.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { DIRECT_WRITES_SINCE, keepsDirectWrites } from "#shared/registry/queries/direct-writes.ts";
+import { keepsDirectWrites } from "#shared/registry/queries/direct-writes.ts";
 import { shardingFieldsIn, ShardingRole, ShardWeight } from "#shared/model/sharding.ts";
 import { supportsSharding } from "#shared/registry/queries/sharding.ts";
-import { SHARDING_ROLES_SINCE } from "#shared/registry/records/sharding.ts";
 import { BackupInterval } from "#shared/model/instance-backups.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 const Role = { master: Type.Optional(Type.Boolean()), off: Type.Optional(Type.Boolean()) };
 const Nodes = Type.Array(Type.Object({ uuid: Uuid, ...Role }), { maxItems: 1024 });
@@ -57,16 +56,16 @@ const SetFields = {
   copies: Copies,
   port: Port,
   /** If absent, a private port stays private until its number changes. */
-  private_port: newSince(PRIVATE_PORTS_SINCE, Type.Optional(Type.Boolean())),
+  private_port: newSince(SINCE.privatePorts, Type.Optional(Type.Boolean())),
   read_port: ReadPort,
   uid: Uid,
   tls: Tls,
   source: Source,
-  sharding: newSince(SHARDING_ROLES_SINCE, Type.Optional(ShardingRole)),
-  weight: newSince(SHARDING_ROLES_SINCE, Type.Optional(ShardWeight)),
+  sharding: newSince(SINCE.shardingRoles, Type.Optional(ShardingRole)),
+  weight: newSince(SINCE.shardingRoles, Type.Optional(ShardWeight)),
   /** Null returns to the hosts' setting. */
   backup_interval_h: newSince(
-    DATABASE_BACKUP_INTERVAL_SINCE,
+    SINCE.databaseBackupInterval,
     Type.Optional(Type.Union([BackupInterval, Type.Null()])),
   ),
 };
@@ -76,12 +75,12 @@ const createSet = ruleSince(2, SetFields, (state, command) => {
   const { uuid } = command;
   if (state.replicaSets.has(uuid)) return refuse("replicaset_exists", { replicaset: uuid });
   // The engine is unknown once the set's hosts are removed, and the set must not turn into a shard then.
-  const isExcluded = state.level >= SHARDING_ROLES_SINCE && !supportsSharding(command, enginesByUuid(state));
+  const isExcluded = state.level >= SINCE.shardingRoles && !supportsSharding(command, enginesByUuid(state));
   return put(state, { ...(isExcluded && { sharding: "none" }), ...command });
 });
 
 /** Ends the replica set's exemption at once, without staging: see `keepsDirectWrites`. */
-const DirectWrites = newSince(DIRECT_WRITES_SINCE, Type.Optional(Type.Literal(false)));
+const DirectWrites = newSince(SINCE.directWrites, Type.Optional(Type.Literal(false)));
 
 /** Updates a replica set, replacing its whole node list. */
 const updateSet = ruleSince(2, { ...SetFields, direct_writes: DirectWrites }, (state, command) => {

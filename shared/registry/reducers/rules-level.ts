@@ -1,16 +1,13 @@
 import { Type } from "typebox";
 
 import { membersBlockingLevel, nextLevelOf } from "#shared/registry/queries/rules-level-blockers.ts";
-import { DIRECT_WRITES_SINCE, setsToExempt } from "#shared/registry/queries/direct-writes.ts";
-import { PRIVATE_PORTS_SINCE } from "#shared/registry/queries/private-ports.ts";
+import { setsToExempt } from "#shared/registry/queries/direct-writes.ts";
 import { done, refuse, recordSet } from "./result-types.ts";
 import { rule } from "./define-command.ts";
 import { backfillSetUids } from "./replica-set-uids.ts";
 import { implicitShardsOf } from "#shared/registry/queries/sharding.ts";
-import { SHARDING_ROLES_SINCE } from "#shared/registry/records/sharding.ts";
-import { INCARNATION_TAGS_SINCE } from "#shared/registry/queries/backup-ids.ts";
-import { IMAGE_RETENTION_SINCE } from "#shared/registry/records/image.ts";
 import { hasData } from "#shared/registry/queries/registry-backups.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 /** Every cluster starts at level 1. A new one has risen to its agents' level long before this age. */
 const NEW_CLUSTER_MS_MAX = 60_000;
@@ -28,18 +25,18 @@ const raiseLevel = rule({ to: Type.Integer({ minimum: 2 }) }, (state, { to }, { 
   }
   const members = membersBlockingLevel(state, to, at).map(({ name }) => name);
   if (members.length > 0) return refuse("upgrade_required", { needs: `level ${to}`, members });
-  const directWriteSets = to === DIRECT_WRITES_SINCE ? setsToExempt(state) : [];
+  const directWriteSets = to === SINCE.directWrites ? setsToExempt(state) : [];
   if (directWriteSets.length > 0) state.cluster = { ...state.cluster, directWriteSets };
-  const implicitShards = to === SHARDING_ROLES_SINCE ? implicitShardsOf(state) : [];
+  const implicitShards = to === SINCE.shardingRoles ? implicitShardsOf(state) : [];
   if (implicitShards.length > 0) state.cluster = { ...state.cluster, implicitShards };
-  if (to === PRIVATE_PORTS_SINCE && state.instances.size + state.elasticClusters.size > 0)
+  if (to === SINCE.privatePorts && state.instances.size + state.elasticClusters.size > 0)
     state.cluster = { ...state.cluster, openPortsUntil: at };
   const { ancestry } = state.cluster;
-  if (to === INCARNATION_TAGS_SINCE && ancestry?.olderAgents !== undefined) {
+  if (to === SINCE.incarnationTags && ancestry?.olderAgents !== undefined) {
     const olderAgents = { ...ancestry.olderAgents, untilMs: at };
     state.cluster = { ...state.cluster, ancestry: { ...ancestry, olderAgents } };
   }
-  if (to === IMAGE_RETENTION_SINCE && (hasData(state) || at - state.cluster.createdAt > NEW_CLUSTER_MS_MAX))
+  if (to === SINCE.imageRetention && (hasData(state) || at - state.cluster.createdAt > NEW_CLUSTER_MS_MAX))
     state.cluster = { ...state.cluster, predatesImageRetention: true };
   state.level = to;
   // The hash of a configuration version depends on the rules level.

@@ -9,17 +9,13 @@ import {
   releaseOf,
   type ReconciledGroup,
 } from "#shared/registry/queries/reconciled-groups.ts";
-import {
-  BEHAVIOR_SINCE,
-  GroupReason,
-  isAtEnd,
-  RECONCILED_SINCE,
-} from "#shared/registry/records/desired-state.ts";
+import { GroupReason, isAtEnd } from "#shared/registry/records/desired-state.ts";
 import { NodeDue, type ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import { NodeTemplate } from "#shared/registry/records/instance-template.ts";
 import { Count, Peer, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { Nullable } from "#shared/model/nullable.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { ruleSince, type EntryContext } from "./define-command.ts";
 import {
   putGroup,
@@ -69,14 +65,14 @@ export type GroupCommand = Readonly<Static<typeof GroupCommand>>;
 
 /** One step of the reconciler. Refused if the group has changed since it was planned. */
 const step = ruleSince(
-  RECONCILED_SINCE,
+  SINCE.reconciledGroups,
   {
     id: Uuid,
     revision: Count,
     commands: Type.Array(GroupCommand, { maxItems: 3 * ELASTIC_CLUSTER_NODES_MAX }),
     /** The template of the group's profile, if instances are created. */
     template: Type.Optional(NodeTemplate),
-    reason: valuesSince({ all_unhealthy: BEHAVIOR_SINCE }, Type.Enum([...GroupReason.enum])),
+    reason: valuesSince({ all_unhealthy: SINCE.groupBehavior }, Type.Enum([...GroupReason.enum])),
     detail: Type.Optional(Text),
     /** Why the change that jobs wait for has failed. */
     failure: Type.Optional(Text),
@@ -114,7 +110,7 @@ const step = ruleSince(
 
 /** Asks the reconciler to take a node out of service, so that the action's job can move its instance. */
 const requestMove = ruleSince(
-  RECONCILED_SINCE,
+  SINCE.reconciledGroups,
   { node: Uuid, action: Uuid, to: Peer },
   (state, { node: id, ...move }) => {
     const node = state.elasticNodes.get(id);
@@ -126,7 +122,7 @@ const requestMove = ruleSince(
 
 /** Ends a move. The node serves again once it is healthy. `pinned_to` is the host that a user has chosen for it. */
 const finishMove = ruleSince(
-  RECONCILED_SINCE,
+  SINCE.reconciledGroups,
   { node: Uuid, action: Uuid, pinned_to: Type.Optional(Peer) },
   (state, { node: id, action, pinned_to: pinnedTo }, entry) => {
     const node = state.elasticNodes.get(id);

@@ -15,9 +15,7 @@ import {
 } from "#shared/registry/queries/reconciled-groups.ts";
 import {
   BEHAVIOR_FIELDS,
-  BEHAVIOR_SINCE,
   BehaviorField,
-  RECONCILED_SINCE,
   UpdateSettings,
   WhenAllUnhealthy,
   type Release,
@@ -42,7 +40,8 @@ import { putNode, runInstanceCommand } from "./elastic-state-updates.ts";
 import { newSince } from "./level-gated-fields.ts";
 import { done, refuse, type Done, type Refused, type Touched } from "./result-types.ts";
 import { GatedHttps, validateSite } from "./site-rules.ts";
-import { Health, HEALTH_MAPS_SINCE, HealthPath } from "#shared/model/health.ts";
+import { Health, HealthPath } from "#shared/model/health.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { relaxedSince } from "./level-gated-values.ts";
 import { changeBackupIntervals, getsFirstDisks } from "./group-backups.ts";
 
@@ -63,23 +62,23 @@ const ACTIONS = {
 
 /** Creates a group or replaces its whole spec. The profiles and policies in `specs` are created unless they exist. */
 const define = ruleSince(
-  RECONCILED_SINCE,
+  SINCE.reconciledGroups,
   {
     ...createCluster.body.properties,
     action: Uuid,
     health: Nullable(
-      relaxedSince({ level: HEALTH_MAPS_SINCE, what: "health as a map", before: HealthPath }, Health),
+      relaxedSince({ level: SINCE.healthMaps, what: "health as a map", before: HealthPath }, Health),
     ),
     /** The health check that the group has had so far through its load-balancing policy. */
     former_health: Type.Optional(HealthPath),
     update: UpdateSettings,
     exclusive: Type.Optional(Type.Literal(true)),
-    restart: newSince(BEHAVIOR_SINCE, Type.Optional(Type.Literal("on-failure"))),
-    auto_replace: newSince(BEHAVIOR_SINCE, Type.Optional(Type.Literal(false))),
-    when_all_unhealthy: newSince(BEHAVIOR_SINCE, Type.Optional(Type.Enum([...WhenAllUnhealthy.enum]))),
+    restart: newSince(SINCE.groupBehavior, Type.Optional(Type.Literal("on-failure"))),
+    auto_replace: newSince(SINCE.groupBehavior, Type.Optional(Type.Literal(false))),
+    when_all_unhealthy: newSince(SINCE.groupBehavior, Type.Optional(Type.Enum([...WhenAllUnhealthy.enum]))),
     /** The fields that the group stops inheriting, because the spec names them. */
     named: newSince(
-      BEHAVIOR_SINCE,
+      SINCE.groupBehavior,
       Type.Optional(Type.Array(BehaviorField, { maxItems: BEHAVIOR_FIELDS.length })),
     ),
     https: Type.Optional(GatedHttps),
@@ -186,7 +185,7 @@ const define = ruleSince(
 );
 
 const resize = ruleSince(
-  RECONCILED_SINCE,
+  SINCE.reconciledGroups,
   { ...Change, size: Count },
   (state, { id, action, size }, entry) => {
     const before = changeableGroup(state, id);
@@ -197,7 +196,7 @@ const resize = ruleSince(
 );
 
 /** Rolls out the desired release once more, so that all instances get the current secrets. */
-const restart = ruleSince(RECONCILED_SINCE, Change, (state, { id, action }, entry) => {
+const restart = ruleSince(SINCE.reconciledGroups, Change, (state, { id, action }, entry) => {
   const group = changeableGroup(state, id);
   if ("ok" in group) return group;
   const release = { ...releaseOf(group), since: entry.index };
@@ -206,7 +205,7 @@ const restart = ruleSince(RECONCILED_SINCE, Change, (state, { id, action }, entr
 
 /** Returns to the stable release if a rollout is unfinished, and else to the release before it. */
 const rollBack = ruleSince(
-  RECONCILED_SINCE,
+  SINCE.reconciledGroups,
   { ...Change, by: UserName },
   (state, { id, action, by }, entry) => {
     const group = changeableGroup(state, id);
@@ -232,7 +231,7 @@ const rollBack = ruleSince(
 );
 
 /** Has the failed and stopped instances replaced, even if that discards their disks. */
-const recover = ruleSince(RECONCILED_SINCE, Change, (state, { id, action }, entry) => {
+const recover = ruleSince(SINCE.reconciledGroups, Change, (state, { id, action }, entry) => {
   const group = changeableGroup(state, id);
   if ("ok" in group) return group;
   const marked = nodesOfCluster(state, id)
@@ -242,14 +241,14 @@ const recover = ruleSince(RECONCILED_SINCE, Change, (state, { id, action }, entr
 });
 
 /**
- * Submitted by the leader for a group from before `RECONCILED_SINCE`. The group inherits its behavior, so its instances
- * stay as they are. Below `BEHAVIOR_SINCE`, where only a leader with 0.5.0 submits this, it gets the defaults instead.
+ * Submitted by the leader for a group from before `SINCE.reconciledGroups`. The group inherits its behavior, so its instances
+ * stay as they are. Below `SINCE.groupBehavior`, where only a leader with 0.5.0 submits this, it gets the defaults instead.
  */
-const adopt = ruleSince(RECONCILED_SINCE, { id: Uuid }, (state, { id }, entry) => {
+const adopt = ruleSince(SINCE.reconciledGroups, { id: Uuid }, (state, { id }, entry) => {
   const cluster = state.elasticClusters.get(id);
   if (cluster === undefined || !isAdoptable(state, cluster)) return done([]);
   const group = withDesiredState(cluster, { isStable: true });
-  if (state.level >= BEHAVIOR_SINCE)
+  if (state.level >= SINCE.groupBehavior)
     return done(putGroup(state, withState(group, { inherited: [...BEHAVIOR_FIELDS] }), entry));
   const nodes = nodesOfCluster(state, id).flatMap((node) => {
     const instance = state.instances.get(node.instance);

@@ -6,9 +6,10 @@ import { APPLICATION_CHARS_MAX, BUCKETS_MAX, NODES_MAX } from "#shared/registry/
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { shardsOf } from "#shared/registry/queries/sharding.ts";
 import type { Configuration } from "#shared/registry/records/database-config.ts";
-import { InitialBuckets, SHARDING_ROLES_SINCE, type Sharding } from "#shared/registry/records/sharding.ts";
+import { InitialBuckets, type Sharding } from "#shared/registry/records/sharding.ts";
 import { Count, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { ruleSince } from "./define-command.ts";
 import { newSince } from "./level-gated-fields.ts";
 import { done, recordSet, refuse, type Touched } from "./result-types.ts";
@@ -27,13 +28,13 @@ const setSharding = ruleSince(
     bucket_count: Type.Optional(Type.Integer({ minimum: 1, maximum: BUCKETS_MAX })),
     /** Confirms that data sharded with a different bucket count has been deleted. */
     force: Type.Optional(Type.Boolean()),
-    rebalancer: newSince(SHARDING_ROLES_SINCE, Type.Optional(RebalancerOptions)),
+    rebalancer: newSince(SINCE.shardingRoles, Type.Optional(RebalancerOptions)),
     /** An empty text removes the application. */
     application: newSince(
-      SHARDING_ROLES_SINCE,
+      SINCE.shardingRoles,
       Type.Optional(Type.String({ maxLength: APPLICATION_CHARS_MAX })),
     ),
-    weights: newSince(SHARDING_ROLES_SINCE, Type.Optional(Weights)),
+    weights: newSince(SINCE.shardingRoles, Type.Optional(Weights)),
   },
   (state, command) => {
     const existing = state.shardings.get(SHARDING);
@@ -69,7 +70,7 @@ const setSharding = ruleSince(
  * command counts, and only if the configuration `version` that it was planned for is still applied.
  */
 const bootstrap = ruleSince(
-  SHARDING_ROLES_SINCE,
+  SINCE.shardingRoles,
   { version: Count, ranges: Type.Array(InitialBuckets, { maxItems: NODES_MAX }) },
   (state, { version, ranges }) => {
     const { cluster } = state;
@@ -83,7 +84,7 @@ const bootstrap = ruleSince(
 );
 
 /** Records that a shard has its initial buckets. It never creates them again, even if it loses its data. */
-const bootstrapped = ruleSince(SHARDING_ROLES_SINCE, { replicaset: Uuid }, (state, { replicaset }) => {
+const bootstrapped = ruleSince(SINCE.shardingRoles, { replicaset: Uuid }, (state, { replicaset }) => {
   const { cluster } = state;
   if (cluster?.bucketBootstrap === undefined) return done([]);
   const pending = cluster.bucketBootstrap.pending.filter((one) => one.replicaset !== replicaset);

@@ -2,7 +2,6 @@ import { Type } from "typebox";
 
 import { byText } from "#shared/lib/canonical-json.ts";
 import { takeToken } from "#shared/lib/rate-limit-schedule.ts";
-import { SITES_SINCE } from "#shared/model/https.ts";
 import {
   ACME_REASON_CHARS_MAX,
   ACME_URL_CHARS_MAX,
@@ -14,6 +13,7 @@ import { acmeAccountOf, challengeThumbprintOf } from "#shared/registry/queries/s
 import { Count, Timestamp } from "#shared/registry/records/shared-field-schemas.ts";
 import { ACME_ACCOUNT_ID, type SiteCertificate } from "#shared/registry/records/site-certificate.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { ruleSince } from "./define-command.ts";
 import { done, recordDeleted, recordSet, refuse, type Touched } from "./result-types.ts";
 import { Ciphertext } from "./secret.ts";
@@ -31,7 +31,7 @@ const ATTEMPT = { name: Name, attempt: Count, thumbprint: Thumbprint, at: Timest
 
 /** Replaces the account, and discards its orders and failures. Certificates stay in use until they are replaced. */
 const setAccount = ruleSince(
-  SITES_SINCE,
+  SINCE.sites,
   {
     directory: Url,
     thumbprint: Thumbprint,
@@ -55,7 +55,7 @@ const setAccount = ruleSince(
 
 /** Records which names sites need. It adds no more than the table has room for. */
 const trackNames = ruleSince(
-  SITES_SINCE,
+  SINCE.sites,
   { used: Names, unused: Names, dropped: Names, at: Timestamp },
   (state, { used, unused, dropped, at }) => {
     const { siteCertificates: records } = state;
@@ -78,7 +78,7 @@ const trackNames = ruleSince(
 
 /** Records whether the key that decrypts a name's certificate or order is lost. Such an order cannot be finalized. */
 const markKey = ruleSince(
-  SITES_SINCE,
+  SINCE.sites,
   { name: Name, is_lost: Type.Boolean() },
   (state, { name, is_lost }) => {
     const record = state.siteCertificates.get(name);
@@ -91,7 +91,7 @@ const markKey = ruleSince(
 
 /** Records a new order. If two leaders have each placed one, only the first is accepted, and so finalized. */
 const recordOrder = ruleSince(
-  SITES_SINCE,
+  SINCE.sites,
   { ...ATTEMPT, url: Url, ciphertext: Ciphertext },
   (state, { url, ciphertext, at, ...attempt }) => {
     const { account, record } = currentAttempt(state, attempt) ?? {};
@@ -104,7 +104,7 @@ const recordOrder = ruleSince(
 );
 
 const recordCertificate = ruleSince(
-  SITES_SINCE,
+  SINCE.sites,
   { ...ATTEMPT, ciphertext: Ciphertext, expires_at: Timestamp },
   (state, { ciphertext, expires_at, at, ...attempt }) => {
     const current = currentAttempt(state, attempt);
@@ -122,7 +122,7 @@ const recordCertificate = ruleSince(
 
 /** Unless the order has ended, the next attempt resumes it. One that has ended counts as a failed validation. */
 const recordFailure = ruleSince(
-  SITES_SINCE,
+  SINCE.sites,
   {
     ...ATTEMPT,
     reason: Type.String({ maxLength: ACME_REASON_CHARS_MAX }),
@@ -144,7 +144,7 @@ const recordFailure = ruleSince(
   },
 );
 
-const requestRetry = ruleSince(SITES_SINCE, { name: Name }, (state, { name }) => {
+const requestRetry = ruleSince(SINCE.sites, { name: Name }, (state, { name }) => {
   const record = state.siteCertificates.get(name);
   if (record?.failure === undefined || record.failure.isRetryRequested) return done([]);
   return done([store(state, { ...record, failure: { ...record.failure, isRetryRequested: true } })]);
@@ -152,7 +152,7 @@ const requestRetry = ruleSince(SITES_SINCE, { name: Name }, (state, { name }) =>
 
 /** Replaces the ciphertext `from` after a key rotation, if the name's record, or without a name the account, has it. */
 const reencrypt = ruleSince(
-  SITES_SINCE,
+  SINCE.sites,
   { name: Type.Union([Name, Type.Null()]), from: Ciphertext, to: Ciphertext },
   (state, { name, from, to: ciphertext }) => {
     const account = acmeAccountOf(state);

@@ -1,11 +1,12 @@
-import { Https, SingleHostHttps, SITES_SINCE } from "#shared/model/https.ts";
+import { Https, SingleHostHttps } from "#shared/model/https.ts";
 import { whySiteIsTaken } from "#shared/registry/queries/sites.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { relaxedSince } from "./level-gated-values.ts";
 import { refuse, type Refused } from "./result-types.ts";
 
 export const GatedHttps = relaxedSince(
-  { level: SITES_SINCE, what: "this form of https", before: SingleHostHttps },
+  { level: SINCE.sites, what: "this form of https", before: SingleHostHttps },
   Https,
 );
 

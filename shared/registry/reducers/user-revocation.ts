@@ -2,10 +2,11 @@ import { Type } from "typebox";
 
 import { byText } from "#shared/lib/canonical-json.ts";
 import { epochMs } from "#shared/lib/time.ts";
-import { objectsCreatedBy, ORIGINS_SINCE } from "#shared/registry/queries/objects-created-by-user.ts";
+import { objectsCreatedBy } from "#shared/registry/queries/objects-created-by-user.ts";
 import { tokensById } from "#shared/registry/queries/join-tokens.ts";
 import { Count, UserName } from "#shared/registry/records/shared-field-schemas.ts";
 import { PasswordVerifier, type User } from "#shared/registry/records/user.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { deleteLoginTokens } from "./login-token.ts";
 import { done, refuse, recordSet, recordDeleted, type Touched } from "./result-types.ts";
 import { ruleSince } from "./define-command.ts";
@@ -17,7 +18,7 @@ import { deleteJoinTokens } from "./join-token.ts";
  * separate commands.
  */
 const revoke = ruleSince(
-  ORIGINS_SINCE,
+  SINCE.origins,
   {
     name: UserName,
     since: Count,

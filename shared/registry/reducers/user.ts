@@ -3,20 +3,21 @@ import { Type } from "typebox";
 import { canonicalJson } from "#shared/lib/canonical-json.ts";
 import { areEquivalentNames } from "#shared/lib/name-matching.ts";
 import { USER_NAME_CHARS_MAX, USERS_MAX } from "#shared/registry/limits.ts";
-import { originOf, ORIGINS_SINCE } from "#shared/registry/queries/objects-created-by-user.ts";
+import { originOf } from "#shared/registry/queries/objects-created-by-user.ts";
 import { tokensById } from "#shared/registry/queries/join-tokens.ts";
 import { UserName } from "#shared/registry/records/shared-field-schemas.ts";
-import { OPERATORS_SINCE, PasswordVerifier, UserRole, type User } from "#shared/registry/records/user.ts";
+import { PasswordVerifier, UserRole, type User } from "#shared/registry/records/user.ts";
 import { valuesSince } from "./level-gated-values.ts";
 import { done, refuse, recordSet, recordDeleted, type Touched } from "./result-types.ts";
 import { rule, ruleSince } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { deleteJoinTokens } from "./join-token.ts";
 import { Nullable } from "#shared/model/nullable.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 const DisplayName = Type.String({ maxLength: USER_NAME_CHARS_MAX });
 
-const Role = valuesSince({ operator: OPERATORS_SINCE }, Type.Enum([...UserRole.enum]));
+const Role = valuesSince({ operator: SINCE.operators }, Type.Enum([...UserRole.enum]));
 
 const NewUser = {
   name: UserName,
@@ -46,7 +47,7 @@ const createUser = rule(NewUser, (state, command, { at, by }) => {
     passwordAt: at,
     displayName: display_name,
     emailAlerts: email_alerts,
-    ...(state.level < ORIGINS_SINCE ? {} : { from: originOf(state, by, at) }),
+    ...(state.level < SINCE.origins ? {} : { from: originOf(state, by, at) }),
   });
   return done([recordSet("users", name)], { uid });
 });
@@ -61,7 +62,7 @@ const updateUser = rule(Update, (state, command, { at, by }) => {
   const grantsAccess = verifier !== undefined || isRaised;
   const changed: User = {
     ...existing,
-    ...(grantsAccess && by !== name && state.level >= ORIGINS_SINCE ? { from: originOf(state, by, at) } : {}),
+    ...(grantsAccess && by !== name && state.level >= SINCE.origins ? { from: originOf(state, by, at) } : {}),
     role: role ?? existing.role,
     verifier: verifier ?? existing.verifier,
     passwordAt: verifier === undefined ? existing.passwordAt : at,

@@ -7,6 +7,7 @@ import type { ValidToken, Principal, WriteContext } from "#agent/api/ports.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { LOGIN_BODY_BYTES_MAX, PASSWORD_CHARS_MAX } from "#shared/lib/limits.ts";
 import { USER_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 import { toToken, TokenView } from "./token-view.ts";
 import { LOGIN, READ, REVOKE, defineRoutes } from "./route-access.ts";
@@ -14,8 +15,6 @@ import { LOGIN, READ, REVOKE, defineRoutes } from "./route-access.ts";
 /** Token lifetime, equal to Keystone's default. */
 const TTL_MS = 3_600_000;
 const TOKEN_CHARS_MAX = 256;
-/** The first registry rules level that records a token's parent token. */
-const CHAINS_SINCE = 3;
 
 const Name = Type.Optional(Type.String({ maxLength: USER_NAME_CHARS_MAX }));
 /** The body of a token request. Scope and domain are accepted and ignored: there is only one of each. */
@@ -63,7 +62,7 @@ export const tokenRoutes = defineRoutes("Identity", (route, { commands, queries 
         const known = await app.accessControl.tokenOf(request, token.id);
         by = known.principal;
         // Token exchange must not extend a login forever. If the registry cannot track parents, return the same token.
-        if (queries.registry.level < CHAINS_SINCE)
+        if (queries.registry.level < SINCE.tokenChains)
           return reply.code(201).header("x-subject-token", token.id).send(tokenResponse(request, known));
         from = { parent: known.token.id };
       } else throw new AppError("unauthenticated", {});

@@ -12,8 +12,8 @@ import {
 import { AppError } from "#shared/errors/app-error.ts";
 import type { JobSpec } from "#shared/jobs/job-spec.ts";
 import { isoSeconds } from "#shared/lib/time.ts";
-import { DATABASE_ACCESS_SINCE } from "#shared/registry/records/replica-set.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 import { requireBdb, type Bdb } from "./database-lookup-and-view.ts";
 import { BdbPath, requireIdle } from "./databases.ts";
@@ -72,7 +72,7 @@ export const bdbTransferRoutes = defineRoutes("Databases", (route, { queries, jo
 
 /** Returns the node that an import or export runs on. Throws unless the database is ready for one. */
 function primaryOf({ registry }: Queries, bdb: Bdb): { readonly peer: string; readonly node: string } {
-  requireRulesLevel(registry, DATABASE_ACCESS_SINCE, "importing and exporting RDB files");
+  requireRulesLevel(registry, SINCE.databaseAccess, "importing and exporting RDB files");
   requireIdle(bdb);
   const node = registry.masters.get(bdb.replicaset)?.node ?? bdb.set?.master ?? "";
   const peer = nodeLocationsOf(registry).get(node)?.peer;

@@ -14,8 +14,8 @@ import { memoryInUse } from "#shared/databases/data-loss-warnings.ts";
 import { databaseSpec } from "#shared/databases/database-spec.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { ROLLBACK_SINCE } from "#shared/registry/records/job.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 import { requireBdb, toBdb, type Bdb } from "./database-lookup-and-view.ts";
 import { toRedisOptions, storageSettingsOf } from "./database-persistence.ts";
@@ -64,7 +64,7 @@ export const bdbChangeRoutes = defineRoutes("Databases", (route, { commands, que
       requireIdle(bdb);
       const context = writeContext(request);
       const { key: _key, ...unkeyedContext } = context;
-      const isAtomic = queries.registry.level >= ROLLBACK_SINCE;
+      const isAtomic = queries.registry.level >= SINCE.rollbackSteps;
       const encrypted = login !== null &&
         isAtomic && { user: await queries.logins.encrypt(login, replicaset, context.signal) };
       // Older agents apply only a staged login. A dry run ends at its first write, which has to be the job.

@@ -1,9 +1,10 @@
 import { Type, type Static } from "typebox";
 
-import { OPERATORS_SINCE, type User } from "#shared/registry/records/user.ts";
+import type { User } from "#shared/registry/records/user.ts";
 
 import { NotAcceptable } from "./errors.ts";
 import { ROLE_UIDS } from "#shared/contract/users.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 type Role = User["role"];
 
@@ -17,7 +18,7 @@ const CANONICAL_ROLES: readonly Static<typeof RoleView>[] = [
 ];
 
 export function rolesAt(level: number): Static<typeof RoleView>[] {
-  return CANONICAL_ROLES.filter(({ uid }) => uid !== ROLE_UIDS.operator || level >= OPERATORS_SINCE);
+  return CANONICAL_ROLES.filter(({ uid }) => uid !== ROLE_UIDS.operator || level >= SINCE.operators);
 }
 
 /** Accepted role names: Muster's, plus Redis Enterprise's read-only roles. */

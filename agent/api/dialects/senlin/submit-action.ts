@@ -13,6 +13,7 @@ import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts
 import type { Job } from "#shared/registry/records/job.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 import type { SenlinDeps } from "./route-dependencies.ts";
 import { senlinError } from "./errors.ts";
@@ -114,12 +115,9 @@ function awaitsPlanning({ status, ops: [op] }: Job): boolean {
   return status === "running" && op?.steps[0]?.do === "plan";
 }
 
-/** The first rules level at which single nodes can be created or deleted during another cluster action. */
-const CONCURRENT_NODE_OPS_SINCE = 3;
-
 /** Returns whether a node deletion must queue behind other actions. */
 export function isBusy(state: Readonly<RegistryState>, cluster: ElasticCluster): boolean {
-  if (state.level < CONCURRENT_NODE_OPS_SINCE) return false;
+  if (state.level < SINCE.concurrentNodeActions) return false;
   return cluster.action !== null || pendingActions(state, cluster).length > 0;
 }
 
@@ -128,7 +126,7 @@ export function isBusy(state: Readonly<RegistryState>, cluster: ElasticCluster):
  * because its plan assumes the current nodes.
  */
 export function canAddNodeConcurrently(state: Readonly<RegistryState>, cluster: ElasticCluster): boolean {
-  if (state.level < CONCURRENT_NODE_OPS_SINCE || cluster.status === "deleting") return false;
+  if (state.level < SINCE.concurrentNodeActions || cluster.status === "deleting") return false;
   return pendingActions(state, cluster).every(({ ops }) => ops[0]?.steps[0]?.do === "plan");
 }
 

@@ -14,11 +14,11 @@ import { LOGIN_FIELDS } from "#shared/registry/records/database-node.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
-import { secretContext, SECRETS_SINCE } from "#shared/registry/records/secret.ts";
+import { secretContext } from "#shared/registry/records/secret.ts";
 import { epochMs } from "#shared/lib/time.ts";
-import { SITES_SINCE } from "#shared/model/https.ts";
 import { acmeKeysOf } from "#shared/registry/queries/site-certificates.ts";
 import { ACCOUNT_CONTEXT, certificateContext } from "#shared/registry/records/site-certificate.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 
 const VOTERS = ["peer-1", "peer-2", "peer-3"];
 
@@ -172,7 +172,7 @@ test("re-encrypts secrets under the new key after a host is removed", async () =
   await runUntilStable();
   const location = secretLocation(secretContext("api-key"));
   const ciphertext = keys.get(activeKeyId() ?? "")?.encrypt("value", location) ?? "";
-  registry.replace({ ...registry.state, level: SECRETS_SINCE });
+  registry.replace({ ...registry.state, level: SINCE.secrets });
   await submit({ type: "secret.set", name: "api-key", ciphertext });
   await submit({ type: "member.remove", peer: "peer-3" });
   await runUntilStable();
@@ -185,7 +185,7 @@ test("re-encrypts the keys of the ACME account, of certificates and of orders", 
   await runUntilStable();
   const former = keys.get(activeKeyId() ?? "");
   const encrypted = (context: string) => former?.encrypt(context, secretLocation(context)) ?? "";
-  registry.replace({ ...registry.state, level: SITES_SINCE });
+  registry.replace({ ...registry.state, level: SINCE.sites });
   const [name, thumbprint, at, url] = ["a.test", "t".repeat(43), epochMs(1), "https://ca"];
   const ciphertext = encrypted(ACCOUNT_CONTEXT);
   await submit({ type: "acme.set_account", directory: url, thumbprint, ciphertext, instead_of: null });
