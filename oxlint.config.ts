@@ -60,7 +60,7 @@ export const WALLS: Walls = {
       "cluster/bootstrap",
       "planner",
       "databases",
-      "elastic",
+      "scaling-groups",
       "cluster/voters",
       "instances",
       "jobs",

@@ -55,7 +55,9 @@ const VM_AND_CONTAINERS = [
   "integration/programs/container-network",
   "package/systemd/{vms-and-containers,compose-stack,container-fields,health-checks,containers-on-debian,lvm-volumes,wordpress,recover-everything}",
 ];
-const INSTANCE_DRIVERS = ["integration/engines/{*instance*,elastic-*,haproxy-*,os-definitions,process-*}"];
+const INSTANCE_DRIVERS = [
+  "integration/engines/{*instance*,scaling-groups,haproxy-*,os-definitions,process-*}",
+];
 const VM_JOURNEYS = ["{e2e/instances,faults/netns}/{virtual-machines,vm-*,container-*}"];
 
 function files(patterns: readonly string[], except: readonly string[] = []): string[] {

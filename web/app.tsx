@@ -14,7 +14,7 @@ import { Backups } from "./pages/backups.tsx";
 import { Configuration } from "./pages/database-config-versions.tsx";
 import { Database } from "./pages/database.tsx";
 import { Databases } from "./pages/databases.tsx";
-import { ElasticCluster } from "./pages/elastic-cluster.tsx";
+import { ScalingGroup } from "#web/pages/scaling-group.tsx";
 import { FirstRun } from "./pages/first-run.tsx";
 import { Host } from "./pages/host.tsx";
 import { Instance } from "./pages/instance.tsx";
@@ -51,7 +51,7 @@ const SECTIONS: readonly Section[] = [
     icon: "instance",
     pages: {
       instances: (name) => (name ? <Instance called={name} /> : <Instances />),
-      elastic: (id) => <ElasticCluster id={id} />,
+      elastic: (id) => <ScalingGroup id={id} />,
     },
   },
   { name: "Services", icon: "service", pages: { services: () => <Services /> } },

@@ -11,7 +11,7 @@ import type { NativeDeps } from "#agent/api/native/native-deps.ts";
 import type { Jobs } from "./ports.ts";
 
 export interface DialectOptions {
-  /** Whether elastic clusters that still have policies or receivers can be deleted. Default: false. */
+  /** Whether scaling groups that still have policies or receivers can be deleted. Default: false. */
   readonly deletesInUse?: boolean;
   /** Whether to issue OpenStack Identity tokens under `/v3`. Default: false. */
   readonly identity?: boolean;

@@ -14,6 +14,7 @@ import { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
 import { prepareJob } from "#shared/planner/job-planner.ts";
 import { hasEnded, type Job, type JobStatus } from "#shared/registry/records/job.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
+import { SCALING_GROUPS_TOPIC } from "#shared/registry/tables.ts";
 
 interface Deps {
   readonly membership: Pick<Membership, "view">;
@@ -44,11 +45,13 @@ export class ApiJobs implements Jobs, Disposable {
     const random = new Prng(randomInt(2 ** 32));
     const planning = { clusterView: { registry: state, membership }, at: clock.now(), random };
     const prepared = prepareJob(planning, spec);
-    // A plan made on this agent is valid only for the elastic cluster's current version.
+    // A plan made on this agent is valid only for the scaling group's current version.
     const cluster = prepared === spec ? undefined : spec.ops[0]?.params["cluster"];
-    const version = typeof cluster === "string" ? versionOf(state, "elasticClusters", cluster) : null;
+    const version = typeof cluster === "string" ? versionOf(state, SCALING_GROUPS_TOPIC, cluster) : null;
     const expect =
-      version === null ? {} : { expect: { topic: "elasticClusters", id: String(cluster), version } as const };
+      version === null
+        ? {}
+        : { expect: { topic: SCALING_GROUPS_TOPIC, id: String(cluster), version } as const };
     const { result } = await commands.submit(jobCommand(prepared, context.by), { ...expect, ...context });
     return result.value.id;
   }

@@ -34,7 +34,7 @@ import { databaseCommands } from "./databases/database-list-and-backups.ts";
 import { debugCommands } from "./diagnosis/debug-bundle.ts";
 import { runDev } from "./dev/run-cluster.ts";
 import { doctorCommand } from "./diagnosis/doctor.ts";
-import { elasticCommands } from "./instances/elastic-clusters.ts";
+import { scalingGroupCommands } from "#agent/cli/instances/scaling-groups.ts";
 import { subcommand } from "./command/command-tree.ts";
 import { configureHelp } from "./help/help.ts";
 import { addLegacyAliases } from "./command/legacy-aliases.ts";
@@ -211,7 +211,7 @@ export function musterCommand(): Command {
   imageCommands(program);
   secretCommands(program);
   certificateCommands(program);
-  elasticCommands(program);
+  scalingGroupCommands(program);
   networkCommands(program);
   tagCommands(program);
   jobCommands(program);

@@ -50,7 +50,7 @@ export interface Config {
     readonly shared: string | null;
     readonly volumeGroup: string | null;
   };
-  /** Listen address of the load balancers for elastic clusters, `BALANCERS_OFF`, or null for the default. */
+  /** Listen address of the load balancers for scaling groups, `BALANCERS_OFF`, or null for the default. */
   readonly balancer: string | null;
   readonly balancing: {
     /** 0 chooses by the number of cores. */
@@ -88,7 +88,7 @@ export interface Config {
   readonly senlin: {
     /** Networks that webhooks may reach in addition to those allowed by default. */
     readonly webhooksTo: readonly Network[];
-    /** Whether elastic clusters that still have policies or receivers can be deleted. */
+    /** Whether scaling groups that still have policies or receivers can be deleted. */
     readonly deletesInUse: boolean;
   };
   /** Paths of the Ganeti API's users file and of the secret for moves between clusters; null if not configured. */

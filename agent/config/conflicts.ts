@@ -1,7 +1,7 @@
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import { isIP } from "node:net";
 
-import { BALANCERS_OFF } from "#shared/elastic/balancer-hosts.ts";
+import { BALANCERS_OFF } from "#shared/scaling-groups/balancer-hosts.ts";
 import type { SocketAddress } from "#agent/ports/listen-address.ts";
 
 import { listenersCollide } from "./address-parsers.ts";

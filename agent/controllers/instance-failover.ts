@@ -2,14 +2,14 @@ import type { Controller, ControllerView } from "#agent/ports/controllers.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { hasActiveSiblingElsewhere } from "#shared/elastic/active-siblings.ts";
+import { hasActiveSiblingElsewhere } from "#shared/scaling-groups/active-siblings.ts";
 import { isRebooting } from "#shared/instances/cluster-view.ts";
 import { allocate } from "#shared/instances/host-selection.ts";
 import { nextFailoverStep } from "#shared/instances/failover.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { INSTANCE_LEASE_MS } from "#shared/lib/limits.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
-import { elasticNodeOf } from "#shared/registry/queries/elastic-clusters.ts";
+import { groupNodeOf } from "#shared/registry/queries/scaling-groups.ts";
 import { diskOwnerOf } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { FailureDetector } from "./failure-detector.ts";
@@ -115,7 +115,7 @@ export class InstanceFailoverController implements Controller {
 
   #awaitsReboot({ uuid, host }: Instance, { state }: ControllerView): boolean {
     if (!isRebooting({ registry: state, membership: this.#deps.membership }, host ?? "")) return false;
-    const node = elasticNodeOf(state, uuid);
+    const node = groupNodeOf(state, uuid);
     return node !== undefined && hasActiveSiblingElsewhere(state, node);
   }
 

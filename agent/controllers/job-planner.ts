@@ -14,6 +14,7 @@ import type { Expectation } from "#shared/registry/command-envelope.ts";
 import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
+import { SCALING_GROUPS_TOPIC } from "#shared/registry/tables.ts";
 import { PlacementLock } from "./placement-lock.ts";
 
 /**
@@ -46,7 +47,7 @@ export class Planner implements Controller {
     this.#deps = deps;
     this.#placementLock = deps.placing ?? new PlacementLock();
     deps.registry.onChange((changes) => {
-      const isRelevant = changes.some(({ topic }) => topic === "jobs" || topic === "elasticClusters");
+      const isRelevant = changes.some(({ topic }) => topic === "jobs" || topic === SCALING_GROUPS_TOPIC);
       if (isRelevant && this.#runAgain !== null && hasOrders(deps.registry.state)) this.#runAgain(0);
     });
   }
@@ -80,7 +81,7 @@ export class Planner implements Controller {
     const [plan] = all.plans;
     if (plan === undefined) return;
     const { id, turn, steps } = plan;
-    const unchanged = all.expect.find(({ topic }) => topic === "elasticClusters");
+    const unchanged = all.expect.find(({ topic }) => topic === SCALING_GROUPS_TOPIC);
     const why = await this.#submit({ type: "job.plan", id, turn, steps }, unchanged);
     if (why === null || why.kind === "precondition_failed") return;
     await this.#submit({ type: "job.plan", id, turn, steps: [{ do: "fail", error: why }] });

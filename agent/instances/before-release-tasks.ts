@@ -4,8 +4,12 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { HostTask, TaskHandler } from "#agent/ports/jobs.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { Backend } from "#shared/elastic/balancer-backends.ts";
-import { addressReadiness, databaseReadiness, type Readiness } from "#shared/elastic/reference-readiness.ts";
+import type { Backend } from "#shared/scaling-groups/balancer-backends.ts";
+import {
+  addressReadiness,
+  databaseReadiness,
+  type Readiness,
+} from "#shared/scaling-groups/reference-readiness.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { AWAIT_EXIT_TASK, AWAIT_REFERENCES_TASK } from "#shared/instances/before-release-plans.ts";
 import type { MemberId } from "#shared/lib/ids.ts";

@@ -1,4 +1,4 @@
-import { paramsOf } from "#shared/elastic/profile-instance-template.ts";
+import { paramsOf } from "#shared/scaling-groups/profile-instance-template.ts";
 import { resolveNic } from "#shared/instances/nics.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { DISK_TEMPLATES } from "#shared/model/instance-reports.ts";

@@ -4,7 +4,7 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { TaskHandler } from "#agent/ports/jobs.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { unreadinessOf } from "#shared/elastic/reference-readiness.ts";
+import { unreadinessOf } from "#shared/scaling-groups/reference-readiness.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { AWAIT_HEALTH_TASK } from "#shared/instances/health-wait.ts";
 import { START_S_DEFAULT } from "#shared/model/health.ts";

@@ -49,7 +49,7 @@ import {
   type InstanceKind,
   type InstanceReport,
 } from "#shared/model/instance-reports.ts";
-import { hasFinished } from "#shared/elastic/node-observations.ts";
+import { hasFinished } from "#shared/scaling-groups/node-observations.ts";
 import { needsFence } from "#shared/registry/queries/fencing.ts";
 import { restartsAlways } from "#shared/registry/queries/group-behavior.ts";
 import { GatedInstanceKind } from "#shared/registry/records/instance.ts";
@@ -82,7 +82,7 @@ import { LeftoverCleaner } from "./leftover-cleaner.ts";
 import { usageOnHost, type NamedUsage } from "./usage-sampling.ts";
 import type { EnvironmentResolver } from "./environment-resolver.ts";
 import { HaproxyInstallation } from "./balancers/haproxy-installation.ts";
-import { BALANCERS_OFF, balancerOfferOf, type BalancerOffer } from "#shared/elastic/balancer-hosts.ts";
+import { BALANCERS_OFF, balancerOfferOf, type BalancerOffer } from "#shared/scaling-groups/balancer-hosts.ts";
 import type { BalancerReport } from "#shared/model/balancer-report.ts";
 import { watchOptIns } from "./images/image-opt-in.ts";
 import type { RegistryImages } from "./images/registry-images.ts";
@@ -100,6 +100,7 @@ import { watchProgram } from "#agent/host/programs/find-program.ts";
 import { insideChecksOf } from "./inside-checks.ts";
 import { describeHold, holdOf } from "#shared/registry/queries/held-workloads.ts";
 import { isRehearsal } from "#shared/registry/queries/rehearsal.ts";
+import { SCALING_GROUPS_TOPIC, GROUP_NODES_TOPIC } from "#shared/registry/tables.ts";
 import type { LeftoverPaths } from "#agent/ports/leftovers.ts";
 
 const InstanceTaskParams = Type.Object({ uuid: PlainUuid });
@@ -354,7 +355,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     const groupChanges = this.#stack.use(
       new Debouncer({ clock }, followGroups, { everyMs: INSTANCE_SCAN_MS }),
     );
-    this.#stack.use(registry.watch(["elasticClusters", "elasticNodes"], () => groupChanges.schedule()));
+    this.#stack.use(registry.watch([SCALING_GROUPS_TOPIC, GROUP_NODES_TOPIC], () => groupChanges.schedule()));
     this.#stack.use(registry.watch(["secrets", "nodes"], () => this.#wakeAll()));
     this.#stack.use(
       registry.watch(["cluster"], () => {

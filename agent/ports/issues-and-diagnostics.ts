@@ -37,7 +37,7 @@ export interface RecentHistory {
   /** Fetches a host's resource usage time series. Rejects with `AppError`. */
   curves(host: MemberId): Promise<Curves>;
   changes(host: MemberId): HostChanges;
-  /** Returns the size history of the elastic cluster with this id. */
+  /** Returns the size history of the scaling group with this id. */
   sizes(cluster: string): Sizes;
   /** Returns round-trip times between the host and a sample of others. Never rejects. */
   roundTrips(host: MemberId): Promise<RoundTrips>;

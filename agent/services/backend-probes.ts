@@ -4,15 +4,15 @@ import { defineRpc } from "#agent/lib/rpc.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { ProbeBackend } from "#shared/elastic/node-status.ts";
+import type { ProbeBackend } from "#shared/scaling-groups/node-status.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import type { Check } from "./checks/check-interface.ts";
 import { httpCheck } from "./checks/http.ts";
 import { tcpCheck, type TcpTarget } from "./checks/tcp.ts";
-import { healthCheckOf, type HealthCheck } from "#shared/elastic/health-check.ts";
-import { checkHeadersOf } from "#shared/elastic/balancer-policy-settings.ts";
+import { healthCheckOf, type HealthCheck } from "#shared/scaling-groups/health-check.ts";
+import { checkHeadersOf } from "#shared/scaling-groups/balancer-policy-settings.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 const PROBE_EVERY_MS = 250;
@@ -69,7 +69,7 @@ async function probeLocally(
   { registry: { state }, transport }: Omit<Deps, "clock">,
   { node, port }: ProbeRequest,
 ) {
-  const known = state.elasticNodes.get(node);
+  const known = state.groupNodes.get(node);
   const check = known === undefined ? null : healthCheckOf(state, known);
   const host = state.members.get(transport.self)?.addr;
   return {

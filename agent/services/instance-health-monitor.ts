@@ -8,7 +8,7 @@ import {
   startLimitOf,
   withImageCheck,
   type HealthCheck,
-} from "#shared/elastic/health-check.ts";
+} from "#shared/scaling-groups/health-check.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { HostInstances, InstanceHealth, InstanceReport } from "#shared/model/instance-reports.ts";
 import { failureWithin, runHealthCheck } from "./backend-probes.ts";
@@ -20,6 +20,7 @@ import { afterCheck, UNCHECKED } from "#shared/instances/health-progress.ts";
 import { runsInside, START_S_DEFAULT } from "#shared/model/health.ts";
 import { isStandalone } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
+import { SCALING_GROUPS_TOPIC } from "#shared/registry/tables.ts";
 
 /** How often an instance is checked until it has passed. The interval then grows to the check's own. */
 const STARTING_EVERY_MS = { port: 200, command: 1000 };
@@ -70,7 +71,7 @@ export class InstanceHealthMonitor implements LocalInstances, Disposable {
       new Debouncer(this.#deps, () => this.#updateWatches(), { everyMs: INSTANCE_SCAN_MS }),
     );
     this.#stack.use(
-      registry.watch(["elasticClusters", "addresses", "instances"], () => specChanges.schedule()),
+      registry.watch([SCALING_GROUPS_TOPIC, "addresses", "instances"], () => specChanges.schedule()),
     );
   }
 

@@ -10,7 +10,7 @@ import { registryCheckHandler } from "#agent/jobs/registry-integrity-task.ts";
 import { startClusterComponents, type ClusterComponents } from "./cluster.ts";
 import { openHost, type WiringContext, type Host } from "./host.ts";
 import { beginCertificate, buildApi, socketsOf, type ApiComponents } from "./api.ts";
-import { deletionHookHandler } from "#agent/jobs/elastic-deletion-webhook.ts";
+import { deletionHookHandler } from "#agent/jobs/deletion-webhook.ts";
 import { HostTasks } from "#agent/jobs/host-task-dispatcher.ts";
 import { lvmTaskHandlers } from "#agent/jobs/lvm-task-handlers.ts";
 import { TimingMetrics } from "#agent/telemetry/metrics/timing-metrics.ts";

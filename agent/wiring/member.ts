@@ -9,7 +9,7 @@ import { NonMemberServer } from "#agent/cluster/bootstrap/non-member-server.ts";
 import { Cluster } from "./cluster-membership-sync.ts";
 import { StalledJoinController } from "#agent/controllers/stalled-joins.ts";
 import { ReplicaReplacementController } from "#agent/controllers/replica-replacement.ts";
-import { ElasticClusterController } from "#agent/controllers/elastic-status-and-recovery.ts";
+import { ScalingGroupController } from "#agent/controllers/scaling-groups.ts";
 import { FailedMemberController } from "#agent/controllers/failed-members.ts";
 import { InstanceFailoverController } from "#agent/controllers/instance-failover.ts";
 import { JobController } from "#agent/controllers/job-conditions-and-timeouts.ts";
@@ -121,7 +121,7 @@ export function buildMemberComponents(
       controller(
         "elastic_clusters",
         (registry) =>
-          new ElasticClusterController({
+          new ScalingGroupController({
             registry,
             membership,
             clock,

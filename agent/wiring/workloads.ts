@@ -10,7 +10,7 @@ import type { WiringContext, Host } from "./host.ts";
 import { openStoreBackups, openStoreIncarnations } from "./registry-backups.ts";
 import type { ApiComponents } from "./api.ts";
 import { balancerMetrics } from "#agent/telemetry/metrics/balancer-metrics.ts";
-import { DEFAULT_THREADS_MAX } from "#shared/elastic/haproxy/config.ts";
+import { DEFAULT_THREADS_MAX } from "#shared/scaling-groups/haproxy/config.ts";
 import { proxyMetrics } from "#agent/telemetry/metrics/proxy-metrics.ts";
 import { instanceMetrics } from "#agent/telemetry/metrics/instance-metrics.ts";
 import { ProxyManager } from "#agent/databases/proxy/proxy-manager.ts";

@@ -1,4 +1,4 @@
-import { ANY_HOSTS, listenAddressOf } from "#shared/elastic/balancer-hosts.ts";
+import { ANY_HOSTS, listenAddressOf } from "#shared/scaling-groups/balancer-hosts.ts";
 import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import { HTTP_PORT } from "#shared/model/https.ts";

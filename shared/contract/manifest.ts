@@ -20,7 +20,7 @@ import {
   InstanceSpec,
   Size,
 } from "./manifest-fields.ts";
-import { ElasticName, ScalingGroupSpec } from "./scaling-groups.ts";
+import { ScalingName, ScalingGroupSpec } from "./scaling-groups.ts";
 import { CLUSTER_SETTINGS } from "./native-api.ts";
 import { ShardingRole, ShardWeight } from "#shared/model/sharding.ts";
 import { BackupInterval } from "#shared/model/instance-backups.ts";
@@ -144,7 +144,7 @@ export const Manifest = fields({
   ),
   databases: byName(named(limits.SET_NAME), DatabaseSpec, `at most 63 ${WORD}`, limits.NODES_MAX),
   instances: byName(InstanceName, InstanceSpec, INSTANCE_NAME_RULE, limits.INSTANCES_MAX),
-  scaling_groups: byName(ElasticName, ScalingGroupSpec, "one line of text", limits.ELASTIC_CLUSTERS_MAX),
+  scaling_groups: byName(ScalingName, ScalingGroupSpec, "one line of text", limits.SCALING_GROUPS_MAX),
   users: byName(named(`^.{1,${limits.USER_NAME_CHARS_MAX}}$`), UserSpec, "a user name", limits.USERS_MAX),
 });
 export type Manifest = Static<typeof Manifest>;

@@ -15,8 +15,8 @@ const FreeForm = Type.Record(Type.String(), Type.Unknown(), FREE_FORM_ENTRIES);
 const closed = { additionalProperties: false };
 
 const SenlinSpec = { type: Name, version: Name, properties: FreeForm };
-const GroupSize = Type.Integer({ minimum: 0, maximum: limits.ELASTIC_CLUSTER_NODES_MAX });
-export const ElasticName = Type.String({ pattern: `^.{1,${limits.ELASTIC_NAME_CHARS_MAX}}$` });
+const GroupSize = Type.Integer({ minimum: 0, maximum: limits.SCALING_GROUP_NODES_MAX });
+export const ScalingName = Type.String({ pattern: `^.{1,${limits.SCALING_NAME_CHARS_MAX}}$` });
 
 const SCALING_GROUP_SPEC = {
   ...TEMPLATE_SPEC,
@@ -44,14 +44,14 @@ const SCALING_GROUP_SPEC = {
   size: about(GroupSize, "The number of instances. Default: 1 for a new group, else unchanged."),
   min: GroupSize,
   max: about(GroupSize, "Default: no limit."),
-  timeout_s: Type.Integer({ minimum: 0, maximum: limits.ELASTIC_TIMEOUT_S_MAX }),
+  timeout_s: Type.Integer({ minimum: 0, maximum: limits.GROUP_TIMEOUT_S_MAX }),
   metadata: FreeForm,
   config: FreeForm,
   policies: byName(
-    ElasticName,
+    ScalingName,
     Type.Object({ ...SenlinSpec, enabled: Type.Optional(Type.Boolean()) }, { additionalProperties: false }),
     "the name of a Senlin policy",
-    limits.ELASTIC_BINDINGS_MAX,
+    limits.GROUP_POLICIES_MAX,
   ),
 };
 export const ScalingGroupSpec = fields(SCALING_GROUP_SPEC);
@@ -116,7 +116,7 @@ export const ScalingGroupDetail = Type.Object({
 });
 export type ScalingGroupDetail = Static<typeof ScalingGroupDetail>;
 
-export const NewScalingGroup = Type.Object({ name: ElasticName, ...ScalingGroupSpec.properties }, closed);
+export const NewScalingGroup = Type.Object({ name: ScalingName, ...ScalingGroupSpec.properties }, closed);
 export const ResizeRequest = Type.Object({ size: SCALING_GROUP_SPEC.size }, closed);
 /** `id` is the scaling group's, and `action` names the job in the Senlin API. */
 export const ScalingGroupJob = Type.Object({ job: Type.Integer(), id: Text, action: Text });

@@ -126,10 +126,10 @@ export interface ErrorFacts {
 
   service_cluster_not_found: { readonly cluster: string };
 
-  // Errors about elastic clusters (Senlin clusters API).
+  // Errors about scaling groups (Senlin clusters API).
   elastic_in_use: { readonly what: string; readonly by: string };
   elastic_cluster_locked: { readonly cluster: string; readonly action: string };
-  /** An elastic cluster request was refused. `reason` is the complete error message. */
+  /** A scaling group request was refused. `reason` is the complete error message. */
   elastic_refused: { readonly reason: string };
 
   // Errors about tags and voter eligibility (Ganeti remote API).

@@ -89,7 +89,7 @@ export function expiredOfFormerMember(
   beforeMs: number,
 ): readonly string[] {
   const isFormerMember = ({ instance, group = "" }: InstanceBackup): boolean =>
-    state.elasticClusters.has(group) && !state.instances.has(instance);
+    state.scalingGroups.has(group) && !state.instances.has(instance);
   if (!series.every(isFormerMember)) return [];
   return series.flatMap((one) => (one.at < beforeMs && ownerOfBackup(state, one) === "own" ? one.id : []));
 }

@@ -3,7 +3,7 @@ import { formatBytes, formatNameList, shellQuote } from "#shared/lib/human-reada
 import { DISK_TEMPLATES } from "#shared/model/instance-reports.ts";
 import { identifiedBy, requestedLoss, sideEffectLoss, type Loss } from "#shared/model/data-loss-warning.ts";
 import { levelOfVersion } from "#shared/registry/rules-level.ts";
-import { isReplaced } from "#shared/registry/queries/elastic-clusters.ts";
+import { isReplaced } from "#shared/registry/queries/scaling-groups.ts";
 import { hasUnreplicatedData, assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -41,7 +41,7 @@ const uptimeLoss = (text: string): Loss => requestedLoss("uptime", text);
 export function instanceLosses(before: Instance, state: State): Loss[] {
   const { uuid, name, metadata } = before;
   // A reconciled group replaces instances without disks at any time, so their number may differ by the confirmation.
-  if (before.disks.length === 0 && state.elasticNodes.get(metadata["elastic_node"] ?? "")?.due !== undefined)
+  if (before.disks.length === 0 && state.groupNodes.get(metadata["elastic_node"] ?? "")?.due !== undefined)
     return changeLosses(before, state).map((loss) => identifiedBy(loss));
   // A scaling group replaces its instances and picks those to delete by itself, so a confirmation covers their number.
   return changeLosses(before, state).map((loss) =>

@@ -22,7 +22,7 @@ import {
   withUsage,
   type HostUsage,
 } from "#shared/registry/queries/host-load.ts";
-import type { NodeGroup } from "#shared/registry/records/host-group.ts";
+import type { HostGroup } from "#shared/registry/records/host-group.ts";
 import { wholeVcpusOf } from "#shared/model/vcpus.ts";
 
 // Decides whether one host can take one instance.
@@ -55,7 +55,7 @@ export type Evaluation =
   | { readonly violations: readonly string[] };
 
 interface Options {
-  readonly violationsIn: (group: NodeGroup | undefined) => readonly string[];
+  readonly violationsIn: (group: HostGroup | undefined) => readonly string[];
   /** Whether the request names its hosts, which may then be in an unallocable group. */
   readonly isRequested: boolean;
   readonly hasPortInUse: boolean;
@@ -82,7 +82,7 @@ export class HostEvaluator {
   readonly #unfit: string | null;
   readonly #offer: HostInstances | undefined;
   readonly #capacity: HostCapacity | null;
-  readonly #group: NodeGroup | undefined;
+  readonly #group: HostGroup | undefined;
   readonly #policy: InstancePolicy;
   #load: HostUsage;
 

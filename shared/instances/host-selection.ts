@@ -1,6 +1,6 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 import { DISK_TEMPLATES } from "#shared/model/instance-reports.ts";
-import { siblingHostsOf, elasticNodeOf } from "#shared/registry/queries/elastic-clusters.ts";
+import { siblingHostsOf, groupNodeOf } from "#shared/registry/queries/scaling-groups.ts";
 import { groupOf } from "#shared/registry/queries/host-groups.ts";
 import { assignedHostOf, missingReplicaReason } from "#shared/registry/queries/instances.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
@@ -222,7 +222,7 @@ function shapeOf({ registry }: ClusterView, guest: AllocationRequest, known: Ins
     assignedHostOf(known),
     known.migration?.to,
     known.made,
-    elasticNodeOf(registry, known.uuid)?.cluster,
+    groupNodeOf(registry, known.uuid)?.cluster,
   ];
   return JSON.stringify([fields, origin]);
 }

@@ -57,8 +57,8 @@ export function imagesOfBackups(
 
 /** Yields the specs from which instances may be created later, each with its holder. */
 function* storedSpecs(state: Readonly<RegistryState>): Generator<readonly [Reference, unknown]> {
-  const { profiles, elasticClusters, elasticNodes, jobStages } = state;
-  const groups = [...elasticClusters.values()].toSorted((a, b) => byText(a.name, b.name));
+  const { profiles, scalingGroups, groupNodes, jobStages } = state;
+  const groups = [...scalingGroups.values()].toSorted((a, b) => byText(a.name, b.name));
   for (const { name, previous, desiredState } of groups)
     yield [
       { kind: "rollback", name },
@@ -66,7 +66,7 @@ function* storedSpecs(state: Readonly<RegistryState>): Generator<readonly [Refer
     ];
   const ofGroups = new Set(groups.map(({ profile }) => profile));
   const ofNodes = new Set(
-    elasticNodes.values().flatMap(({ cluster, profile }) => (cluster === null ? [profile] : [])),
+    groupNodes.values().flatMap(({ cluster, profile }) => (cluster === null ? [profile] : [])),
   );
   for (const { id, name, spec } of profiles.values())
     if (!ofGroups.has(id) && (ofNodes.has(id) || !wasMadeForGroup(id)))

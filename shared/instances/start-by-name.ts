@@ -1,10 +1,10 @@
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { AWAITS_DATA, endOfWait } from "#shared/registry/queries/awaited-data.ts";
-import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
+import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import { holdOf } from "#shared/registry/queries/held-workloads.ts";
 import { isRehearsal } from "#shared/registry/queries/rehearsal.ts";
-import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { ClusterView } from "./cluster-view.ts";
@@ -30,7 +30,7 @@ export function startByName(view: ClusterView, instance: Instance, options: Star
 
 export function groupStartSteps(
   registry: Readonly<RegistryState>,
-  { id }: ElasticCluster,
+  { id }: ScalingGroup,
   options: StartOptions,
 ): readonly StepSpec[] {
   const instances = nodesOfCluster(registry, id).flatMap(

@@ -1,6 +1,6 @@
-import { acceptsRequests } from "#shared/elastic/balancer-backends.ts";
+import { acceptsRequests } from "#shared/scaling-groups/balancer-backends.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
-import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
+import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import { isResponding, type DetectedIssue, type IssueContext } from "./rule-types.ts";
 
@@ -23,7 +23,7 @@ export function balancerIssues({ registry, membership }: IssueContext): Detected
   );
   return [
     ...[...unserved].flatMap(([id, all]) => {
-      const group = registry.elasticClusters.get(id);
+      const group = registry.scalingGroups.get(id);
       // A group without a healthy instance has an issue of its own.
       const isHealthy = group && nodesOfCluster(registry, id).some((node) => acceptsRequests(group, node));
       return isHealthy ? noBackend(group.name, hostsOf(all)) : [];

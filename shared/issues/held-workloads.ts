@@ -1,6 +1,6 @@
 import { cliNameOrId, formatNameList } from "#shared/lib/human-readable-format.ts";
 import { awaitedReferences, markedInstances } from "#shared/registry/queries/awaited-data.ts";
-import { elasticNodeOf } from "#shared/registry/queries/elastic-clusters.ts";
+import { groupNodeOf } from "#shared/registry/queries/scaling-groups.ts";
 import { groupHoldOf, holdOf } from "#shared/registry/queries/held-workloads.ts";
 import { isStandalone } from "#shared/registry/queries/instances.ts";
 import { isRehearsal } from "#shared/registry/queries/rehearsal.ts";
@@ -15,7 +15,7 @@ export function heldWorkloadIssues(context: IssueContext): DetectedIssue[] {
 
 function rehearsalIssues({ registry }: IssueContext): DetectedIssue[] {
   if (!isRehearsal(registry)) return [];
-  const groups = [...registry.elasticClusters.values()].filter(
+  const groups = [...registry.scalingGroups.values()].filter(
     (one) => groupHoldOf(registry, one)?.needsStart === true,
   );
   const instances = [...registry.instances.values()].filter(
@@ -42,7 +42,7 @@ function waitIssues({ registry }: IssueContext): DetectedIssue[] {
   for (const instance of markedInstances(registry)) {
     const missing = awaitedReferences(registry, instance);
     if (instance.wanted !== "up" || missing.length === 0 || holdOf(registry, instance)?.needsStart) continue;
-    const group = registry.elasticClusters.get(elasticNodeOf(registry, instance.uuid)?.cluster ?? "");
+    const group = registry.scalingGroups.get(groupNodeOf(registry, instance.uuid)?.cluster ?? "");
     const id = group?.id ?? instance.uuid;
     const wait = waits.get(id) ?? { name: (group ?? instance).name, isGroup: !!group, missing: new Set() };
     for (const one of missing) wait.missing.add(one);

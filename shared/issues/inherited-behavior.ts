@@ -14,8 +14,8 @@ const FIELDS: Readonly<Record<BehaviorField, { readonly effect: string; readonly
 };
 
 /** Advises of each scaling group that keeps behavior of 0.4.0 which its operator has not chosen. */
-export function inheritedBehaviorIssues({ elasticClusters }: Readonly<RegistryState>): DetectedIssue[] {
-  const issues = elasticClusters.values().flatMap(({ id, name, desiredState }): DetectedIssue[] => {
+export function inheritedBehaviorIssues({ scalingGroups }: Readonly<RegistryState>): DetectedIssue[] {
+  const issues = scalingGroups.values().flatMap(({ id, name, desiredState }): DetectedIssue[] => {
     const fields = desiredState?.inherited ?? [];
     if (fields.length === 0) return [];
     const values = fields.map((field) => `${field}: ${SCRIPTED_BEHAVIOR[field]}`);

@@ -9,8 +9,8 @@ import { backupIntervalOf } from "#shared/registry/queries/backup-intervals.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import { assignedHostOf, hasLostDisks } from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
-import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
-import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
+import type { GroupNode } from "#shared/registry/records/group-node.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
 import { START_AGENT } from "./cluster.ts";
@@ -26,8 +26,8 @@ import {
   type DetectedIssue,
   type IssueContext,
 } from "./rule-types.ts";
-import { hasFinished } from "#shared/elastic/node-observations.ts";
-import { groupReasonOf } from "#shared/elastic/plain-reasons.ts";
+import { hasFinished } from "#shared/scaling-groups/node-observations.ts";
+import { groupReasonOf } from "#shared/scaling-groups/plain-reasons.ts";
 import { groupHoldOf, holdOf } from "#shared/registry/queries/held-workloads.ts";
 
 type Fault = "removed" | "silent" | "starting" | "failing";
@@ -47,19 +47,19 @@ interface Availability {
 
 /** Reports scaling groups that lack instances, and other instances whose host is silent or has yet to start them. */
 export function availabilityIssues(context: IssueContext): DetectedIssue[] {
-  const { instances, elasticNodes, elasticClusters } = context.registry;
+  const { instances, groupNodes, scalingGroups } = context.registry;
   const observe = observerOf(context);
-  const nodes = Map.groupBy(elasticNodes.values(), ({ cluster }) => cluster);
+  const nodes = Map.groupBy(groupNodes.values(), ({ cluster }) => cluster);
   const grouped = new Map(
-    elasticNodes.values().flatMap(({ cluster, instance }) => (cluster === null ? [] : [[instance, cluster]])),
+    groupNodes.values().flatMap(({ cluster, instance }) => (cluster === null ? [] : [[instance, cluster]])),
   );
   return [
-    ...elasticClusters
+    ...scalingGroups
       .values()
       .flatMap((group) => groupIssues(context, group, nodes.get(group.id) ?? [], observe)),
     ...instances.values().flatMap((one) => {
       if (hasLostDisks(context.registry, one) && hasCurrentFacts(context, []))
-        return [lostDisksIssue(context, one, elasticClusters.get(grouped.get(one.uuid) ?? ""))];
+        return [lostDisksIssue(context, one, scalingGroups.get(grouped.get(one.uuid) ?? ""))];
       return grouped.has(one.uuid) ? [] : unreachableIssues(context, one, observe(one));
     }),
   ];
@@ -68,7 +68,7 @@ export function availabilityIssues(context: IssueContext): DetectedIssue[] {
 function lostDisksIssue(
   { registry }: IssueContext,
   instance: Instance,
-  group: ElasticCluster | undefined,
+  group: ScalingGroup | undefined,
 ): DetectedIssue {
   const { name, uuid, awaitsBackup: desired = instance.wanted } = instance;
   const issue = {
@@ -207,8 +207,8 @@ function unreachableIssues(
 
 function groupIssues(
   context: IssueContext,
-  group: ElasticCluster,
-  nodes: readonly ElasticNode[],
+  group: ScalingGroup,
+  nodes: readonly GroupNode[],
   observe: (instance: Instance) => Availability,
 ): DetectedIssue[] {
   const { registry } = context;

@@ -2,7 +2,7 @@ import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.t
 import { byText } from "#shared/lib/canonical-json.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import type { OutdatedSecrets } from "#shared/model/instance-reports.ts";
-import { elasticNodeOf } from "#shared/registry/queries/elastic-clusters.ts";
+import { groupNodeOf } from "#shared/registry/queries/scaling-groups.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -26,7 +26,7 @@ export function outdatedSecretIssues(
   const { registry } = view;
   const found = outdatedInstances(view).filter(({ instance }) => isIncluded(instance));
   const byOwner = Map.groupBy(found, ({ instance }) => {
-    const group = registry.elasticClusters.get(elasticNodeOf(registry, instance.uuid)?.cluster ?? "");
+    const group = registry.scalingGroups.get(groupNodeOf(registry, instance.uuid)?.cluster ?? "");
     return isReconciled(group) ? group : instance;
   });
   return [...byOwner].map(([owner, all]) => {

@@ -4,10 +4,10 @@ import { byText } from "#shared/lib/canonical-json.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { backupIntervalOf } from "#shared/registry/queries/backup-intervals.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
-import { elasticNodeOf } from "#shared/registry/queries/elastic-clusters.ts";
+import { groupNodeOf } from "#shared/registry/queries/scaling-groups.ts";
 import { diskOwnerOf, instancesByName } from "#shared/registry/queries/instances.ts";
 import { isManaged } from "#shared/registry/queries/managed-replica-sets.ts";
-import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -27,7 +27,7 @@ export interface StoredDatabase extends Stored {
 
 export interface StoredDisks extends Stored {
   readonly instance: Instance;
-  readonly group: ElasticCluster | undefined;
+  readonly group: ScalingGroup | undefined;
   /** See `backupIntervalOf`. */
   readonly intervalH: number | undefined;
 }
@@ -50,7 +50,7 @@ export function storedDisks(registry: Readonly<RegistryState>): StoredDisks[] {
     const { name, uuid, kind, disks, deleting, replica } = instance;
     if (disks.length === 0 || kind === "fake" || deleting || oneOffOwnerOf(instance) !== undefined) return [];
     const hosts = [diskOwnerOf(instance), replica?.host ?? null].filter((peer) => peer !== null);
-    const group = registry.elasticClusters.get(elasticNodeOf(registry, uuid)?.cluster ?? "");
+    const group = registry.scalingGroups.get(groupNodeOf(registry, uuid)?.cluster ?? "");
     return [{ name, uuid, hosts, instance, group, intervalH: backupIntervalOf(registry, instance) }];
   });
 }

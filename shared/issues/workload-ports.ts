@@ -1,7 +1,7 @@
 import { parseAddress } from "#shared/databases/discovery/advertised-sets.ts";
-import { balancerOf } from "#shared/elastic/health-check.ts";
-import { routesTo } from "#shared/elastic/address-balancers.ts";
-import { backendsOf } from "#shared/elastic/balancer-backends.ts";
+import { balancerOf } from "#shared/scaling-groups/health-check.ts";
+import { routesTo } from "#shared/scaling-groups/address-balancers.ts";
+import { backendsOf } from "#shared/scaling-groups/balancer-backends.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { addressOfGroup, standaloneNamed } from "#shared/registry/queries/addresses.ts";
 import { appliedConfiguration, indexOfVersion } from "#shared/registry/queries/database-config.ts";
@@ -35,7 +35,7 @@ function replicaPortsOf({ registry }: ClusterView, { engines = [] }: Member) {
 
 function backendsOn(view: ClusterView, { addr }: Member) {
   const { registry } = view;
-  const ofGroups = [...registry.elasticClusters.values()]
+  const ofGroups = [...registry.scalingGroups.values()]
     .filter((group) => balancerOf(registry, group) !== null || addressOfGroup(registry, group) !== undefined)
     .flatMap((group) => backendsOf(view, group));
   const served = new Set([

@@ -29,7 +29,7 @@ import { hasOwnNetwork } from "#shared/model/container-network.ts";
 
 const SEPARATE_BACKUP_FAILURES_MAX = 3;
 
-/** Returns the issues of instances, elastic clusters and services. */
+/** Returns the issues of instances, scaling groups and services. */
 export function workloadIssues(context: IssueContext): DetectedIssue[] {
   const members = membersByUid(context.registry).filter(({ peer }) =>
     isAliveOrSuspect(context.membership.view(peer)),

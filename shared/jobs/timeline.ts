@@ -7,8 +7,9 @@ import { awaitedStep } from "#shared/registry/queries/jobs.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Job, JobTime } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { GROUP_NODES_TOPIC, SCALING_GROUPS_TOPIC } from "#shared/registry/tables.ts";
 
-type State = Pick<RegistryState, "elasticClusters" | "elasticNodes" | "instances" | "members">;
+type State = Pick<RegistryState, "scalingGroups" | "groupNodes" | "instances" | "members">;
 const LISTED_HOSTS_MAX = 3;
 
 /** Sources of names in a job timeline. `instanceName` is the operation's instance, as named by the caller. */
@@ -32,7 +33,7 @@ export interface TimelineEntry {
   readonly error: Refusal | null;
 }
 
-/** Returns a job's timeline in start order. Elastic cluster nodes follow the step that waited for them. */
+/** Returns a job's timeline in start order. Scaling group nodes follow the step that waited for them. */
 export function timelineOf(state: State, job: Job): readonly TimelineEntry[] {
   const nodes: TimelineEntry[] = [];
   const entries = (job.times ?? []).flatMap((time) => {
@@ -41,7 +42,7 @@ export function timelineOf(state: State, job: Job): readonly TimelineEntry[] {
     nodes.push(one);
     return [];
   });
-  // Append the timeline entries of elastic nodes whose waiting job step is no longer recorded.
+  // Append the timeline entries of group nodes whose waiting job step is no longer recorded.
   return [...entries, ...nodes];
 }
 
@@ -63,8 +64,8 @@ function timelineEntryOf(state: State, job: Job, time: JobTime): TimelineEntry {
   const { receivedAt, ops } = job;
   const { from = 0, ms = 0, open = false, op = 0, host = null, error = null } = time;
   const beganAt = epochMs(receivedAt + from);
-  const { elasticClusters, elasticNodes, instances } = state;
-  const names = { elasticClusters, elasticNodes, instances, instanceName: ops[op]?.params["instance_name"] };
+  const { scalingGroups, groupNodes, instances } = state;
+  const names = { scalingGroups, groupNodes, instances, instanceName: ops[op]?.params["instance_name"] };
   const ran = Math.min(ms, ranFor(time));
   return {
     do: time.do,
@@ -133,9 +134,9 @@ function describeCondition(names: Names, on: string, field: string | undefined):
 
 /** Descriptions of the conditions that a job can wait for, by registry topic and field. */
 const CONDITIONS: Readonly<Record<string, string>> = {
-  "elasticClusters working": "for the instances of $",
-  "elasticClusters waiting": "until the instances leaving $ can be removed",
-  "elasticNodes work": "for $",
+  [`${SCALING_GROUPS_TOPIC} working`]: "for the instances of $",
+  [`${SCALING_GROUPS_TOPIC} waiting`]: "until the instances leaving $ can be removed",
+  [`${GROUP_NODES_TOPIC} work`]: "for $",
   "instances source": "until the disks of $ are copied",
   "jobs parent": "for the jobs that move the workloads",
   "instances host": "until $ has moved to its new host",
@@ -175,20 +176,17 @@ export const TASK_DESCRIPTIONS: Readonly<Record<string, string>> = {
 };
 
 /** Converts a key such as `instances/UUID` to a display name, falling back to the id. */
-function subjectOf(
-  { instances, elasticNodes, elasticClusters, instanceName }: Names,
-  object: string,
-): string {
+function subjectOf({ instances, groupNodes, scalingGroups, instanceName }: Names, object: string): string {
   const [topic = "", id = ""] = object.split("/");
   switch (topic) {
     case "instances":
       return `instance ${instances.get(id)?.name ?? (typeof instanceName === "string" ? instanceName : id)}`;
-    case "elasticNodes":
-      return `instance ${elasticNodes.get(id)?.name ?? id}`;
-    case "elasticClusters":
-      return `scaling group ${elasticClusters.get(id)?.name ?? id}`;
+    case GROUP_NODES_TOPIC:
+      return `instance ${groupNodes.get(id)?.name ?? id}`;
+    case SCALING_GROUPS_TOPIC:
+      return `scaling group ${scalingGroups.get(id)?.name ?? id}`;
     case "messages":
-      return `messages to scaling group ${elasticClusters.get(id)?.name ?? id}`;
+      return `messages to scaling group ${scalingGroups.get(id)?.name ?? id}`;
     default:
       return object;
   }

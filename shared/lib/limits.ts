@@ -193,7 +193,7 @@ export const SESSIONS_MAX = 32;
 export const TIME_SERIES_POINTS_MAX = 1440;
 /** Maximum hardware and software changes that an agent retains, across all hosts. */
 export const HOST_CHANGES_MAX = 1024;
-/** Maximum size changes that an agent retains per elastic cluster. */
+/** Maximum size changes that an agent retains per scaling group. */
 export const SIZE_CHANGES_MAX = 96;
 export const ROUND_TRIP_HOSTS_MAX = 6;
 /** Maximum API paths that one dashboard event stream watches, across all of a browser's open pages. */

@@ -1,5 +1,5 @@
 import type { DocumentPath } from "#shared/contract/check-document.ts";
-import { templateOf } from "#shared/elastic/profile-instance-template.ts";
+import { templateOf } from "#shared/scaling-groups/profile-instance-template.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { pinImage } from "#shared/instances/image-offers.ts";
 import { addressesIn } from "#shared/model/instance-environment.ts";
@@ -7,7 +7,7 @@ import { standaloneNamed } from "#shared/registry/queries/addresses.ts";
 import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import { ADDRESS_PORTS } from "#shared/registry/records/address.ts";
 import { invalid, type Draft } from "./draft.ts";
-import { clustersNamed } from "#shared/registry/queries/elastic-clusters.ts";
+import { clustersNamed } from "#shared/registry/queries/scaling-groups.ts";
 import { isDatabaseName } from "#shared/registry/queries/workload-references.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 

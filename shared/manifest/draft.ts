@@ -18,7 +18,7 @@ import { cloneState } from "#shared/registry/state-transaction.ts";
 import type { ImageSpec } from "#shared/contract/manifest-fields.ts";
 import { runToCompletion, type Steps } from "#shared/lib/time-slicing.ts";
 import { deletingInstances } from "#shared/registry/queries/instances.ts";
-import { busyNodesOf } from "#shared/registry/queries/elastic-clusters.ts";
+import { busyNodesOf } from "#shared/registry/queries/scaling-groups.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
 export interface ApplyOptions {
@@ -140,7 +140,7 @@ export class Draft {
 
   /** A scaling group's action only reports that it failed. Its nodes have the reason. */
   #explain(refusal: Refusal): string {
-    const failed = this.state.elasticNodes
+    const failed = this.state.groupNodes
       .values()
       .find(({ action, status }) => action === this.action && status === "error");
     return failed?.reason ?? AppError.of(refusal).message;
@@ -165,11 +165,11 @@ export class Draft {
 
   /** Stands in for the hosts and the leader, which a waiting job relies on. */
   #finishWork(): void {
-    const { instances, elasticNodes } = this.state;
+    const { instances, groupNodes } = this.state;
     for (const { uuid } of deletingInstances(this.state)) instances.delete(uuid);
     for (const node of busyNodesOf(this.state, this.action)) {
-      if (node.work === "delete") elasticNodes.delete(node.id);
-      else elasticNodes.set(node.id, { ...node, work: null });
+      if (node.work === "delete") groupNodes.delete(node.id);
+      else groupNodes.set(node.id, { ...node, work: null });
     }
   }
 }

@@ -3,20 +3,20 @@ import {
   clusterSubject,
   orderJobSpec,
   type ActionRequest,
-} from "#shared/elastic/action-job-specs.ts";
-import { changeStep, waitStep, type GroupChange } from "#shared/elastic/reconciler/group-orders.ts";
-import { computeResize, exactSize } from "#shared/elastic/resize-calculation.ts";
+} from "#shared/scaling-groups/action-job-specs.ts";
+import { changeStep, waitStep, type GroupChange } from "#shared/scaling-groups/reconciler/group-orders.ts";
+import { computeResize, exactSize } from "#shared/scaling-groups/resize-calculation.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import type { JobSpec } from "#shared/jobs/job-spec.ts";
-import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
+import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import { neededBy } from "#shared/instances/image-and-secret-references.ts";
 import { isReconcilable, isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
-import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 import { beforeReleaseSteps } from "./before-release.ts";
-import type { ScalingGroup } from "./group-template.ts";
+import type { DefinedGroup } from "./group-template.ts";
 import { definitionSteps, shrinksByScript, type GroupRequest } from "./reconciled-group-steps.ts";
 import { groupCreation, previousProfileCreation } from "./scaling-group-spec.ts";
 import { ScriptedGroupPlan } from "./scripted-group-steps.ts";
@@ -30,7 +30,7 @@ const refused = (reason: string): AppError => new AppError("elastic_refused", { 
 export function creationJob(
   context: Pick<GroupRequest, "view" | "owner" | "newUuid">,
   action: ActionRequest,
-  group: ScalingGroup,
+  group: DefinedGroup,
 ): JobSpec {
   const { view, owner } = context;
   const request = { ...context, path: [], action: action.action };
@@ -52,7 +52,7 @@ export function creationJob(
 export function resizeJob(
   view: ClusterView,
   action: ActionRequest,
-  group: ElasticCluster,
+  group: ScalingGroup,
   size: number,
 ): JobSpec {
   const sizes = computeResize(group, group.desired, exactSize(size));
@@ -62,7 +62,7 @@ export function resizeJob(
     : orderJobSpec(action, clusterSubject(group), { what: "resize", wish: exactSize(size) });
 }
 
-export function recoveryJob(action: ActionRequest, group: ElasticCluster): JobSpec {
+export function recoveryJob(action: ActionRequest, group: ScalingGroup): JobSpec {
   return isReconciled(group)
     ? changeJob(action, "CLUSTER_RECOVER", group, { type: "scalinggroup.recover" })
     : orderJobSpec(action, clusterSubject(group), {
@@ -73,7 +73,7 @@ export function recoveryJob(action: ActionRequest, group: ElasticCluster): JobSp
       });
 }
 
-export function restartJob({ registry }: ClusterView, action: ActionRequest, group: ElasticCluster): JobSpec {
+export function restartJob({ registry }: ClusterView, action: ActionRequest, group: ScalingGroup): JobSpec {
   requireRulesLevel(registry, SINCE.reconciledGroups, "restarts of scaling groups");
   if (!isReconciled(group))
     throw refused(
@@ -85,7 +85,7 @@ export function restartJob({ registry }: ClusterView, action: ActionRequest, gro
 export function rollbackJob(
   { registry }: ClusterView,
   action: ActionRequest,
-  group: ElasticCluster,
+  group: ScalingGroup,
   by: string,
 ): JobSpec {
   requireRulesLevel(registry, SINCE.rollouts, "rollbacks");
@@ -111,7 +111,7 @@ export function rollbackJob(
 }
 
 /** Throws if an image version or a secret of the group's previous release has been removed. */
-function requireRestorable(registry: ClusterView["registry"], { name, previous }: ElasticCluster): void {
+function requireRestorable(registry: ClusterView["registry"], { name, previous }: ScalingGroup): void {
   for (const [table, id] of neededBy(previous?.spec)) {
     const isRemoved = table === "images" ? registry.removedImages.has(id) : !registry.secrets.has(id);
     const [what, remedy] = table === "images" ? ["image", "add"] : ["secret", "set"];
@@ -127,7 +127,7 @@ type Request<C> = C extends unknown ? Omit<C, "id" | "action"> : never;
 function changeJob(
   request: ActionRequest,
   name: string,
-  group: ElasticCluster,
+  group: ScalingGroup,
   change: Request<GroupChange>,
 ): JobSpec {
   const [{ id, timeoutS }, { action }] = [group, request];

@@ -1,15 +1,15 @@
 import { DEFAULT_START_TIMEOUT_S, policiesWith } from "#shared/contract/scaling-group-policies.ts";
 import { isRecord } from "#shared/lib/json.ts";
-import type { ScalingGroup } from "./group-template.ts";
+import type { DefinedGroup } from "./group-template.ts";
 import { compact, isSame, sortedMap } from "./section.ts";
 
 // A scaling group's `port` stands for a load-balancing policy. So do `health` and `update.start_timeout_s` in a group
 // that is not reconciled, or that dates from 0.4.0. Groups are compared and exported in the short form.
 
-export type ShortGroup = ScalingGroup & { readonly port?: number };
+export type ShortGroup = DefinedGroup & { readonly port?: number };
 
 /** Replaces the load-balancing policy with the fields that stand for it, if they say all of it. */
-export function shortened(group: ScalingGroup): ShortGroup {
+export function shortened(group: DefinedGroup): ShortGroup {
   const { balance, ...policies } = group.policies;
   const { vip, health_monitor: monitor, lb_status_timeout: startTimeout } = balance?.properties ?? {};
   const port = isRecord(vip) ? vip["protocol_port"] : undefined;
@@ -25,14 +25,14 @@ export function shortened(group: ScalingGroup): ShortGroup {
 }
 
 /** Replaces `port` with its policy. */
-export function withPortPolicy({ port, ...group }: ShortGroup): ScalingGroup {
+export function withPortPolicy({ port, ...group }: ShortGroup): DefinedGroup {
   return port === undefined
     ? group
     : { ...group, policies: sortedMap(Object.entries(policiesWith(group.policies, { port }))) };
 }
 
 /** Describes a group by policies alone, as 0.4.0 does. Returns the field that no policy can express, if there is one. */
-export function asPolicies(short: ShortGroup): ScalingGroup | "health" | "update" {
+export function asPolicies(short: ShortGroup): DefinedGroup | "health" | "update" {
   const {
     health: healthPath,
     update: { start_timeout_s: startTimeout, ...others } = {},

@@ -4,9 +4,13 @@ import {
   maskedProfileSpec,
   profileOptionsOf,
   type ProfileOptions,
-} from "#shared/elastic/instance-profile.ts";
-import { resolveTemplate, stringifyValues } from "#shared/elastic/profile-instance-template.ts";
-import { profileType, propertiesOf, specTypeNameOf } from "#shared/elastic/profile-policy-validation.ts";
+} from "#shared/scaling-groups/instance-profile.ts";
+import { resolveTemplate, stringifyValues } from "#shared/scaling-groups/profile-instance-template.ts";
+import {
+  profileType,
+  propertiesOf,
+  specTypeNameOf,
+} from "#shared/scaling-groups/profile-policy-validation.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { pinImage } from "#shared/instances/image-offers.ts";
 import { POOL } from "#shared/instances/nics.ts";
@@ -45,7 +49,7 @@ export type GroupTemplate = Readonly<Pick<InstanceSpec, FieldWith<"inGroup", tru
   readonly profile?: TypedSpec;
 };
 
-export type ScalingGroup = GroupTemplate & {
+export type DefinedGroup = GroupTemplate & {
   readonly health?: Health;
   readonly update?: UpdateSettings;
   readonly exclusive?: true;

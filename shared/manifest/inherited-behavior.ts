@@ -1,25 +1,25 @@
 import type { DocumentPath } from "#shared/contract/check-document.ts";
 import type { ScalingGroupSpec } from "#shared/contract/scaling-groups.ts";
-import { isBalanced } from "#shared/elastic/effective-policies.ts";
+import { isBalanced } from "#shared/scaling-groups/effective-policies.ts";
 import { pickFields } from "#shared/lib/pick-fields.ts";
 import { DEFAULT_BEHAVIOR, SCRIPTED_BEHAVIOR } from "#shared/registry/queries/group-behavior.ts";
 import type { BehaviorField } from "#shared/registry/records/desired-state.ts";
-import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import { levelOfVersion } from "#shared/registry/rules-level.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 import { invalid } from "./draft.ts";
-import type { ScalingGroup } from "./group-template.ts";
+import type { DefinedGroup } from "./group-template.ts";
 
 // The fields `exclusive`, `restart` and `auto_replace` of a scaling group. A group from 0.4.0 inherits their values,
 // and keeps each until a spec names it. Its old manifest therefore changes nothing. So does a group from 0.5.0 or
 // earlier with `when_all_unhealthy`.
 
 type State = Readonly<RegistryState>;
-type Behavior = Pick<ScalingGroup, BehaviorField | "inherited" | "when_all_unhealthy">;
+type Behavior = Pick<DefinedGroup, BehaviorField | "inherited" | "when_all_unhealthy">;
 
-export function describeBehavior({ desiredState }: ElasticCluster): Behavior {
+export function describeBehavior({ desiredState }: ScalingGroup): Behavior {
   const { isExclusive, restart, autoReplace, inherited = [], whenAllUnhealthy } = desiredState ?? {};
   return {
     ...(isExclusive && { exclusive: true }),
@@ -74,9 +74,9 @@ export function requireScriptedBehavior(registry: State, path: DocumentPath, spe
 }
 
 /** Spells out the values that a group inherits, so that they would give a new group the same behavior. */
-export function withInheritedValues<T extends ScalingGroup>(
+export function withInheritedValues<T extends DefinedGroup>(
   registry: State,
-  cluster: ElasticCluster,
+  cluster: ScalingGroup,
   { inherited = [], ...group }: T,
 ) {
   const stopsFirst = cluster.desiredState?.inherited !== undefined && !isBalanced(registry, cluster);

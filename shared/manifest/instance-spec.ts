@@ -42,7 +42,7 @@ import {
   type VolumeSizes,
 } from "#shared/registry/queries/instance-volumes.ts";
 import { defaultVcpus, vcpusFor } from "#shared/model/vcpus.ts";
-import { whyNoHttps } from "#shared/elastic/balancer-backends.ts";
+import { whyNoHttps } from "#shared/scaling-groups/balancer-backends.ts";
 import { storedHealthOf } from "#shared/model/health.ts";
 import { defineSite } from "./site-spec.ts";
 import { storedBackupInterval } from "#shared/registry/queries/backup-intervals.ts";

@@ -27,7 +27,7 @@ import { networksSection } from "./sections/networks.ts";
 import { scalingGroupsSection } from "./sections/scaling-groups.ts";
 import { usersSection } from "./sections/users.ts";
 import { applyWorkloads, requireTargetsStay } from "./workload-order.ts";
-import { waitStep } from "#shared/elastic/reconciler/group-orders.ts";
+import { waitStep } from "#shared/scaling-groups/reconciler/group-orders.ts";
 import { awaitedStep } from "#shared/registry/queries/jobs.ts";
 import { groupWaitOf } from "#shared/registry/queries/reconciled-groups.ts";
 import { hasEnded, type Job } from "#shared/registry/records/job.ts";

@@ -1,6 +1,6 @@
-import { outdatedBy } from "#shared/elastic/reconciler/group-members.ts";
+import { outdatedBy } from "#shared/scaling-groups/reconciler/node-states.ts";
 import { outdatedSecretIssues } from "#shared/issues/outdated-secrets.ts";
-import { elasticNodeOf } from "#shared/registry/queries/elastic-clusters.ts";
+import { groupNodeOf } from "#shared/registry/queries/scaling-groups.ts";
 import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Draft } from "./draft.ts";
@@ -16,8 +16,8 @@ function keepsRunning({ state }: Draft, { uuid, started, restarted }: Instance):
   const after = state.instances.get(uuid);
   if (after?.wanted !== "up" || after.deleting) return false;
   if (after.started !== started || after.restarted !== restarted) return false;
-  const node = elasticNodeOf(state, uuid);
-  const group = state.elasticClusters.get(node?.cluster ?? "");
+  const node = groupNodeOf(state, uuid);
+  const group = state.scalingGroups.get(node?.cluster ?? "");
   if (node === undefined || !isReconciled(group)) return true;
   // The draft holds only a reconciled group's spec, not what the reconciler will do about it.
   return (

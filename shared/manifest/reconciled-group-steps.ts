@@ -1,18 +1,18 @@
 import type { DocumentPath } from "#shared/contract/check-document.ts";
-import { clusterOrderStep } from "#shared/elastic/action-job-specs.ts";
-import { resolveVipAddress, whyNoHttps } from "#shared/elastic/balancer-backends.ts";
-import { effectivePolicies } from "#shared/elastic/effective-policies.ts";
-import { changeStep } from "#shared/elastic/reconciler/group-orders.ts";
-import { exactSize } from "#shared/elastic/resize-calculation.ts";
+import { clusterOrderStep } from "#shared/scaling-groups/action-job-specs.ts";
+import { resolveVipAddress, whyNoHttps } from "#shared/scaling-groups/balancer-backends.ts";
+import { effectivePolicies } from "#shared/scaling-groups/effective-policies.ts";
+import { changeStep } from "#shared/scaling-groups/reconciler/group-orders.ts";
+import { exactSize } from "#shared/scaling-groups/resize-calculation.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import { standaloneNamed } from "#shared/registry/queries/addresses.ts";
 import { usersOfAddresses } from "#shared/registry/queries/workload-references.ts";
 import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
-import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import { invalid } from "./draft.ts";
 import { shortened } from "./group-shorthand.ts";
-import { profileSpecOf, type ScalingGroup } from "./group-template.ts";
+import { profileSpecOf, type DefinedGroup } from "./group-template.ts";
 import { namedFields } from "./inherited-behavior.ts";
 import {
   describeScalingGroup,
@@ -35,11 +35,11 @@ export interface GroupRequest {
 /** Returns the steps that give a new or reconciled group this spec. `isUnfinished` resumes an earlier rollout. */
 export function definitionSteps(
   request: GroupRequest,
-  desired: ScalingGroup,
+  desired: DefinedGroup,
   { isUnfinished = false, prunesVolumes = false } = {},
 ): readonly StepSpec[] {
   const { view, owner, action } = request;
-  const existing = view.registry.elasticClusters.get(owner.id);
+  const existing = view.registry.scalingGroups.get(owner.id);
   const { size, min, max, timeout_s, metadata, config, health = null, update = {} } = desired;
   requireAddressable(request, desired, existing);
   const { type: _type, ...creation } = profileCreation(owner, desired);
@@ -89,8 +89,8 @@ export function definitionSteps(
 /** Throws if a new group would take over an instance's address, or if the load balancers cannot serve a new `https`. */
 function requireAddressable(
   { view, path, owner }: GroupRequest,
-  { https }: ScalingGroup,
-  existing?: ElasticCluster,
+  { https }: DefinedGroup,
+  existing?: ScalingGroup,
 ): void {
   const { registry } = view;
   const { name } = owner;
@@ -105,7 +105,7 @@ function requireAddressable(
 }
 
 /** Whether a smaller size needs Senlin's script, for a deletion policy's hook, grace period or detaching. */
-export function shrinksByScript({ registry }: ClusterView, group: ElasticCluster, size: number): boolean {
+export function shrinksByScript({ registry }: ClusterView, group: ScalingGroup, size: number): boolean {
   const { deletion } = effectivePolicies(registry, group);
   return (
     size < group.desired &&
@@ -115,7 +115,7 @@ export function shrinksByScript({ registry }: ClusterView, group: ElasticCluster
 }
 
 /** Finds the group's desired or stable profile, if it describes these instances. Using it replaces none needlessly. */
-function profileLike(view: ClusterView, group: ElasticCluster, desired: ScalingGroup): string | undefined {
+function profileLike(view: ClusterView, group: ScalingGroup, desired: DefinedGroup): string | undefined {
   const stable = isReconciled(group) ? (group.desiredState.stable?.profile ?? []) : [];
   return [group.profile, stable]
     .flat()
@@ -127,8 +127,8 @@ function profileLike(view: ClusterView, group: ElasticCluster, desired: ScalingG
 /** Keeps the bindings of unchanged policies, and makes new ones for the others. */
 function bindingsOf(
   { view, path, owner, newUuid }: GroupRequest,
-  { policies }: ScalingGroup,
-  existing?: ElasticCluster,
+  { policies }: DefinedGroup,
+  existing?: ScalingGroup,
 ) {
   const before = existing === undefined ? {} : describeScalingGroup(view, existing).policies;
   const bound = existing === undefined ? undefined : namedBindings(view, existing);

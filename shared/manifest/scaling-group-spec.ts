@@ -1,22 +1,26 @@
 import type { DocumentPath } from "#shared/contract/check-document.ts";
 import type { ScalingGroupSpec } from "#shared/contract/scaling-groups.ts";
-import { templateOf, validateFlavor, validateProfile } from "#shared/elastic/profile-instance-template.ts";
+import {
+  templateOf,
+  validateFlavor,
+  validateProfile,
+} from "#shared/scaling-groups/profile-instance-template.ts";
 import {
   policyType,
   profileType,
   propertiesOf,
   specTypeNameOf,
   validatePolicy,
-} from "#shared/elastic/profile-policy-validation.ts";
-import { checkSizeLimits } from "#shared/elastic/resize-calculation.ts";
-import { SpecValidationError } from "#shared/elastic/spec-property-resolver.ts";
+} from "#shared/scaling-groups/profile-policy-validation.ts";
+import { checkSizeLimits } from "#shared/scaling-groups/resize-calculation.ts";
+import { SpecValidationError } from "#shared/scaling-groups/spec-property-resolver.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { isSecret, withoutSecrets } from "#shared/lib/mask-secrets.ts";
 import { HTTPS_PORT } from "#shared/model/https.ts";
 import { type Environment } from "#shared/model/instance-environment.ts";
 import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
-import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
-import type { Profile } from "#shared/registry/records/elastic-profile-and-policy.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
+import type { Profile } from "#shared/registry/records/profile-and-policy.ts";
 import { invalid } from "./draft.ts";
 import { compact, isSame, sortedMap, unmask, type Values } from "./section.ts";
 import { requireStorable, requireVariablesFit } from "./workload-sizes.ts";
@@ -28,7 +32,7 @@ import {
   requireSharableFields,
   TEMPLATE_FIELDS,
   type TypedSpec,
-  type ScalingGroup,
+  type DefinedGroup,
 } from "./group-template.ts";
 import { isRecord } from "#shared/lib/json.ts";
 import { pinImage } from "#shared/instances/image-offers.ts";
@@ -44,7 +48,7 @@ import { storedBackupInterval } from "#shared/registry/queries/backup-intervals.
 import { requireBackupsSupported } from "#shared/instances/backup-plans.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 
-// Converts between an elastic cluster with its profile and policies, and its description as a scaling group.
+// Converts between a scaling group with its profile and policies, and its description as a scaling group.
 
 const TIMEOUT_S_DEFAULT = 3600;
 
@@ -68,7 +72,7 @@ function typedSpecOf({ type, spec }: Pick<Profile, "type" | "spec">): TypedSpec 
 }
 
 /** The policies attached to a cluster, by name. A repeated name is extended with the policy's ID. */
-export function namedBindings({ registry }: ClusterView, { policies }: ElasticCluster) {
+export function namedBindings({ registry }: ClusterView, { policies }: ScalingGroup) {
   const bound = policies.flatMap(({ policy: id, enabled }) => {
     const policy = registry.policies.get(id);
     return policy === undefined ? [] : [{ policy, enabled }];
@@ -82,7 +86,7 @@ export function namedBindings({ registry }: ClusterView, { policies }: ElasticCl
   );
 }
 
-export function describeScalingGroup(view: ClusterView, cluster: ElasticCluster): ScalingGroup {
+export function describeScalingGroup(view: ClusterView, cluster: ScalingGroup): DefinedGroup {
   const profile = view.registry.profiles.get(cluster.profile);
   return {
     ...(profile && describeProfile(view, typedSpecOf(profile))),
@@ -99,7 +103,7 @@ export function describeScalingGroup(view: ClusterView, cluster: ElasticCluster)
   };
 }
 
-function describePolicies(view: ClusterView, cluster: ElasticCluster): ScalingGroup["policies"] {
+function describePolicies(view: ClusterView, cluster: ScalingGroup): DefinedGroup["policies"] {
   const policies = [...namedBindings(view, cluster)].map(
     ([name, { policy, enabled }]) =>
       [name, { ...typedSpecOf(policy), ...(!enabled && { enabled }) }] as const,
@@ -110,8 +114,8 @@ function describePolicies(view: ClusterView, cluster: ElasticCluster): ScalingGr
 /** Returns the maps of a group that a client must send whole to change one entry, with secrets masked. */
 export function editableMapsOf(
   view: ClusterView,
-  cluster: ElasticCluster,
-): Pick<ScalingGroup, "env" | "policies"> {
+  cluster: ScalingGroup,
+): Pick<DefinedGroup, "env" | "policies"> {
   const profile = view.registry.profiles.get(cluster.profile);
   const env = (profile && typedSpecOf(profile).properties["env"]) ?? {};
   return maskedScalingGroup({ env: env as Environment, policies: describePolicies(view, cluster) });
@@ -121,13 +125,13 @@ export function editableMapsOf(
 export function maskedScalingGroup({
   policies,
   ...rest
-}: Partial<ScalingGroup> & Pick<ScalingGroup, "policies">) {
+}: Partial<DefinedGroup> & Pick<DefinedGroup, "policies">) {
   return {
     ...maskedTemplate(rest),
     policies: withoutSecrets(
       policies,
       (name) => name === "url" || (isSecret(name) && !Object.hasOwn(policies, name)),
-    ) as ScalingGroup["policies"],
+    ) as DefinedGroup["policies"],
   };
 }
 
@@ -136,8 +140,8 @@ export function defineScalingGroup(
   view: ClusterView,
   path: DocumentPath,
   given: ScalingGroupSpec,
-  { before, reconciles }: { readonly before: ScalingGroup | null; readonly reconciles: boolean },
-): ScalingGroup {
+  { before, reconciles }: { readonly before: DefinedGroup | null; readonly reconciles: boolean },
+): DefinedGroup {
   const spec = unmask(path, given, before, before && maskedScalingGroup(before));
   const { image, profile, min = 0, max = null, metadata = {}, config = {} } = spec;
   const extra = profile && TEMPLATE_FIELDS.find((field) => spec[field] !== undefined);
@@ -214,7 +218,7 @@ export function defineScalingGroup(
 function requireHealthMapFits(
   view: ClusterView,
   path: DocumentPath,
-  group: ScalingGroup,
+  group: DefinedGroup,
   health: HealthMap,
 ): void {
   requireRulesLevel(view.registry, SINCE.healthMaps, "health as a map");
@@ -227,8 +231,8 @@ function requireHealthMapFits(
 }
 
 /** Keeps the stored policies, health check and update settings if the new ones only say the same in another form. */
-function withStoredForm(group: ScalingGroup, before: ScalingGroup | null): ScalingGroup {
-  const essence = (one: ScalingGroup) => {
+function withStoredForm(group: DefinedGroup, before: DefinedGroup | null): DefinedGroup {
+  const essence = (one: DefinedGroup) => {
     const { port, policies, health, update } = shortened(one);
     return compact({ port, policies, health, update });
   };
@@ -238,7 +242,7 @@ function withStoredForm(group: ScalingGroup, before: ScalingGroup | null): Scali
 }
 
 /** Returns the spec of a group in which the given fields are replaced. `update` is merged. */
-export function patchedScalingGroup(current: ScalingGroup, patch: ScalingGroupSpec): object {
+export function patchedScalingGroup(current: DefinedGroup, patch: ScalingGroupSpec): object {
   // Given policies include the load balancer, and with it the health path if they name one.
   const {
     size: _size,
@@ -285,7 +289,7 @@ export interface Owner {
 
 export function profileCreation(
   { id, name, by }: Owner,
-  group: ScalingGroup | ScalingGroupSpec,
+  group: DefinedGroup | ScalingGroupSpec,
 ): CommandOf<"profile.create"> {
   const spec = { ...profileSpecOf(group) };
   return {
@@ -324,7 +328,7 @@ export function policyCreation(
 }
 
 /** Returns the commands that create an empty cluster with its profile. */
-export function groupCreation(owner: Owner, group: ScalingGroup): readonly Command[] {
+export function groupCreation(owner: Owner, group: DefinedGroup): readonly Command[] {
   const { size, min, max, timeout_s, metadata, config } = group;
   const profile = profileCreation(owner, group);
   const sizes = { min_size: min, max_size: max ?? -1, desired_capacity: size };
@@ -335,7 +339,7 @@ export function groupCreation(owner: Owner, group: ScalingGroup): readonly Comma
 }
 
 /** Returns the template of a group's instances, or why it has none. */
-export function instanceTemplateOf(view: ClusterView, group: ScalingGroup) {
+export function instanceTemplateOf(view: ClusterView, group: DefinedGroup) {
   const spec = { ...profileSpecOf(group) };
   return templateOf(view, { type: specTypeNameOf(spec), spec });
 }

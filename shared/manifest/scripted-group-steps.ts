@@ -1,8 +1,8 @@
-import { clusterOrderStep, type ElasticOrder } from "#shared/elastic/action-job-specs.ts";
-import { exactSize } from "#shared/elastic/resize-calculation.ts";
+import { clusterOrderStep, type ActionOrder } from "#shared/scaling-groups/action-job-specs.ts";
+import { exactSize } from "#shared/scaling-groups/resize-calculation.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
-import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
-import { profileSpecOf, type ScalingGroup } from "./group-template.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
+import { profileSpecOf, type DefinedGroup } from "./group-template.ts";
 import type { GroupRequest } from "./reconciled-group-steps.ts";
 import { groupCreation, namedBindings, policyCreation, profileCreation } from "./scaling-group-spec.ts";
 import { isSame, stepsOf } from "./section.ts";
@@ -10,9 +10,9 @@ import { isSame, stepsOf } from "./section.ts";
 /** Changes a group by a sequence of Senlin's actions: a cluster from the Senlin API, or any below rules level 5. */
 export class ScriptedGroupPlan {
   readonly #request: GroupRequest;
-  readonly #desired: ScalingGroup;
+  readonly #desired: DefinedGroup;
 
-  constructor(request: GroupRequest, desired: ScalingGroup) {
+  constructor(request: GroupRequest, desired: DefinedGroup) {
     this.#request = request;
     this.#desired = desired;
   }
@@ -25,7 +25,7 @@ export class ScriptedGroupPlan {
   }
 
   /** Shrinks before an update and grows after it, so that no instance is replaced needlessly. */
-  change(existing: ElasticCluster, before: ScalingGroup, hasOutdated: boolean): readonly StepSpec[] {
+  change(existing: ScalingGroup, before: DefinedGroup, hasOutdated: boolean): readonly StepSpec[] {
     const desired = this.#desired;
     const { metadata, config, timeout_s, size, min, max } = desired;
     const { id } = existing;
@@ -76,7 +76,7 @@ export class ScriptedGroupPlan {
     return this.#order({ what: "resize", wish: { ...exactSize(size), minSize: min, maxSize: max ?? -1 } });
   }
 
-  #order(order: ElasticOrder): StepSpec {
+  #order(order: ActionOrder): StepSpec {
     return clusterOrderStep({ id: this.#request.owner.id, timeoutS: this.#desired.timeout_s }, order);
   }
 }

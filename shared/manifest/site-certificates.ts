@@ -1,5 +1,5 @@
 import { ACCEPT_TERMS_COMMAND, acmeSettingsOf, describeCa } from "#shared/acme/settings.ts";
-import { groupOnPort } from "#shared/elastic/effective-policies.ts";
+import { groupOnPort } from "#shared/scaling-groups/effective-policies.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import { HTTP_PORT, namesOf } from "#shared/model/https.ts";
 import { acmeNamesOf } from "#shared/registry/queries/site-certificates.ts";

@@ -5,7 +5,7 @@ import { withSecretFiles, type ContainerFiles } from "#shared/model/container-mo
 import { whyTooLarge, whyUnfitForVm, type Variables } from "#shared/model/instance-environment.ts";
 import { INSTANCE_KINDS, type InstanceKind } from "#shared/model/instance-reports.ts";
 import { PROFILE_SPEC_CHARS_MAX } from "#shared/registry/limits.ts";
-import { checkFreeFormSize } from "#shared/registry/reducers/elastic-profile-and-policy.ts";
+import { checkFreeFormSize } from "#shared/registry/reducers/profile-and-policy.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { invalid } from "./draft.ts";
 import { isSame, type Values } from "./section.ts";

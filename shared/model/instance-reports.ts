@@ -226,7 +226,7 @@ export const HostInstances = Type.Object({
   volumes: Type.Optional(Count),
   /** Directory with one output subdirectory per instance. Absent if no instance produces output. */
   output: Type.Optional(Type.String({ maxLength: 4096 })),
-  /** Listen address of the host's elastic cluster load balancers (`0.0.0.0` or `::` for all), if its settings name one. */
+  /** Listen address of the host's scaling group load balancers (`0.0.0.0` or `::` for all), if its settings name one. */
   balancer: Type.Optional(Text),
   /** The same on a host that runs load balancers without a setting; see `Binding.usesDefaultHosts`. */
   defaultBalancer: Type.Optional(Text),

@@ -1,15 +1,15 @@
 import { databaseSteps } from "#shared/databases/plans/plan-dispatch.ts";
 import { lockOf } from "#shared/databases/plans/backup-restore-reinitialize.ts";
 import { switchoverStep } from "#shared/databases/plans/switchover.ts";
-import { balancingOf } from "#shared/elastic/effective-policies.ts";
-import { healthCheckOf } from "#shared/elastic/health-check.ts";
-import { batchOf } from "#shared/elastic/reconciler/group-spec.ts";
+import { balancingOf } from "#shared/scaling-groups/effective-policies.ts";
+import { healthCheckOf } from "#shared/scaling-groups/health-check.ts";
+import { batchOf } from "#shared/scaling-groups/reconciler/group-spec.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { moveOperation } from "#shared/instances/host-evacuation.ts";
 import { evacuateHost } from "#shared/instances/move-plans.ts";
 import type { OperationPlan } from "#shared/jobs/operation-plan.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { elasticNodeOf } from "#shared/registry/queries/elastic-clusters.ts";
+import { groupNodeOf } from "#shared/registry/queries/scaling-groups.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -63,8 +63,8 @@ export function moveLimitOf(
   registry: Readonly<RegistryState>,
   instance: string,
 ): { readonly group: string; readonly max: number } | null {
-  const node = elasticNodeOf(registry, instance);
-  const group = registry.elasticClusters.get(node?.cluster ?? "");
+  const node = groupNodeOf(registry, instance);
+  const group = registry.scalingGroups.get(node?.cluster ?? "");
   if (node === undefined || group === undefined) return null;
   const { id } = group;
   if (!isReconciled(group)) return balancingOf(registry, id) === null ? null : { group: id, max: 1 };

@@ -3,13 +3,13 @@ import { Value } from "typebox/value";
 
 import {
   actionIdOf,
-  ELASTIC_ORDERS,
-  elasticSteps,
-  isElasticDue,
+  ACTION_ORDERS,
+  actionSteps,
+  isActionDue,
   hasQueueLock,
-  type ElasticOrder,
-} from "#shared/elastic/action-job-specs.ts";
-import { movePlan } from "#shared/elastic/plans/move-backend.ts";
+  type ActionOrder,
+} from "#shared/scaling-groups/action-job-specs.ts";
+import { movePlan } from "#shared/scaling-groups/plans/move-backend.ts";
 import { DATABASE_ORDERS, databaseSteps, type DatabaseOrder } from "#shared/databases/plans/plan-dispatch.ts";
 import {
   INSTANCE_ORDERS,
@@ -36,19 +36,20 @@ import {
   groupOrderSteps,
   isGroupOrderDue,
   type GroupOrder,
-} from "#shared/elastic/reconciler/group-orders.ts";
+} from "#shared/scaling-groups/reconciler/group-orders.ts";
 import { DRAIN_ORDERS, drainPlan, isDrainDue, type DrainOrder } from "./drain-host.ts";
 import { runToCompletion, type Steps } from "#shared/lib/time-slicing.ts";
-import { forecastChange } from "#shared/elastic/reconciler/forecast.ts";
+import { forecastChange } from "#shared/scaling-groups/reconciler/forecast.ts";
 import { CreationBatch, creationBatchPlan } from "./creation-batches.ts";
-import { splitLargeSteps } from "#shared/elastic/plans/split-large-steps.ts";
+import { splitLargeSteps } from "#shared/scaling-groups/plans/split-large-steps.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
+import { SCALING_GROUPS_TOPIC } from "#shared/registry/tables.ts";
 
 // An order is a job step that states a goal. When it is due, the leader expands it into concrete steps, because only
 // the leader has an up-to-date view of allocated resources.
 
 type Order =
-  | ElasticOrder
+  | ActionOrder
   | GroupOrder
   | InstanceOrder
   | DatabaseOrder
@@ -67,7 +68,7 @@ export interface PlanningContext {
 interface Operation {
   readonly params: JobOp["params"];
   readonly stages: readonly Stage[];
-  /** The job's elastic action. Omitted while a job is only simulated. */
+  /** The job's scaling group action. Omitted while a job is only simulated. */
   readonly action?: string;
   /** Omitted while a job is only simulated. */
   readonly job?: Job;
@@ -109,10 +110,10 @@ export function plansFor(planning: PlanningContext): Plans | null {
       if (children.length > 0)
         return { plans, expect: [...expect.values()], children: children.map((spec) => childOf(due, spec)) };
       chars += JSON.stringify(plan).length;
-      const cluster = elasticClusterIdOf(due);
+      const cluster = scalingGroupIdOf(due);
       // A reconciled group changes all the time, and its orders depend on nothing that another change could invalidate.
       if (!isGroupOrder(order as Order) && !isDrainOrder(order as Order)) {
-        if (cluster !== null) expectUnchanged("elasticClusters", cluster);
+        if (cluster !== null) expectUnchanged(SCALING_GROUPS_TOPIC, cluster);
         expectUnchanged("instances", "");
       }
       // Simulating a plan costs as much as applying it, so skip that when no other order is waiting.
@@ -212,8 +213,9 @@ function dueOrderOf(registry: Readonly<RegistryState>, job: Job): unknown {
   const order = parseOrder(step.order);
   if (order !== null && isGroupOrder(order)) return isGroupOrderDue(registry, order) ? step.order : null;
   if (order?.what === "drain_host") return isDrainDue(registry, job, order) ? step.order : null;
-  const isQueued = order !== null && (isElastic(order) || order.what === "move_instance");
-  const isDue = !isQueued || isElasticDue(registry, isElastic(order) ? order : null, elasticClusterIdOf(job));
+  const isQueued = order !== null && (isForScalingGroup(order) || order.what === "move_instance");
+  const isDue =
+    !isQueued || isActionDue(registry, isForScalingGroup(order) ? order : null, scalingGroupIdOf(job));
   return isDue ? step.order : null;
 }
 
@@ -247,15 +249,15 @@ function planFor(
     return { steps: groupOrderSteps(clusterView, order, { isDryRun: action === undefined }), log: [] };
   if (order.what === "move_instance" && action !== undefined)
     return movePlan({ clusterView, action, random }, order);
-  if (!isElastic(order)) return instanceSteps(clusterView, order);
+  if (!isForScalingGroup(order)) return instanceSteps(clusterView, order);
   const { id, cluster } = { ...params, ...clusterOf(order) };
-  const elasticContext = { clusterView, action: String(id), random };
-  return { steps: elasticSteps(elasticContext, order, { cluster: textOrNull(cluster), at }), log: [] };
+  const actionContext = { clusterView, action: String(id), random };
+  return { steps: actionSteps(actionContext, order, { cluster: textOrNull(cluster), at }), log: [] };
 }
 
 const KINDS = new Map<unknown, TObject>(
   Object.entries({
-    ...ELASTIC_ORDERS,
+    ...ACTION_ORDERS,
     ...GROUP_ORDERS,
     ...INSTANCE_ORDERS,
     ...DATABASE_ORDERS,
@@ -291,21 +293,21 @@ function isGroupOrder(order: Order): order is GroupOrder {
   return Object.hasOwn(GROUP_ORDERS, order.what);
 }
 
-function isElastic(order: Order): order is ElasticOrder {
-  return Object.hasOwn(ELASTIC_ORDERS, order.what);
+function isForScalingGroup(order: Order): order is ActionOrder {
+  return Object.hasOwn(ACTION_ORDERS, order.what);
 }
 
 function currentOpOf({ ops }: Job): JobOp | undefined {
   return ops.find((op) => !hasEnded(op));
 }
 
-function elasticClusterIdOf(job: Job): string | null {
+function scalingGroupIdOf(job: Job): string | null {
   const step = awaitedStep(job);
   const params = { ...currentOpOf(job)?.params, ...(step?.do === "plan" && clusterOf(step.order)) };
   return textOrNull(params["cluster"]);
 }
 
-/** The cluster that an elastic order names in place of its operation's: see `clusterOrderStep`. */
+/** The cluster that a scaling group's order names in place of its operation's: see `clusterOrderStep`. */
 function clusterOf(order: unknown): JobOp["params"] {
   return isRecord(order) && "cluster" in order ? { cluster: order["cluster"] } : {};
 }

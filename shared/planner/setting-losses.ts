@@ -1,5 +1,5 @@
-import { balancerBindingOf, BALANCERS_OFF } from "#shared/elastic/balancer-hosts.ts";
-import { balancingOf } from "#shared/elastic/effective-policies.ts";
+import { balancerBindingOf, BALANCERS_OFF } from "#shared/scaling-groups/balancer-hosts.ts";
+import { balancingOf } from "#shared/scaling-groups/effective-policies.ts";
 import { canonicalJson } from "#shared/lib/canonical-json.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -35,7 +35,7 @@ const hasBackups = (state: State): boolean =>
 const hasBalancers = (state: State): boolean =>
   state.addresses.size > 0 ||
   sitesOf(state).length > 0 ||
-  state.elasticClusters.keys().some((id) => balancingOf(state, id) !== null);
+  state.scalingGroups.keys().some((id) => balancingOf(state, id) !== null);
 
 const BACKUP_LOCATION: Rule = {
   matters: hasBackups,
@@ -134,7 +134,7 @@ const RULES: Readonly<Record<string, Rule>> = {
   balancer_listen: {
     ...BALANCERS,
     lossOf({ from, to, hosts }, state) {
-      const byDefault = [...state.elasticClusters.values()].flatMap((cluster) => {
+      const byDefault = [...state.scalingGroups.values()].flatMap((cluster) => {
         const binding = balancerBindingOf(cluster);
         return binding === undefined ? [] : [binding.usesDefaultHosts === true];
       });

@@ -4,9 +4,9 @@ import { auditRules } from "#shared/registry/reducers/audit.ts";
 import { authorityRules } from "#shared/registry/reducers/certificate-authority.ts";
 import { clusterRules } from "#shared/registry/reducers/cluster.ts";
 import { configurationRules } from "#shared/registry/reducers/database-config.ts";
-import { pendingNodeRemovalRules } from "#shared/registry/reducers/pending-elastic-node-removal.ts";
-import { elasticClusterRules } from "#shared/registry/reducers/elastic-cluster.ts";
-import { elasticNodeRules } from "#shared/registry/reducers/elastic-node.ts";
+import { pendingNodeRemovalRules } from "#shared/registry/reducers/pending-group-node-removal.ts";
+import { scalingGroupActionRules } from "#shared/registry/reducers/scaling-group-actions.ts";
+import { groupNodeRules } from "#shared/registry/reducers/group-node.ts";
 import { groupRules } from "#shared/registry/reducers/host-group.ts";
 import { instanceRules } from "#shared/registry/reducers/instance.ts";
 import { instanceFencingRules } from "#shared/registry/reducers/instance-fencing.ts";
@@ -22,8 +22,8 @@ import { memberRoleRules } from "#shared/registry/reducers/member-role.ts";
 import { memberRules } from "#shared/registry/reducers/member.ts";
 import { networkRules } from "#shared/registry/reducers/network.ts";
 import { nodeRules } from "#shared/registry/reducers/database-node.ts";
-import { profileRules } from "#shared/registry/reducers/elastic-profile-and-policy.ts";
-import { receiverRules } from "#shared/registry/reducers/elastic-webhook-receiver.ts";
+import { profileRules } from "#shared/registry/reducers/profile-and-policy.ts";
+import { receiverRules } from "#shared/registry/reducers/webhook-receiver.ts";
 import { replicaSetRules } from "#shared/registry/reducers/replica-set.ts";
 import { replicaSetTransactionRules } from "#shared/registry/reducers/replica-set-transaction.ts";
 import { revocationRules } from "#shared/registry/reducers/user-revocation.ts";
@@ -76,8 +76,8 @@ export const RULES = {
   ...instanceMigrationRules,
   ...instanceReplicaRules,
   ...profileRules,
-  ...elasticClusterRules,
-  ...elasticNodeRules,
+  ...scalingGroupActionRules,
+  ...groupNodeRules,
   ...pendingNodeRemovalRules,
   ...scalingGroupRules,
   ...scalingGroupStepRules,

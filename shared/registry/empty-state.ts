@@ -4,7 +4,7 @@ import { COLLECTIONS, TOPICS, type Collections, type Counters } from "./tables.t
 import { IndexedMap } from "#shared/lib/indexed-map.ts";
 
 export function emptyState(): RegistryState {
-  const collections = COLLECTIONS.map(({ name }) => [name, new IndexedMap()]);
+  const collections = COLLECTIONS.map(({ property }) => [property, new IndexedMap()]);
   const counters = COLLECTIONS.flatMap(({ counter }) => (counter === null ? [] : [[counter, 1]]));
   return {
     level: 1,

@@ -21,7 +21,7 @@ export function* invariantViolationsInSteps(state: Readonly<RegistryState>): Ste
   yield;
   checkInstances(state, out);
   yield;
-  checkElasticClusters(state, out);
+  checkScalingGroups(state, out);
   yield;
   const { cluster, users, tokens, sessions } = state;
   if (cluster !== null && ![...users.values()].some(({ role }) => role === "admin")) {
@@ -107,11 +107,11 @@ function checkReplicaSets({ replicaSets, routers, nodes }: Readonly<RegistryStat
   for (const uuid of routers.keys()) if (!nodes.has(uuid)) out.push(`the router ${uuid} is not registered`);
 }
 
-function checkElasticClusters(state: Readonly<RegistryState>, out: string[]): void {
-  const { elasticClusters, elasticNodes, profiles, policies, receivers } = state;
+function checkScalingGroups(state: Readonly<RegistryState>, out: string[]): void {
+  const { scalingGroups, groupNodes, profiles, policies, receivers } = state;
   const taken = new Set<string>();
   const open = [...state.departures.values()].filter(({ waits }) => waits);
-  for (const cluster of elasticClusters.values()) {
+  for (const cluster of scalingGroups.values()) {
     const { id, profile, minSize, maxSize, desired } = cluster;
     const { stable = null } = cluster.desiredState ?? {};
     if (stable !== null && !profiles.has(stable.profile))
@@ -125,18 +125,17 @@ function checkElasticClusters(state: Readonly<RegistryState>, out: string[]): vo
     for (const { policy } of cluster.policies)
       if (!policies.has(policy)) out.push(`the scaling group ${id} has the missing policy ${policy}`);
   }
-  for (const { id, cluster, index, profile } of elasticNodes.values()) {
-    if (!profiles.has(profile)) out.push(`the elastic node ${id} has the missing profile ${profile}`);
+  for (const { id, cluster, index, profile } of groupNodes.values()) {
+    if (!profiles.has(profile)) out.push(`the group node ${id} has the missing profile ${profile}`);
     if (cluster === null) continue;
-    if (!elasticClusters.has(cluster))
-      out.push(`the elastic node ${id} is in the missing cluster ${cluster}`);
+    if (!scalingGroups.has(cluster)) out.push(`the group node ${id} is in the missing cluster ${cluster}`);
     if (taken.has(`${cluster} ${index}`)) out.push(`two nodes of ${cluster} have the number ${index}`);
     taken.add(`${cluster} ${index}`);
   }
   for (const { id, cluster } of state.departures.values())
-    if (!elasticClusters.has(cluster)) out.push(`the departure ${id} has the missing cluster ${cluster}`);
+    if (!scalingGroups.has(cluster)) out.push(`the departure ${id} has the missing cluster ${cluster}`);
   for (const { key, cluster } of receivers.values())
-    if (cluster !== null && !elasticClusters.has(cluster))
+    if (cluster !== null && !scalingGroups.has(cluster))
       out.push(`the receiver ${key} has the missing cluster ${cluster}`);
 }
 

@@ -65,15 +65,15 @@ export const INSTANCE_GRACE_S_MAX = 86_400;
 export const TAGS_MAX = 4096;
 export const TAG_CHARS_MAX = 128;
 
-/** Limits for elastic clusters and related objects (Senlin clusters API). */
+/** Limits for scaling groups and related objects (Senlin clusters API). */
 export const RECEIVERS_MAX = 4096;
-export const ELASTIC_CLUSTERS_MAX = 4096;
+export const SCALING_GROUPS_MAX = 4096;
 /** Maximum profiles, and policies. Since level 5 they suffice for all groups, each of which has several in a rollout. */
-export const specsMax = (level: number): number => (level < 5 ? 4096 : 4 * ELASTIC_CLUSTERS_MAX);
-export const ELASTIC_NODES_MAX = 20_000;
-export const ELASTIC_CLUSTER_NODES_MAX = 1000;
-export const ELASTIC_BINDINGS_MAX = 64;
-export const ELASTIC_NAME_CHARS_MAX = 255;
+export const specsMax = (level: number): number => (level < 5 ? 4096 : 4 * SCALING_GROUPS_MAX);
+export const ALL_GROUP_NODES_MAX = 20_000;
+export const SCALING_GROUP_NODES_MAX = 1000;
+export const GROUP_POLICIES_MAX = 64;
+export const SCALING_NAME_CHARS_MAX = 255;
 /** Maximum encoded size of a free-form spec, metadata or parameter object. */
 export const FREE_FORM_CHARS_MAX = 32 * 1024;
 /**
@@ -82,8 +82,8 @@ export const FREE_FORM_CHARS_MAX = 32 * 1024;
  */
 export const PROFILE_TEXT_CHARS_MAX = 64 * 1024;
 export const PROFILE_SPEC_CHARS_MAX = 160 * 1024;
-/** Maximum timeout of an elastic cluster action, and maximum wait for a node. */
-export const ELASTIC_TIMEOUT_S_MAX = 7 * 86_400;
+/** Maximum timeout of a scaling group action, and maximum wait for a node. */
+export const GROUP_TIMEOUT_S_MAX = 7 * 86_400;
 
 /** Maximum stored join tokens, including used and expired ones. */
 export const TOKENS_MAX = 1024;
@@ -110,7 +110,7 @@ export const JOBS_RUNNING_MAX = 64;
 /** Maximum stored size of a pending job, and of the parameters shown to clients. */
 export const JOB_CHARS_MAX = 64 * 1024;
 export const JOB_PARAMS_CHARS_MAX = 16 * 1024;
-/** Maximum size of a leader's plan since level 5: enough to name a host for each node of the largest elastic cluster. */
+/** Maximum size of a leader's plan since level 5: enough to name a host for each node of the largest scaling group. */
 export const JOB_PLAN_CHARS_MAX = 400 * 1024;
 export const JOB_OPS_MAX = 64;
 export const JOB_STEPS_MAX = 64;
@@ -131,9 +131,9 @@ export const JOB_LOG_LINES_MAX = 128;
 export const JOB_LOG_CHARS_MAX = 4096;
 /** Maximum timed steps and waits per job; the shortest are dropped first. Since level 3. */
 export const JOB_TIMES_MAX = 128;
-/** Maximum elastic nodes timed per job step: failed ones first, then the slowest. Since level 3. */
+/** Maximum group nodes timed per job step: failed ones first, then the slowest. Since level 3. */
 export const JOB_PARTS_MAX = 8;
-/** Maximum length of an elastic node's failure reason; enough for its program's last output. Since level 3. */
+/** Maximum length of a group node's failure reason; enough for its program's last output. Since level 3. */
 export const JOB_PART_REASON_CHARS_MAX = 512;
 export const JOB_REPORT_LINES_MAX = 32;
 /** Maximum JSON size of a host's task result, and of an operation's result. */

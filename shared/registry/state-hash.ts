@@ -19,7 +19,7 @@ export function stateHash(state: Readonly<RegistryState>): string {
   const { level, fingerprint, index, term, at, elapsedMs } = state;
   const collections = collectionsAt(level);
   const counters = collections.flatMap(({ counter }) => (counter === null ? [] : [state[counter]]));
-  const sizes = collections.map(({ name }) => state[name].size);
+  const sizes = collections.map(({ property }) => state[property].size);
   const { sum, chain, recordHashes } = fingerprint;
   const parts = [sum, chain, index, term, at, elapsedMs, ...counters, ...sizes, recordHashes.size];
   return fnv1a64((level === 1 ? parts : [level, ...parts]).join(" "));

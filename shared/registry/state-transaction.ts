@@ -13,7 +13,7 @@ export interface StateTransaction {
   rollback(): void;
 }
 
-const UNDOABLE = [...COLLECTIONS.map(({ name }) => name), "tombstones"] as const;
+const UNDOABLE = [...COLLECTIONS.map(({ property }) => property), "tombstones"] as const;
 
 /** Starts an in-memory registry transaction whose cost is proportional to the number of changed records. */
 export function beginTransaction(state: RegistryState): StateTransaction {
@@ -36,7 +36,10 @@ export function beginTransaction(state: RegistryState): StateTransaction {
 /** Copies all mutable containers of the registry state. Records are immutable and stay shared. */
 export function cloneState(copy: Readonly<RegistryState>): RegistryState {
   const { fingerprint } = copy;
-  const collections = COLLECTIONS.map(({ name }) => [name, IndexedMap.from<unknown, unknown>(copy[name])]);
+  const collections = COLLECTIONS.map(({ property }) => [
+    property,
+    IndexedMap.from<unknown, unknown>(copy[property]),
+  ]);
   return {
     ...copy,
     ...(Object.fromEntries(collections) as Collections),

@@ -4,10 +4,10 @@ import { SUPPORTED_LEVEL } from "./rules-level.ts";
 import { WorkloadAddress } from "#shared/registry/records/address.ts";
 import { AuditEntry } from "#shared/registry/records/audit.ts";
 import { ConfigVersion } from "#shared/registry/records/database-config.ts";
-import { PendingNodeRemoval } from "#shared/registry/records/pending-elastic-node-removal.ts";
-import { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
-import { ElasticNode } from "#shared/registry/records/elastic-node.ts";
-import { NodeGroup } from "#shared/registry/records/host-group.ts";
+import { PendingNodeRemoval } from "#shared/registry/records/pending-group-node-removal.ts";
+import { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
+import { GroupNode } from "#shared/registry/records/group-node.ts";
+import { HostGroup } from "#shared/registry/records/host-group.ts";
 import { Instance } from "#shared/registry/records/instance.ts";
 import { Job, JobStages } from "#shared/registry/records/job.ts";
 import { JobFilter } from "#shared/registry/records/job-filter.ts";
@@ -17,8 +17,8 @@ import { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import { Member } from "#shared/registry/records/member.ts";
 import { Network } from "#shared/registry/records/network.ts";
 import { RegisteredNode } from "#shared/registry/records/database-node.ts";
-import { Policy, Profile } from "#shared/registry/records/elastic-profile-and-policy.ts";
-import { Receiver } from "#shared/registry/records/elastic-webhook-receiver.ts";
+import { Policy, Profile } from "#shared/registry/records/profile-and-policy.ts";
+import { Receiver } from "#shared/registry/records/webhook-receiver.ts";
 import { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { Router } from "#shared/registry/records/vshard-router.ts";
 import { ServiceCluster } from "#shared/registry/records/service-cluster.ts";
@@ -35,6 +35,8 @@ import { SINCE } from "#shared/lib/rules-levels.ts";
 interface Table {
   /** Schema of a registry table's records, in memory and in snapshots. */
   readonly record: TObject;
+  /** The table's property in `RegistryState`, if that differs from its stored name. */
+  readonly property?: string;
   /** Name of the record field that is the registry table's primary key. */
   readonly key: string;
   /** Auto-increment counter: its name in the state and the record field it fills. Values are never reused. */
@@ -49,8 +51,12 @@ interface Table {
   readonly since: number;
 }
 
+/** The names under which snapshots, jobs and watches know the tables `scalingGroups` and `groupNodes`. */
+export const SCALING_GROUPS_TOPIC = "elasticClusters";
+export const GROUP_NODES_TOPIC = "elasticNodes";
+
 /**
- * All registry collections. Drives the empty state, snapshots, hashing, recovery and invariants. The order affects the
+ * All registry collections, by their stored names. Drives the empty state, snapshots, hashing, recovery and invariants. The order affects the
  * state hash, so append new collections at the end.
  */
 const TABLES = {
@@ -77,7 +83,7 @@ const TABLES = {
     since: 1,
   },
   tokens: { record: JoinToken, key: "id", unique: [], since: 1 },
-  groups: { record: NodeGroup, key: "uuid", unique: ["name"], since: 2 },
+  groups: { record: HostGroup, key: "uuid", unique: ["name"], since: 2 },
   replicaSets: {
     record: ReplicaSet,
     key: "uuid",
@@ -109,8 +115,20 @@ const TABLES = {
   jobFilters: { record: JobFilter, key: "uuid", unique: [], since: 2 },
   profiles: { record: Profile, key: "id", unique: [], since: 2 },
   policies: { record: Policy, key: "id", unique: [], since: 2 },
-  elasticClusters: { record: ElasticCluster, key: "id", unique: [], since: 2 },
-  elasticNodes: { record: ElasticNode, key: "id", unique: ["instance"], since: 2 },
+  [SCALING_GROUPS_TOPIC]: {
+    record: ScalingGroup,
+    property: "scalingGroups",
+    key: "id",
+    unique: [],
+    since: 2,
+  },
+  [GROUP_NODES_TOPIC]: {
+    record: GroupNode,
+    property: "groupNodes",
+    key: "id",
+    unique: ["instance"],
+    since: 2,
+  },
   receivers: { record: Receiver, key: "key", unique: ["id"], since: 2 },
   departures: { record: PendingNodeRemoval, key: "id", unique: [], since: 2 },
   loginTokens: { record: LoginToken, key: "id", unique: [], since: 2 },
@@ -144,7 +162,11 @@ type RecordOf<N extends TableName> = Readonly<Static<Tables[N]["record"]>>;
 type FieldOf<R, F> = F extends keyof R ? R[F] : never;
 type KeyOf<N extends TableName> = FieldOf<RecordOf<N>, Tables[N]["key"]>;
 
-export type Collections = { readonly [N in TableName]: Map<KeyOf<N>, RecordOf<N>> };
+type PropertyOf<N extends TableName> = Tables[N] extends { readonly property: infer P extends string }
+  ? P
+  : N;
+
+export type Collections = { readonly [N in TableName as PropertyOf<N>]: Map<KeyOf<N>, RecordOf<N>> };
 
 type CounterName = {
   [N in TableName]: Tables[N] extends { readonly counter: { readonly name: infer C extends string } }
@@ -156,6 +178,7 @@ export type Counters = { [C in CounterName]: number };
 /** Describes a registry collection independently of its record type. */
 export interface Collection {
   readonly name: TableName;
+  readonly property: keyof Collections;
   readonly table: Table;
   /** The state field that holds the collection's next ID; null if it has no counter. */
   readonly counter: CounterName | null;
@@ -168,6 +191,7 @@ export type AnyKey = string | number;
 export const COLLECTIONS: readonly Collection[] = Object.entries(TABLES).map(
   ([name, table]: [string, Table]) => ({
     name: name as TableName,
+    property: propertyOf(name as TableName),
     table,
     counter: (table.counter?.name ?? null) as CounterName | null,
   }),
@@ -190,7 +214,12 @@ export function hasNumericKeys(name: TableName): boolean {
 }
 
 export function recordsOf(state: Readonly<Collections>, name: TableName): Map<AnyKey, AnyRecord> {
-  return state[name];
+  return state[propertyOf(name)];
+}
+
+function propertyOf(name: TableName): keyof Collections {
+  const { property = name }: Table = TABLES[name];
+  return property as keyof Collections;
 }
 
 /** The unit of watches and preconditions: a collection, or the single record `cluster` or `weights`. */

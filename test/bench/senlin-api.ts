@@ -14,12 +14,12 @@ const CLIENTS = [1, 4];
 const CLUSTERS = [10, 1000];
 const NODES = 5;
 const NODES_MANY = 500;
-/** Number of elastic clusters whose creation is timed. */
+/** Number of scaling groups whose creation is timed. */
 const TIMED_CREATES = 20;
 const API = "/clustering/v1";
 
 /**
- * Repeats the measurements taken of a real Senlin 14 on three agents: lists, creates and scales elastic clusters of
+ * Repeats the measurements taken of a real Senlin 14 on three agents: lists, creates and scales scaling groups of
  * fake nodes.
  */
 export async function benchSenlinApi(
@@ -98,7 +98,7 @@ async function createCluster(agent: AgentProcess, name: string, desired_capacity
   return response;
 }
 
-/** Waits until the elastic cluster is `ACTIVE` with the given number of nodes. */
+/** Waits until the scaling group is `ACTIVE` with the given number of nodes. */
 async function untilActive(agent: AgentProcess, id: string, nodes: number): Promise<void> {
   let index = 0;
   for (;;) {

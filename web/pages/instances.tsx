@@ -10,7 +10,7 @@ import { Card, Empty, Item, Loaded, Page } from "#web/components/page-layout.tsx
 import { HostLink, Meter } from "#web/components/small-display-components.tsx";
 import { StatusBadge } from "#web/components/status-badge.tsx";
 
-import { sizeText } from "./elastic-cluster.tsx";
+import { sizeText } from "./scaling-group.tsx";
 
 export function Instances() {
   const query = useWatched(nativeRequest("GET /instances"));

@@ -1,4 +1,4 @@
-import type { Topic } from "#shared/registry/tables.ts";
+import { SCALING_GROUPS_TOPIC, GROUP_NODES_TOPIC, type Topic } from "#shared/registry/tables.ts";
 
 export interface RefreshTriggers {
   readonly topics: readonly Topic[];
@@ -17,7 +17,7 @@ const SERVICES: RefreshTriggers = { topics: ["serviceClusters", "members"], goss
 const INSTANCES: RefreshTriggers = { topics: ["instances", "jobs", "members"], gossip: true, everyMs: 5000 };
 const SCALING_GROUPS: RefreshTriggers = {
   ...INSTANCES,
-  topics: ["elasticClusters", "elasticNodes", "policies", "instances", "members"],
+  topics: [SCALING_GROUPS_TOPIC, GROUP_NODES_TOPIC, "policies", "instances", "members"],
 };
 
 /**
@@ -45,7 +45,10 @@ const WATCHABLE: Readonly<Record<string, RefreshTriggers>> = {
   "/muster/v1/instances/*/usage": { topics: ["instances"], everyMs: 5000 },
   "/muster/v1/elastic-clusters": SCALING_GROUPS,
   "/muster/v1/elastic-clusters/*": SCALING_GROUPS,
-  "/muster/v1/elastic-clusters/*/sizes": { topics: ["elasticClusters", "elasticNodes"], everyMs: 10_000 },
+  "/muster/v1/elastic-clusters/*/sizes": {
+    topics: [SCALING_GROUPS_TOPIC, GROUP_NODES_TOPIC],
+    everyMs: 10_000,
+  },
   "/muster/v1/logs/*?kind=agent&host=*&lines=100": { topics: [], logged: true, everyMs: 10_000 },
   "/muster/v1/logs/*?kind=database&host=*&lines=100": { topics: [], everyMs: 3000 },
   "/muster/v1/logs/*?kind=instance&host=*&lines=100": { topics: [], everyMs: 3000 },

@@ -11,7 +11,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import { groupOf } from "#shared/registry/queries/host-groups.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
-import type { NodeGroup } from "#shared/registry/records/host-group.ts";
+import type { HostGroup } from "#shared/registry/records/host-group.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
 
 import { READ_CLUSTER, WRITE, defineRoutes } from "./route-access.ts";
@@ -66,13 +66,13 @@ export const groupRoutes = defineRoutes("Hosts", (route, { commands, queries }, 
     });
 });
 
-export function requireGroup({ registry }: Queries, text: string): NodeGroup {
+export function requireGroup({ registry }: Queries, text: string): HostGroup {
   const group = registry.groups.get(text) ?? registry.groups.values().find(({ name }) => name === text);
   if (group === undefined) throw new AppError("group_not_found", { group: text });
   return group;
 }
 
-function toGroup({ registry }: Queries, history: IndexStamps, group: NodeGroup): Group {
+function toGroup({ registry }: Queries, history: IndexStamps, group: HostGroup): Group {
   const { uuid, name, allocPolicy, tags, createdAt, changedAt } = group;
   return {
     name,

@@ -18,10 +18,11 @@ import { listStoredBackups } from "./backup-lookup.ts";
 import { ADMIN_READ, defineRoutes, READ_CLUSTER, WRITE } from "./route-access.ts";
 import { architectureOf } from "#shared/instances/image-offers.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
+import { SCALING_GROUPS_TOPIC } from "#shared/registry/tables.ts";
 
 const READ_IMAGES: FastifyContextConfig = {
   ...READ_CLUSTER,
-  shows: { topics: ["images", "instances", "elasticClusters", "profiles", "jobs"], hasLiveData: true },
+  shows: { topics: ["images", "instances", SCALING_GROUPS_TOPIC, "profiles", "jobs"], hasLiveData: true },
 };
 const FILE_PATH = { pathParams: { checksum: "The file's SHA-256, in hex." } };
 

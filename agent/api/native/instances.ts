@@ -180,9 +180,9 @@ function savedSpecOf({ id, spec }: Found<InstanceBackup>): InstanceSpec {
 
 /** Maps the uuid of each instance in a scaling group to the group's name. */
 function scalingGroupNames({ registry }: Queries): ReadonlyMap<string, string | undefined> {
-  const { elasticNodes, elasticClusters } = registry;
+  const { groupNodes, scalingGroups } = registry;
   return new Map(
-    elasticNodes.values().map((one) => [one.instance, elasticClusters.get(one.cluster ?? "")?.name]),
+    groupNodes.values().map((one) => [one.instance, scalingGroups.get(one.cluster ?? "")?.name]),
   );
 }
 

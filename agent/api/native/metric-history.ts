@@ -36,7 +36,7 @@ export const metricHistoryRoutes = defineRoutes("Dashboard", (route, { queries, 
   route("GET /elastic-clusters/:id/sizes", config)
     .describe("listSizes", "Get the size history of a scaling group for the last day")
     .handle(async ({ params: { id } }) => {
-      if (queries.registry.elasticClusters.has(id)) return metricHistory.sizes(id);
+      if (queries.registry.scalingGroups.has(id)) return metricHistory.sizes(id);
       throw new AppError("not_found", { what: `the scaling group ${id}` });
     });
 });

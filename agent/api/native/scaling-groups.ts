@@ -6,9 +6,9 @@ import { writeContext } from "#agent/api/http/caller-context.ts";
 import { endIfDryRun } from "#agent/api/http/dry-run.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import type { ScalingGroupDetail, ScalingGroupSummary } from "#shared/contract/scaling-groups.ts";
-import { clusterSubject, orderJobSpec, type ActionRequest } from "#shared/elastic/action-job-specs.ts";
-import { balancerAddressesOf } from "#shared/elastic/balancer-backends.ts";
-import { profilesColocatedWith } from "#shared/elastic/colocation.ts";
+import { clusterSubject, orderJobSpec, type ActionRequest } from "#shared/scaling-groups/action-job-specs.ts";
+import { balancerAddressesOf } from "#shared/scaling-groups/balancer-backends.ts";
+import { profilesColocatedWith } from "#shared/scaling-groups/colocation.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { holdOfView, problemOf } from "#shared/instances/failover.ts";
 import { instanceViews, isRunning, type InstanceView } from "#shared/instances/status-views.ts";
@@ -28,30 +28,31 @@ import {
 import { requireAddressTargets } from "#shared/manifest/address-targets.ts";
 import { requireReferences } from "#shared/manifest/workload-references.ts";
 import { whyAddressIsNeeded } from "#shared/registry/queries/addresses.ts";
-import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
+import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import { behaviorOf } from "#shared/registry/queries/group-behavior.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
-import { type ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
-import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import { type ScalingGroup } from "#shared/registry/records/scaling-group.ts";
+import type { GroupNode } from "#shared/registry/records/group-node.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
 import { requireCertificate } from "./https-certificates.ts";
 import { JOB_NOTE } from "./jobs.ts";
 import { applyManifest } from "./manifest-applier.ts";
 import { defineRoutes, OPERATE, READ_CLUSTER, WRITE } from "./route-access.ts";
-import { healthCheckOf } from "#shared/elastic/health-check.ts";
-import { groupReasonOf, nodeReasonOf } from "#shared/elastic/plain-reasons.ts";
+import { healthCheckOf } from "#shared/scaling-groups/health-check.ts";
+import { groupReasonOf, nodeReasonOf } from "#shared/scaling-groups/plain-reasons.ts";
 import { creationJob, recoveryJob, resizeJob, restartJob, rollbackJob } from "#shared/manifest/group-jobs.ts";
 import { isLeaving, isReconcilable, isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import { namesOf } from "#shared/model/https.ts";
 import { describeHealth } from "#shared/model/health.ts";
 import { groupStartSteps } from "#shared/instances/start-by-name.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
+import { SCALING_GROUPS_TOPIC, GROUP_NODES_TOPIC } from "#shared/registry/tables.ts";
 import { submitJob } from "./submit-job.ts";
 
 const READ_GROUPS: FastifyContextConfig = {
   ...READ_CLUSTER,
-  shows: { topics: ["elasticClusters", "elasticNodes", "instances", "policies", "members"] },
+  shows: { topics: [SCALING_GROUPS_TOPIC, GROUP_NODES_TOPIC, "instances", "policies", "members"] },
 };
 /** A shorter start of an ID can be a name, such as `db`, and would select another group once that one is deleted. */
 const ID_PREFIX_CHARS_MIN = 8;
@@ -68,7 +69,7 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
   const submit = async (
     request: FastifyRequest,
     reply: Pick<FastifyReply, "code">,
-    { id }: Pick<ElasticCluster, "id">,
+    { id }: Pick<ScalingGroup, "id">,
     specOf: (action: ActionRequest) => JobSpec,
     inputs = {},
   ) => {
@@ -81,9 +82,9 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
   route("GET /elastic-clusters", READ_GROUPS)
     .describe("listScalingGroups", "List scaling groups")
     .handle(async () => {
-      const { elasticClusters, elasticNodes } = queries.registry;
-      const nodes = Map.groupBy(elasticNodes.values(), ({ cluster }) => cluster);
-      const groups = [...elasticClusters.values()].toSorted((a, b) => byText(a.name, b.name));
+      const { scalingGroups, groupNodes } = queries.registry;
+      const nodes = Map.groupBy(groupNodes.values(), ({ cluster }) => cluster);
+      const groups = [...scalingGroups.values()].toSorted((a, b) => byText(a.name, b.name));
       const running = runningInstances(queries);
       return {
         elastic_clusters: groups.map((one) => toSummary(queries, one, nodes.get(one.id) ?? [], running)),
@@ -99,7 +100,7 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
       const { name, ...spec } = request.body;
-      if (queries.registry.elasticClusters.values().some((one) => one.name === name))
+      if (queries.registry.scalingGroups.values().some((one) => one.name === name))
         throw new AppError("elastic_refused", { reason: `scaling group ${name} already exists` });
       const reconciles = isReconcilable(queries.registry, undefined);
       const group = defineScalingGroup(queries, [], spec, { before: null, reconciles });
@@ -205,8 +206,8 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
     });
 });
 
-function requireGroup({ registry: { elasticClusters } }: Queries, text: string): ElasticCluster {
-  const all = [...elasticClusters.values()];
+function requireGroup({ registry: { scalingGroups } }: Queries, text: string): ScalingGroup {
+  const all = [...scalingGroups.values()];
   const named = all.filter(({ id, name }) => id === text || name === text);
   const isPrefix = named.length === 0 && text.length >= ID_PREFIX_CHARS_MIN;
   const [found, other] = isPrefix ? all.filter(({ id }) => id.startsWith(text.toLowerCase())) : named;
@@ -240,8 +241,8 @@ function currentStatus(queries: Queries, status: string, reason: string) {
 
 function toSummary(
   queries: Queries,
-  group: ElasticCluster,
-  nodes: readonly ElasticNode[],
+  group: ScalingGroup,
+  nodes: readonly GroupNode[],
   running: ReadonlySet<string>,
 ): ScalingGroupSummary {
   const { id, name, status, desired, minSize, maxSize } = group;
@@ -258,7 +259,7 @@ function toSummary(
   };
 }
 
-function toDetail(queries: Queries, group: ElasticCluster): ScalingGroupDetail {
+function toDetail(queries: Queries, group: ScalingGroup): ScalingGroupDetail {
   const { registry } = queries;
   const nodes = nodesOfCluster(registry, group.id);
   const own = nodes.flatMap((node) => registry.instances.get(node.instance) ?? []);
@@ -316,7 +317,7 @@ function toObserved(queries: Queries, view: InstanceView) {
 }
 
 /** Muster's own profile type calls its image `system`; Senlin's types call it `image`. */
-function imageOf(queries: Queries, profile: ElasticCluster["previous"]): string | null {
+function imageOf(queries: Queries, profile: ScalingGroup["previous"]): string | null {
   const { system, image = system } = (profile?.spec["properties"] ?? {}) as Readonly<Record<string, unknown>>;
   return typeof image === "string" ? pinImage(queries, image).system : null;
 }

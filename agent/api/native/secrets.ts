@@ -9,6 +9,7 @@ import { findReferences } from "#shared/instances/image-and-secret-references.ts
 import { secretContext } from "#shared/registry/records/secret.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
+import { SCALING_GROUPS_TOPIC } from "#shared/registry/tables.ts";
 
 import { requireFitsSites } from "./https-certificates.ts";
 import { defineRoutes, READ_CLUSTER, WRITE } from "./route-access.ts";
@@ -16,7 +17,10 @@ import { defineRoutes, READ_CLUSTER, WRITE } from "./route-access.ts";
 const SECRETS = { topic: "secrets", id: "" } as const;
 const READ_SECRETS: FastifyContextConfig = {
   ...READ_CLUSTER,
-  shows: { topics: ["secrets", "instances", "elasticClusters", "profiles", "jobs"], target: () => SECRETS },
+  shows: {
+    topics: ["secrets", "instances", SCALING_GROUPS_TOPIC, "profiles", "jobs"],
+    target: () => SECRETS,
+  },
 };
 const SECRET_PATH = { pathParams: { name: "Name of a secret." } };
 

@@ -4,6 +4,7 @@ import { certificateStatusesOf, type SiteCertificateStatus } from "#shared/acme/
 import { ACCEPT_TERMS_COMMAND } from "#shared/acme/settings.ts";
 import type { SiteCertificate } from "#shared/contract/certificates.ts";
 import { AppError } from "#shared/errors/app-error.ts";
+import { SCALING_GROUPS_TOPIC } from "#shared/registry/tables.ts";
 
 import { defineRoutes, OPERATE, READ_CLUSTER } from "./route-access.ts";
 
@@ -20,7 +21,7 @@ export const siteCertificateRoutes = defineRoutes("Certificates of sites", (rout
 
   route("GET /certificates", {
     ...READ_CLUSTER,
-    shows: { topics: ["siteCertificates", "secrets", "elasticClusters", "instances"], hasLiveData: true },
+    shows: { topics: ["siteCertificates", "secrets", SCALING_GROUPS_TOPIC, "instances"], hasLiveData: true },
   })
     .describe("listCertificates", "List the certificate of each host name that a site has")
     .handle(async () => ({ certificates: list() }));

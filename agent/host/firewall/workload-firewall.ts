@@ -30,14 +30,14 @@ import type { IssueObservation } from "#shared/issues/issue-tracking.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { tryParseJson } from "#shared/lib/json.ts";
-import type { Topic } from "#shared/registry/tables.ts";
+import { SCALING_GROUPS_TOPIC, type Topic } from "#shared/registry/tables.ts";
 
 const TOPICS: readonly Topic[] = [
   "members",
   "nodes",
   "replicaSets",
   "instances",
-  "elasticClusters",
+  SCALING_GROUPS_TOPIC,
   "policies",
 ];
 /** A new member's first packet may precede its rule. It is dropped, so TCP repeats it a second later. */

@@ -3,15 +3,15 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { hasActiveSiblingElsewhere } from "#shared/elastic/active-siblings.ts";
-import { updateTimingOf } from "#shared/elastic/update-timing.ts";
+import { hasActiveSiblingElsewhere } from "#shared/scaling-groups/active-siblings.ts";
+import { updateTimingOf } from "#shared/scaling-groups/update-timing.ts";
 import { liveReportOf } from "#shared/instances/cluster-view.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { SHUTDOWN_HANDOVER_MS_MAX, SHUTDOWN_MS_MAX, SHUTDOWN_SILENCE_MS_MAX } from "#shared/lib/limits.ts";
 import type { ShutdownNotice } from "#shared/model/shutdown-notice.ts";
 import type { HostInstances } from "#shared/model/instance-reports.ts";
-import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
-import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
+import type { GroupNode } from "#shared/registry/records/group-node.ts";
 
 const POLL_MS = 100;
 const TRANSFER_ATTEMPT_MS = 5000;
@@ -26,8 +26,8 @@ interface Deps {
   readonly handOverPrimaries: (isStaying: (peer: MemberId) => boolean, signal: AbortSignal) => Promise<void>;
   /** Whether the load balancer of a host that `isAsked` may still have requests for a node. Never waits. */
   readonly hasRequests: (
-    cluster: ElasticCluster,
-    node: ElasticNode,
+    cluster: ScalingGroup,
+    node: GroupNode,
     isAsked: (peer: MemberId) => boolean,
   ) => boolean;
 }
@@ -115,13 +115,13 @@ export class HostShutdown {
   }
 
   /** Takes nodes out of all load balancers, and waits for their requests as long as their groups allow. */
-  async #drain(nodes: readonly ElasticNode[], signal: AbortSignal): Promise<void> {
+  async #drain(nodes: readonly GroupNode[], signal: AbortSignal): Promise<void> {
     const { registry, clock, log, hasRequests } = this.#deps;
     for (const { instance } of nodes) this.#withdrawn.add(instance);
     for (const listener of this.#listeners) listener();
     const startedMs = clock.monotonicMs();
-    const isAwaited = (node: ElasticNode): boolean => {
-      const group = registry.state.elasticClusters.get(node.cluster ?? "");
+    const isAwaited = (node: GroupNode): boolean => {
+      const group = registry.state.scalingGroups.get(node.cluster ?? "");
       if (group === undefined || !hasRequests(group, node, (peer) => this.#isResponding(peer))) return false;
       if (clock.monotonicMs() - startedMs < updateTimingOf(registry.state, group).drainS * 1000) return true;
       log.warn({ instance: node.name }, "an instance still has requests at the end of its drain timeout");
@@ -131,9 +131,9 @@ export class HostShutdown {
       await clock.sleep(POLL_MS, signal);
   }
 
-  #ownNodes(): readonly ElasticNode[] {
-    const { elasticNodes, instances } = this.#deps.registry.state;
-    return elasticNodes
+  #ownNodes(): readonly GroupNode[] {
+    const { groupNodes, instances } = this.#deps.registry.state;
+    return groupNodes
       .values()
       .filter(({ instance, port }) => port !== null && instances.get(instance)?.host === this.#deps.self)
       .toArray();

@@ -43,7 +43,7 @@ import { captureVolumes, type VolumeCaptureDeps } from "./capture-volumes.ts";
 import type { SnapshotOptions } from "#agent/instances/drivers/qemu/disk-snapshots.ts";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { settingsForBackup, specForBackup } from "#shared/manifest/saved-specs.ts";
-import { elasticNodeOf } from "#shared/registry/queries/elastic-clusters.ts";
+import { groupNodeOf } from "#shared/registry/queries/scaling-groups.ts";
 
 /** The schedule takes one backup at a time, so a requested snapshot need not wait for it. */
 const CONCURRENT_BACKUPS_MAX = 2;
@@ -256,7 +256,7 @@ export class InstanceBackups implements AsyncDisposable {
     const { kind, disks } = instance;
     const { isVm } = INSTANCE_KINDS[kind];
     const deps = { ...this.#deps, whileUndisturbed: this.#whileUndisturbed.bind(this) };
-    const group = elasticNodeOf(deps.registry.state, instance.uuid)?.cluster;
+    const group = groupNodeOf(deps.registry.state, instance.uuid)?.cluster;
     const { files, guest } = isVm
       ? await captureVm(deps, instance, into, options)
       : await captureVolumes(deps, instance, into, { ...options, pauseS: this.#pauseS });

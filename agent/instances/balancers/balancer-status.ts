@@ -1,9 +1,9 @@
 import type { Clock } from "#agent/ports/clock.ts";
 import type { BalancerTraffic } from "#agent/ports/instances.ts";
 import type { Log } from "#agent/ports/log.ts";
-import type { Pool } from "#shared/elastic/haproxy/config.ts";
-import type { Statistics } from "#shared/elastic/haproxy/replies.ts";
-import { HTTP_FRONTEND_NAME } from "#shared/elastic/haproxy/site-frontends.ts";
+import type { Pool } from "#shared/scaling-groups/haproxy/config.ts";
+import type { Statistics } from "#shared/scaling-groups/haproxy/replies.ts";
+import { HTTP_FRONTEND_NAME } from "#shared/scaling-groups/haproxy/site-frontends.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import {
   BALANCER_FAILURE_CHARS_MAX,

@@ -1,6 +1,6 @@
 import { conflictingListener, listenerFor, listenersOn } from "#agent/host/supervision/listening-sockets.ts";
 import { portBindError } from "#agent/host/supervision/port-bind-check.ts";
-import { nameOfBind, type Bind, type Frontend } from "#shared/elastic/haproxy/config.ts";
+import { nameOfBind, type Bind, type Frontend } from "#shared/scaling-groups/haproxy/config.ts";
 import type { BalancerReport } from "#shared/model/balancer-report.ts";
 
 /** The errors of a host without IPv6, where an additional IPv6 listener is not missed. */

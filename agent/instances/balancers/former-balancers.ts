@@ -6,9 +6,9 @@ import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
-import { CONFIG_FILE, type Bind } from "#shared/elastic/haproxy/config.ts";
-import { poolOfPort } from "#shared/elastic/haproxy/port-frontends.ts";
-import type { Slot } from "#shared/elastic/haproxy/replies.ts";
+import { CONFIG_FILE, type Bind } from "#shared/scaling-groups/haproxy/config.ts";
+import { poolOfPort } from "#shared/scaling-groups/haproxy/port-frontends.ts";
+import type { Slot } from "#shared/scaling-groups/haproxy/replies.ts";
 import { PLAIN_UUID } from "#shared/registry/records/shared-field-schemas.ts";
 import { askCurrentWorker, findWorkers, type BusySlots, type Worker } from "./haproxy-sockets.ts";
 

@@ -1,7 +1,12 @@
 import { addAbortSignal } from "node:stream";
 
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
-import { ADMIN_SOCKET, MASTER_SOCKET, UNUSED_PORT, type Bind } from "#shared/elastic/haproxy/config.ts";
+import {
+  ADMIN_SOCKET,
+  MASTER_SOCKET,
+  UNUSED_PORT,
+  type Bind,
+} from "#shared/scaling-groups/haproxy/config.ts";
 import {
   keyOfSlot,
   parseBinds,
@@ -12,7 +17,7 @@ import {
   parseWorkerPids,
   type Slot,
   type Statistics,
-} from "#shared/elastic/haproxy/replies.ts";
+} from "#shared/scaling-groups/haproxy/replies.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
 
 const COMMAND_TIMEOUT_MS = 2000;

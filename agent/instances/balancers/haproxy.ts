@@ -16,9 +16,14 @@ import {
   STATE_FILE,
   type HaproxyPlan,
   type Pool,
-} from "#shared/elastic/haproxy/config.ts";
-import { keyOfSlot, parseReloads, serverStateFile, type Slot } from "#shared/elastic/haproxy/replies.ts";
-import { isOutgrown, serversOf, slotUpdateCommands } from "#shared/elastic/haproxy/slots.ts";
+} from "#shared/scaling-groups/haproxy/config.ts";
+import {
+  keyOfSlot,
+  parseReloads,
+  serverStateFile,
+  type Slot,
+} from "#shared/scaling-groups/haproxy/replies.ts";
+import { isOutgrown, serversOf, slotUpdateCommands } from "#shared/scaling-groups/haproxy/slots.ts";
 import type { BalancerReport } from "#shared/model/balancer-report.ts";
 import { bindableFrontends } from "./bindable-frontends.ts";
 import type { FormerBalancer, FormerBalancers } from "./former-balancers.ts";

@@ -9,10 +9,10 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Secrets } from "#agent/ports/database-logins.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { poolsOfGroup } from "#shared/elastic/haproxy/host-plan.ts";
+import { poolsOfGroup } from "#shared/scaling-groups/haproxy/host-plan.ts";
 import { isKind } from "#shared/errors/app-error.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
-import type { Topic } from "#shared/registry/tables.ts";
+import { SCALING_GROUPS_TOPIC, GROUP_NODES_TOPIC, type Topic } from "#shared/registry/tables.ts";
 import { BalancerStatus, type StatusDeps } from "./balancer-status.ts";
 import { DesiredSetup, type BalancerOptions, type DesiredSetupDeps } from "./desired-setup.ts";
 import { FormerBalancers, OWN_KEY } from "./former-balancers.ts";
@@ -22,8 +22,8 @@ import type { OpenRequests } from "./open-requests.ts";
 
 /** Registry topics that determine HAProxy's configuration and backends. */
 const TOPICS: readonly Topic[] = [
-  "elasticClusters",
-  "elasticNodes",
+  SCALING_GROUPS_TOPIC,
+  GROUP_NODES_TOPIC,
   "instances",
   "members",
   "addresses",

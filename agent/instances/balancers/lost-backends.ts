@@ -4,8 +4,8 @@ import type { Log } from "#agent/ports/log.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { probePort } from "#agent/lib/probe-port.ts";
-import type { Backend } from "#shared/elastic/balancer-backends.ts";
-import { keyOfSlot } from "#shared/elastic/haproxy/replies.ts";
+import type { Backend } from "#shared/scaling-groups/balancer-backends.ts";
+import { keyOfSlot } from "#shared/scaling-groups/haproxy/replies.ts";
 import type { BusySlots } from "./haproxy-sockets.ts";
 import type { Haproxy } from "./haproxy.ts";
 

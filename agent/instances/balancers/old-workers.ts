@@ -1,6 +1,6 @@
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
-import { REPLACED_FILE } from "#shared/elastic/haproxy/config.ts";
+import { REPLACED_FILE } from "#shared/scaling-groups/haproxy/config.ts";
 import type { Worker } from "./haproxy-sockets.ts";
 
 /** Each takes about 10 MB. */

@@ -5,10 +5,10 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { backendOf, balancerHostsOf, type Backend } from "#shared/elastic/balancer-backends.ts";
+import { backendOf, balancerHostsOf, type Backend } from "#shared/scaling-groups/balancer-backends.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
-import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
+import type { GroupNode } from "#shared/registry/records/group-node.ts";
 
 const POLL_EVERY_MS = 200;
 const REQUEST_TIMEOUT_MS = 5000;
@@ -58,7 +58,7 @@ export class OpenRequests {
   }
 
   /** Returns whether a host that `isAsked` may still have requests for a node. Never waits. */
-  hasRequests(cluster: ElasticCluster, node: ElasticNode, isAsked = (_peer: MemberId) => true): boolean {
+  hasRequests(cluster: ScalingGroup, node: GroupNode, isAsked = (_peer: MemberId) => true): boolean {
     const { registry, membership, clock } = this.#deps;
     const view = { registry: registry.state, membership };
     const nowMs = clock.monotonicMs();

@@ -3,7 +3,7 @@ import { parseServerCertificate, type ServerCertificate } from "#agent/lib/serve
 import type { Secrets } from "#agent/ports/database-logins.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { certificateFileOf } from "#shared/elastic/haproxy/site-frontends.ts";
+import { certificateFileOf } from "#shared/scaling-groups/haproxy/site-frontends.ts";
 import { namesOf } from "#shared/model/https.ts";
 import { storedCertificateOf } from "#shared/registry/queries/site-certificates.ts";
 import { certificateSourcesOf, type Site } from "#shared/registry/queries/sites.ts";

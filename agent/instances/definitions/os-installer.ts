@@ -10,7 +10,7 @@ import type { InstallOsRequest } from "#agent/ports/privileged.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { isAllowedScriptVariable, readDefinition } from "#agent/privileged/os-definitions.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { paramsOf } from "#shared/elastic/profile-instance-template.ts";
+import { paramsOf } from "#shared/scaling-groups/profile-instance-template.ts";
 import { resolveNic } from "#shared/instances/nics.ts";
 import { osScriptVariables, parametersFor } from "#shared/instances/os-definitions.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";

@@ -1,5 +1,5 @@
 import type { Registry } from "#agent/ports/registry.ts";
-import { nextImageOf } from "#shared/elastic/next-image.ts";
+import { nextImageOf } from "#shared/scaling-groups/next-image.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { INSTANCE_WHY_CHARS_MAX, type InstanceReport } from "#shared/model/instance-reports.ts";
 

@@ -171,10 +171,10 @@ export class HistoryRecorder implements RecentHistory, Disposable {
   }
 
   #recordSizes(): void {
-    const { elasticClusters, elasticNodes } = this.#deps.registry.state;
+    const { scalingGroups, groupNodes } = this.#deps.registry.state;
     const ms = this.#deps.clock.monotonicMs();
-    const members = Map.groupBy(elasticNodes.values(), ({ cluster }) => cluster);
-    const sizes = elasticClusters.keys().map((id) => {
+    const members = Map.groupBy(groupNodes.values(), ({ cluster }) => cluster);
+    const sizes = scalingGroups.keys().map((id) => {
       const nodes = members.get(id)?.length ?? 0;
       const known = this.#sizes.get(id) ?? [];
       const all = known.at(-1)?.nodes === nodes ? known : [...known, { ms, nodes }];

@@ -17,8 +17,8 @@ import {
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
 import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
-import { elasticNodeOf } from "#shared/registry/queries/elastic-clusters.ts";
-import { instanceCheckOf } from "#shared/elastic/health-check.ts";
+import { groupNodeOf } from "#shared/registry/queries/scaling-groups.ts";
+import { instanceCheckOf } from "#shared/scaling-groups/health-check.ts";
 
 /** Minimum and maximum intervals for listing manual backups, which only jobs create. */
 const LIST_EVERY_MS = { afterJob: 900, idle: 3_600_000 };
@@ -65,7 +65,7 @@ export function unhealthyInstances({ registry: { state }, self, instances }: Che
     const instance = state.instances.get(uuid);
     if (health === undefined || instance?.host !== self) return [];
     if (health.state === "passing" && health.why === "") return [];
-    const node = elasticNodeOf(state, uuid);
+    const node = groupNodeOf(state, uuid);
     if (node === undefined ? health.state !== "failing" : node.work !== null) return [];
     // With the default times, status starts to confirm an issue at the first failed check, since three timeouts would
     // exceed its 15 s. Other checks get all their retries.

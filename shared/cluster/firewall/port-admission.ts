@@ -2,7 +2,7 @@ import { Type, type Static } from "typebox";
 
 import { freePorts, NODE_PORTS, portOf } from "#shared/databases/plans/port-allocation.ts";
 import { privatePortsOf } from "#shared/databases/proxy/private-ports.ts";
-import { balancerOf } from "#shared/elastic/health-check.ts";
+import { balancerOf } from "#shared/scaling-groups/health-check.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { INSTANCE_PORTS, requestedPortOf } from "#shared/instances/fixed-ports.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -83,7 +83,7 @@ export function guardedPortsOf(
   ]);
   const published = [
     ...instancesOn(registry, self).instances.map((one) => requestedPortOf(one)),
-    ...registry.elasticClusters.values().map((group) => balancerOf(registry, group)?.port),
+    ...registry.scalingGroups.values().map((group) => balancerOf(registry, group)?.port),
     ...registry.replicaSets.values().flatMap(({ port, readPort }) => [port, readPort]),
   ];
   for (const port of published) ports.delete(port ?? 0);

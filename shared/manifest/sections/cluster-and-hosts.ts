@@ -19,7 +19,7 @@ import {
   SETTINGS_DEFAULT,
   type ClusterInfo,
 } from "#shared/registry/records/cluster.ts";
-import type { NodeGroup } from "#shared/registry/records/host-group.ts";
+import type { HostGroup } from "#shared/registry/records/host-group.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { sortedTags } from "#shared/registry/records/shared-field-schemas.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -69,7 +69,7 @@ function describeGroup({
   tags = [],
   instancePolicy = {},
   hostParameters = {},
-}: Partial<NodeGroup>) {
+}: Partial<HostGroup>) {
   return {
     alloc_policy: allocPolicy,
     instance_policy: instancePolicy,
@@ -79,7 +79,7 @@ function describeGroup({
 }
 
 /** Includes the default group even while no host is in it. */
-export function findGroup(state: State, name: string): NodeGroup | undefined {
+export function findGroup(state: State, name: string): HostGroup | undefined {
   return [...allGroups(state), groupOf(state, {})].find((one) => one?.name === name);
 }
 

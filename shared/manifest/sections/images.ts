@@ -130,11 +130,11 @@ export function planImage(
 
 /** Returns the cluster as the job's deletions find it. They follow the rollouts, which a draft leaves unsettled. */
 function afterRollouts({ view, state, awaitedGroups }: Draft): ClusterView {
-  const groups = state.elasticClusters.values().map((group) => {
+  const groups = state.scalingGroups.values().map((group) => {
     const settles = isReconciled(group) && awaitedGroups.has(group.id);
     return [group.id, settles ? withStableRelease(state, group) : group] as const;
   });
-  return { ...view, registry: { ...state, elasticClusters: new Map(groups) } };
+  return { ...view, registry: { ...state, scalingGroups: new Map(groups) } };
 }
 
 /** `NAME` stands for an image's newest version, and `NAME+N` for one that never changes. */

@@ -1,6 +1,6 @@
 import type { ManifestChange } from "#shared/contract/manifest.ts";
 import type { ScalingGroupSpec } from "#shared/contract/scaling-groups.ts";
-import { clusterOrderStep } from "#shared/elastic/action-job-specs.ts";
+import { clusterOrderStep } from "#shared/scaling-groups/action-job-specs.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import { requireAddressTargets } from "#shared/manifest/address-targets.ts";
 import { beforeReleaseSteps } from "#shared/manifest/before-release.ts";
@@ -14,8 +14,8 @@ import {
 } from "#shared/manifest/scaling-group-spec.ts";
 import { compact, diff, requireUnchanged, sortedMap, type Section } from "#shared/manifest/section.ts";
 import { requireReferences, shortImageName } from "#shared/manifest/workload-references.ts";
-import { clustersNamed, nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
-import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import { clustersNamed, nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { asPolicies, shortened, type ShortGroup } from "#shared/manifest/group-shorthand.ts";
 import { namedInheritedFields, withInheritedValues } from "#shared/manifest/inherited-behavior.ts";
@@ -25,15 +25,15 @@ import { isReconcilable, ownedId, unusedSpecsOf } from "#shared/registry/queries
 import { defineVolumes, parseVolumes } from "#shared/manifest/instance-spec.ts";
 import { isSet } from "#shared/model/instance-fields.ts";
 import { hasVolumes } from "#shared/registry/queries/instance-volumes.ts";
-import { allocationRequestOf } from "#shared/elastic/template-allocation-request.ts";
+import { allocationRequestOf } from "#shared/scaling-groups/template-allocation-request.ts";
 import { unbackedVolumeNotes } from "#shared/instances/unbacked-volumes.ts";
 import type { Steps } from "#shared/lib/time-slicing.ts";
 
 const KIND = "scaling group";
 
 /** The Senlin API allows several clusters of one name. A manifest cannot describe those, and leaves them alone. */
-const clustersByName = ({ elasticClusters }: Readonly<RegistryState>) =>
-  Map.groupBy(elasticClusters.values(), ({ name }) => name);
+const clustersByName = ({ scalingGroups }: Readonly<RegistryState>) =>
+  Map.groupBy(scalingGroups.values(), ({ name }) => name);
 
 export function* planGroup(
   draft: Draft,
@@ -119,7 +119,7 @@ export function* planGroup(
 /** Naming an inherited value is a change, except in an export, which only repeats it. */
 function changedFields(
   registry: Readonly<RegistryState>,
-  cluster: ElasticCluster,
+  cluster: ScalingGroup,
   {
     before,
     desired,
@@ -139,7 +139,7 @@ function changedFields(
 /** Counts the instances that an unfinished update has left on another of the cluster's own profiles, or not ready. */
 function countOutdated(
   state: Readonly<RegistryState>,
-  { id, profile: current, desiredState }: ElasticCluster,
+  { id, profile: current, desiredState }: ScalingGroup,
 ): number {
   const isUnproven =
     desiredState !== undefined && (desiredState.stable === null || desiredState.rollout !== null);
@@ -168,7 +168,7 @@ export const scalingGroupsSection: Section = {
     const repeated = all.flatMap(([name, clusters]) => (clusters.length > 1 ? [name] : []));
     if (repeated.length > 0)
       notes.push(`Scaling groups that share a name are omitted: ${formatNameList(repeated)}.`);
-    if (registry.receivers.size > 0 || registry.elasticNodes.values().some(({ cluster }) => cluster === null))
+    if (registry.receivers.size > 0 || registry.groupNodes.values().some(({ cluster }) => cluster === null))
       notes.push("Senlin receivers, and Senlin nodes outside a scaling group, are omitted.");
     const entries = all.flatMap(([name, [cluster, other]]) => {
       if (cluster === undefined || other !== undefined) return [];

@@ -1,12 +1,12 @@
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import type { WorkloadAddress } from "#shared/registry/records/address.ts";
-import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { instanceNamed, isStandalone } from "./instances.ts";
 import { isReconciled, type ReconciledGroup } from "./reconciled-groups.ts";
 import { usersOfAddresses, usersOfNames } from "./workload-references.ts";
-import { clustersNamed } from "./elastic-clusters.ts";
+import { clustersNamed } from "./scaling-groups.ts";
 
 type State = Readonly<RegistryState>;
 
@@ -28,13 +28,13 @@ export function standaloneNamed(state: State, name: string): Instance | undefine
 /** Returns a group's address, or undefined if nothing needs one. */
 export function addressOfGroup(
   { addresses }: Pick<State, "addresses">,
-  group: ElasticCluster,
+  group: ScalingGroup,
 ): WorkloadAddress | undefined {
   return isReconciled(group) ? addresses.get(group.name) : undefined;
 }
 
 /** Returns why a group or an instance must keep its name and stay, or null if no other workload has its address. */
-export function whyAddressIsNeeded(state: State, workload: ElasticCluster | Instance): string | null {
+export function whyAddressIsNeeded(state: State, workload: ScalingGroup | Instance): string | null {
   const { name } = workload;
   const users = (usersOfAddresses(state).get(name) ?? []).filter((user) => user !== name);
   const target = users.length === 0 ? null : addressTargetOf(state, name);

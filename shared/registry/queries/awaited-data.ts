@@ -2,9 +2,10 @@ import { defineIndex } from "#shared/lib/indexed-map.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { GROUP_NODES_TOPIC } from "#shared/registry/tables.ts";
 import { addressTargetOf } from "./addresses.ts";
 import { enginesByUuid } from "./database-nodes.ts";
-import { nodesOfCluster } from "./elastic-clusters.ts";
+import { nodesOfCluster } from "./scaling-groups.ts";
 import { diskOwnerOf, hasLocalDisks } from "./instances.ts";
 import { shardingRoleOf, shardsOf } from "./sharding.ts";
 import { targetsOf } from "./workload-references.ts";
@@ -57,8 +58,8 @@ const graphs = new WeakMap<object, { readonly key: string; readonly graph: DataG
 
 /** Thousands of instances ask about the same few workloads, so the results last until the registry changes. */
 function graphOf(state: State): DataGraph {
-  const { instances, members, masters, replicaSets, elasticNodes } = state.topicVersions;
-  const key = [instances, members, masters, replicaSets, elasticNodes].join();
+  const { instances, members, masters, replicaSets, [GROUP_NODES_TOPIC]: groupNodes } = state.topicVersions;
+  const key = [instances, members, masters, replicaSets, groupNodes].join();
   const known = graphs.get(state);
   if (known?.key === key) return known.graph;
   const graph = new DataGraph(state);

@@ -3,14 +3,14 @@ import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
-import { elasticNodeOf } from "./elastic-clusters.ts";
+import { groupNodeOf } from "./scaling-groups.ts";
 import { isCreatedAtLevelSix } from "./private-ports.ts";
 
 type State = Readonly<RegistryState>;
 
 /** Whether an instance, or its scaling group, already had disks before `SINCE.volumeBackups`. */
 export function hasOldDisks(state: State, instance: Instance): boolean {
-  const group = state.elasticClusters.get(elasticNodeOf(state, instance.uuid)?.cluster ?? "");
+  const group = state.scalingGroups.get(groupNodeOf(state, instance.uuid)?.cluster ?? "");
   if (instance.hasNewDisks || group?.desiredState?.hasNewDisks) return false;
   return !isCreatedAtLevelSix(state, group?.initAt ?? instance.createdAt);
 }

@@ -1,10 +1,10 @@
 import { DISK_TEMPLATES } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { elasticNodeOf } from "./elastic-clusters.ts";
+import { groupNodeOf } from "./scaling-groups.ts";
 import { behaviorOf } from "./group-behavior.ts";
 
-type State = Pick<RegistryState, "instances" | "elasticNodes" | "elasticClusters">;
+type State = Pick<RegistryState, "instances" | "groupNodes" | "scalingGroups">;
 
 /**
  * Whether an instance must not run beside a successor. Its host then starts it only with a quorum, and stops it without
@@ -13,7 +13,7 @@ type State = Pick<RegistryState, "instances" | "elasticNodes" | "elasticClusters
  * This is the goal. The leader goes by what the host has confirmed: `Instance.unfencedAt`.
  */
 export function needsFence(state: State, { uuid, diskTemplate, nics, migration }: Instance): boolean {
-  const group = state.elasticClusters.get(elasticNodeOf(state, uuid)?.cluster ?? "");
+  const group = state.scalingGroups.get(groupNodeOf(state, uuid)?.cluster ?? "");
   if (group === undefined || group.desired <= 1 || behaviorOf(group).exclusive) return true;
   const { isShared, isMirrored } = DISK_TEMPLATES[diskTemplate];
   return isShared || isMirrored || nics.some(({ ip }) => ip !== null) || migration !== undefined;

@@ -1,7 +1,7 @@
 import type { BehaviorField, RestartPolicy } from "#shared/registry/records/desired-state.ts";
-import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { elasticNodeOf } from "./elastic-clusters.ts";
+import { groupNodeOf } from "./scaling-groups.ts";
 
 /** What a scaling group does without being asked, in the fields of a manifest. */
 export interface GroupBehavior {
@@ -15,7 +15,7 @@ export const DEFAULT_BEHAVIOR: GroupBehavior = { exclusive: false, restart: "alw
 /** The behavior of a group that is not reconciled, which every group had up to 0.4.0. */
 export const SCRIPTED_BEHAVIOR = { exclusive: true, restart: "on-failure", auto_replace: false } as const;
 
-export function behaviorOf(group: Pick<ElasticCluster, "desiredState"> | undefined): GroupBehavior {
+export function behaviorOf(group: Pick<ScalingGroup, "desiredState"> | undefined): GroupBehavior {
   if (group?.desiredState === undefined) return SCRIPTED_BEHAVIOR;
   const { isExclusive, restart, autoReplace, inherited = [] } = group.desiredState;
   const fallback = <F extends BehaviorField>(field: F): GroupBehavior[F] =>
@@ -29,9 +29,9 @@ export function behaviorOf(group: Pick<ElasticCluster, "desiredState"> | undefin
 
 /** Whether an instance's host starts it again after it has exited with code 0. */
 export function restartsAlways(
-  state: Pick<RegistryState, "instances" | "elasticNodes" | "elasticClusters">,
+  state: Pick<RegistryState, "instances" | "groupNodes" | "scalingGroups">,
   instance: string,
 ): boolean {
-  const group = state.elasticClusters.get(elasticNodeOf(state, instance)?.cluster ?? "");
+  const group = state.scalingGroups.get(groupNodeOf(state, instance)?.cluster ?? "");
   return behaviorOf(group).restart === "always";
 }

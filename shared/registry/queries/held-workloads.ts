@@ -1,11 +1,11 @@
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import { oneOffOwnerOf } from "#shared/model/before-release.ts";
-import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { addressTargetOf } from "./addresses.ts";
 import { awaitedReferences, awaitsDisks, markedInstances, wasRecovered } from "./awaited-data.ts";
-import { elasticNodeOf, nodesOfCluster } from "./elastic-clusters.ts";
+import { groupNodeOf, nodesOfCluster } from "./scaling-groups.ts";
 
 // Why a recovered cluster does not start a workload. A hold prevents starts, and stops nothing that runs.
 
@@ -25,7 +25,7 @@ export function holdOf(state: State, instance: Instance): Hold | null {
   const target = owner === undefined ? null : addressTargetOf(state, owner);
   if (target !== null)
     return "group" in target ? groupHoldOf(state, target.group) : holdOf(state, target.instance);
-  const group = elasticNodeOf(state, instance.uuid)?.cluster ?? "";
+  const group = groupNodeOf(state, instance.uuid)?.cluster ?? "";
   const needsStart = !isStarted(state, instance.uuid) && !isStarted(state, group);
   return holdFrom(needsStart, missingFor(state, instance));
 }
@@ -34,7 +34,7 @@ export function holdOf(state: State, instance: Instance): Hold | null {
  * Returns why a group's instances must not be created, replaced or removed, or null. Disks that `recover` gives up are
  * not waited for, and a group may always shrink to nothing.
  */
-export function groupHoldOf(state: State, { id, desired }: ElasticCluster): Hold | null {
+export function groupHoldOf(state: State, { id, desired }: ScalingGroup): Hold | null {
   if (desired === 0 || !wasRecovered(state)) return null;
   const missing = nodesOfCluster(state, id).flatMap(({ instance: uuid, due }) => {
     const instance = state.instances.get(uuid);

@@ -1,5 +1,5 @@
 import { groupOf } from "./host-groups.ts";
-import type { NodeGroup } from "#shared/registry/records/host-group.ts";
+import type { HostGroup } from "#shared/registry/records/host-group.ts";
 import {
   HOST_PARAMETERS_DEFAULT,
   INSTANCE_POLICY_DEFAULT,
@@ -14,13 +14,13 @@ import type { RegistryState } from "#shared/registry/state.ts";
 type State = Pick<RegistryState, "cluster" | "groups">;
 
 /** Returns the effective instance policy of a group, or of the cluster if no group is given. */
-export function policyOf({ cluster }: State, group?: NodeGroup): InstancePolicy {
+export function policyOf({ cluster }: State, group?: HostGroup): InstancePolicy {
   return { ...INSTANCE_POLICY_DEFAULT, ...cluster?.instancePolicy, ...group?.instancePolicy };
 }
 
 export function hostParametersOf(
   state: State,
-  of: { group?: NodeGroup; member?: Member } = {},
+  of: { group?: HostGroup; member?: Member } = {},
 ): HostParameters {
   const group = of.member === undefined ? of.group : groupOf(state, of.member);
   const { cluster } = state;

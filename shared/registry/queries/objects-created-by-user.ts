@@ -5,7 +5,7 @@ import { usersByUid } from "./users.ts";
 import { type Job, hasEnded } from "#shared/registry/records/job.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { Provenance } from "#shared/registry/records/creator-chain.ts";
-import type { Receiver } from "#shared/registry/records/elastic-webhook-receiver.ts";
+import type { Receiver } from "#shared/registry/records/webhook-receiver.ts";
 import type { JoinToken } from "#shared/registry/records/join-token.ts";
 import type { User } from "#shared/registry/records/user.ts";
 import type { RegistryState } from "#shared/registry/state.ts";

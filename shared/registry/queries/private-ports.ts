@@ -1,7 +1,7 @@
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
-import { elasticNodeOf } from "./elastic-clusters.ts";
+import { groupNodeOf } from "./scaling-groups.ts";
 
 /**
  * Whether the ports that muster chooses for an instance are private. A workload from before that level keeps listening
@@ -9,7 +9,7 @@ import { elasticNodeOf } from "./elastic-clusters.ts";
  */
 export function hasPrivatePorts(state: Readonly<RegistryState>, instance: Instance): boolean {
   if (Array.isArray(instance.container_port) || instance.uses !== undefined) return true;
-  const group = state.elasticClusters.get(elasticNodeOf(state, instance.uuid)?.cluster ?? "");
+  const group = state.scalingGroups.get(groupNodeOf(state, instance.uuid)?.cluster ?? "");
   return isCreatedAtLevelSix(state, group?.initAt ?? instance.createdAt);
 }
 

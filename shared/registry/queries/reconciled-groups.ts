@@ -3,33 +3,33 @@ import { Value } from "typebox/value";
 
 import { canonicalJson } from "#shared/lib/canonical-json.ts";
 import type { DesiredState, Release } from "#shared/registry/records/desired-state.ts";
-import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
-import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
-import type { Profile } from "#shared/registry/records/elastic-profile-and-policy.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
+import type { GroupNode } from "#shared/registry/records/group-node.ts";
+import type { Profile } from "#shared/registry/records/profile-and-policy.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { deterministicId, elasticNodeOf, nodesOfCluster } from "./elastic-clusters.ts";
+import { deterministicId, groupNodeOf, nodesOfCluster } from "./scaling-groups.ts";
 import type { JobStep } from "#shared/registry/records/job.ts";
 import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { defineIndex } from "#shared/lib/indexed-map.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 
 /** A scaling group that the leader reconciles with its desired state. Other groups change only by Senlin's actions. */
-export type ReconciledGroup = ElasticCluster & { readonly desiredState: DesiredState };
+export type ReconciledGroup = ScalingGroup & { readonly desiredState: DesiredState };
 
-export function isReconciled(cluster: ElasticCluster | undefined): cluster is ReconciledGroup {
+export function isReconciled(cluster: ScalingGroup | undefined): cluster is ReconciledGroup {
   return cluster?.desiredState !== undefined;
 }
 
 /** Whether a change of this group, or the creation of a new one, is left to the reconciler. */
 export function isReconcilable(
   { level }: Pick<RegistryState, "level">,
-  cluster: ElasticCluster | undefined,
+  cluster: ScalingGroup | undefined,
 ): boolean {
   return cluster === undefined ? level >= SINCE.reconciledGroups : isReconciled(cluster);
 }
 
 export function isInReconciledGroup(state: Readonly<RegistryState>, instance: string): boolean {
-  return isReconciled(state.elasticClusters.get(elasticNodeOf(state, instance)?.cluster ?? ""));
+  return isReconciled(state.scalingGroups.get(groupNodeOf(state, instance)?.cluster ?? ""));
 }
 
 export function releaseOf({ profile, desiredState: { health, since } }: ReconciledGroup): Release {
@@ -44,22 +44,22 @@ export function isSameHealth(a: Release["health"], b: Release["health"]): boolea
   return a === b || canonicalJson(a) === canonicalJson(b);
 }
 
-export function isAwaitedBy({ desiredState }: ElasticCluster, action: string | null): boolean {
+export function isAwaitedBy({ desiredState }: ScalingGroup, action: string | null): boolean {
   return desiredState?.waiting.some((one) => one.action === action) === true;
 }
 
 /** Whether an action with a script of its own holds the group's lock. The reconciler pauses meanwhile. */
-export function isRunningScript(cluster: ElasticCluster): boolean {
+export function isRunningScript(cluster: ScalingGroup): boolean {
   return cluster.action !== null && !isAwaitedBy(cluster, cluster.action);
 }
 
 /** Whether a node is being taken out of service, by the action that locks its group or by the reconciler. */
-export function isLeaving({ id, action }: Pick<ElasticCluster, "id" | "action">, { leaving }: ElasticNode) {
+export function isLeaving({ id, action }: Pick<ScalingGroup, "id" | "action">, { leaving }: GroupNode) {
   return leaving !== null && (leaving === action || leaving === id);
 }
 
 /** Returns the nodes that count toward a group's size: all, except those that the reconciler has in addition. */
-export function countedNodesOf(state: Pick<RegistryState, "elasticNodes">, cluster: ElasticCluster) {
+export function countedNodesOf(state: Pick<RegistryState, "groupNodes">, cluster: ScalingGroup) {
   const nodes = nodesOfCluster(state, cluster.id);
   if (!isReconciled(cluster)) return nodes;
   const present = nodes.filter(({ work }) => work !== "delete");
@@ -73,8 +73,8 @@ export function ownedId(cluster: string, { name, spec }: Pick<Profile, "name" | 
   return deterministicId("spec", canonicalJson([cluster, name, spec]), 0);
 }
 
-const nodesByProfile = defineIndex(({ profile }: ElasticNode) => [profile]);
-const clustersBySpec = defineIndex(({ profile, desiredState, policies }: ElasticCluster) => [
+const nodesByProfile = defineIndex(({ profile }: GroupNode) => [profile]);
+const clustersBySpec = defineIndex(({ profile, desiredState, policies }: ScalingGroup) => [
   profile,
   desiredState?.stable?.profile,
   ...policies.map(({ policy }) => policy),
@@ -83,7 +83,7 @@ const clustersBySpec = defineIndex(({ profile, desiredState, policies }: Elastic
 /** Returns the IDs of the profiles and policies that were made for a group and that nothing uses any more. */
 export function unusedSpecsOf(state: Readonly<RegistryState>, group: string) {
   const isUsed = (id: string): boolean =>
-    clustersBySpec(state.elasticClusters).has(id) || nodesByProfile(state.elasticNodes).has(id);
+    clustersBySpec(state.scalingGroups).has(id) || nodesByProfile(state.groupNodes).has(id);
   const unused = (all: RegistryState["policies"]) =>
     [...all.values()]
       .flatMap((one) => (!isUsed(one.id) && one.id === ownedId(group, one) ? one.id : []))
@@ -91,13 +91,13 @@ export function unusedSpecsOf(state: Readonly<RegistryState>, group: string) {
   return { profiles: unused(state.profiles), policies: unused(state.policies) };
 }
 
-export function ownsProfile({ profiles }: Pick<RegistryState, "profiles">, cluster: ElasticCluster): boolean {
+export function ownsProfile({ profiles }: Pick<RegistryState, "profiles">, cluster: ScalingGroup): boolean {
   const profile = profiles.get(cluster.profile);
   return profile !== undefined && profile.id === ownedId(cluster.id, profile);
 }
 
 /** Whether the native API made this group before `SINCE.reconciledGroups`, and the reconciler would leave its size alone. */
-export function isAdoptable(state: Readonly<RegistryState>, cluster: ElasticCluster): boolean {
+export function isAdoptable(state: Readonly<RegistryState>, cluster: ScalingGroup): boolean {
   if (state.level < SINCE.reconciledGroups || isReconciled(cluster) || cluster.isScripted) return false;
   if (cluster.action !== null || !ownsProfile(state, cluster)) return false;
   const nodes = nodesOfCluster(state, cluster.id);

@@ -2,7 +2,7 @@ import { BACKUPS_RETAINED } from "#shared/lib/limits.ts";
 import { filesOf } from "#shared/model/images.ts";
 import type { ImageBackup, RegistryBackup } from "#shared/model/registry-backups.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import type { Topic } from "#shared/registry/tables.ts";
+import { SCALING_GROUPS_TOPIC, type Topic } from "#shared/registry/tables.ts";
 import { incarnationTagOf, isOwnBackup, ownTagOf, tagOfId, UNFINISHED_MS_MAX } from "./backup-ids.ts";
 import { deletableBackups, retentionTimeOf, type Retention } from "./backup-retention.ts";
 
@@ -28,7 +28,7 @@ const NEEDED_FOR_RECOVERY: readonly Topic[] = [
   "masters",
   "instances",
   "profiles",
-  "elasticClusters",
+  SCALING_GROUPS_TOPIC,
 ];
 
 export type LastBackup = Pick<RegistryBackup, "index" | "at" | "bytes">;

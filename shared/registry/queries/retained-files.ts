@@ -1,7 +1,7 @@
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
-import { isReplaced } from "./elastic-clusters.ts";
+import { isReplaced } from "./scaling-groups.ts";
 
 /**
  * Whether the host retains the files of an instance that it deletes. It erases them only if a user has asked to delete
@@ -11,8 +11,8 @@ export function retainsFiles(state: Readonly<RegistryState>, instance: Instance)
   if (instance.retainsFiles === true || isReplaced(state, instance)) return true;
   const id = instance.metadata["elastic_node"];
   if (id === undefined || state.level < SINCE.retainedFiles) return false;
-  const node = state.elasticNodes.get(id);
+  const node = state.groupNodes.get(id);
   // A group forgets a node at once if its host is down.
   if (node === undefined) return instance.deleting === true;
-  return node.work === "delete" && state.elasticClusters.get(node.cluster ?? "")?.status !== "deleting";
+  return node.work === "delete" && state.scalingGroups.get(node.cluster ?? "")?.status !== "deleting";
 }

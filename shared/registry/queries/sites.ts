@@ -5,7 +5,7 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import { isReconciled, type ReconciledGroup } from "./reconciled-groups.ts";
 import { defineIndex } from "#shared/lib/indexed-map.ts";
 
-type State = Pick<RegistryState, "elasticClusters" | "instances">;
+type State = Pick<RegistryState, "scalingGroups" | "instances">;
 
 /** A scaling group or standalone instance with `https`. */
 export interface Site {
@@ -19,8 +19,8 @@ export interface Site {
 const instancesBySite = defineIndex(({ https, deleting }: Instance) => [https && !deleting ? "site" : null]);
 
 /** Returns all sites, those with shorter paths first. */
-export function sitesOf({ elasticClusters, instances }: State): readonly Site[] {
-  const ofGroups = [...elasticClusters.values()].filter(isReconciled).flatMap((group) => {
+export function sitesOf({ scalingGroups, instances }: State): readonly Site[] {
+  const ofGroups = [...scalingGroups.values()].filter(isReconciled).flatMap((group) => {
     const { id, name, desiredState } = group;
     return desiredState.https ? { id, name, https: desiredState.https, target: { group } } : [];
   });

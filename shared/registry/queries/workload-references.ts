@@ -11,7 +11,7 @@ import { sitesOf } from "./sites.ts";
 // Which instances and scaling groups need an image, a secret, a database or an address. Reducers use these functions: they are
 // rules of level 4.
 
-type State = Pick<RegistryState, "instances" | "elasticClusters" | "elasticNodes" | "profiles">;
+type State = Pick<RegistryState, "instances" | "scalingGroups" | "groupNodes" | "profiles">;
 type Uses = readonly string[];
 type ReferencesOf = (workload: {
   readonly image: string;
@@ -68,10 +68,10 @@ function usersBy(state: State, referencesOf: ReferencesOf): ReadonlyMap<string, 
     .filter(({ deleting }) => deleting === undefined)
     .map(({ name, system, metadata, uses = [], ...own }) => {
       const env = withSecretFiles(own);
-      const node = state.elasticNodes.get(metadata["elastic_node"] ?? "");
-      return { name: state.elasticClusters.get(node?.cluster ?? "")?.name ?? name, image: system, env, uses };
+      const node = state.groupNodes.get(metadata["elastic_node"] ?? "");
+      return { name: state.scalingGroups.get(node?.cluster ?? "")?.name ?? name, image: system, env, uses };
     });
-  const groups = [...state.elasticClusters.values()].map(({ name, profile }) => {
+  const groups = [...state.scalingGroups.values()].map(({ name, profile }) => {
     const properties = state.profiles.get(profile)?.spec["properties"];
     const { system, image = system, env, files, uses } = isRecord(properties) ? properties : {};
     const own = {

@@ -3,7 +3,7 @@ import { Type, type Static } from "typebox";
 import { Health } from "#shared/model/health.ts";
 import { Https } from "#shared/model/https.ts";
 import { Nullable } from "#shared/model/nullable.ts";
-import { ELASTIC_CLUSTER_NODES_MAX } from "#shared/registry/limits.ts";
+import { SCALING_GROUP_NODES_MAX } from "#shared/registry/limits.ts";
 import { Count, Id } from "./shared-field-schemas.ts";
 
 export const RestartPolicy = Type.Enum(["always", "on-failure"], {
@@ -26,13 +26,13 @@ export type WhenAllUnhealthy = Static<typeof WhenAllUnhealthy>;
 const seconds = (minimum: number, description: string) =>
   Type.Optional(Type.Integer({ minimum, maximum: 86_400, description }));
 
-/** How a scaling group replaces its instances. shared/elastic/reconciler/group-spec.ts has the defaults. */
+/** How a scaling group replaces its instances. shared/scaling-groups/reconciler/group-spec.ts has the defaults. */
 export const UpdateSettings = Type.Object(
   {
     batch: Type.Optional(
       Type.Integer({
         minimum: 1,
-        maximum: ELASTIC_CLUSTER_NODES_MAX,
+        maximum: SCALING_GROUP_NODES_MAX,
         description: "How many instances are replaced at a time. Default: a quarter.",
       }),
     ),

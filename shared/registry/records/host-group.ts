@@ -7,7 +7,7 @@ import { HostParameterOverrides, InstancePolicyOverrides } from "./instance-poli
 export const AllocPolicy = Type.Enum(["preferred", "last_resort", "unallocable"]);
 
 /** A group of hosts, for example by location, hardware generation or customer. A member is in at most one. */
-export const NodeGroup = Type.Object({
+export const HostGroup = Type.Object({
   uuid: Id,
   /** The host group's name, unique among groups. */
   name: Id,
@@ -20,4 +20,4 @@ export const NodeGroup = Type.Object({
   createdAt: Timestamp,
   changedAt: Timestamp,
 });
-export type NodeGroup = Readonly<Static<typeof NodeGroup>>;
+export type HostGroup = Readonly<Static<typeof HostGroup>>;

@@ -62,7 +62,7 @@ export const TemplateSettings = Type.Partial(
 export type TemplateSettings = Readonly<Static<typeof TemplateSettings>>;
 export const TEMPLATE_SETTING_NAMES = Object.keys(TemplateSettings.properties) as (keyof TemplateSettings)[];
 
-/** Template for the instances of elastic nodes; see `Instance` for the fields. A NIC names its network by UUID. */
+/** Template for the instances of group nodes; see `Instance` for the fields. A NIC names its network by UUID. */
 export const NodeTemplate = Type.Object({
   kind: GatedInstanceKind,
   system: INSTANCE_FIELDS.system,
@@ -71,7 +71,7 @@ export const NodeTemplate = Type.Object({
   params: INSTANCE_FIELDS.params,
   /** Since level 4: no profile has variables before. */
   env,
-  /** Sizes of an elastic node's disks, in MiB. */
+  /** Sizes of a group node's disks, in MiB. */
   disks: Type.Array(Type.Integer({ minimum: 1, maximum: INSTANCE_MIB_MAX }), {
     maxItems: INSTANCE_DISKS_MAX,
   }),

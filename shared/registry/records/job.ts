@@ -186,7 +186,7 @@ export const JobTime = Type.Object({
   op: Type.Optional(Count),
   /**
    * Subject of the phase, depending on `do`: a job ID, locked object, filter UUID, first command's type, awaited record
-   * (TOPIC/ID), host work name or elastic node name.
+   * (TOPIC/ID), host work name or group node name.
    */
   on: Type.Optional(Type.String()),
   /** If the job waited for a lock, the job that was ahead of it. */
@@ -196,7 +196,7 @@ export const JobTime = Type.Object({
   /** The host whose job task finished last or failed, and the number of hosts if more than one. */
   host: Type.Optional(Type.String()),
   hosts: Type.Optional(Count),
-  /** For an elastic node, the host on which it was first placed. */
+  /** For a group node, the host on which it was first placed. */
   former: Type.Optional(Type.String()),
   /** How long the job phase's host spent running its task. */
   ran: Type.Optional(Count),

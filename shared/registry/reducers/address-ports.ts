@@ -5,7 +5,7 @@ import { ADDRESS_PORTS } from "#shared/registry/records/address.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { recordDeleted, recordSet, type Touched } from "./result-types.ts";
 import { defineIndex } from "#shared/lib/indexed-map.ts";
-import { clustersNamed } from "#shared/registry/queries/elastic-clusters.ts";
+import { clustersNamed } from "#shared/registry/queries/scaling-groups.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
 /**

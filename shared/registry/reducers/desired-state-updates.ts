@@ -4,10 +4,10 @@ import {
   type ReconciledGroup,
 } from "#shared/registry/queries/reconciled-groups.ts";
 import type { DesiredState, Release } from "#shared/registry/records/desired-state.ts";
-import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { EntryContext } from "./define-command.ts";
-import { putCluster, refreshClusterStatus } from "./elastic-state-updates.ts";
+import { putCluster, refreshClusterStatus } from "./scaling-group-updates.ts";
 import { recordDeleted, type Touched } from "./result-types.ts";
 
 // Changes of a scaling group's desired state that several commands share.
@@ -25,8 +25,8 @@ export function withRelease(group: ReconciledGroup, { profile, health, since }: 
   return withState({ ...group, profile }, { health, since });
 }
 
-/** Makes an elastic cluster a reconciled group. */
-export function withDesiredState(cluster: ElasticCluster, { isStable }: { readonly isStable: boolean }) {
+/** Makes a scaling group a reconciled group. */
+export function withDesiredState(cluster: ScalingGroup, { isStable }: { readonly isStable: boolean }) {
   const desiredState: DesiredState = {
     revision: 0,
     health: null,
@@ -77,7 +77,7 @@ export function putGroup(
 ): readonly Touched[] {
   const { revision, waiting } = group.desiredState;
   const action = waiting.at(-1)?.action ?? null;
-  const updatedAt = action === state.elasticClusters.get(group.id)?.action ? group.updatedAt : at;
+  const updatedAt = action === state.scalingGroups.get(group.id)?.action ? group.updatedAt : at;
   const next = withState({ ...group, action, updatedAt, failure: null }, { revision: revision + 1 });
   return [putCluster(state, next), ...refreshClusterStatus(state, group.id, at)];
 }

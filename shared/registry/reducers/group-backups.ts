@@ -1,12 +1,12 @@
 import { canonicalJson } from "#shared/lib/canonical-json.ts";
 import { isRecord } from "#shared/lib/json.ts";
 import { isSet } from "#shared/model/instance-fields.ts";
-import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
-import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 import type { EntryContext } from "./define-command.ts";
-import { putNode, runInstanceCommand } from "./elastic-state-updates.ts";
+import { putNode, runInstanceCommand } from "./scaling-group-updates.ts";
 import type { Touched } from "./result-types.ts";
 
 // What a scaling group's new profile means for the backups of its instances.
@@ -32,7 +32,7 @@ export function getsFirstDisks(state: RegistryState, before: string, after: stri
  */
 export function changeBackupIntervals(
   state: RegistryState,
-  { id, profile }: ElasticCluster,
+  { id, profile }: ScalingGroup,
   entry: EntryContext,
 ): readonly Touched[] {
   if (state.level < SINCE.volumeBackups) return [];

@@ -6,7 +6,7 @@ import { groupByUuid, groupOf } from "#shared/registry/queries/host-groups.ts";
 import { validateInstancePolicies } from "#shared/registry/queries/instance-policy.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import { Peer, Uuid, Tags, sortedTags } from "#shared/registry/records/shared-field-schemas.ts";
-import { AllocPolicy, type NodeGroup } from "#shared/registry/records/host-group.ts";
+import { AllocPolicy, type HostGroup } from "#shared/registry/records/host-group.ts";
 import {
   HostParameterOverrides,
   InstancePolicyOverrides,
@@ -65,7 +65,7 @@ const updateGroup = ruleSince(
     const holder = name === undefined ? undefined : groupNamed(state, name);
     if (holder !== undefined && holder.uuid !== uuid)
       return refuse("group_exists", { name: holder.name, uuid: holder.uuid });
-    const changed: NodeGroup = {
+    const changed: HostGroup = {
       ...existing,
       name: name ?? existing.name,
       allocPolicy: alloc_policy ?? existing.allocPolicy,
@@ -122,7 +122,7 @@ export const groupRules = {
   "group.assign": assignMembers,
 };
 
-function groupNamed(state: RegistryState, name: string): NodeGroup | undefined {
+function groupNamed(state: RegistryState, name: string): HostGroup | undefined {
   return state.groups.values().find((group) => group.name === name);
 }
 

@@ -1,11 +1,11 @@
-import { elasticNodeOf } from "#shared/registry/queries/elastic-clusters.ts";
+import { groupNodeOf } from "#shared/registry/queries/scaling-groups.ts";
 import { needsFence } from "#shared/registry/queries/fencing.ts";
 import { isPinned } from "#shared/registry/queries/instances.ts";
 import { Count, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 import { ruleSince } from "./define-command.ts";
-import { removeNode, STOP_GRACE_S } from "./elastic-node.ts";
-import { refreshClusterStatus, runInstanceCommand, voidPlannedSteps } from "./elastic-state-updates.ts";
+import { removeNode, STOP_GRACE_S } from "./group-node.ts";
+import { refreshClusterStatus, runInstanceCommand, voidPlannedSteps } from "./scaling-group-updates.ts";
 import { staleInstance, withoutExemption } from "./instance.ts";
 import { done, recordSet } from "./result-types.ts";
 
@@ -44,7 +44,7 @@ const abandon = ruleSince(
   (state, { uuid, term }, entry) => {
     const existing = state.instances.get(uuid);
     if (existing?.term !== term || existing.unfencedAt === undefined) return staleInstance(uuid);
-    const node = elasticNodeOf(state, uuid);
+    const node = groupNodeOf(state, uuid);
     const deletion = [
       ...runInstanceCommand(state, "instance.stop", { uuid, grace_s: STOP_GRACE_S }, entry),
       ...runInstanceCommand(state, "instance.delete", { uuid }, entry),

@@ -2,13 +2,14 @@ import type { Refusal } from "#shared/errors/kinds.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import { JOB_TIMES_MAX } from "#shared/registry/limits.ts";
-import { nodeWaitsOf } from "#shared/registry/queries/elastic-node-wait-times.ts";
+import { nodeWaitsOf } from "#shared/registry/queries/group-node-wait-times.ts";
 import { isConditionMet } from "#shared/registry/queries/jobs.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { HostsStep, Job, JobStep, JobTime, TaskOutcome } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { groupWaitOf } from "#shared/registry/queries/reconciled-groups.ts";
 import { isRecord } from "#shared/lib/json.ts";
+import { SCALING_GROUPS_TOPIC } from "#shared/registry/tables.ts";
 
 // Maintains job timelines. Jobs submitted before rules level 3 have no `times` and never get any.
 
@@ -80,7 +81,8 @@ export function recordTakeover(state: Readonly<RegistryState>, job: Job, from: M
 export function phaseOfStep(state: Readonly<RegistryState>, step: JobStep, index: number): PhaseInfo | null {
   const op = index === 0 ? {} : { op: index };
   const [group] = groupWaitOf(step)?.groups ?? [];
-  if (group !== undefined) return { do: "until", on: `elasticClusters/${group}`, field: "working", ...op };
+  if (group !== undefined)
+    return { do: "until", on: `${SCALING_GROUPS_TOPIC}/${group}`, field: "working", ...op };
   if (step.do === "plan" && isRecord(step.order) && step.order["what"] === "drain_host")
     return { do: "until", on: "jobs", field: "parent", ...op };
   switch (step.do) {

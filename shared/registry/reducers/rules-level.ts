@@ -29,7 +29,7 @@ const raiseLevel = rule({ to: Type.Integer({ minimum: 2 }) }, (state, { to }, { 
   if (directWriteSets.length > 0) state.cluster = { ...state.cluster, directWriteSets };
   const implicitShards = to === SINCE.shardingRoles ? implicitShardsOf(state) : [];
   if (implicitShards.length > 0) state.cluster = { ...state.cluster, implicitShards };
-  if (to === SINCE.privatePorts && state.instances.size + state.elasticClusters.size > 0)
+  if (to === SINCE.privatePorts && state.instances.size + state.scalingGroups.size > 0)
     state.cluster = { ...state.cluster, openPortsUntil: at };
   const { ancestry } = state.cluster;
   if (to === SINCE.incarnationTags && ancestry?.olderAgents !== undefined) {

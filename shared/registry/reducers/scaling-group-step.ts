@@ -1,7 +1,7 @@
 import { Type, type Static } from "typebox";
 
-import { ELASTIC_CLUSTER_NODES_MAX, JOBS_LIVE_MAX } from "#shared/registry/limits.ts";
-import { deterministicId, nodeName, nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
+import { SCALING_GROUP_NODES_MAX, JOBS_LIVE_MAX } from "#shared/registry/limits.ts";
+import { deterministicId, nodeName, nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import {
   isReconciled,
   isSameHealth,
@@ -10,7 +10,7 @@ import {
   type ReconciledGroup,
 } from "#shared/registry/queries/reconciled-groups.ts";
 import { GroupReason, isAtEnd } from "#shared/registry/records/desired-state.ts";
-import { NodeDue, type ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import { NodeDue, type GroupNode } from "#shared/registry/records/group-node.ts";
 import { NodeTemplate } from "#shared/registry/records/instance-template.ts";
 import { Count, Peer, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -25,9 +25,9 @@ import {
   withStableRelease,
   withState,
 } from "./desired-state-updates.ts";
-import { elasticClusterRules, stalePlan } from "./elastic-cluster.ts";
-import { elasticNodeRules, removeNode, STOP_GRACE_S } from "./elastic-node.ts";
-import { ElasticName } from "./elastic-profile-and-policy.ts";
+import { scalingGroupActionRules, stalePlan } from "./scaling-group-actions.ts";
+import { groupNodeRules, removeNode, STOP_GRACE_S } from "./group-node.ts";
+import { ScalingName } from "./profile-and-policy.ts";
 import {
   NodePlacement,
   putCluster,
@@ -35,18 +35,18 @@ import {
   putNode,
   runInstanceCommand,
   voidPlannedSteps,
-} from "./elastic-state-updates.ts";
+} from "./scaling-group-updates.ts";
 import { done, type Outcome, type Touched } from "./result-types.ts";
 import { changeableGroup } from "./scaling-group.ts";
-import { renewNodeInstance } from "./elastic-node-instance.ts";
+import { renewNodeInstance } from "./group-node-instance.ts";
 import { valuesSince } from "./level-gated-values.ts";
 
-// Applies what shared/elastic/reconciler/reconcile-group.ts decides, by means of the commands that Senlin's actions use.
+// Applies what shared/scaling-groups/reconciler/reconcile-group.ts decides, by means of the commands that Senlin's actions use.
 
 const Text = Type.String({ maxLength: 1024 });
 const Spot = Type.Object({
-  region: Nullable(ElasticName),
-  zone: Nullable(ElasticName),
+  region: Nullable(ScalingName),
+  zone: Nullable(ScalingName),
   place: NodePlacement,
 });
 export type Spot = Readonly<Static<typeof Spot>>;
@@ -69,7 +69,7 @@ const step = ruleSince(
   {
     id: Uuid,
     revision: Count,
-    commands: Type.Array(GroupCommand, { maxItems: 3 * ELASTIC_CLUSTER_NODES_MAX }),
+    commands: Type.Array(GroupCommand, { maxItems: 3 * SCALING_GROUP_NODES_MAX }),
     /** The template of the group's profile, if instances are created. */
     template: Type.Optional(NodeTemplate),
     reason: valuesSince({ all_unhealthy: SINCE.groupBehavior }, Type.Enum([...GroupReason.enum])),
@@ -89,7 +89,7 @@ const step = ruleSince(
       ...commands.flatMap((one) => apply({ state, id, template, entry }, one)),
       ...(endsWait ? withdrawRecovery(state, id) : []),
     ];
-    const stored = state.elasticClusters.get(id);
+    const stored = state.scalingGroups.get(id);
     if (!isReconciled(stored)) return done(touched);
     const group = withState(stored, {
       reason,
@@ -113,7 +113,7 @@ const requestMove = ruleSince(
   SINCE.reconciledGroups,
   { node: Uuid, action: Uuid, to: Peer },
   (state, { node: id, ...move }) => {
-    const node = state.elasticNodes.get(id);
+    const node = state.groupNodes.get(id);
     return done(
       node === undefined ? [] : [putNode(state, { ...node, move }), ...voidPlannedSteps(state, node.cluster)],
     );
@@ -125,7 +125,7 @@ const finishMove = ruleSince(
   SINCE.reconciledGroups,
   { node: Uuid, action: Uuid, pinned_to: Type.Optional(Peer) },
   (state, { node: id, action, pinned_to: pinnedTo }, entry) => {
-    const node = state.elasticNodes.get(id);
+    const node = state.groupNodes.get(id);
     if (node === undefined || node.work === "delete") return done([]);
     const { pinnedTo: _former, ...unpinned } = inService(node);
     const touched = putNode(state, { ...unpinned, ...(pinnedTo !== undefined && { pinnedTo }) });
@@ -193,7 +193,7 @@ interface StepContext {
 
 /** Skips a command that no longer applies. The reconciler's next step then sees why. */
 function apply({ state, id, template, entry }: StepContext, command: GroupCommand): readonly Touched[] {
-  const group = state.elasticClusters.get(id);
+  const group = state.scalingGroups.get(id);
   if (group === undefined) return [];
   const { nextIndex: index, profile } = group;
   // Work that no job waits for is attributed to the group itself.
@@ -201,11 +201,11 @@ function apply({ state, id, template, entry }: StepContext, command: GroupComman
   if (command.do === "create") {
     if (template === undefined) return [];
     const growth = { id, next_index: index, action, template, nodes: [{ ...command.spot, count: 1 }] };
-    const touched = touchedBy(elasticClusterRules["elasticcluster.grow"].reduce(state, growth, entry));
-    const created = state.elasticNodes.get(deterministicId("node", id, index));
+    const touched = touchedBy(scalingGroupActionRules["elasticcluster.grow"].reduce(state, growth, entry));
+    const created = state.groupNodes.get(deterministicId("node", id, index));
     return created && command.isSpare ? [...touched, putNode(state, { ...created, isSpare: true })] : touched;
   }
-  const node = state.elasticNodes.get(command.node);
+  const node = state.groupNodes.get(command.node);
   if (node?.cluster !== id) return [];
   const nodes = [node.id];
   switch (command.do) {
@@ -256,22 +256,20 @@ function apply({ state, id, template, entry }: StepContext, command: GroupComman
       const counted = putCluster(state, { ...group, nextIndex: index + 1 });
       const placed = [{ ids: nodes, place: command.spot.place }];
       const body = { nodes: placed, action, work, template, profile } as const;
-      return [counted, ...touchedBy(elasticNodeRules["elasticnode.recreate"].reduce(state, body, entry))];
+      return [counted, ...touchedBy(groupNodeRules["elasticnode.recreate"].reduce(state, body, entry))];
     }
     case "delete":
     case "forget": {
-      const touched = touchedBy(
-        elasticNodeRules["elasticnode.delete"].reduce(state, { nodes, action }, entry),
-      );
+      const touched = touchedBy(groupNodeRules["elasticnode.delete"].reduce(state, { nodes, action }, entry));
       return command.do === "forget" ? [...touched, removeNode(state, node)] : touched;
     }
   }
 }
 
-function inService({ due: _due, move: _move, isDrained: _isDrained, ...node }: ElasticNode): ElasticNode {
+function inService({ due: _due, move: _move, isDrained: _isDrained, ...node }: GroupNode): GroupNode {
   return { ...node, leaving: null };
 }
 
 const touchedBy = (outcome: Outcome): readonly Touched[] => (outcome.ok ? outcome.touched : []);
-const operate = (...all: Parameters<(typeof elasticNodeRules)["elasticnode.operate"]["reduce"]>) =>
-  touchedBy(elasticNodeRules["elasticnode.operate"].reduce(...all));
+const operate = (...all: Parameters<(typeof groupNodeRules)["elasticnode.operate"]["reduce"]>) =>
+  touchedBy(groupNodeRules["elasticnode.operate"].reduce(...all));

@@ -1,7 +1,7 @@
 import { Type } from "typebox";
 
-import { ELASTIC_BINDINGS_MAX } from "#shared/registry/limits.ts";
-import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
+import { GROUP_POLICIES_MAX } from "#shared/registry/limits.ts";
+import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import {
   isAdoptable,
@@ -34,9 +34,9 @@ import {
   withRelease,
   withState,
 } from "./desired-state-updates.ts";
-import { clusterNotFound, elasticClusterRules, validateSizes } from "./elastic-cluster.ts";
-import { checkFreeFormSize, profileRules } from "./elastic-profile-and-policy.ts";
-import { putNode, runInstanceCommand } from "./elastic-state-updates.ts";
+import { clusterNotFound, scalingGroupActionRules, validateSizes } from "./scaling-group-actions.ts";
+import { checkFreeFormSize, profileRules } from "./profile-and-policy.ts";
+import { putNode, runInstanceCommand } from "./scaling-group-updates.ts";
 import { newSince } from "./level-gated-fields.ts";
 import { done, refuse, type Done, type Refused, type Touched } from "./result-types.ts";
 import { GatedHttps, validateSite } from "./site-rules.ts";
@@ -50,7 +50,7 @@ import { changeBackupIntervals, getsFirstDisks } from "./group-backups.ts";
 
 const Change = { id: Uuid, action: Uuid };
 const { "profile.create": createProfile, "policy.create": createPolicy } = profileRules;
-const createCluster = elasticClusterRules["elasticcluster.create"];
+const createCluster = scalingGroupActionRules["elasticcluster.create"];
 
 /** How each kind of change appears in the Senlin API. */
 const ACTIONS = {
@@ -90,11 +90,11 @@ const define = ruleSince(
         address: Type.Optional(Address),
         usesDefaultHosts: Type.Optional(Type.Literal(true)),
       }),
-      { maxItems: ELASTIC_BINDINGS_MAX },
+      { maxItems: GROUP_POLICIES_MAX },
     ),
     specs: Type.Object({
       profiles: Type.Array(createProfile.body, { maxItems: 1 }),
-      policies: Type.Array(createPolicy.body, { maxItems: ELASTIC_BINDINGS_MAX }),
+      policies: Type.Array(createPolicy.body, { maxItems: GROUP_POLICIES_MAX }),
     }),
     /** Whether instances of other releases are replaced even if the desired release stays the same. */
     rolls_out: Type.Boolean(),
@@ -104,7 +104,7 @@ const define = ruleSince(
   (outer, command, entry) =>
     atomically(outer, (state) => {
       const { id, action, profile, health, update, metadata, config, specs } = command;
-      const isNew = !state.elasticClusters.has(id);
+      const isNew = !state.scalingGroups.has(id);
       const creations = [
         ...specs.profiles.flatMap((one) =>
           state.profiles.has(one.id) ? [] : createProfile.reduce(state, one, entry),
@@ -116,7 +116,7 @@ const define = ruleSince(
       ];
       const refusal = creations.find((one) => !one.ok);
       if (refusal !== undefined) return refusal;
-      const stored = state.elasticClusters.get(id);
+      const stored = state.scalingGroups.get(id);
       const before =
         isNew && stored ? withDesiredState(stored, { isStable: false }) : changeableGroup(state, id);
       if ("ok" in before) return before;
@@ -245,7 +245,7 @@ const recover = ruleSince(SINCE.reconciledGroups, Change, (state, { id, action }
  * stay as they are. Below `SINCE.groupBehavior`, where only a leader with 0.5.0 submits this, it gets the defaults instead.
  */
 const adopt = ruleSince(SINCE.reconciledGroups, { id: Uuid }, (state, { id }, entry) => {
-  const cluster = state.elasticClusters.get(id);
+  const cluster = state.scalingGroups.get(id);
   if (cluster === undefined || !isAdoptable(state, cluster)) return done([]);
   const group = withDesiredState(cluster, { isStable: true });
   if (state.level >= SINCE.groupBehavior)
@@ -273,8 +273,8 @@ export const scalingGroupRules = {
   "scalinggroup.adopt": adopt,
 };
 
-export function changeableGroup({ elasticClusters }: RegistryState, id: string): ReconciledGroup | Refused {
-  const group = elasticClusters.get(id);
+export function changeableGroup({ scalingGroups }: RegistryState, id: string): ReconciledGroup | Refused {
+  const group = scalingGroups.get(id);
   if (!isReconciled(group)) return clusterNotFound(id);
   return isRunningScript(group)
     ? refuse("elastic_cluster_locked", { cluster: group.name, action: group.actionName })

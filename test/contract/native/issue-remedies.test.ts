@@ -89,11 +89,11 @@ beforeEach(async () => {
   await registry.submit({ type: "user.create", name: "otto", role: "operator", verifier }, { by: "admin" });
 
   await muster("muster scaling-groups create farm --image dummy+one --size 0");
-  const farm = { name: "farm", uuid: [...registry.state.elasticClusters.keys()][0] ?? "" };
-  const group = registry.state.elasticClusters.get(farm.uuid);
+  const farm = { name: "farm", uuid: [...registry.state.scalingGroups.keys()][0] ?? "" };
+  const group = registry.state.scalingGroups.get(farm.uuid);
   if (group?.desiredState === undefined) throw new Error("the group is not reconciled");
   const desiredState = { ...group.desiredState, https: { host: "shop.example.com" } };
-  registry.state.elasticClusters.set(farm.uuid, { ...group, desiredState });
+  registry.state.scalingGroups.set(farm.uuid, { ...group, desiredState });
   for (const one of [web, host, own, farm]) uuids.set(one.name, one.uuid);
   all = {
     yieldTo: remedies.yieldTo("elsewhere"),

@@ -18,7 +18,7 @@ afterEach(() => cluster[Symbol.asyncDispose]());
 
 async function createGroup(): Promise<string> {
   await cluster.apply({ scaling_groups: { payroll: { image, size: 0 } } });
-  return [...cluster.state.elasticClusters.keys()].join();
+  return [...cluster.state.scalingGroups.keys()].join();
 }
 
 test("the native API takes the start of a group's ID from eight characters, and Senlin's from one", async () => {

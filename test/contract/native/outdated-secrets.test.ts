@@ -47,8 +47,8 @@ test("a reconciled group has one warning, and any other instance has its own", (
     { severity: "warning", subject: "app", action: { label: "Restart" } },
     { severity: "warning", subject: "web", action: { label: "Restart in batches" } },
   ]);
-  for (const [id, { desiredState: _, ...scripted }] of cluster.state.elasticClusters)
-    cluster.state.elasticClusters.set(id, scripted);
+  for (const [id, { desiredState: _, ...scripted }] of cluster.state.scalingGroups)
+    cluster.state.scalingGroups.set(id, scripted);
   expect(issues().map(({ command }) => command)).toEqual(
     ["app", "web-1", "web-3"].map((name) => `muster instances restart ${name}`),
   );
@@ -84,8 +84,8 @@ test.each<[string, object, readonly (keyof typeof NOTES)[]]>([
 });
 
 test("a manifest that updates a group of Senlin's actions does not name its instances", async () => {
-  for (const [id, { desiredState: _, ...scripted }] of cluster.state.elasticClusters)
-    cluster.state.elasticClusters.set(id, scripted);
+  for (const [id, { desiredState: _, ...scripted }] of cluster.state.scalingGroups)
+    cluster.state.scalingGroups.set(id, scripted);
   const manifest = { scaling_groups: { web: { image: web.image, env: { OSP_A: "b" } } } };
   const response = await cluster.send("POST", "manifest/diff", { manifest });
   expect(response.json().notes, response.body).toEqual([NOTES.app]);

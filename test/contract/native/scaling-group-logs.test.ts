@@ -1,13 +1,13 @@
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
 import { clientCommand, targetOf, type ConnectionOptions } from "#agent/cli/command/connection-options.ts";
-import { elasticCommands } from "#agent/cli/instances/elastic-clusters.ts";
+import { scalingGroupCommands } from "#agent/cli/instances/scaling-groups.ts";
 import { eventAndLogCommands } from "#agent/cli/status/events-and-logs.ts";
 import { instanceCommands } from "#agent/cli/instances/instances.ts";
 import { ScalingGroupLog } from "#agent/cli/status/scaling-group-logs.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { resolveInstance } from "#shared/registry/queries/instances.ts";
-import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import type { GroupNode } from "#shared/registry/records/group-node.ts";
 import { GanetiCluster } from "#test/contract/ganeti/ganeti-fixture.ts";
 import { CliRunner } from "#test/support/clients/cli-runner.ts";
 import { DIAGNOSTICS_STUB } from "#test/support/fakes/diagnostics-stub.ts";
@@ -26,22 +26,22 @@ const muster = (line: string): Promise<string> => cli.run(...line.split(" "));
 async function addToGroup(name: string, host: string): Promise<void> {
   await muster(`instances create ${name} --image dummy+one --on ${host}`);
   const { registry } = cluster.api;
-  const [group] = registry.state.elasticClusters.keys();
+  const [group] = registry.state.scalingGroups.keys();
   const instance = resolveInstance(registry.state, name)?.uuid;
-  registry.state.elasticNodes.set(name, {
+  registry.state.groupNodes.set(name, {
     id: name,
     name,
     status: "active",
     cluster: group,
     instance,
-  } as ElasticNode);
+  } as GroupNode);
 }
 
 beforeEach(async () => {
   [outputs, followed] = [new Map(), null];
   cluster = await GanetiCluster.start();
   cli = await CliRunner.start(cluster.api, (program) => {
-    for (const add of [elasticCommands, eventAndLogCommands, instanceCommands]) add(program);
+    for (const add of [scalingGroupCommands, eventAndLogCommands, instanceCommands]) add(program);
     // One round of `muster logs web --follow`, without the pause between rounds.
     clientCommand(program, "poll", "").action(async (options: ConnectionOptions) => {
       const target = await targetOf(options);
@@ -114,6 +114,6 @@ test("following prints whole lines once, and takes in new instances", async () =
   await addToGroup(added, "node2");
   outputs.set(added, "starting\nready\nbye");
   expect(await muster("poll")).toBe(`${added} | starting\n${added} | ready`);
-  cluster.api.registry.state.elasticNodes.delete(added);
+  cluster.api.registry.state.groupNodes.delete(added);
   expect(await muster("poll")).toBe(`${added} | bye`);
 });

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 
-import { healthyResult, unhealthyResult } from "#shared/elastic/plans/cluster-actions.ts";
-import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
+import { healthyResult, unhealthyResult } from "#shared/scaling-groups/plans/cluster-actions.ts";
+import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import { ADMIN, FakeApi } from "#test/support/fakes/fake-api.ts";
 import { withScalingGroup } from "#test/support/instances/scaling-group.ts";
 
@@ -13,8 +13,8 @@ test("a scaling group and its instances have reasons without Senlin's terms", as
     i === 0 ? healthyResult(id) : unhealthyResult(id),
   );
   log.must({ type: "elasticnode.found", nodes });
-  const { elasticClusters, elasticNodes, profiles, policies } = log.state;
-  Object.assign(api.registry.state, { elasticClusters, elasticNodes, profiles, policies });
+  const { scalingGroups, groupNodes, profiles, policies } = log.state;
+  Object.assign(api.registry.state, { scalingGroups, groupNodes, profiles, policies });
   const response = await api.app.inject({ url: "/muster/v1/elastic-clusters/farm", headers: ADMIN });
   expect(response.json()).toMatchObject({
     reason: "fewer instances are active than the desired 2",

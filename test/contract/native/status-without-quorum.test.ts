@@ -17,9 +17,8 @@ const get = async (path: string): Promise<unknown> =>
   (await api.app.inject({ url: `/muster/v1/${path}`, headers: ADMIN })).json();
 
 test("the status of a scaling group and its instances is unknown without quorum", async () => {
-  const { elasticClusters, elasticNodes, profiles, policies } =
-    withScalingGroup("senlin.policy.batch-1.0").state;
-  Object.assign(api.registry.state, { elasticClusters, elasticNodes, profiles, policies });
+  const { scalingGroups, groupNodes, profiles, policies } = withScalingGroup("senlin.policy.batch-1.0").state;
+  Object.assign(api.registry.state, { scalingGroups, groupNodes, profiles, policies });
   const expectStatus = async (status: string): Promise<void> => {
     expect(await get("elastic-clusters")).toMatchObject({ elastic_clusters: [{ status }] });
     expect(await get("elastic-clusters/farm")).toMatchObject({ status, instances: [{ status }, { status }] });

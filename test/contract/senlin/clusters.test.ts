@@ -1,11 +1,11 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { ElasticClusterController } from "#agent/controllers/elastic-status-and-recovery.ts";
+import { ScalingGroupController } from "#agent/controllers/scaling-groups.ts";
 
 import { SenlinFixture, PROFILE } from "./senlin-fixture.ts";
 import recorded from "./recorded.json" with { type: "json" };
 
-// Checks that elastic cluster requests take effect on instances and are reported as in Senlin's API. The server,
+// Checks that scaling group requests take effect on instances and are reported as in Senlin's API. The server,
 // reducers and leader controllers are real; the host is faked.
 
 interface Cluster {
@@ -115,8 +115,8 @@ describe("a cluster", () => {
     const action = String(gone.headers["location"]).split("/").at(-1);
     await api.settle();
     expect((await api.request("GET", "/v1/clusters/c1")).statusCode).toBe(404);
-    const { instances, elasticNodes } = api.registry.state;
-    expect([instances.size, elasticNodes.size]).toEqual([0, 0]);
+    const { instances, groupNodes } = api.registry.state;
+    expect([instances.size, groupNodes.size]).toEqual([0, 0]);
     expect(await api.requestOk("GET", `/v1/actions/${action}`)).toMatchObject({
       action: { status: "SUCCEEDED" },
     });
@@ -132,13 +132,13 @@ describe("a cluster", () => {
     await api.requestOk("POST", "/v1/receivers", { receiver });
     expect((await api.request("DELETE", "/v1/clusters/c1")).statusCode).toBe(202);
     await api.settle();
-    const { elasticClusters, receivers, policies } = api.registry.state;
-    expect([elasticClusters.size, receivers.size, policies.size]).toEqual([0, 0, 1]);
+    const { scalingGroups, receivers, policies } = api.registry.state;
+    expect([scalingGroups.size, receivers.size, policies.size]).toEqual([0, 0, 1]);
     expect((await api.request("DELETE", "/v1/policies/deletion")).statusCode).toBe(204);
   });
 
   test("schedules a node reconcile right after creation", async () => {
-    const leader = new ElasticClusterController(api);
+    const leader = new ScalingGroupController(api);
     const delaysMs: number[] = [];
     // Run the controller once while idle, as on an established leader.
     leader.run({ state: api.registry.state, nowMs: 0, runAgain: (inMs) => void delaysMs.push(inMs) });
@@ -165,7 +165,7 @@ describe("a cluster", () => {
     await create({ desired_capacity: 1 });
     const begun = await api.request("POST", "/v1/clusters/c1/actions", { scale_out: {} });
     const { action } = begun.json<{ action: string }>();
-    const { id } = api.registry.state.elasticClusters.values().next().value ?? { id: "" };
+    const { id } = api.registry.state.scalingGroups.values().next().value ?? { id: "" };
     const second = await api.request("POST", "/v1/clusters/c1/actions", { resize: { max_size: 9 } });
     expect([second.statusCode, second.headers["retry-after"], second.json()]).toMatchObject([
       409,

@@ -79,7 +79,7 @@ test("accepts sequential and concurrent node creations", async () => {
 test("a failed node creation fails only its own action", async () => {
   await api.request("POST", "/v1/nodes", nodeBody(1));
   const { node } = (await api.request("POST", "/v1/nodes", nodeBody(2))).json<{ node: Node }>();
-  api.broken.set(api.registry.state.elasticNodes.get(node.id)?.instance ?? "", "killed");
+  api.broken.set(api.registry.state.groupNodes.get(node.id)?.instance ?? "", "killed");
   await api.settle();
   expect((await actionStatuses("NODE_CREATE")).toSorted()).toEqual(["FAILED", "SUCCEEDED"]);
   expect(await api.requestOk("GET", `/v1/nodes/${node.id}`)).toMatchObject({ node: { status: "ERROR" } });
@@ -91,7 +91,7 @@ test("during a scale-in, node changes adjust the target capacity", async () => {
   expect((await api.request("GET", "/v1/clusters/c1")).json()).toMatchObject({
     cluster: { desired_capacity: 3 },
   });
-  const stays = [...api.registry.state.elasticNodes.values()].find(({ work }) => work === null);
+  const stays = [...api.registry.state.groupNodes.values()].find(({ work }) => work === null);
   expect((await api.request("DELETE", `/v1/nodes/${stays?.id}`)).statusCode).toBe(202);
   await api.settle();
   expect([await cluster(), (await nodes()).length]).toMatchObject([{ desired_capacity: 2 }, 2]);

@@ -19,7 +19,7 @@ beforeEach(async () => {
   await api.requestOk("POST", "/v1/profiles", { profile: { name: "p", spec: PROFILE } });
   const cluster = { name: "c", profile_id: "p", desired_capacity: 2, max_size: 4 };
   await api.requestOk("POST", "/v1/clusters", { cluster });
-  const [first, second] = api.registry.state.elasticNodes.keys();
+  const [first, second] = api.registry.state.groupNodes.keys();
   for (const [id, name] of [
     [first, "in"],
     [second, "spare"],

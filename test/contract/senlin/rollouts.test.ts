@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import { acceptsRequests } from "#shared/elastic/balancer-backends.ts";
+import { acceptsRequests } from "#shared/scaling-groups/balancer-backends.ts";
 
 import { PROFILE, SenlinFixture } from "./senlin-fixture.ts";
 
@@ -12,7 +12,7 @@ let api: SenlinFixture;
 /** The lowest number of nodes that the load balancer has had. */
 let fewestServing: number;
 
-const nodes = () => [...api.registry.state.elasticNodes.values()];
+const nodes = () => [...api.registry.state.groupNodes.values()];
 const profileNames = () => nodes().map(({ profile }) => api.registry.state.profiles.get(profile)?.name);
 const lastJob = () => api.registry.state.jobs.get(api.registry.state.nextJobId - 1);
 
@@ -47,7 +47,7 @@ beforeEach(async () => {
   }
   fewestServing = SIZE;
   api.registry.onChange(() => {
-    const [cluster = { id: "", action: null }] = api.registry.state.elasticClusters.values();
+    const [cluster = { id: "", action: null }] = api.registry.state.scalingGroups.values();
     fewestServing = Math.min(fewestServing, nodes().filter((node) => acceptsRequests(cluster, node)).length);
   });
 });

@@ -1,9 +1,9 @@
 import type { LightMyRequestResponse } from "fastify";
 
-import { ElasticClusterController } from "#agent/controllers/elastic-status-and-recovery.ts";
+import { ScalingGroupController } from "#agent/controllers/scaling-groups.ts";
 import { JobController } from "#agent/controllers/job-conditions-and-timeouts.ts";
 import type { RestApiOptions } from "#agent/api/rest-api.ts";
-import { deletionHookHandler } from "#agent/jobs/elastic-deletion-webhook.ts";
+import { deletionHookHandler } from "#agent/jobs/deletion-webhook.ts";
 import { HostTasks } from "#agent/jobs/host-task-dispatcher.ts";
 import type { Network } from "#agent/lib/outbound/address-filter.ts";
 import type { HostInstances, InstanceReport } from "#shared/model/instance-reports.ts";
@@ -31,7 +31,7 @@ export class SenlinFixture extends FakeApi {
   systems = ["cirros-0.3.5-x86_64-disk", "i"];
   /** The host's load balancer address, or null if it has none. */
   balancer: string | null = null;
-  readonly #nodes = new ElasticClusterController(this);
+  readonly #nodes = new ScalingGroupController(this);
   readonly #jobs = new JobController(this);
   #tasks: HostTasks | null = null;
   #nowMs = 0;

@@ -9,7 +9,7 @@ import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { INDEX_WAITERS_MAX } from "#shared/lib/limits.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
-import { deterministicId } from "#shared/registry/queries/elastic-clusters.ts";
+import { deterministicId } from "#shared/registry/queries/scaling-groups.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import { ADMIN as LOGIN, FakeApi, VIEWER } from "#test/support/fakes/fake-api.ts";
 import { makeInstanceSpec } from "#test/support/instances/instance-builders.ts";
@@ -63,8 +63,8 @@ const CHANGES = {
   filter: { type: "job_filter.set", uuid: FILTER, priority: 1, predicates: MATCH_NO_JOBS, action: "pause" },
   profile: { type: "profile.update", id: "profile-1", metadata: { changed: "yes" } },
   policy: { type: "policy.rename", id: "policy-1", name: "other" },
-  elasticCluster: { type: "elasticcluster.set", id: "farm-1", metadata: { changed: "yes" } },
-  elasticNode: { type: "elasticnode.set", id: "node-1", metadata: { changed: "yes" } },
+  scalingGroup: { type: "elasticcluster.set", id: "farm-1", metadata: { changed: "yes" } },
+  groupNode: { type: "elasticnode.set", id: "node-1", metadata: { changed: "yes" } },
   receiver: { type: "receiver.update", key: "key-1", name: "other" },
 } as const satisfies Record<string, Command>;
 type Kind = keyof typeof CHANGES;
@@ -82,9 +82,9 @@ const STAGED = [
 ] as const;
 
 const INSTANCE_CHANGES = ["instance", "member", "group", "network", "cluster"] as const;
-const ACTION_CHANGES = ["job", "elasticCluster", "elasticNode"] as const;
-const GROUP_CHANGES = ["elasticCluster", "elasticNode", "instance", "policy", "member"] as const;
-const CLUSTER_CHANGES = ["elasticCluster", "elasticNode", "profile"] as const;
+const ACTION_CHANGES = ["job", "scalingGroup", "groupNode"] as const;
+const GROUP_CHANGES = ["scalingGroup", "groupNode", "instance", "policy", "member"] as const;
+const CLUSTER_CHANGES = ["scalingGroup", "groupNode", "profile"] as const;
 
 /** Every route that reads the registry, with the kinds of change that wake its blocking reads. */
 const ROUTES: Readonly<Record<string, { readonly path: string; readonly woken: readonly Kind[] }>> = {
@@ -111,12 +111,12 @@ const ROUTES: Readonly<Record<string, { readonly path: string; readonly woken: r
   "/muster/v1/instances/:instance": { path: "/muster/v1/instances/i-1", woken: ["instance", "member"] },
   "/muster/v1/elastic-clusters": { path: "/muster/v1/elastic-clusters", woken: GROUP_CHANGES },
   "/muster/v1/elastic-clusters/:id": { path: "/muster/v1/elastic-clusters/farm-1", woken: GROUP_CHANGES },
-  "/muster/v1/images": { path: "/muster/v1/images", woken: ["instance", "elasticCluster", "profile", "job"] },
+  "/muster/v1/images": { path: "/muster/v1/images", woken: ["instance", "scalingGroup", "profile", "job"] },
   "/muster/v1/secrets": {
     path: "/muster/v1/secrets",
-    woken: ["instance", "elasticCluster", "profile", "job"],
+    woken: ["instance", "scalingGroup", "profile", "job"],
   },
-  "/muster/v1/certificates": { path: "/muster/v1/certificates", woken: ["instance", "elasticCluster"] },
+  "/muster/v1/certificates": { path: "/muster/v1/certificates", woken: ["instance", "scalingGroup"] },
   "/muster/v1/networks": { path: "/muster/v1/networks", woken: ["network", "group", "instance"] },
   "/muster/v1/tags": { path: "/muster/v1/tags", woken: INSTANCE_CHANGES },
   "/muster/v1/users": { path: "/muster/v1/users", woken: ["user"] },
@@ -134,20 +134,20 @@ const ROUTES: Readonly<Record<string, { readonly path: string; readonly woken: r
   "/clustering/v1/clusters/:id": { path: "/clustering/v1/clusters/farm-1", woken: CLUSTER_CHANGES },
   "/clustering/v1/clusters/:id/policies": {
     path: "/clustering/v1/clusters/farm-1/policies",
-    woken: ["elasticCluster", "policy"],
+    woken: ["scalingGroup", "policy"],
   },
   "/clustering/v1/clusters/:id/policies/:policy": {
     path: "/clustering/v1/clusters/farm-1/policies/policy-1",
-    woken: ["elasticCluster", "policy"],
+    woken: ["scalingGroup", "policy"],
   },
-  "/clustering/v1/events": { path: "/clustering/v1/events", woken: ["job", "elasticCluster"] },
+  "/clustering/v1/events": { path: "/clustering/v1/events", woken: ["job", "scalingGroup"] },
   "/clustering/v1/events/:id": {
     path: `/clustering/v1/events/${deterministicId("event", "action-1", 1)}`,
-    woken: ["job", "elasticCluster"],
+    woken: ["job", "scalingGroup"],
   },
   "/clustering/v1/nodes": {
     path: "/clustering/v1/nodes",
-    woken: ["elasticNode", "elasticCluster", "profile", "instance"],
+    woken: ["groupNode", "scalingGroup", "profile", "instance"],
   },
   "/clustering/v1/policies": { path: "/clustering/v1/policies", woken: ["policy"] },
   "/clustering/v1/policies/:id": { path: "/clustering/v1/policies/policy-1", woken: ["policy"] },

@@ -125,7 +125,7 @@ describe("a dry run", () => {
 
   test("of any dialect names the loss, and changes nothing", async () => {
     const [shop, farm] = ["/muster/v1/databases/sets/shop", "/clustering/v1/clusters/farm"];
-    const node = `/clustering/v1/nodes/${[...api.registry.state.elasticNodes.keys()][0]}`;
+    const node = `/clustering/v1/nodes/${[...api.registry.state.groupNodes.keys()][0]}`;
     api.split = { incarnation: 2, peer: "other", partedAt: 1 };
     const cases: readonly (readonly [request: string, loss: RegExp, body?: object])[] = [
       [`DELETE ${shop}`, /^Database shop \(6000 keys, 60.0 MiB\) is deleted .* A final backup is kept\.$/],

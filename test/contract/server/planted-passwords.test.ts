@@ -61,13 +61,13 @@ async function plant(cluster: ManifestCluster): Promise<void> {
 
 /** Returns what a path parameter may be. */
 function identifiers({ state }: ManifestCluster, url: string): string[] {
-  const { instances, elasticClusters, elasticNodes, profiles, jobs } = state;
+  const { instances, scalingGroups, groupNodes, profiles, jobs } = state;
   const actions = [...jobs.values()].map(({ ops }) => ops[0]?.params["id"]);
   const byCollection: Readonly<Record<string, Iterable<unknown>>> = {
     instances: instances.keys(),
-    clusters: elasticClusters.keys(),
-    "elastic-clusters": elasticClusters.keys(),
-    nodes: [...elasticNodes.keys(), "node1"],
+    clusters: scalingGroups.keys(),
+    "elastic-clusters": scalingGroups.keys(),
+    nodes: [...groupNodes.keys(), "node1"],
     profiles: profiles.keys(),
     jobs: jobs.keys(),
     actions,

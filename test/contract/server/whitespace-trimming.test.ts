@@ -81,5 +81,5 @@ test("trims names and addresses in every API, but not cfg or metadata", async ()
   expect(registry.state.profiles.values().toArray()).toMatchObject([
     { name: "p", metadata: { name: " x " } },
   ]);
-  expect(registry.state.elasticClusters.values().toArray()).toMatchObject([{ name: "farm" }]);
+  expect(registry.state.scalingGroups.values().toArray()).toMatchObject([{ name: "farm" }]);
 });

@@ -373,7 +373,7 @@ describe.skipIf(CHROMIUM === null)("in a running cluster", () => {
     await confirm("Resize");
     await expectNotice("web is resized");
     await page.getByRole("img", { name: /^Instances over time: \d to 3/ }).waitFor();
-    await auditPage(page, "elastic-cluster");
+    await auditPage(page, "scaling-group");
     await page.getByRole("listitem").filter({ hasText: "Running" }).getByRole("link").first().click();
     await press(page, "Open console");
     await waitForText(page.getByRole("log", { name: /^Console of/ }), MARKUP);

@@ -24,7 +24,7 @@ function requestInstance(agent: AgentProcess, name: string): ReturnType<AgentPro
   return agent.post("/2/instances", { __version__: 1, ...spec, ...rest, name });
 }
 
-/** Creates an instance and an elastic node through every agent concurrently, and expects all to succeed. */
+/** Creates an instance and a group node through every agent concurrently, and expects all to succeed. */
 async function expectOrders(agents: readonly AgentProcess[], round: string): Promise<void> {
   await Promise.all(
     agents.map(async (agent) => {

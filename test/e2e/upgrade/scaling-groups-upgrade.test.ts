@@ -163,8 +163,8 @@ async function senlinObjects(): Promise<unknown> {
 
 async function reconciledGroups(): Promise<string[]> {
   const { text } = await second.get("/muster/v1/backup");
-  const { elasticClusters } = decodeState(text.slice(text.indexOf("\n") + 1));
-  return [...elasticClusters.values()].flatMap((one) => (isReconciled(one) ? one.name : [])).toSorted();
+  const { scalingGroups } = decodeState(text.slice(text.indexOf("\n") + 1));
+  return [...scalingGroups.values()].flatMap((one) => (isReconciled(one) ? one.name : [])).toSorted();
 }
 
 async function secretIssues(agent: AgentProcess): Promise<Issue[]> {

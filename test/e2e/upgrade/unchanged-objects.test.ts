@@ -4,7 +4,7 @@ import { describe, expect, onTestFinished, test, vi } from "vitest";
 
 import { isOlder } from "#shared/lib/compare-versions.ts";
 import { SUPPORTED_LEVEL, versionOfLevel } from "#shared/registry/rules-level.ts";
-import { collectionsAt, type TableName } from "#shared/registry/tables.ts";
+import { recordsOf, collectionsAt, type TableName } from "#shared/registry/tables.ts";
 import { untilClusterHealthy } from "#test/e2e/cluster/cluster-helpers.ts";
 import { leaderOf, MAIN, MUSTER } from "#test/support/fleet/agent-processes.ts";
 
@@ -85,7 +85,7 @@ async function emptyTablesOf(cluster: OldCluster): Promise<string[]> {
   const registry = await readRegistry(cluster);
   const names = collectionsAt(cluster.level).map(({ name }) => name);
   const excused = EMPTY_TABLES.filter((one) => isWithin(cluster.version, one)).map(({ table }) => table);
-  return names.filter((name) => !excused.includes(name) && registry[name].size === 0);
+  return names.filter((name) => !excused.includes(name) && recordsOf(registry, name).size === 0);
 }
 
 /** Replaces the agents as the manual says: one at a time, and the leader last. */

@@ -69,7 +69,7 @@ export const STALE_INPUTS: MutationGroup = {
       ],
     },
     {
-      name: "a plan ignores its elastic cluster's version",
+      name: "a plan ignores its scaling group's version",
       edits: [
         {
           file: "shared/planner/job-planner.ts",
@@ -107,14 +107,14 @@ export const STALE_INPUTS: MutationGroup = {
       edits: [{ file: "agent/controllers/job-planner.ts", find: ", unchanged)", put: ")" }],
     },
     {
-      name: "a plan made by the API ignores its elastic cluster's version",
+      name: "a plan made by the API ignores its scaling group's version",
       edits: [{ file: "agent/api/job-submitter.ts", find: "...expect, ", put: "" }],
     },
     {
-      name: "the end of an old action unlocks an elastic cluster",
+      name: "the end of an old action unlocks a scaling group",
       edits: [
         {
-          file: "shared/registry/reducers/elastic-cluster.ts",
+          file: "shared/registry/reducers/scaling-group-actions.ts",
           find: "existing?.action !== action) return done",
           put: "existing === undefined) return done",
         },

@@ -13,10 +13,10 @@ import { Balancers } from "#agent/instances/balancers/host-balancers.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { readPidFile } from "#agent/host/supervision/pid-file.ts";
 import { Supervisor } from "#agent/host/supervision/supervisor.ts";
-import type { BalancerOffer } from "#shared/elastic/balancer-hosts.ts";
+import type { BalancerOffer } from "#shared/scaling-groups/balancer-hosts.ts";
 import type { InstanceReport } from "#shared/model/instance-reports.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
-import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
+import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import { FakeMembership } from "#test/support/fakes/fake-membership.ts";
 import { freePort } from "#test/support/fleet/free-port.ts";
@@ -148,7 +148,7 @@ function policyCreation(id: string, properties: object): Command {
 }
 
 const attach = (properties = {}): Promise<void> => submit(policyCreation("lb", properties), BINDING);
-const attachedPolicy = (): string => registry.state.elasticClusters.get("farm")?.policies[0]?.policy ?? "lb";
+const attachedPolicy = (): string => registry.state.scalingGroups.get("farm")?.policies[0]?.policy ?? "lb";
 
 /** Replaces the policy in one step, as a change of a native scaling group does. */
 async function change(properties: object): Promise<void> {

@@ -25,11 +25,11 @@ import {
   STANDALONE_PLACEMENT,
   growCommand,
   planNewInstances,
-} from "#shared/elastic/plans/new-node-instances.ts";
+} from "#shared/scaling-groups/plans/new-node-instances.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { PROFILE_TEXT_CHARS_MAX } from "#shared/registry/limits.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import type { Profile } from "#shared/registry/records/elastic-profile-and-policy.ts";
+import type { Profile } from "#shared/registry/records/profile-and-policy.ts";
 import { call } from "#test/support/clients/http-client.ts";
 import { makeInstanceSpec } from "#test/support/instances/instance-builders.ts";
 import { documentedSetting } from "#test/support/manual/doc-commands.ts";
@@ -183,7 +183,7 @@ test("an instance is restarted after a failure, but not after a clean exit", asy
   expect(host.instances.reports().instances[0]).not.toHaveProperty("end");
 });
 
-test("an elastic node receives its profile's parameters, up to the maximum length", async () => {
+test("a group node receives its profile's parameters, up to the maximum length", async () => {
   const { registry } = host;
   const submit = async (command: Command): Promise<void> => {
     expect((await registry.submit(command, { by: "agent" })).result).toMatchObject({ ok: true });

@@ -7,9 +7,9 @@ import { afterAll, expect, test } from "vitest";
 
 import { isRefusedByHaproxy } from "#agent/instances/balancers/certificate-trial.ts";
 import { issueTestCertificate } from "#test/support/certificates.ts";
-import { haproxyConfig, REPLACED_FILE, type Pool } from "#shared/elastic/haproxy/config.ts";
-import { poolSection } from "#shared/elastic/haproxy/pool-settings.ts";
-import { portFrontend } from "#shared/elastic/haproxy/port-frontends.ts";
+import { haproxyConfig, REPLACED_FILE, type Pool } from "#shared/scaling-groups/haproxy/config.ts";
+import { poolSection } from "#shared/scaling-groups/haproxy/pool-settings.ts";
+import { portFrontend } from "#shared/scaling-groups/haproxy/port-frontends.ts";
 import { sessionPersistence, parseBalancingPolicy } from "#test/support/instances/load-balancing-policy.ts";
 
 // Checks that real HAProxy accepts the configuration generated from load-balancing policies.

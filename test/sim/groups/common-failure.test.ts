@@ -1,8 +1,8 @@
 import { describe, expect, test } from "vitest";
 
-import { groupReasonOf } from "#shared/elastic/plain-reasons.ts";
+import { groupReasonOf } from "#shared/scaling-groups/plain-reasons.ts";
 import { recoveryJob } from "#shared/manifest/group-jobs.ts";
-import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
+import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import { GroupWorld } from "./group-world.ts";
 
 // All instances of a group fail their health check, as while their database is down.

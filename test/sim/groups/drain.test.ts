@@ -4,7 +4,7 @@ import { planOnLeader } from "#shared/instances/leader-placement-steps.ts";
 import { INSTANCES_PER_HOST_MAX } from "#shared/model/instance-reports.ts";
 import { drainJob } from "#shared/planner/drain-host.ts";
 import { JOB_CHARS_MAX, JOBS_RUNNING_MAX } from "#shared/registry/limits.ts";
-import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
+import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import { liveChildrenOf, liveJobs } from "#shared/registry/queries/jobs.ts";
 import { IS_EXTENDED } from "#test/support/extended.ts";
 import { makeInstanceSpec } from "#test/support/instances/instance-builders.ts";
@@ -123,7 +123,7 @@ test("an instance that another job moves meanwhile is awaited, and does not move
 test("canceling a drain cancels its moves, and another drain completes it", async () => {
   const world = await withGroup(WEB);
   const id = drain(world);
-  await world.until(() => world.state.elasticNodes.values().some(({ move }) => move !== undefined));
+  await world.until(() => world.state.groupNodes.values().some(({ move }) => move !== undefined));
   world.log.must({ type: "job.cancel", id });
   expect(liveJobs(world.state)).toEqual([]);
   await world.run(60_000);

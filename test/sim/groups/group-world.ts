@@ -1,4 +1,4 @@
-import { ElasticClusterController } from "#agent/controllers/elastic-status-and-recovery.ts";
+import { ScalingGroupController } from "#agent/controllers/scaling-groups.ts";
 import { InstanceFailoverController } from "#agent/controllers/instance-failover.ts";
 import { JobController } from "#agent/controllers/job-conditions-and-timeouts.ts";
 import { Planner } from "#agent/controllers/job-planner.ts";
@@ -7,7 +7,7 @@ import type { Controller } from "#agent/ports/controllers.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { Manifest } from "#shared/contract/manifest.ts";
-import { healthCheckOf } from "#shared/elastic/health-check.ts";
+import { healthCheckOf } from "#shared/scaling-groups/health-check.ts";
 import { jobCommand, type JobSpec } from "#shared/jobs/job-spec.ts";
 import { SETTLE_TASK } from "#shared/instances/job-steps.ts";
 import { Prng } from "#shared/lib/prng.ts";
@@ -16,11 +16,11 @@ import { applyJobSpec, planManifest } from "#shared/manifest/manifest.ts";
 import type { InstanceExit, InstanceReport } from "#shared/model/instance-reports.ts";
 import type { ShutdownNotice } from "#shared/model/shutdown-notice.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
-import { elasticNodeOf, nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
+import { groupNodeOf, nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import { needsFence } from "#shared/registry/queries/fencing.ts";
 import { restartsAlways } from "#shared/registry/queries/group-behavior.ts";
 import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
-import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { hasEnded } from "#shared/registry/records/job.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
@@ -119,8 +119,8 @@ export class GroupWorld {
 
   newId = (): string => `id-${(this.#ids += 1)}`;
 
-  group(name = "web"): ElasticCluster {
-    const found = this.state.elasticClusters.values().find((one) => one.name === name);
+  group(name = "web"): ScalingGroup {
+    const found = this.state.scalingGroups.values().find((one) => one.name === name);
     if (found === undefined) throw new Error(`there is no group ${name}`);
     return found;
   }
@@ -190,7 +190,7 @@ export class GroupWorld {
 
   /** Describes a group, or all, for a failed test. */
   describe(only?: string): string {
-    const groups = [...this.state.elasticClusters.values()].filter(({ name }) => name === (only ?? name));
+    const groups = [...this.state.scalingGroups.values()].filter(({ name }) => name === (only ?? name));
     const lines = groups.flatMap(
       ({ id, name, desired: size, desiredState: { reason, rollout, waiting } = {} }) => [
         `${name} of ${size}: ${JSON.stringify({ reason, rollout, waiting })}`,
@@ -247,7 +247,7 @@ export class GroupWorld {
   #commit(command: Command) {
     const done = this.watch(command);
     const { result } = this.log.apply(command);
-    for (const { instance, leavingAt } of this.state.elasticNodes.values())
+    for (const { instance, leavingAt } of this.state.groupNodes.values())
       if (leavingAt === this.state.index && this.processes.has(instance))
         this.requestsEndMs.set(instance, this.nowMs + this.prng.below(this.#options.requestMs + 1));
     done();
@@ -280,11 +280,11 @@ export class GroupWorld {
       log: new RecordingLog(),
       placing: new PlacementLock(),
     };
-    const hasRequests = (cluster: ElasticCluster, { instance }: { instance: string }): boolean =>
+    const hasRequests = (cluster: ScalingGroup, { instance }: { instance: string }): boolean =>
       cluster.policies.length > 0 && this.nowMs < (this.requestsEndMs.get(instance) ?? 0);
     this.#controllers = [
       new JobController(deps),
-      new ElasticClusterController({ ...deps, hasRequests }),
+      new ScalingGroupController({ ...deps, hasRequests }),
       new InstanceFailoverController(deps),
       new Planner(deps),
     ];
@@ -392,7 +392,7 @@ export class GroupWorld {
               ? { ...common, state: "failed", why: "exited with code 1" }
               : { ...common, state: "starting" },
           ];
-        const node = elasticNodeOf(this.state, uuid);
+        const node = groupNodeOf(this.state, uuid);
         const check = node === undefined ? null : healthCheckOf(this.state, node);
         const isFound = check?.http?.path !== "/wrong";
         const failsForMs = this.nowMs - (process.failsSinceMs ?? Infinity);

@@ -5,7 +5,7 @@ import { inheritedBehaviorIssues } from "#shared/issues/inherited-behavior.ts";
 import { recoveryJob } from "#shared/manifest/group-jobs.ts";
 import { exportManifest } from "#shared/manifest/manifest.ts";
 import { describeScalingGroup, patchedScalingGroup } from "#shared/manifest/scaling-group-spec.ts";
-import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
+import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import { behaviorOf, DEFAULT_BEHAVIOR, SCRIPTED_BEHAVIOR } from "#shared/registry/queries/group-behavior.ts";
 import { GroupWorld } from "./group-world.ts";
 

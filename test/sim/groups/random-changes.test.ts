@@ -6,7 +6,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { invariantViolations } from "#shared/registry/invariants.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
-import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import type { GroupNode } from "#shared/registry/records/group-node.ts";
 import { selectSeeds } from "#test/sim/seeds.ts";
 import { GroupWorld } from "./group-world.ts";
 
@@ -25,22 +25,22 @@ const NAMES = Object.keys(KINDS) as Name[];
 const CHAOS_MS = 240_000;
 
 const nodesOf = (world: GroupWorld, id: string) =>
-  [...world.state.elasticNodes.values()].filter(({ cluster }) => cluster === id);
-const isServing = ({ status, leaving }: ElasticNode): boolean => status === "active" && leaving === null;
+  [...world.state.groupNodes.values()].filter(({ cluster }) => cluster === id);
+const isServing = ({ status, leaving }: GroupNode): boolean => status === "active" && leaving === null;
 
 /** Returns a function that validates what a command has done. */
 function validate(world: GroupWorld, command: Command, violations: string[]): () => void {
   const { state } = world;
-  const [nodes, instances] = [new Map(state.elasticNodes), new Map(state.instances)];
+  const [nodes, instances] = [new Map(state.groupNodes), new Map(state.instances)];
   return () => {
-    for (const { id, name, desired, profile, desiredState } of state.elasticClusters.values()) {
+    for (const { id, name, desired, profile, desiredState } of state.scalingGroups.values()) {
       const [before, after] = [
         [...nodes.values()].filter(({ cluster }) => cluster === id),
         nodesOf(world, id),
       ];
       const violates = (rule: string) => violations.push(`${rule}\n${world.describe(name)}`);
       const batch = Math.max(1, Math.ceil(desired / 4));
-      const isHostUp = ({ instance }: ElasticNode) =>
+      const isHostUp = ({ instance }: GroupNode) =>
         world.view.membership.view(state.instances.get(instance)?.host ?? "").liveness === "alive";
       const serving = after.filter(isServing).length;
       if (command.type === "scalinggroup.step" && serving < before.filter(isServing).length) {
@@ -134,7 +134,7 @@ test.each([...new Set([...selectSeeds(400, 7), 76, 252])])(
       const done = validate(world, command, violations);
       return () => {
         done();
-        const marked = [...state.elasticNodes.values()].find(
+        const marked = [...state.groupNodes.values()].find(
           ({ due, name }) => due === "replace" && name.startsWith("store"),
         );
         if (marked && !asksRecovery.has("store"))

@@ -1,12 +1,12 @@
 import { expect, test } from "vitest";
 
-import { clusterSubject, orderJobSpec } from "#shared/elastic/action-job-specs.ts";
+import { clusterSubject, orderJobSpec } from "#shared/scaling-groups/action-job-specs.ts";
 import { planOnLeader } from "#shared/instances/leader-placement-steps.ts";
 import { recoveryJob, resizeJob, restartJob, rollbackJob } from "#shared/manifest/group-jobs.ts";
 import { isApplying } from "#shared/manifest/manifest.ts";
-import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
+import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import { GroupWorld } from "./group-world.ts";
-import { ELASTIC_CLUSTER_NODES_MAX } from "#shared/registry/limits.ts";
+import { SCALING_GROUP_NODES_MAX } from "#shared/registry/limits.ts";
 import { IS_EXTENDED } from "#test/support/extended.ts";
 
 // What a user sees of a native scaling group, case by case.
@@ -305,7 +305,7 @@ test("a restart discards no disk of an instance that a canceled rollout has left
 test.runIf(IS_EXTENDED)(
   "a group of the largest size is created and updated",
   async () => {
-    const large = { size: ELASTIC_CLUSTER_NODES_MAX, memory: "1M" };
+    const large = { size: SCALING_GROUP_NODES_MAX, memory: "1M" };
     const world = await started(large, { hosts: 10 });
     expect(await world.outcomeOf(world.apply({ web: spec("two", large) }))).toBe("success");
     expect(releasesOf(world)).toEqual(Array(large.size).fill("two"));

@@ -168,7 +168,7 @@ type ConfigSnapshot = Pick<
 
 type InstanceCommand = Exclude<
   Extract<Command, { readonly type: `instance.${string}` }>,
-  { readonly type: "instance.create" | ElasticType }
+  { readonly type: "instance.create" | ScalingGroupType }
 >;
 
 const HOUR_MS = 3_600_000;
@@ -269,7 +269,8 @@ export class RegistryOracle {
     if (this.level < 2 && LEVEL_2_COMMANDS.test(command.type)) return reject("bad_request");
     if (this.level < 3 && LEVEL_3_COMMANDS.test(command.type)) return reject("bad_request");
     if (this.level < 3 && "role" in command && command.role === "operator") return reject("bad_request");
-    if (isElastic(command)) throw new Error(`${command.type} is drawn in elastic.test.ts`);
+    if (isForScalingGroup(command))
+      throw new Error(`${command.type} is drawn by the tests of scaling groups`);
     switch (command.type) {
       case "cluster.create": {
         if (this.created || this.hosts.length > 0) return reject("cluster_exists");
@@ -1844,11 +1845,13 @@ const equalsIgnoreCase = (one: string, other: string): boolean => one.toUpperCas
 /** Returns the minimum memory or flash of a replacement host, which may have 1/32 less than the original. */
 const atLeast = (bytes: number): number => Math.floor((bytes * 31) / 32);
 
-type ElasticType =
+type ScalingGroupType =
   | `${"elasticcluster" | "elasticnode" | "scalinggroup" | "profile" | "policy" | "receiver"}.${string}`
   | `instance.${"fence" | "unfence" | "abandon"}`;
 
-function isElastic(command: Command): command is Extract<Command, { readonly type: ElasticType }> {
+function isForScalingGroup(
+  command: Command,
+): command is Extract<Command, { readonly type: ScalingGroupType }> {
   if (/^instance\.(?:fence|unfence|abandon)$/.test(command.type)) return true;
   return /^(?:elastic(?:cluster|node)|scalinggroup|profile|policy|receiver)\./.test(command.type);
 }

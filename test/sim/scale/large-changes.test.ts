@@ -80,7 +80,7 @@ test("groups without capacity are retried in turns, so the last one grows althou
       last: { ...WEB, memory: "200G", size: 1 },
     },
   });
-  const groups = () => [...world.state.elasticClusters.values()];
+  const groups = () => [...world.state.scalingGroups.values()];
   for (const { id } of groups())
     world.must({ type: "scalinggroup.resize", id, size: 2, action: world.newUuid() });
   await world.until(() => groups().every(({ desiredState }) => desiredState?.reason === "no_capacity"));

@@ -1,4 +1,4 @@
-import { ElasticClusterController } from "#agent/controllers/elastic-status-and-recovery.ts";
+import { ScalingGroupController } from "#agent/controllers/scaling-groups.ts";
 import { InstanceFailoverController } from "#agent/controllers/instance-failover.ts";
 import { JobController } from "#agent/controllers/job-conditions-and-timeouts.ts";
 import { Planner } from "#agent/controllers/job-planner.ts";
@@ -20,7 +20,7 @@ import { INSTANCES_PER_HOST_MAX } from "#shared/model/instance-reports.ts";
 import { drainJob } from "#shared/planner/drain-host.ts";
 import type { PlanningContext } from "#shared/planner/job-planner.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
-import { deterministicId } from "#shared/registry/queries/elastic-clusters.ts";
+import { deterministicId } from "#shared/registry/queries/scaling-groups.ts";
 import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
 import { SUPPORTED_LEVEL, versionOfLevel } from "#shared/registry/rules-level.ts";
 import { FakeMembership } from "#test/support/fakes/fake-membership.ts";
@@ -95,7 +95,7 @@ export class LargeWorld {
       log: new RecordingLog(),
       placing: new PlacementLock(),
     };
-    this.#controllers = [JobController, Planner, ElasticClusterController, InstanceFailoverController].map(
+    this.#controllers = [JobController, Planner, ScalingGroupController, InstanceFailoverController].map(
       (Kind) => new Kind(deps),
     );
   }

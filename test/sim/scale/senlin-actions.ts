@@ -1,4 +1,4 @@
-import { clusterSubject, orderJobSpec, type ElasticOrder } from "#shared/elastic/action-job-specs.ts";
+import { clusterSubject, orderJobSpec, type ActionOrder } from "#shared/scaling-groups/action-job-specs.ts";
 import { profileCreation } from "#shared/manifest/scaling-group-spec.ts";
 import type { LargeWorld } from "./large-world.ts";
 
@@ -13,7 +13,7 @@ function newProfile(world: LargeWorld, memory: string): string {
   return id;
 }
 
-export function act(world: LargeWorld, order: ElasticOrder): Promise<void> {
+export function act(world: LargeWorld, order: ActionOrder): Promise<void> {
   const request = { action: world.newUuid(), cause: "RPC Request", inputs: {} } as const;
   return world.run(orderJobSpec(request, clusterSubject({ ...CLUSTER, timeoutS: TIMEOUT_S }), order));
 }

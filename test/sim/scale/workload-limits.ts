@@ -1,9 +1,9 @@
 import { expect } from "vitest";
 
 import type { Manifest } from "#shared/contract/manifest.ts";
-import { exactSize } from "#shared/elastic/resize-calculation.ts";
+import { exactSize } from "#shared/scaling-groups/resize-calculation.ts";
 import { instanceViews } from "#shared/instances/status-views.ts";
-import { ELASTIC_CLUSTER_NODES_MAX } from "#shared/registry/limits.ts";
+import { SCALING_GROUP_NODES_MAX } from "#shared/registry/limits.ts";
 import { hostLoad } from "#shared/registry/queries/host-load.ts";
 import { WEB } from "./changes.ts";
 import { LargeWorld, peerOf } from "./large-world.ts";
@@ -54,14 +54,14 @@ function groups(
         applied = applied.slice(0, -GROUPS_PER_JOB);
         await world.apply({ scaling_groups: Object.fromEntries(applied) }, { prunes: true });
       }
-      expect(world.state.instances.size + world.state.elasticNodes.size).toBe(0);
+      expect(world.state.instances.size + world.state.groupNodes.size).toBe(0);
     },
   };
 }
 
 const inFullGroups = (count: number): GroupSpec[] =>
-  range(-1, Math.ceil(count / ELASTIC_CLUSTER_NODES_MAX) - 1).map((i) => ({
-    size: Math.min(ELASTIC_CLUSTER_NODES_MAX, count - i * ELASTIC_CLUSTER_NODES_MAX),
+  range(-1, Math.ceil(count / SCALING_GROUP_NODES_MAX) - 1).map((i) => ({
+    size: Math.min(SCALING_GROUP_NODES_MAX, count - i * SCALING_GROUP_NODES_MAX),
   }));
 
 const variablesIn = ({ state }: LargeWorld) =>
@@ -84,7 +84,7 @@ export const WORKLOAD_LIMITS = {
     groups(
       30,
       (count) => range(0, count).map((n) => ({ size: n <= 100 ? 1 : 0 })),
-      ({ state }) => state.elasticClusters.size,
+      ({ state }) => state.scalingGroups.size,
     ),
   "Variables per instance": () =>
     groups(
@@ -111,7 +111,7 @@ export const SCRIPTED_GROUP_LIMIT: LimitCase = () => {
   return {
     count: () => runningIn(world),
     growTo: (size) =>
-      world.state.elasticClusters.size === 0
+      world.state.scalingGroups.size === 0
         ? createScripted(world, size)
         : act(world, { what: "resize", wish: exactSize(size) }),
     async use() {

@@ -1,5 +1,9 @@
-import { parseBalancerSettings } from "#shared/elastic/balancer-policy-settings.ts";
-import { validatePolicy, policyType, propertiesOf } from "#shared/elastic/profile-policy-validation.ts";
+import { parseBalancerSettings } from "#shared/scaling-groups/balancer-policy-settings.ts";
+import {
+  validatePolicy,
+  policyType,
+  propertiesOf,
+} from "#shared/scaling-groups/profile-policy-validation.ts";
 
 /** Parses the properties of a load-balancing policy. Returns the settings and any validation error. */
 export function parseBalancingPolicy(properties: object) {

@@ -1,4 +1,4 @@
-import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
+import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import type { RegistryLog } from "#test/support/registry-log.ts";
 import { withHosts } from "./instance-builders.ts";
 

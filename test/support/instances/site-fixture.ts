@@ -3,16 +3,16 @@ import type { BalancerReport } from "#shared/model/balancer-report.ts";
 import type { Https } from "#shared/model/https.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { challengeThumbprintOf } from "#shared/registry/queries/site-certificates.ts";
-import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { makeHostView } from "./instance-builders.ts";
 
 /** Replaces the registry's scaling groups with ones that are nothing but these sites. */
 export function setSites(state: RegistryState, ...sites: readonly (string | Https)[]): void {
-  state.elasticClusters.clear();
+  state.scalingGroups.clear();
   for (const [i, site] of sites.entries()) {
     const desiredState = { https: typeof site === "string" ? { host: site } : site };
-    state.elasticClusters.set(`g${i}`, { id: `g${i}`, name: `web${i}`, desiredState } as ElasticCluster);
+    state.scalingGroups.set(`g${i}`, { id: `g${i}`, name: `web${i}`, desiredState } as ScalingGroup);
   }
 }
 

@@ -8,8 +8,8 @@ import {
 import { SERVICES_PER_HOST_MAX } from "#shared/model/service-reports.ts";
 import {
   INSTANCES_MAX,
-  ELASTIC_CLUSTER_NODES_MAX,
-  ELASTIC_CLUSTERS_MAX,
+  SCALING_GROUP_NODES_MAX,
+  SCALING_GROUPS_MAX,
   ENGINES_PER_HOST_MAX,
   GROUPS_MAX,
   JOBS_LIVE_MAX,
@@ -35,8 +35,8 @@ export const DOCUMENTED_LIMITS = [
   ["Databases declared per host", ENGINES_PER_HOST_MAX],
   ["Services declared per host", SERVICES_PER_HOST_MAX],
   ["Service groups", SERVICE_CLUSTERS_MAX],
-  ["Scaling groups", ELASTIC_CLUSTERS_MAX],
-  ["Instances per scaling group", ELASTIC_CLUSTER_NODES_MAX],
+  ["Scaling groups", SCALING_GROUPS_MAX],
+  ["Instances per scaling group", SCALING_GROUP_NODES_MAX],
   ["Instances per host", INSTANCES_PER_HOST_MAX],
   ["Instances", INSTANCES_MAX],
   ["Variables per instance", ENVIRONMENT_VARIABLES_MAX],

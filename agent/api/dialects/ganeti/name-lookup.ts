@@ -4,7 +4,7 @@ import type { Queries } from "#agent/api/ports.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { GROUP_NAME_CHARS_MAX, INSTANCE_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
 import { findGroup } from "#shared/registry/queries/host-groups.ts";
-import type { NodeGroup } from "#shared/registry/records/host-group.ts";
+import type { HostGroup } from "#shared/registry/records/host-group.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
 import { badRequest } from "./errors.ts";
@@ -25,7 +25,7 @@ export function requireNode(queries: Pick<Queries, "registry">, text: string): M
   return found;
 }
 
-export function requireGroup(queries: Pick<Queries, "registry">, text: string): NodeGroup {
+export function requireGroup(queries: Pick<Queries, "registry">, text: string): HostGroup {
   const found = findGroup(queries, text);
   if (found === undefined) throw new AppError("not_found", { what: `the node group ${text}` });
   return found;

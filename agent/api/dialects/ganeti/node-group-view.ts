@@ -3,7 +3,7 @@ import type { Queries } from "#agent/api/ports.ts";
 import { groupOf } from "#shared/registry/queries/host-groups.ts";
 import { hostParametersOf, policyOf } from "#shared/registry/queries/instance-policy.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
-import { type NodeGroup, AllocPolicy } from "#shared/registry/records/host-group.ts";
+import { type HostGroup, AllocPolicy } from "#shared/registry/records/host-group.ts";
 import { InstancePolicy } from "#shared/registry/records/instance-policy.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
@@ -21,13 +21,13 @@ export const GroupView = object({
   ...each("custom_ipolicy ndparams custom_ndparams diskparams custom_diskparams", AnyObject),
 });
 
-export function toGroups(queries: Pick<Queries, "registry">, groups: readonly NodeGroup[]) {
+export function toGroups(queries: Pick<Queries, "registry">, groups: readonly HostGroup[]) {
   const { registry } = queries;
   const nodes = Map.groupBy(membersByUid(registry), (member) => groupOf(registry, member)?.uuid);
   return groups.map((group) => toGroup(queries, group, nodes.get(group.uuid) ?? []));
 }
 
-function toGroup({ registry }: Pick<Queries, "registry">, group: NodeGroup, nodes: readonly Member[]) {
+function toGroup({ registry }: Pick<Queries, "registry">, group: HostGroup, nodes: readonly Member[]) {
   const { name, uuid, allocPolicy, tags, createdAt, changedAt } = group;
   return {
     alloc_policy: allocPolicy,

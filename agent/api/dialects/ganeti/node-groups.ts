@@ -2,7 +2,7 @@ import type { FastifyRequest } from "fastify";
 
 import { returns } from "#agent/api/openapi/operation.ts";
 import { allGroups, findGroup } from "#shared/registry/queries/host-groups.ts";
-import type { NodeGroup } from "#shared/registry/records/host-group.ts";
+import type { HostGroup } from "#shared/registry/records/host-group.ts";
 
 import { queryFlag } from "./url-query-params.ts";
 import { isUnchanged } from "./unchanged-values.ts";
@@ -20,7 +20,7 @@ import { returnsJob, returnsList } from "./operation-docs.ts";
 /** Node group routes. Errors of a well-formed request are reported in its job. */
 export const groupRoutes = defineRoutes("Groups", (route, { queries, jobs, responses }) => {
   const opcodeRoute = opcodeRoutes(route, jobs);
-  const existing = (request: FastifyRequest): NodeGroup => requireGroup(queries, nameIn(request));
+  const existing = (request: FastifyRequest): HostGroup => requireGroup(queries, nameIn(request));
   /** Falls back to the given name for an unknown group, so that the job's error names it. */
   const idOf = (request: FastifyRequest): string => {
     const name = nameIn(request);
@@ -92,7 +92,7 @@ function nameIn({ params }: FastifyRequest): string {
   return (params as { readonly group: string }).group;
 }
 
-function parseGroupSettings(params: OpcodeParams, before?: NodeGroup) {
+function parseGroupSettings(params: OpcodeParams, before?: HostGroup) {
   for (const only of ["diskparams", "hv_state", "disk_state"])
     if (!isUnchanged(params[only] ?? {}, only === "diskparams" ? DISK_PARAMETERS : {}))
       throw badRequest(
@@ -101,7 +101,7 @@ function parseGroupSettings(params: OpcodeParams, before?: NodeGroup) {
       );
   const policy = mergeIpolicy(params, before?.instancePolicy);
   const host = mergeNdparams(params, before?.hostParameters);
-  const alloc = params["alloc_policy"] as NodeGroup["allocPolicy"] | undefined;
+  const alloc = params["alloc_policy"] as HostGroup["allocPolicy"] | undefined;
   return {
     ...(alloc === undefined ? {} : { alloc_policy: alloc }),
     ...(policy === undefined ? {} : { instance_policy: policy }),

@@ -25,6 +25,7 @@ import { applyListQuery, oneOf, type Listing } from "./list-query.ts";
 import { hasMicroversion } from "./microversions.ts";
 import { unwrapBody, stringField } from "./body-validation.ts";
 import { queryOf, returnsList, returnsOne, under } from "./operation-docs.ts";
+import { SCALING_GROUPS_TOPIC } from "#shared/registry/tables.ts";
 
 /** The microversion that added `cluster_id` to actions. */
 const CLUSTER_ID_SINCE = 14;
@@ -118,7 +119,7 @@ export const actionRoutes = defineRoutes("Actions", (route, { queries, jobs }, a
 
   const formatEvent = ({ headers }: FastifyRequest, event: Event) =>
     toEvent(queries.registry, event, { omitsCluster: GOPHERCLOUD.test(headers["user-agent"] ?? "") });
-  route("GET /events", readsTopics("jobs", "elasticClusters"))
+  route("GET /events", readsTopics("jobs", SCALING_GROUPS_TOPIC))
     .describe("listEvents", "List events (the start and end of each action)")
     .with(returnsList("events", EventView, queryOf(EVENTS)))
     .handle(async (request) => ({
@@ -126,7 +127,7 @@ export const actionRoutes = defineRoutes("Actions", (route, { queries, jobs }, a
         formatEvent(request, event),
       ),
     }));
-  route("GET /events/:id", readsTopics("jobs", "elasticClusters"))
+  route("GET /events/:id", readsTopics("jobs", SCALING_GROUPS_TOPIC))
     .describe("getEvent", "Get an event", returnsOne("event", EventView))
     .handle(async (request) => {
       const events = new Map([...eventsOf(queries.registry)].map(([id, one]) => [id, { ...one, name: "" }]));

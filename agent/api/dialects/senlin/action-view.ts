@@ -13,10 +13,11 @@ import {
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import { epochMs } from "#shared/lib/time.ts";
-import { deterministicId } from "#shared/registry/queries/elastic-clusters.ts";
-import type { PendingNodeRemoval } from "#shared/registry/records/pending-elastic-node-removal.ts";
+import { deterministicId } from "#shared/registry/queries/scaling-groups.ts";
+import type { PendingNodeRemoval } from "#shared/registry/records/pending-group-node-removal.ts";
 import { hasEnded, type Job } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { SCALING_GROUPS_TOPIC, GROUP_NODES_TOPIC } from "#shared/registry/tables.ts";
 
 import { projectOf, pythonTime, timeOf } from "./response-views.ts";
 import { OWNED } from "./operation-docs.ts";
@@ -92,13 +93,13 @@ const STATUSES = {
 type Status = (typeof STATUSES)[Job["status"]] | "WAITING" | "WAITING_LIFECYCLE_COMPLETION";
 
 /** Converts a job to a Senlin action; null for jobs of other APIs. */
-function actionOf({ elasticClusters }: Pick<State, "elasticClusters">, job: Job): Action | null {
+function actionOf({ scalingGroups }: Pick<State, "scalingGroups">, job: Job): Action | null {
   const [op] = job.ops;
   if (op === undefined || !/^(?:CLUSTER|NODE)_/.test(op.name)) return null;
   const { id, target, of, cluster: known } = op.params;
   if (typeof id !== "string" || typeof target !== "string") return null;
   const cluster = typeof known === "string" ? known : null;
-  const owner = cluster === null ? undefined : elasticClusters.get(cluster);
+  const owner = cluster === null ? undefined : scalingGroups.get(cluster);
   const waits = owner?.action === id && owner.waiting > 0;
   const status = waits && job.status === "running" ? "WAITING" : STATUSES[job.status];
   return { id, name: op.name, target, of: String(of), cluster, status, job, removal: null };
@@ -106,13 +107,13 @@ function actionOf({ elasticClusters }: Pick<State, "elasticClusters">, job: Job)
 
 /** Builds the child action for a node that waits on a lifecycle hook. */
 function childActionOf(
-  { elasticNodes }: Pick<State, "elasticNodes">,
+  { groupNodes }: Pick<State, "groupNodes">,
   removal: PendingNodeRemoval,
   { job }: Action,
 ): Action {
   const { id, node, name: of, cluster, destroys, waits } = removal;
   const name = destroys ? "NODE_DELETE" : "NODE_LEAVE";
-  const isGone = !waits && elasticNodes.get(node)?.cluster !== cluster;
+  const isGone = !waits && groupNodes.get(node)?.cluster !== cluster;
   const parent = STATUSES[job.status];
   const open = waits ? "WAITING_LIFECYCLE_COMPLETION" : "RUNNING";
   const left = hasEnded(job) ? (parent === "SUCCEEDED" ? "FAILED" : parent) : open;
@@ -120,9 +121,11 @@ function childActionOf(
 }
 
 /** Registry topics that actions derive from, for blocking reads. */
-export const ACTION_TOPICS = ["jobs", "departures", "elasticClusters", "elasticNodes"] as const;
+export const ACTION_TOPICS = ["jobs", "departures", SCALING_GROUPS_TOPIC, GROUP_NODES_TOPIC] as const;
 
-export function actionsOf(state: Pick<State, (typeof ACTION_TOPICS)[number]>): ReadonlyMap<string, Action> {
+export function actionsOf(
+  state: Pick<State, "jobs" | "departures" | "scalingGroups" | "groupNodes">,
+): ReadonlyMap<string, Action> {
   const all = [...state.jobs.values()].flatMap((job) => actionOf(state, job) ?? []);
   const actions = new Map(all.map((action) => [action.id, action]));
   for (const removal of state.departures.values()) {
@@ -230,7 +233,7 @@ export function toEvent(
   { id, at, level, status, reason, action }: Event,
   { omitsCluster }: { readonly omitsCluster: boolean },
 ) {
-  const cluster = action.cluster === null ? undefined : state.elasticClusters.get(action.cluster);
+  const cluster = action.cluster === null ? undefined : state.scalingGroups.get(action.cluster);
   return {
     action: action.name,
     cluster:

@@ -1,20 +1,20 @@
 import type { FastifyRequest } from "fastify";
 
 import { repr, str } from "#agent/api/openstack/python-repr.ts";
-import type { ScalingPolicy } from "#shared/elastic/effective-policies.ts";
-import { cooldown, type ElasticOrder } from "#shared/elastic/action-job-specs.ts";
+import type { ScalingPolicy } from "#shared/scaling-groups/effective-policies.ts";
+import { cooldown, type ActionOrder } from "#shared/scaling-groups/action-job-specs.ts";
 import {
   ADJUSTMENTS,
   checkSizeLimits,
   computeResize,
   type Adjustment,
   type ResizeRequest,
-} from "#shared/elastic/resize-calculation.ts";
-import { RECOVERY_ACTIONS } from "#shared/elastic/spec-types/policy-types.ts";
-import { ELASTIC_CLUSTER_NODES_MAX } from "#shared/registry/limits.ts";
-import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
-import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
-import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+} from "#shared/scaling-groups/resize-calculation.ts";
+import { RECOVERY_ACTIONS } from "#shared/scaling-groups/spec-types/policy-types.ts";
+import { SCALING_GROUP_NODES_MAX } from "#shared/registry/limits.ts";
+import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
+import type { GroupNode } from "#shared/registry/records/group-node.ts";
 
 import { badRequest, malformed, senlinError } from "./errors.ts";
 import { requireReferenced } from "./find-resource.ts";
@@ -107,7 +107,7 @@ function toParsedAction({ name, parse }: ActionType, given: Values, deps: Parser
 function parseResize(given: Values): ResizeRequest {
   const type = enumField(given, "adjustment_type", ADJUSTMENTS);
   const number = parseNumber(given["number"]);
-  const max = ELASTIC_CLUSTER_NODES_MAX;
+  const max = SCALING_GROUP_NODES_MAX;
   const minSize = countField(given, "min_size") ?? null;
   const maxSize = sizeField(given, "max_size", { min: -1, max }) ?? null;
   const minStep = countField(given, "min_step") ?? 0;
@@ -153,7 +153,7 @@ function requireNonZeroCount(count: number | null, event: ScalingPolicy["event"]
 
 function scale(event: ScalingPolicy["event"]): ActionParser {
   return (given, { queries, clock }) => {
-    // Number of nodes to add or remove; null lets the elastic cluster's policies decide.
+    // Number of nodes to add or remove; null lets the scaling group's policies decide.
     const count = countField(given, "count") ?? null;
     return (cluster) => {
       requireNonZeroCount(count, event);
@@ -190,7 +190,7 @@ function attachPolicy(given: Values, { queries }: ParserDeps): OrderBuilder {
   };
 }
 
-function boundPolicy({ queries }: ParserDeps, cluster: ElasticCluster, identity: string): string {
+function boundPolicy({ queries }: ParserDeps, cluster: ScalingGroup, identity: string): string {
   const { id } = requireReferenced(queries.registry.policies, "policy", identity);
   if (cluster.policies.some(({ policy }) => policy === id)) return id;
   throw badRequest(`The policy '${identity}' is not attached to the specified cluster '${cluster.id}'.`);
@@ -237,7 +237,7 @@ function recover(given: Values): OrderBuilder {
   return () => ({ what: "recover", ...parseClusterRecovery(given) });
 }
 
-const ORDERS: Readonly<Record<string, (given: Values) => ElasticOrder>> = {
+const ORDERS: Readonly<Record<string, (given: Values) => ActionOrder>> = {
   CLUSTER_SCALE_OUT: (given) => scaling(given, "CLUSTER_SCALE_OUT"),
   CLUSTER_SCALE_IN: (given) => scaling(given, "CLUSTER_SCALE_IN"),
   CLUSTER_RESIZE: (given) => ({ what: "resize", wish: parseResize(given) }),
@@ -245,14 +245,14 @@ const ORDERS: Readonly<Record<string, (given: Values) => ElasticOrder>> = {
   CLUSTER_RECOVER: (given) => ({ what: "recover", ...parseClusterRecovery(given) }),
 };
 
-function scaling(given: Values, event: ScalingPolicy["event"]): ElasticOrder {
+function scaling(given: Values, event: ScalingPolicy["event"]): ActionOrder {
   const count = countField(given, "count") ?? null;
   requireNonZeroCount(count, event);
   return { what: "scale", event, count };
 }
 
 /** Parses the cluster action in a message sent to a receiver. */
-export function parseMessageOrder(name: string, given: Values): ElasticOrder {
+export function parseMessageOrder(name: string, given: Values): ActionOrder {
   const read = Object.hasOwn(ORDERS, name) ? ORDERS[name] : undefined;
   if (read !== undefined) return read(withoutNulls(given));
   throw badRequest(
@@ -260,7 +260,7 @@ export function parseMessageOrder(name: string, given: Values): ElasticOrder {
   );
 }
 
-const FILTERS: Readonly<Record<string, (node: ElasticNode) => string>> = {
+const FILTERS: Readonly<Record<string, (node: GroupNode) => string>> = {
   name: ({ name }) => name,
   profile_id: ({ profile }) => profile,
   status: ({ status }) => status.toUpperCase(),
@@ -279,7 +279,7 @@ export function parseClusterOperation({ body }: FastifyRequest, { queries }: Par
     const tests = Object.entries(filters).map(([key, value]) => {
       const of = Object.hasOwn(FILTERS, key) ? FILTERS[key] : undefined;
       if (of === undefined) throw badRequest(`Filter key '${key}' is unsupported.`);
-      return (node: ElasticNode) => of(node) === str(value);
+      return (node: GroupNode) => of(node) === str(value);
     });
     const nodes = nodesOfCluster(registry, cluster.id).filter((node) => tests.every((test) => test(node)));
     return { what: "operate", operation, nodes: nodes.map(({ id }) => id) };

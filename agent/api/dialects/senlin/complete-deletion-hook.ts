@@ -1,7 +1,7 @@
 import type { FastifyRequest } from "fastify";
 
 import { writeContext } from "#agent/api/http/caller-context.ts";
-import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 
 import { actionsOf } from "./action-view.ts";
 import type { SenlinDeps } from "./route-dependencies.ts";
@@ -32,7 +32,7 @@ export function parseLifecycleToken(request: FastifyRequest): string | null {
 export async function completeLifecycle(
   { queries, commands }: Pick<SenlinDeps, "queries" | "commands">,
   request: FastifyRequest,
-  { id }: ElasticCluster,
+  { id }: ScalingGroup,
   token: string,
 ): Promise<string> {
   const removal = queries.registry.departures.get(token);

@@ -6,11 +6,11 @@ import { trimBodies } from "#agent/api/http/trim-body-fields.ts";
 
 import { serviceInfoRoutes } from "./service-info.ts";
 import { actionRoutes } from "./action-and-event-routes.ts";
-import { clusterRoutes } from "./elastic-clusters.ts";
+import { clusterRoutes } from "./clusters.ts";
 import type { SenlinDeps } from "./route-dependencies.ts";
 import { RouteNotFound, toSenlinError } from "./errors.ts";
 import { READ } from "./route-access.ts";
-import { nodeRoutes } from "./elastic-nodes.ts";
+import { nodeRoutes } from "./nodes.ts";
 import { profileRoutes, policyRoutes } from "./profiles-and-policies.ts";
 import { receiverRoutes, webhookRoutes } from "./webhook-receivers.ts";
 import { CLUSTERING } from "./microversions.ts";

@@ -1,8 +1,8 @@
 import { repr, str } from "#agent/api/openstack/python-repr.ts";
-import { checkSizeLimits } from "#shared/elastic/resize-calculation.ts";
-import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
-import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
-import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import { checkSizeLimits } from "#shared/scaling-groups/resize-calculation.ts";
+import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
+import type { GroupNode } from "#shared/registry/records/group-node.ts";
 
 import type { SenlinDeps } from "./route-dependencies.ts";
 import { badRequest, malformed } from "./errors.ts";
@@ -10,7 +10,7 @@ import { findResource } from "./find-resource.ts";
 import type { OrderBuilder } from "./action-parser-types.ts";
 import { booleanField, isMap, type Values } from "./body-validation.ts";
 
-// Actions that add, remove and replace the nodes of an elastic cluster.
+// Actions that add, remove and replace the nodes of a scaling group.
 
 type Deps = Pick<SenlinDeps, "queries">;
 type Violation = readonly [names: readonly string[], format: (names: string) => string];
@@ -20,7 +20,7 @@ function requireNoViolations(violations: readonly Violation[]): void {
   if (messages.length > 0) throw badRequest(messages.join("\n"));
 }
 
-export function requireSize(cluster: ElasticCluster, desired: number): void {
+export function requireSize(cluster: ScalingGroup, desired: number): void {
   const error = checkSizeLimits(cluster, { desired, minSize: null, maxSize: null, strict: true });
   if (error !== null) throw badRequest(error);
 }
@@ -37,20 +37,20 @@ function parseNodeNames(given: Values): readonly string[] {
   return nodes.map(str);
 }
 
-function resolveNodes({ queries }: Deps, names: readonly string[]): readonly ElasticNode[] {
-  const nodes = names.map((name) => findResource(queries.registry.elasticNodes, name));
+function resolveNodes({ queries }: Deps, names: readonly string[]): readonly GroupNode[] {
+  const nodes = names.map((name) => findResource(queries.registry.groupNodes, name));
   requireNoViolations([
     [names.filter((_name, i) => nodes[i] === null), (missing) => `Nodes not found: ${missing}.`],
   ]);
   return nodes.flatMap((node) => node ?? []);
 }
 
-function joinBlockers({ queries }: Deps, { profile }: ElasticCluster) {
+function joinBlockers({ queries }: Deps, { profile }: ScalingGroup) {
   const { profiles } = queries.registry;
   return {
-    isOwned: ({ cluster }: ElasticNode): boolean => cluster !== null,
-    isInactive: ({ status, work }: ElasticNode): boolean => status !== "active" || work !== null,
-    hasOtherType: (node: ElasticNode): boolean =>
+    isOwned: ({ cluster }: GroupNode): boolean => cluster !== null,
+    isInactive: ({ status, work }: GroupNode): boolean => status !== "active" || work !== null,
+    hasOtherType: (node: GroupNode): boolean =>
       profiles.get(node.profile)?.type !== profiles.get(profile)?.type,
   };
 }
@@ -60,7 +60,7 @@ export function addNodes(given: Values, deps: Deps): OrderBuilder {
   return (cluster) => {
     const nodes = resolveNodes(deps, names);
     const { isOwned, isInactive, hasOtherType } = joinBlockers(deps, cluster);
-    const idsOf = (isBad: (node: ElasticNode) => boolean): readonly string[] =>
+    const idsOf = (isBad: (node: GroupNode) => boolean): readonly string[] =>
       nodes.filter(isBad).map(({ id }) => id);
     requireNoViolations([
       [idsOf(isOwned), (ids) => `Nodes ${ids} already owned by some cluster.`],
@@ -94,17 +94,17 @@ export function replaceNodes(given: Values, deps: Deps): OrderBuilder {
   if (new Set(pairs.map(([, replacement]) => replacement)).size < pairs.length)
     throw malformed("Map contains duplicated values");
   return (cluster) => {
-    const { elasticNodes } = deps.queries.registry;
-    const missingOld = pairs.flatMap(([old]) => (findResource(elasticNodes, old) === null ? [old] : []));
+    const { groupNodes } = deps.queries.registry;
+    const missingOld = pairs.flatMap(([old]) => (findResource(groupNodes, old) === null ? [old] : []));
     const known = pairs.filter(([old]) => !missingOld.includes(old));
-    const missingNew = known.flatMap(([, name]) => (findResource(elasticNodes, name) === null ? [name] : []));
+    const missingNew = known.flatMap(([, name]) => (findResource(groupNodes, name) === null ? [name] : []));
     const swaps = known.flatMap(([old, name]) => {
-      const [leaving, coming] = [findResource(elasticNodes, old), findResource(elasticNodes, name)];
+      const [leaving, coming] = [findResource(groupNodes, old), findResource(groupNodes, name)];
       return leaving === null || coming === null ? [] : [{ old, name, leaving, coming }];
     });
     const outside = swaps.flatMap(({ old, leaving }) => (leaving.cluster === cluster.id ? [] : [old]));
     const { isOwned, isInactive, hasOtherType } = joinBlockers(deps, cluster);
-    const namesOf = (isBad: (node: ElasticNode) => boolean): readonly string[] =>
+    const namesOf = (isBad: (node: GroupNode) => boolean): readonly string[] =>
       swaps.filter(({ coming }) => isBad(coming)).map(({ name }) => name);
     const notMembers = `to be replaced are not members of the cluster ${cluster.id}.`;
     requireNoViolations([

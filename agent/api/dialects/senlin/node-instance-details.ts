@@ -1,6 +1,6 @@
 import type { Queries } from "#agent/api/ports.ts";
 import { instanceView, visibleParamsOf, type InstanceView } from "#shared/instances/status-views.ts";
-import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import type { GroupNode } from "#shared/registry/records/group-node.ts";
 
 import { timeOf } from "./response-views.ts";
 import { wholeVcpusOf } from "#shared/model/vcpus.ts";
@@ -16,7 +16,7 @@ const STATUSES: Readonly<Partial<Record<InstanceView["status"], string>>> = {
 /** Describes the instance behind a Senlin node; empty if it has none. */
 export function toDetails(
   { registry, membership }: Queries,
-  { instance, port }: ElasticNode,
+  { instance, port }: GroupNode,
   showsSecrets: boolean,
 ): object {
   const known = registry.instances.get(instance);

@@ -14,8 +14,8 @@ import {
   Text,
   Texts,
 } from "#agent/api/openapi/operation.ts";
-import { ADJUSTMENTS } from "#shared/elastic/resize-calculation.ts";
-import { RECOVERY_ACTIONS } from "#shared/elastic/spec-types/policy-types.ts";
+import { ADJUSTMENTS } from "#shared/scaling-groups/resize-calculation.ts";
+import { RECOVERY_ACTIONS } from "#shared/scaling-groups/spec-types/policy-types.ts";
 
 import type { BodySchema } from "./body-validation.ts";
 import type { Listing } from "./list-query.ts";

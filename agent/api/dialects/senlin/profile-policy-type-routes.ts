@@ -2,10 +2,10 @@ import { Type } from "typebox";
 
 import { routesIn } from "#agent/api/http/declare-route.ts";
 import { AnyObject, described, object, Text } from "#agent/api/openapi/operation.ts";
-import type { Field, Fields } from "#shared/elastic/spec-property-resolver.ts";
-import { fullNameOf, policyType, profileType } from "#shared/elastic/profile-policy-validation.ts";
-import { POLICY_TYPES, type SpecType } from "#shared/elastic/spec-types/policy-types.ts";
-import { PROFILE_TYPES } from "#shared/elastic/spec-types/profile-types.ts";
+import type { Field, Fields } from "#shared/scaling-groups/spec-property-resolver.ts";
+import { fullNameOf, policyType, profileType } from "#shared/scaling-groups/profile-policy-validation.ts";
+import { POLICY_TYPES, type SpecType } from "#shared/scaling-groups/spec-types/policy-types.ts";
+import { PROFILE_TYPES } from "#shared/scaling-groups/spec-types/profile-types.ts";
 
 import { badRequest } from "./errors.ts";
 import { resourceNotFound } from "./find-resource.ts";

@@ -4,22 +4,22 @@ import { NO_CONTENT } from "#agent/api/openapi/operation.ts";
 import { repr } from "#agent/api/openstack/python-repr.ts";
 import { canSeeSecrets, writeContext } from "#agent/api/http/caller-context.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { colocationNodes, profilesColocatedWith } from "#shared/elastic/colocation.ts";
-import { SpecValidationError } from "#shared/elastic/spec-property-resolver.ts";
-import { findUnknownLocations } from "#shared/elastic/regions.ts";
-import { laterPropertyIn } from "#shared/elastic/spec-types/load-balancing-policy.ts";
+import { colocationNodes, profilesColocatedWith } from "#shared/scaling-groups/colocation.ts";
+import { SpecValidationError } from "#shared/scaling-groups/spec-property-resolver.ts";
+import { findUnknownLocations } from "#shared/scaling-groups/regions.ts";
+import { laterPropertyIn } from "#shared/scaling-groups/spec-types/load-balancing-policy.ts";
 import {
   specTypeNameOf,
   validatePolicy,
   policyType,
   profileType,
   propertiesOf,
-} from "#shared/elastic/profile-policy-validation.ts";
-import { validateFlavor, validateProfile } from "#shared/elastic/profile-instance-template.ts";
+} from "#shared/scaling-groups/profile-policy-validation.ts";
+import { validateFlavor, validateProfile } from "#shared/scaling-groups/profile-instance-template.ts";
 import { MASK, withoutSecrets } from "#shared/lib/mask-secrets.ts";
 import { levelOfVersion } from "#shared/registry/rules-level.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
-import type { Policy, Profile } from "#shared/registry/records/elastic-profile-and-policy.ts";
+import type { Policy, Profile } from "#shared/registry/records/profile-and-policy.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 import { badRequest, senlinError } from "./errors.ts";
@@ -41,7 +41,7 @@ import { exchanges, queryOf, returnsList, returnsOne } from "./operation-docs.ts
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import { requireVariablesFit } from "#shared/manifest/workload-sizes.ts";
 import type { Environment } from "#shared/model/instance-environment.ts";
-import { maskedProfileSpec } from "#shared/elastic/instance-profile.ts";
+import { maskedProfileSpec } from "#shared/scaling-groups/instance-profile.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 
 const SPEC_LISTING: Listing<Policy> = {
@@ -120,7 +120,7 @@ export const profileRoutes = defineRoutes("Profiles", (route, { queries, command
     .describe("deleteProfile", "Delete a profile that is not in use", NO_CONTENT)
     .handle(async (request, reply) => {
       const { id } = requireProfile(request.params.id);
-      const users = [...queries.registry.elasticClusters.values(), ...queries.registry.elasticNodes.values()];
+      const users = [...queries.registry.scalingGroups.values(), ...queries.registry.groupNodes.values()];
       if (users.some(({ profile }) => profile === id))
         throw inUse("profile", id, "still referenced by some clusters and/or nodes.");
       await commands.submit({ type: "profile.delete", id }, writeContext(request));
@@ -128,7 +128,7 @@ export const profileRoutes = defineRoutes("Profiles", (route, { queries, command
     });
 });
 
-/** Routes for Senlin policies, which control an elastic cluster's behaviour. */
+/** Routes for Senlin policies, which control a scaling group's behaviour. */
 export const policyRoutes = defineRoutes("Policies", (route, { queries, commands, clock }) => {
   const requirePolicy = (id: string) => requireResource(queries.registry.policies, "policy", id);
 
@@ -183,7 +183,7 @@ export const policyRoutes = defineRoutes("Policies", (route, { queries, commands
     .describe("deletePolicy", "Delete a policy that is not attached", NO_CONTENT)
     .handle(async (request, reply) => {
       const { id } = requirePolicy(request.params.id);
-      const isBound = [...queries.registry.elasticClusters.values()].some(({ policies }) =>
+      const isBound = [...queries.registry.scalingGroups.values()].some(({ policies }) =>
         policies.some(({ policy }) => policy === id),
       );
       if (isBound) throw inUse("policy", request.params.id, "still attached to some clusters.");

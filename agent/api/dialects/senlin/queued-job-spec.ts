@@ -2,12 +2,12 @@ import type { JobSpec } from "#shared/jobs/job-spec.ts";
 import {
   queueLockOf,
   orderJobSpec,
-  type ElasticOrder,
+  type ActionOrder,
   type ActionSubject,
   type ActionRequest,
-} from "#shared/elastic/action-job-specs.ts";
+} from "#shared/scaling-groups/action-job-specs.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
-import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 import { senlinError } from "./errors.ts";
@@ -15,7 +15,7 @@ import { senlinError } from "./errors.ts";
 const RETRY_AFTER_S = 5;
 
 interface QueueOptions {
-  readonly order: ElasticOrder;
+  readonly order: ActionOrder;
   readonly subject: ActionSubject;
   /** Limit on the cluster's queued actions of any kind; `what` names them in the error. */
   readonly maxQueued: number;
@@ -26,7 +26,7 @@ interface QueueOptions {
 export function queuedJobSpec(
   registry: Readonly<RegistryState>,
   request: ActionRequest,
-  cluster: Pick<ElasticCluster, "id" | "name">,
+  cluster: Pick<ScalingGroup, "id" | "name">,
   { order, subject, maxQueued, what }: QueueOptions,
 ): JobSpec {
   const queueLock = queueLockOf(cluster);

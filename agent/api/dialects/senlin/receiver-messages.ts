@@ -1,8 +1,8 @@
 import type { FastifyRequest } from "fastify";
 
 import { writeContext } from "#agent/api/http/caller-context.ts";
-import { clusterSubject } from "#shared/elastic/action-job-specs.ts";
-import type { Receiver } from "#shared/registry/records/elastic-webhook-receiver.ts";
+import { clusterSubject } from "#shared/scaling-groups/action-job-specs.ts";
+import type { Receiver } from "#shared/registry/records/webhook-receiver.ts";
 
 import { parseMessageOrder } from "./cluster-action-parsers.ts";
 import type { SenlinDeps } from "./route-dependencies.ts";
@@ -12,7 +12,7 @@ import { BODY_SCHEMAS } from "./body-schemas.ts";
 import { queuedJobSpec } from "./queued-job-spec.ts";
 import { validateFields, isMap, mapField, stringField } from "./body-validation.ts";
 
-/** Maximum queued Senlin receiver messages per elastic cluster. */
+/** Maximum queued Senlin receiver messages per scaling group. */
 const WAITING_MAX = 32;
 
 /** Queues the cluster action that a receiver message requests. */
@@ -27,7 +27,7 @@ export async function notify(
   const name = stringField(given, "action") ?? receiver.action;
   if (identity === null || name === null)
     throw badRequest("Both cluster identity and action must be specified.");
-  const cluster = findResource(queries.registry.elasticClusters, identity);
+  const cluster = findResource(queries.registry.scalingGroups, identity);
   if (cluster === null) throw badRequest(`Cluster (${identity}) cannot be found.`);
   const inputs = { ...receiver.params, ...mapField(given, "params") };
   const order = parseMessageOrder(name, inputs);

@@ -15,17 +15,17 @@ import {
 } from "#agent/api/openapi/operation.ts";
 import { str } from "#agent/api/openstack/python-repr.ts";
 import { type EpochMs, isoSeconds } from "#shared/lib/time.ts";
-import { priorityOf } from "#shared/elastic/effective-policies.ts";
-import { acceptsRequests } from "#shared/elastic/balancer-backends.ts";
-import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
+import { priorityOf } from "#shared/scaling-groups/effective-policies.ts";
+import { acceptsRequests } from "#shared/scaling-groups/balancer-backends.ts";
+import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import {
   type Binding,
-  type ElasticCluster,
-  ElasticClusterStatus,
-} from "#shared/registry/records/elastic-cluster.ts";
-import { type ElasticNode, ElasticNodeStatus } from "#shared/registry/records/elastic-node.ts";
-import type { Policy, Profile } from "#shared/registry/records/elastic-profile-and-policy.ts";
-import type { Receiver } from "#shared/registry/records/elastic-webhook-receiver.ts";
+  type ScalingGroup,
+  ScalingGroupStatus,
+} from "#shared/registry/records/scaling-group.ts";
+import { type GroupNode, GroupNodeStatus } from "#shared/registry/records/group-node.ts";
+import type { Policy, Profile } from "#shared/registry/records/profile-and-policy.ts";
+import type { Receiver } from "#shared/registry/records/webhook-receiver.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 import { OWNED, Time } from "./operation-docs.ts";
@@ -54,7 +54,7 @@ export const PolicyView = object({ ...SPEC, data: AnyObject });
 export const ClusterView = object({
   ...OWNED,
   ...PROVISIONED,
-  status: upper(ElasticClusterStatus.enum),
+  status: upper(ScalingGroupStatus.enum),
   ...each("desired_capacity min_size max_size timeout", Integer),
   ...each("nodes policies", described(Texts, "A list of IDs.")),
   config: AnyObject,
@@ -63,7 +63,7 @@ export const NodeView = object(
   {
     ...OWNED,
     ...PROVISIONED,
-    status: upper(ElasticNodeStatus.enum),
+    status: upper(GroupNodeStatus.enum),
     cluster_id: described(Text, "Empty if the node is not in a cluster."),
     index: Integer,
     role: Text,
@@ -139,8 +139,8 @@ export function toPolicy(state: State, policy: Policy) {
 
 export function toCluster(
   state: State,
-  cluster: ElasticCluster,
-  nodes: readonly ElasticNode[] = nodesOfCluster(state, cluster.id),
+  cluster: ScalingGroup,
+  nodes: readonly GroupNode[] = nodesOfCluster(state, cluster.id),
 ) {
   return {
     config: cluster.config,
@@ -168,7 +168,7 @@ export function toCluster(
   } satisfies Documented<typeof ClusterView>;
 }
 
-function toClusterData({ policies }: ElasticCluster) {
+function toClusterData({ policies }: ScalingGroup) {
   const balanced = policies.flatMap(({ policy, address }) =>
     address === undefined ? [] : [[policy, { vip_address: address }]],
   );
@@ -176,8 +176,8 @@ function toClusterData({ policies }: ElasticCluster) {
 }
 
 /** `lb_member` is the id of the instance that serves the load balancer's traffic. */
-function toNodeData({ elasticClusters }: State, node: ElasticNode) {
-  const cluster = node.cluster === null ? undefined : elasticClusters.get(node.cluster);
+function toNodeData({ scalingGroups }: State, node: GroupNode) {
+  const cluster = node.cluster === null ? undefined : scalingGroups.get(node.cluster);
   const isBalanced = cluster?.policies.some(({ enabled, address }) => enabled && address !== undefined);
   return {
     ...(cluster !== undefined && isBalanced && acceptsRequests(cluster, node)
@@ -187,13 +187,13 @@ function toNodeData({ elasticClusters }: State, node: ElasticNode) {
   };
 }
 
-function placementOf({ region, zone }: ElasticNode): object {
+function placementOf({ region, zone }: GroupNode): object {
   return { ...(region === null ? {} : { region_name: region }), ...(zone === null ? {} : { zone }) };
 }
 
 export function toNode(
   state: State,
-  node: ElasticNode,
+  node: GroupNode,
   { includesTainted }: { readonly includesTainted: boolean },
 ) {
   const hasInstance = state.instances.has(node.instance);
@@ -230,12 +230,12 @@ export const INITIAL_STATE = {
 };
 
 export interface BoundPolicy {
-  readonly cluster: ElasticCluster;
+  readonly cluster: ScalingGroup;
   readonly binding: Binding;
   readonly policy: Policy;
 }
 
-export function boundPolicies({ policies }: State, cluster: ElasticCluster): readonly BoundPolicy[] {
+export function boundPolicies({ policies }: State, cluster: ScalingGroup): readonly BoundPolicy[] {
   return cluster.policies.flatMap((binding) => {
     const policy = policies.get(binding.policy);
     return policy === undefined ? [] : [{ cluster, binding, policy }];

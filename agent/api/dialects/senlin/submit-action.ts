@@ -5,20 +5,20 @@ import { baseUrl } from "#agent/api/openstack/base-url.ts";
 import type { WriteContext } from "#agent/api/ports.ts";
 import { isKind } from "#shared/errors/app-error.ts";
 import type { JobSpec } from "#shared/jobs/job-spec.ts";
-import type { ActionRequest } from "#shared/elastic/action-job-specs.ts";
+import type { ActionRequest } from "#shared/scaling-groups/action-job-specs.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import { simulateJob } from "#shared/planner/job-planner.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
-import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { Job } from "#shared/registry/records/job.ts";
-import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import type { GroupNode } from "#shared/registry/records/group-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 
 import type { SenlinDeps } from "./route-dependencies.ts";
 import { senlinError } from "./errors.ts";
 
-/** Attempts to submit an action while its elastic cluster changes. One competing request succeeds per round. */
+/** Attempts to submit an action while its scaling group changes. One competing request succeeds per round. */
 const SUBMIT_ATTEMPTS_MAX = 50;
 const PLANNING_WAIT_MS = 1000;
 
@@ -92,7 +92,7 @@ const RETRY_AFTER_S = 1;
 /** Throws if another action is running or queued on the cluster. */
 export function requireClusterUnlocked(
   state: Readonly<RegistryState>,
-  cluster: ElasticCluster,
+  cluster: ScalingGroup,
   name: string,
 ): void {
   const { id, action } = cluster;
@@ -104,8 +104,8 @@ export function requireClusterUnlocked(
   throw senlinError("ActionConflict", `The ${name} action for target ${id} ${why}`, RETRY_AFTER_S);
 }
 
-/** Returns the actions that have not started changing the elastic cluster. */
-function pendingActions(state: Readonly<RegistryState>, { id }: ElasticCluster): readonly Job[] {
+/** Returns the actions that have not started changing the scaling group. */
+function pendingActions(state: Readonly<RegistryState>, { id }: ScalingGroup): readonly Job[] {
   return liveJobs(state).filter(
     (job) => job.ops[0]?.params["cluster"] === id && (job.ops[0].status !== "running" || awaitsPlanning(job)),
   );
@@ -116,7 +116,7 @@ function awaitsPlanning({ status, ops: [op] }: Job): boolean {
 }
 
 /** Returns whether a node deletion must queue behind other actions. */
-export function isBusy(state: Readonly<RegistryState>, cluster: ElasticCluster): boolean {
+export function isBusy(state: Readonly<RegistryState>, cluster: ScalingGroup): boolean {
   if (state.level < SINCE.concurrentNodeActions) return false;
   return cluster.action !== null || pendingActions(state, cluster).length > 0;
 }
@@ -125,12 +125,12 @@ export function isBusy(state: Readonly<RegistryState>, cluster: ElasticCluster):
  * Returns whether a node can be created during other actions. An action that is planned but not started prevents this,
  * because its plan assumes the current nodes.
  */
-export function canAddNodeConcurrently(state: Readonly<RegistryState>, cluster: ElasticCluster): boolean {
+export function canAddNodeConcurrently(state: Readonly<RegistryState>, cluster: ScalingGroup): boolean {
   if (state.level < SINCE.concurrentNodeActions || cluster.status === "deleting") return false;
   return pendingActions(state, cluster).every(({ ops }) => ops[0]?.steps[0]?.do === "plan");
 }
 
-export function requireNodeUnlocked({ id, work }: ElasticNode, name: string): void {
+export function requireNodeUnlocked({ id, work }: GroupNode, name: string): void {
   if (work !== null) throw locked(name, "node", id);
 }
 

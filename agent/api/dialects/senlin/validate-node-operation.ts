@@ -1,5 +1,5 @@
-import { SpecValidationError, resolveSpecValues } from "#shared/elastic/spec-property-resolver.ts";
-import { profileType } from "#shared/elastic/profile-policy-validation.ts";
+import { SpecValidationError, resolveSpecValues } from "#shared/scaling-groups/spec-property-resolver.ts";
+import { profileType } from "#shared/scaling-groups/profile-policy-validation.ts";
 import type { CommandOf } from "#shared/registry/command-catalog.ts";
 
 import { badRequest } from "./errors.ts";

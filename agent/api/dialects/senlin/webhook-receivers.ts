@@ -4,8 +4,8 @@ import { described, each, NO_CONTENT, orNull, partial, Text } from "#agent/api/o
 import { baseUrl } from "#agent/api/openstack/base-url.ts";
 import type { Principal } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
-import { clusterSubject, orderJobSpec } from "#shared/elastic/action-job-specs.ts";
-import { type Receiver, ReceiverKind } from "#shared/registry/records/elastic-webhook-receiver.ts";
+import { clusterSubject, orderJobSpec } from "#shared/scaling-groups/action-job-specs.ts";
+import { type Receiver, ReceiverKind } from "#shared/registry/records/webhook-receiver.ts";
 import { loginOf } from "#shared/registry/permissions.ts";
 
 import { CLUSTER_ACTION_NAMES } from "./action-view.ts";
@@ -82,7 +82,7 @@ export const receiverRoutes = defineRoutes("Receivers", (route, deps) => {
     .handle(async (request) => {
       const { cluster_id: identity } = request.query as Record<string, string | undefined>;
       if (identity !== undefined) {
-        const cluster = findResource(queries.registry.elasticClusters, identity);
+        const cluster = findResource(queries.registry.scalingGroups, identity);
         Object.assign(request.query as object, { cluster_id: cluster?.id ?? identity });
       }
       const receivers = applyListQuery(request, queries.registry.receivers.values(), RECEIVER_LISTING);
@@ -105,8 +105,7 @@ export const receiverRoutes = defineRoutes("Receivers", (route, deps) => {
       const action = actionOf(given);
       if (action === undefined && kind === "webhook")
         throw badRequest("Action name is required for creating webhook receiver.");
-      const cluster =
-        identity === undefined ? null : findResource(queries.registry.elasticClusters, identity);
+      const cluster = identity === undefined ? null : findResource(queries.registry.scalingGroups, identity);
       if (cluster === null && identity !== undefined)
         throw badRequest(`The referenced cluster '${identity}' could not be found.`);
       const id = crypto.randomUUID();
@@ -209,7 +208,7 @@ export const webhookRoutes = defineRoutes("Receivers", (route, deps, app) => {
       const parsed = parseWebhookAction(name, { own: receiver.params, given }, deps);
       const about = { inputs: parsed.inputs, cause: "Receiver" } as const;
       const { action } = await submitAction(deps, request, about, (desired) => {
-        const cluster = requireResource(queries.registry.elasticClusters, "cluster", target);
+        const cluster = requireResource(queries.registry.scalingGroups, "cluster", target);
         requireClusterUnlocked(queries.registry, cluster, parsed.name);
         return orderJobSpec(desired, clusterSubject(cluster), parsed.order(cluster));
       });

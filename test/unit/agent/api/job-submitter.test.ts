@@ -4,7 +4,7 @@ import { ApiJobs } from "#agent/api/job-submitter.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import { JOB_WAIT_MS_MAX } from "#shared/lib/limits.ts";
 import type { Job } from "#shared/registry/records/job.ts";
-import { CREATE_CLUSTERS, renameJob, resize } from "#test/support/elastic-jobs.ts";
+import { CREATE_CLUSTERS, renameJob, resize } from "#test/support/scaling-group-jobs.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { FakeMembership } from "#test/support/fakes/fake-membership.ts";
 import { commandsOver, LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
@@ -93,7 +93,7 @@ test("cancels a job; a rejected command fails the job, not the submit call", asy
   expect(await wait(bad)).toMatchObject({ status: "error" });
 });
 
-test("a job planned on submission is refused if its elastic cluster changes before the commit", async () => {
+test("a job planned on submission is refused if its scaling group changes before the commit", async () => {
   registry.applyAsSnapshot(...CREATE_CLUSTERS);
   const commit = registry.submit.bind(registry);
   vi.spyOn(registry, "submit").mockImplementationOnce((command, options) => {

@@ -2,7 +2,7 @@ import { expect, test, vi } from "vitest";
 
 import { Planner } from "#agent/controllers/job-planner.ts";
 import { jobCommand } from "#shared/jobs/job-spec.ts";
-import { CREATE_CLUSTERS, renameJob, resize } from "#test/support/elastic-jobs.ts";
+import { CREATE_CLUSTERS, renameJob, resize } from "#test/support/scaling-group-jobs.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { FakeMembership } from "#test/support/fakes/fake-membership.ts";
 import { withHosts } from "#test/support/instances/instance-builders.ts";
@@ -10,7 +10,7 @@ import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 
 test.each([2, 3] as const)(
-  "at level %i, the leader plans again if the elastic cluster changes before the commit",
+  "at level %i, the leader plans again if the scaling group changes before the commit",
   async (level) => {
     const clock = new FakeClock();
     const registry = new LocalRegistry({ clock });
@@ -33,9 +33,9 @@ test.each([2, 3] as const)(
     });
 
     await runOnce();
-    expect(registry.state.elasticClusters.get("a")?.name).toBe("a");
+    expect(registry.state.scalingGroups.get("a")?.name).toBe("a");
     expect(registry.state.jobs.get(1)?.status).toBe("running");
     await runOnce();
-    expect(registry.state.elasticClusters.get("a")?.name).toBe("renamed");
+    expect(registry.state.scalingGroups.get("a")?.name).toBe("renamed");
   },
 );

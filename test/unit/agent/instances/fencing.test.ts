@@ -10,7 +10,7 @@ import { InstanceReconciler } from "#agent/instances/instance-reconciler.ts";
 import { InstanceLeases } from "#agent/instances/leases.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { needsFence } from "#shared/registry/queries/fencing.ts";
-import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { Instance, InstanceNic } from "#shared/registry/records/instance.ts";
 import { withDesiredState } from "#shared/registry/reducers/desired-state-updates.ts";
 import { DISKLESS_STUBS } from "#test/support/fakes/diskless-stubs.ts";
@@ -26,9 +26,9 @@ const self = "peer-2";
 function groupMember() {
   const registry = new LocalRegistry();
   const state = Object.assign(registry.state, withScalingGroup("none").state, { level: 5 });
-  const scripted = state.elasticClusters.get("farm") as ElasticCluster;
+  const scripted = state.scalingGroups.get("farm") as ScalingGroup;
   const resize = (desired: number) =>
-    state.elasticClusters.set("farm", { ...withDesiredState(scripted, { isStable: true }), desired });
+    state.scalingGroups.set("farm", { ...withDesiredState(scripted, { isStable: true }), desired });
   resize(2);
   state.profiles.clear();
   const [uuid = ""] = state.instances.keys();
@@ -93,9 +93,9 @@ test.each<[Partial<Instance>, boolean]>([
 
 test("a Senlin cluster's instance and a standalone one need a fence", () => {
   const { state, scripted, instance } = groupMember();
-  state.elasticClusters.set("farm", scripted);
+  state.scalingGroups.set("farm", scripted);
   expect(needsFence(state, instance())).toBe(true);
-  state.elasticNodes.clear();
+  state.groupNodes.clear();
   expect(needsFence(state, instance())).toBe(true);
 });
 

@@ -200,8 +200,8 @@ test.each([
     runs,
     fields: { metadata: { elastic_node: "n" } },
   });
-  registry.state.elasticNodes.set("n", { instance: uuid, cluster: "c" } as never);
-  registry.state.elasticClusters.set("c", { ...cluster, desired: 1 } as never);
+  registry.state.groupNodes.set("n", { instance: uuid, cluster: "c" } as never);
+  registry.state.scalingGroups.set("c", { ...cluster, desired: 1 } as never);
   expect(await settled()).toBe("up");
   runs.set(uuid, { state: "ended", run: 99, well: true, why: "exited", ...exit });
   await settled();

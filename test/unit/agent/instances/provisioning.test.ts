@@ -14,8 +14,8 @@ const state = {
   secrets,
 
   instances: new Map(),
-  elasticNodes: new Map(),
-  elasticClusters: new Map(),
+  groupNodes: new Map(),
+  scalingGroups: new Map(),
   images: new Map([["web+1", {}]]),
 } as unknown as RegistryState;
 const registry = { state, readBarrier: () => expect.unreachable() };

@@ -5,7 +5,7 @@ import { dirname, join } from "node:path";
 import { expect, test } from "vitest";
 
 import { SiteCertificates } from "#agent/instances/balancers/site-certificates.ts";
-import { certificateFileOf } from "#shared/elastic/haproxy/site-frontends.ts";
+import { certificateFileOf } from "#shared/scaling-groups/haproxy/site-frontends.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
 import type { Site } from "#shared/registry/queries/sites.ts";
 import type { Secret } from "#shared/registry/records/secret.ts";

@@ -5,7 +5,7 @@ import type { AddressInfo } from "node:net";
 import { expect, test } from "vitest";
 
 import { runHealthCheck } from "#agent/services/backend-probes.ts";
-import { balancerOf, healthCheckOf, type HealthCheck } from "#shared/elastic/health-check.ts";
+import { balancerOf, healthCheckOf, type HealthCheck } from "#shared/scaling-groups/health-check.ts";
 import { GroupWorld } from "#test/sim/groups/group-world.ts";
 
 async function checksOf(web: object) {

@@ -9,7 +9,7 @@ import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { InstanceHealthMonitor } from "#agent/services/instance-health-monitor.ts";
 import type { HostInstances, InstanceReport } from "#shared/model/instance-reports.ts";
-import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
+import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import { withScalingGroup } from "#test/support/instances/scaling-group.ts";
 
 const NO_CHANGES = { [Symbol.dispose]: () => undefined };

@@ -191,7 +191,7 @@ describe("the records", () => {
     issue(DAY);
     log.must(ordering());
     fail(0, false);
-    log.state.elasticClusters.clear();
+    log.state.scalingGroups.clear();
     const { siteCertificates, acmeAccounts } = decodeState(encodeState(log.state));
     expect([...siteCertificates.values(), ...acmeAccounts.values()]).toEqual([recordOf(), account()]);
   });

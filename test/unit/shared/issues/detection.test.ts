@@ -14,12 +14,12 @@ import {
 import { epochMs } from "#shared/lib/time.ts";
 import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
-import { idleClusterStatus } from "#shared/registry/queries/elastic-clusters.ts";
+import { idleClusterStatus } from "#shared/registry/queries/scaling-groups.ts";
 import type { ConfigVersion } from "#shared/registry/records/database-config.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { FakeApi, SEED_TIME, seedFacts } from "#test/support/fakes/fake-api.ts";
 import { addDatabase, changeDatabase, PEERS } from "#test/support/fakes/three-host-database.ts";
-import { groupReasonOf } from "#shared/elastic/plain-reasons.ts";
+import { groupReasonOf } from "#shared/scaling-groups/plain-reasons.ts";
 
 const NOW = epochMs(SEED_TIME + 3_600_000);
 const { a: A, b: B, c: C } = PEERS;
@@ -173,7 +173,7 @@ describe("the issue list", () => {
       state.instances.set(one.uuid, whole as never);
       return { uuid: one.uuid, state: "failed", why: "", lost: one.uuid === "failing" ? [] : ["disk"] };
     });
-    state.elasticClusters.set("e", {
+    state.scalingGroups.set("e", {
       id: "e",
       name: "farm",
       status: "error",
@@ -362,7 +362,7 @@ describe("an unresponsive host", () => {
   });
 
   test("makes its instances and its scaling group critical, without advice to replace them", () => {
-    const { instances, elasticNodes, elasticClusters } = api.registry.state;
+    const { instances, groupNodes, scalingGroups } = api.registry.state;
     for (const uuid of ["alone", "grouped"])
       instances.set(uuid, {
         uuid,
@@ -376,8 +376,8 @@ describe("an unresponsive host", () => {
         disks: [],
         tags: [],
       } as never);
-    elasticClusters.set("e", { id: "e", name: "farm", status: "error", reason: "", desired: 1 } as never);
-    elasticNodes.set("n", { id: "n", cluster: "e", instance: "grouped", status: "error" } as never);
+    scalingGroups.set("e", { id: "e", name: "farm", status: "error", reason: "", desired: 1 } as never);
+    groupNodes.set("n", { id: "n", cluster: "e", instance: "grouped", status: "error" } as never);
     expect(issuesOf(known()).slice(1)).toMatchObject([
       { severity: "critical", subject: "farm", command: "muster scaling-groups show farm" },
       { severity: "critical", subject: "alone", run_on: "b" },

@@ -9,7 +9,7 @@ import {
 } from "#shared/databases/plans/backup-restore-reinitialize.ts";
 import { SWITCHOVER_TASK } from "#shared/databases/plans/switchover.ts";
 import { COMPLETE_UPGRADE_TASK, UPGRADE_TASK } from "#shared/databases/plans/upgrade-engine.ts";
-import { DELETION_HOOK_TASK } from "#shared/elastic/plans/deletion-hook.ts";
+import { DELETION_HOOK_TASK } from "#shared/scaling-groups/plans/deletion-hook.ts";
 import {
   PREPARE_TRANSFER_TASK,
   RECEIVE_INSTANCE_TASK,
@@ -20,14 +20,14 @@ import { EXPORT_TASK, IMPORT_TASK, RECREATE_DISKS_TASK } from "#shared/instances
 import { timelineOf, timingLogLines, TASK_DESCRIPTIONS } from "#shared/jobs/timeline.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
-import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { Job, JobTime } from "#shared/registry/records/job.ts";
 
 const state = emptyState();
 state.instances.set("i1", { name: "web1" } as Instance);
-state.elasticClusters.set("c1", { name: "farm" } as ElasticCluster);
+state.scalingGroups.set("c1", { name: "farm" } as ScalingGroup);
 
 function jobWith(...times: readonly JobTime[]): Job {
   const ops = [{ params: { instance_name: "gone1" } }];

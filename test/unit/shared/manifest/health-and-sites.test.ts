@@ -6,8 +6,8 @@ import {
   instanceCheckOf,
   startLimitOf,
   withImageCheck,
-} from "#shared/elastic/health-check.ts";
-import { addressReadiness } from "#shared/elastic/reference-readiness.ts";
+} from "#shared/scaling-groups/health-check.ts";
+import { addressReadiness } from "#shared/scaling-groups/reference-readiness.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { imageCheckOf } from "#shared/instances/oci-config.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
@@ -19,8 +19,8 @@ import { instanceNamed } from "#shared/registry/queries/instances.ts";
 import { sitesOf } from "#shared/registry/queries/sites.ts";
 import { usersOfSecrets } from "#shared/registry/queries/workload-references.ts";
 import { makeHostView } from "#test/support/instances/instance-builders.ts";
-import { addressRoutesOf, routesTo } from "#shared/elastic/address-balancers.ts";
-import { backendsOf } from "#shared/elastic/balancer-backends.ts";
+import { addressRoutesOf, routesTo } from "#shared/scaling-groups/address-balancers.ts";
+import { backendsOf } from "#shared/scaling-groups/balancer-backends.ts";
 import type { ReconciledGroup } from "#shared/registry/queries/reconciled-groups.ts";
 import {
   clusterWith as plannedCluster,
@@ -35,7 +35,7 @@ const shop = (fields: object) => ({ instances: { shop: { image: "app", ...fields
 const web = (fields: object) => ({ scaling_groups: { web: { image: "app", ...fields } } });
 const shopOf = ({ registry }: ClusterView) => instanceNamed(registry, "shop") ?? expect.unreachable();
 const groupOf = ({ registry }: ClusterView) =>
-  [...registry.elasticClusters.values()][0] ?? expect.unreachable();
+  [...registry.scalingGroups.values()][0] ?? expect.unreachable();
 const exported = (view: ClusterView) =>
   exportManifest(view, { showsSecrets: false, openLogins, namesOrigin: true }).manifest;
 const SITE = { https: "shop.example.com" };
@@ -192,9 +192,9 @@ test("a group with a command is balanced by connection, and an instance that fai
   const view = clusterWith(web({ health: { command: ["check"] } }));
   const group = groupOf(view) as ReconciledGroup;
   expect(addressRoutesOf(view, { group }).isHttp).toBe(false);
-  const [node = expect.unreachable()] = view.registry.elasticNodes.values();
+  const [node = expect.unreachable()] = view.registry.groupNodes.values();
   const countWith = (status: "active" | "error", state: InstanceHealth["state"]): number => {
-    view.registry.elasticNodes.set(node.id, { ...node, work: null, status, port: 15_000 });
+    view.registry.groupNodes.set(node.id, { ...node, work: null, status, port: 15_000 });
     const health = { state, check: 0, why: "" };
     const report = { uuid: node.instance, state: "up", memory: 0, vcpus: 1, why: "", health } as const;
     const membership = { view: () => makeHostView({ ...HOST, instances: [report] }) };

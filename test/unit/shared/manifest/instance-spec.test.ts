@@ -11,7 +11,7 @@ import { checkDocument } from "#shared/contract/check-document.ts";
 import { InstanceSpec } from "#shared/contract/manifest-fields.ts";
 import { Manifest } from "#shared/contract/manifest.ts";
 import { SavedSettings } from "#shared/contract/saved-settings.ts";
-import { templateOf } from "#shared/elastic/profile-instance-template.ts";
+import { templateOf } from "#shared/scaling-groups/profile-instance-template.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import {
   changeInstance,
@@ -39,12 +39,12 @@ import type { FieldWith, InstanceField } from "#shared/model/instance-fields.ts"
 import { InstanceExport, type HostInstances } from "#shared/model/instance-reports.ts";
 import { ruleOf, type Command } from "#shared/registry/command-catalog.ts";
 import { instanceNamed } from "#shared/registry/queries/instances.ts";
-import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import type { GroupNode } from "#shared/registry/records/group-node.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { createNodeInstance } from "#shared/registry/reducers/elastic-node-instance.ts";
+import { createNodeInstance } from "#shared/registry/reducers/group-node-instance.ts";
 import { checkRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import { clusterViewOf, makeHostView, withHosts } from "#test/support/instances/instance-builders.ts";
-import { maskedProfileSpec } from "#shared/elastic/instance-profile.ts";
+import { maskedProfileSpec } from "#shared/scaling-groups/instance-profile.ts";
 import { instanceLosses } from "#shared/instances/data-loss-warnings.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
@@ -292,7 +292,7 @@ function nodeInstance(view: ClusterView, group: GroupTemplate, planned = view): 
     instance: newUuid(),
     cluster: null,
     action: "a",
-  } as ElasticNode;
+  } as GroupNode;
   const place = { host: "peer-1", memory_room: 8192 };
   createNodeInstance(view.registry, node, { template, place }, ENTRY);
   return view.registry.instances.get(node.instance);
@@ -507,7 +507,7 @@ describe("a scaling group", () => {
     const nics = [1, 2, 3].map(() => nodeInstance(view, group)?.nics[0]);
     expect(nics.map((nic) => nic?.ip)).toEqual(["10.2.0.1", "10.2.0.2", undefined]);
     expect(nics[0]?.mac).not.toBe(nics[1]?.mac);
-    expect([...view.registry.elasticNodes.values()].at(-1)?.reason).toBe(
+    expect([...view.registry.groupNodes.values()].at(-1)?.reason).toBe(
       "subnet 10.2.0.0/30 has no free IP address",
     );
   });

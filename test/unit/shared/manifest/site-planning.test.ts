@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
 
-import { planHaproxy } from "#shared/elastic/haproxy/host-plan.ts";
+import { planHaproxy } from "#shared/scaling-groups/haproxy/host-plan.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { balancerIssues } from "#shared/issues/balancers.ts";
 import type { IssueContext } from "#shared/issues/rule-types.ts";
@@ -85,15 +85,15 @@ describe("port 80", () => {
 test("status names what load balancers cannot do, once for all hosts", () => {
   const { registry } = atLevel(6, shop(OWN));
   const issuesWith = (report: Partial<BalancerReport>, status: "active" | "error") => {
-    for (const node of registry.elasticNodes.values())
-      registry.elasticNodes.set(node.id, { ...node, status, port: 1 });
+    for (const node of registry.groupNodes.values())
+      registry.groupNodes.set(node.id, { ...node, status, port: 1 });
     const view = () => makeHostView({ balancing: { blocked: [], unserved: [], ...report } });
     return balancerIssues({ registry, membership: { view } } as unknown as IssueContext).map(
       ({ summary }) => summary,
     );
   };
   const report = {
-    unserved: [...registry.elasticClusters.keys()],
+    unserved: [...registry.scalingGroups.keys()],
     blocked: [{ port: 80, code: "EADDRINUSE" }],
   };
   const blocked = expect.stringMatching(/tnt1.*, tnt2.* cannot listen on port 80 \(in use\)$/);

@@ -1,10 +1,10 @@
 import { describe, expect, test } from "vitest";
 
-import { addressRoutesOf } from "#shared/elastic/address-balancers.ts";
-import { balancerHostsOf } from "#shared/elastic/balancer-backends.ts";
-import { healthCheckOf } from "#shared/elastic/health-check.ts";
-import { updatePlan } from "#shared/elastic/plans/cluster-actions.ts";
-import { groupSpecOf } from "#shared/elastic/reconciler/group-spec.ts";
+import { addressRoutesOf } from "#shared/scaling-groups/address-balancers.ts";
+import { balancerHostsOf } from "#shared/scaling-groups/balancer-backends.ts";
+import { healthCheckOf } from "#shared/scaling-groups/health-check.ts";
+import { updatePlan } from "#shared/scaling-groups/plans/cluster-actions.ts";
+import { groupSpecOf } from "#shared/scaling-groups/reconciler/group-spec.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { deleteInstance, renameInstance } from "#shared/instances/operation-plans.ts";
 import { Prng } from "#shared/lib/prng.ts";

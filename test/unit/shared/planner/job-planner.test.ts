@@ -5,7 +5,7 @@ import { Prng } from "#shared/lib/prng.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { plansFor } from "#shared/planner/job-planner.ts";
 import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
-import { CREATE_CLUSTERS, renameJob, resize } from "#test/support/elastic-jobs.ts";
+import { CREATE_CLUSTERS, renameJob, resize } from "#test/support/scaling-group-jobs.ts";
 import {
   makeHostView,
   clusterViewOf,
@@ -21,7 +21,7 @@ beforeEach(() => {
 });
 
 const submit = (job: JobSpec) => log.must(jobCommand(job, { name: "admin" }));
-const names = () => [...log.state.elasticClusters.values()].map(({ name }) => name);
+const names = () => [...log.state.scalingGroups.values()].map(({ name }) => name);
 
 function plan(): CommandOf<"job.plans"> {
   const plans = plansFor({
@@ -50,7 +50,7 @@ test.each<[string, Command]>([
   expect(names()).toEqual(["first", "second"]);
 });
 
-test("a change of another elastic cluster does not invalidate a plan", () => {
+test("a change of another scaling group does not invalidate a plan", () => {
   submit(renameJob("a"));
   const planned = plan();
   log.must(resize("b"));
@@ -69,7 +69,7 @@ test("a repeated plan does not replace the job's next order, even without precon
   expect(names()).toEqual(["first", "second"]);
 });
 
-test("the end of a superseded action leaves the elastic cluster locked", () => {
+test("the end of a superseded action leaves the scaling group locked", () => {
   const begin = {
     type: "elasticcluster.begin",
     id: "a",
@@ -80,7 +80,7 @@ test("the end of a superseded action leaves the elastic cluster locked", () => {
   log.must({ ...begin, action: "old" });
   log.must({ ...begin, action: "new", force: true });
   log.must({ type: "elasticcluster.end", id: "a", action: "old" });
-  expect(log.state.elasticClusters.get("a")?.action).toBe("new");
+  expect(log.state.scalingGroups.get("a")?.action).toBe("new");
   log.must({ type: "elasticcluster.end", id: "a", action: "new" });
-  expect(log.state.elasticClusters.get("a")?.action).toBeNull();
+  expect(log.state.scalingGroups.get("a")?.action).toBeNull();
 });

@@ -3,9 +3,9 @@ import { beforeEach, expect, test } from "vitest";
 import { epochMs } from "#shared/lib/time.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
 import { JOB_PART_REASON_CHARS_MAX, JOB_PARTS_MAX } from "#shared/registry/limits.ts";
-import { nodeWaitsOf } from "#shared/registry/queries/elastic-node-wait-times.ts";
-import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
-import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import { nodeWaitsOf } from "#shared/registry/queries/group-node-wait-times.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
+import type { GroupNode } from "#shared/registry/records/group-node.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { JobStep } from "#shared/registry/records/job.ts";
 import type { Member } from "#shared/registry/records/member.ts";
@@ -18,13 +18,13 @@ let state: RegistryState;
 beforeEach(() => {
   state = emptyState();
   for (const n of [1, 2]) state.members.set(`p${n}`, { name: `h${n}` } as Member);
-  state.elasticClusters.set("c", { id: "c", action: "now" } as ElasticCluster);
+  state.scalingGroups.set("c", { id: "c", action: "now" } as ScalingGroup);
 });
 
-function node(id: string, more: Partial<ElasticNode>, instance: Partial<Instance> = {}): void {
+function node(id: string, more: Partial<GroupNode>, instance: Partial<Instance> = {}): void {
   const own = { id, name: `node-${id}`, cluster: "c", action: "now", instance: `i-${id}`, initAt: SINCE };
   const healthy = { work: null, status: "active", reason: "", updatedAt: epochMs(2000) };
-  state.elasticNodes.set(id, { ...own, ...healthy, ...more } as ElasticNode);
+  state.groupNodes.set(id, { ...own, ...healthy, ...more } as GroupNode);
   const place = { host: "p1", former: null, next: null, createdAt: epochMs(SINCE) };
   state.instances.set(`i-${id}`, { ...place, ...instance } as Instance);
 }

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 
 import type { Refusal } from "#shared/errors/kinds.ts";
-import { storedReasonOf } from "#shared/registry/reducers/elastic-node-instance.ts";
+import { storedReasonOf } from "#shared/registry/reducers/group-node-instance.ts";
 
 // The expected texts are those of 0.3.0. A different text would change the registry hash in a mixed cluster.
 test.each<[Refusal, string]>([
@@ -16,6 +16,6 @@ test.each<[Refusal, string]>([
     { kind: "no_host_fits", facts: { instance: "a", reasons: ["h is drained"] } },
     "no host can take the instance a: h is drained",
   ],
-])("an elastic node whose instance is refused with %j stores the released wording", (refusal, text) => {
+])("a group node whose instance is refused with %j stores the released wording", (refusal, text) => {
   expect(storedReasonOf(refusal)).toBe(text);
 });

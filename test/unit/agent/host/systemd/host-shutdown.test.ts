@@ -4,9 +4,9 @@ import { HostShutdown } from "#agent/host/systemd/host-shutdown.ts";
 import { OpenRequests } from "#agent/instances/balancers/open-requests.ts";
 import type { HostReport } from "#agent/ports/membership.ts";
 import type { RegistryStatus } from "#agent/ports/registry.ts";
-import { balancerSpecFor, type Backend } from "#shared/elastic/balancer-backends.ts";
+import { balancerSpecFor, type Backend } from "#shared/scaling-groups/balancer-backends.ts";
 import { SHUTDOWN_HANDOVER_MS_MAX, SHUTDOWN_SILENCE_MS_MAX } from "#shared/lib/limits.ts";
-import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
+import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
@@ -31,7 +31,7 @@ let events: string[];
 let inProgress: readonly Backend[] | null;
 
 const routed = () =>
-  balancerSpecFor({ registry: state, membership }, OTHER, state.elasticClusters.get("farm"))?.backends ?? [];
+  balancerSpecFor({ registry: state, membership }, OTHER, state.scalingGroups.get("farm"))?.backends ?? [];
 const routedPorts = () => routed().map(({ port }) => port);
 const reportOf = (peer: string, more: object) =>
   ({ ...membership.view(peer).report, peer, ...more }) as HostReport;

@@ -3,7 +3,7 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 import { HostIssueMonitor } from "#agent/telemetry/issues/host-issue-monitor.ts";
 import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts";
 import type { HostInstances, InstanceReport } from "#shared/model/instance-reports.ts";
-import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import type { GroupNode } from "#shared/registry/records/group-node.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { addDatabase, PEERS } from "#test/support/fakes/three-host-database.ts";
 import { PLAINTEXT_LOGINS } from "#test/support/fakes/plaintext-logins.ts";
@@ -99,9 +99,9 @@ test("ignores a fault as short as a failover, reports a longer one within 10 s, 
 test.each([0, 1, 2, 3, 4])(
   "ignores one failed health check, and reports continued ones within 6 s (offset %i s)",
   async (offset) => {
-    const { instances, elasticNodes } = api.registry.state;
+    const { instances, groupNodes } = api.registry.state;
     Object.assign(instances.get("web") ?? {}, { host: SELF_PEER, metadata: { elastic_node: "node" } });
-    elasticNodes.set("node", { instance: "web", work: null } as ElasticNode);
+    groupNodes.set("node", { instance: "web", work: null } as GroupNode);
     const report = (why: string, seconds: number) => {
       health = { state: "passing", check: 1, why };
       notifyOfInstances();
