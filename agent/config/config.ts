@@ -1,7 +1,7 @@
 import type { StoragePaths } from "#agent/ports/inventory.ts";
 import type { DatabaseBackupSetting } from "#agent/ports/database-backups.ts";
 import type { EngineSetting } from "#agent/ports/database-engines.ts";
-import type { SystemSetting } from "#agent/ports/instances.ts";
+import type { ImageSetting } from "#agent/ports/instances.ts";
 import type { ApiListener, SocketAddress } from "#agent/ports/listen-address.ts";
 import type { ServiceSetting } from "#shared/services/service-config.ts";
 
@@ -36,7 +36,7 @@ export interface Config {
   };
   readonly services: readonly ServiceSetting[];
   readonly instances: {
-    readonly systems: readonly SystemSetting[];
+    readonly imageSettings: readonly ImageSetting[];
     readonly directory: string;
     readonly exports: string;
     /** Why this host stores no new exports. */

@@ -8,7 +8,7 @@ import { listenersCollide } from "./address-parsers.ts";
 import type { Config } from "./config.ts";
 import { findEngineConflicts } from "./database-engine-settings.ts";
 import { findServiceConflicts } from "./monitored-service-settings.ts";
-import { findSystemConflicts } from "./guest-os-settings.ts";
+import { findImageConflicts } from "./guest-os-settings.ts";
 import { flagOf, type SettingKey } from "./schema.ts";
 
 /**
@@ -66,7 +66,7 @@ export function* findConflicts(config: Config): Generator<readonly [SettingKey, 
   );
   if (config.instances.isTrial && !addresses.every((address) => address.startsWith("127.")))
     yield ["trial", "a trial agent may listen only on addresses in 127.0.0.0/8"];
-  for (const rule of findSystemConflicts(config.instances.systems)) yield ["images", rule];
+  for (const rule of findImageConflicts(config.instances.imageSettings)) yield ["images", rule];
   if (config.balancer !== null && config.balancer !== BALANCERS_OFF && isIP(config.balancer) === 0)
     yield ["balancer_listen", `${config.balancer} is not an IP address or "${BALANCERS_OFF}"`];
   const directories: readonly (readonly [SettingKey, string | null])[] = [

@@ -23,7 +23,7 @@ export function describeSettings({ desired, pending, problems }: SettingsStatus)
   const entries: Partial<Record<SettingKey, readonly { readonly name: string }[]>> = {
     engines: config.engines,
     services: config.services,
-    images: config.instances.systems,
+    images: config.instances.imageSettings,
   };
   const settings = SETTING_KEYS.map((key) => ({
     key,
@@ -54,7 +54,7 @@ export function settingsReport({
   // A rejection is an issue of its own, with another remedy than a difference.
   for (const key of SETTING_KEYS)
     if (TRAITS[key].isUniform === true && desired.rejected.has(unitOf(key))) uniform[key] = null;
-  const images = running.config.instances.systems.map(
+  const images = running.config.instances.imageSettings.map(
     ({ name, kind, command, boot }) =>
       [name, hash("sha256", JSON.stringify([kind, command, boot?.image?.checksum])).slice(0, 8)] as const,
   );

@@ -1,6 +1,6 @@
 import { Type } from "typebox";
 
-import type { Boot, SystemSetting } from "#agent/ports/instances.ts";
+import type { Boot, ImageSetting } from "#agent/ports/instances.ts";
 import { fieldErrors, normalizeFields, type Fields } from "#shared/model/field-validation.ts";
 import { INSTANCE_KINDS, InstanceKind } from "#shared/model/instance-reports.ts";
 import { isRecord } from "#shared/lib/json.ts";
@@ -73,13 +73,13 @@ const KINDS: Readonly<
   },
 };
 
-type SystemEntry = Partial<Pick<SystemSetting, "command" | "user">> &
-  Pick<SystemSetting, "name"> & { readonly timeout_ms?: number } & Partial<
+type ImageEntry = Partial<Pick<ImageSetting, "command" | "user">> &
+  Pick<ImageSetting, "name"> & { readonly timeout_ms?: number } & Partial<
     Record<"definition" | "image" | "checksum" | "kernel" | "initrd" | "kernel_args", string>
   >;
 
 /** Parses the `number`th entry of the `images` setting, or returns its validation errors. */
-export function parseSystem(item: unknown, number: number): SystemSetting | readonly string[] {
+export function parseImageSetting(item: unknown, number: number): ImageSetting | readonly string[] {
   if (!isRecord(item))
     return [`entry ${number} is not an object like {"name": "web", "command": ["/usr/bin/nginx"]}`];
   const given = normalizeFields(item, FIELDS);
@@ -87,7 +87,7 @@ export function parseSystem(item: unknown, number: number): SystemSetting | read
   const kind = InstanceKind.enum.find((one) => one === given["kind"]) ?? impliedKind(given);
   const errors = [...fieldErrors(given, FIELDS, KINDS[kind].required), ...findFieldConflicts(given, kind)];
   if (errors.length > 0) return errors.map((rule) => `entry ${number}${name}: ${rule}`);
-  const { command = null, user = null, ...entry } = given as unknown as SystemEntry;
+  const { command = null, user = null, ...entry } = given as unknown as ImageEntry;
   const { isGuest } = INSTANCE_KINDS[kind];
   const { definition: directory, timeout_ms: timeoutMs = DEFINITION_TIMEOUT_MS } = entry;
   return {
@@ -125,7 +125,7 @@ function* findFieldConflicts(
     if (!has("kernel") && !forbidden.includes(key)) yield `\`${key}\` needs \`kernel\``;
 }
 
-function bootOf({ image, checksum, kernel, initrd, kernel_args: args = "" }: SystemEntry): Boot {
+function bootOf({ image, checksum, kernel, initrd, kernel_args: args = "" }: ImageEntry): Boot {
   const digest = checksum?.replace(/^.*[:=]/, "").toLowerCase() ?? null;
   return {
     image: image === undefined ? null : { source: image, checksum: digest },
@@ -133,9 +133,9 @@ function bootOf({ image, checksum, kernel, initrd, kernel_args: args = "" }: Sys
   };
 }
 
-export function* findSystemConflicts(systems: readonly SystemSetting[]): Generator<string> {
+export function* findImageConflicts(images: readonly ImageSetting[]): Generator<string> {
   const seen = new Set<string>();
-  for (const { name } of systems) {
+  for (const { name } of images) {
     if (seen.has(name)) yield `two images have the name ${name}`;
     seen.add(name);
   }

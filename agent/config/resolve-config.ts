@@ -22,7 +22,7 @@ import { withDefaultListeners } from "./default-listeners.ts";
 import { parseEngine } from "./database-engine-settings.ts";
 import type { RawSettings, Resolved } from "./raw-settings.ts";
 import { parseServiceEntry } from "./monitored-service-settings.ts";
-import { parseSystem } from "./guest-os-settings.ts";
+import { parseImageSetting } from "./guest-os-settings.ts";
 import { SETTING_KEYS, SETTINGS, type SettingKey } from "./schema.ts";
 import { TRAITS } from "./setting-traits.ts";
 
@@ -122,7 +122,7 @@ export function resolveConfig(raw: RawSettings, hostname: string): ConfigResult 
     },
     services: parseObjectList("services", parseServiceEntry),
     instances: {
-      systems: parseObjectList("images", parseSystem),
+      imageSettings: parseObjectList("images", parseImageSetting),
       directory: path("instances_path", join(persistent, "instances")),
       isTrial: values.trial === "on",
       homeMb: integer("instances_home_mb"),

@@ -3,7 +3,7 @@ import { Type, type TSchema } from "typebox";
 import { DEFAULT_DIRECTORY } from "#shared/acme/settings.ts";
 import { S3_DEFAULTS } from "#shared/model/registry-backups.ts";
 import { JOIN_CLOCK_OFFSET_MS_MAX } from "#shared/lib/limits.ts";
-import { SYSTEMS_PER_HOST_MAX } from "#shared/model/instance-reports.ts";
+import { IMAGES_PER_HOST_MAX } from "#shared/model/instance-reports.ts";
 import { SERVICES_PER_HOST_MAX } from "#shared/model/service-reports.ts";
 import { ACME_URL_CHARS_MAX, ENGINES_PER_HOST_MAX } from "#shared/registry/limits.ts";
 import { BACKUP_KEEP_DAYS_DEFAULT } from "#shared/model/settings.ts";
@@ -167,7 +167,7 @@ const TABLE = {
   ),
   images: jsonList(
     "images (programs, VMs and containers) that instances may run on this host, as a JSON list; see docs/reference/HOST-FILE.md",
-    SYSTEMS_PER_HOST_MAX,
+    IMAGES_PER_HOST_MAX,
   ),
   instances_path: path("directory for the disks of instances", "instances/ in persistent_path"),
   trial: choice(

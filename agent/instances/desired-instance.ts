@@ -14,12 +14,12 @@ export function desiredInstanceOf(
   self: MemberId,
   instance: Instance,
 ): DesiredInstance {
-  const { uuid, name, system, memory, nics, installed } = instance;
+  const { uuid, name, system: image, memory, nics, installed } = instance;
   const host = state.members.get(self) ?? null;
   return {
     uuid,
     name,
-    system,
+    system: image,
     run: Math.max(instance.started, instance.restarted),
     memory: memory.max,
     vcpus: cpuLimitOf(instance),

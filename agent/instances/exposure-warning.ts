@@ -1,4 +1,4 @@
-import type { SystemSetting } from "#agent/ports/instances.ts";
+import type { ImageSetting } from "#agent/ports/instances.ts";
 import { secretsInCommand } from "#shared/instances/command-expansion.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -10,12 +10,12 @@ import { parameterVariables, programOf, withheld } from "./drivers/program-envir
 export async function exposureOf(
   { kind, env = {} }: Instance,
   desired: DesiredInstance,
-  systems: readonly SystemSetting[],
+  imageSettings: readonly ImageSetting[],
 ): Promise<string | null> {
   const { cards, params } = desired;
   if (INSTANCE_KINDS[kind].isGuest)
     return (await Promise.all(cards.map(whyVlanIsOpen))).find((why) => why !== null) ?? null;
-  const { command } = programOf(desired, systems);
+  const { command } = programOf(desired, imageSettings);
   const [secret] = command
     ? secretsInCommand(command, { ...parameterVariables(params), ...withheld(env) })
     : [];

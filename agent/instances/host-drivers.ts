@@ -4,7 +4,7 @@ import type { Duplex } from "node:stream";
 
 import { Loop } from "#agent/lib/clock/loop.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import type { Image, SystemSetting } from "#agent/ports/instances.ts";
+import type { Image, ImageSetting } from "#agent/ports/instances.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Timings } from "#agent/ports/metrics.ts";
 import { findRuntimes } from "#agent/host/programs/container-runtimes.ts";
@@ -58,13 +58,13 @@ interface Deps {
   readonly timings?: Timings;
   readonly onEnd: (uuid: string) => void;
   readonly rulesLevel: () => number;
-  readonly images?: Pick<RegistryImages, "systems" | "fetch">;
+  readonly images?: Pick<RegistryImages, "imageSettings" | "fetch">;
 }
 
 interface Options {
   readonly self: string;
   readonly dataDir: string;
-  readonly systems: readonly SystemSetting[];
+  readonly imageSettings: readonly ImageSetting[];
   /** Directory for the home directories and disks that are local to this host. */
   readonly local: string;
   /** Per-instance quota for files other than disks; see `IsolatedDriver`. */
@@ -101,16 +101,19 @@ export interface HostDrivers extends Pick<HostInstances, "systems" | "limits">, 
   imageCheckOf(instance: Instance, signal: AbortSignal): Promise<HealthMap>;
 }
 
-/** Creates the drivers and probes which configured systems this host can run. Touches no instance. */
+/** Creates the drivers and probes which configured images this host can run. Touches no instance. */
 export async function openDrivers(deps: Deps, options: Options): Promise<HostDrivers> {
   const { clock, log, timings, onEnd, rulesLevel } = deps;
   const { self, dataDir } = options;
   const directory = join(dataDir, "instances");
-  const isUsed = options.systems.length > 0;
+  const isUsed = options.imageSettings.length > 0;
   const privileged = await findPrivileged();
   const isService = privileged !== null;
   const isTrial = options.trialAddress !== undefined && !isService;
-  const { systems, variants } = await expandOsVariants(options.systems, { isService, log });
+  const { images: imageSettings, variants } = await expandOsVariants(options.imageSettings, {
+    isService,
+    log,
+  });
   // systemd units have their own limits, and cgroups below the agent's service would block its restart.
   const groups = isUsed && privileged === null ? await ControlGroups.open() : null;
   const ports = new InstancePortAllocator();
@@ -126,8 +129,8 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
     groups,
     ports,
     tag,
-    get systems() {
-      return [...systems, ...((registryImages && deps.images?.systems) ?? [])];
+    get imageSettings() {
+      return [...imageSettings, ...((registryImages && deps.images?.imageSettings) ?? [])];
     },
     get hypervisor() {
       return hypervisor;
@@ -153,7 +156,7 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
   const tools = runnerOf({ ...driverOptions, ...toolOptions }, () => undefined);
 
   const cache = new ImageCache(deps, { directory: join(dataDir, "images") });
-  await cache.retainOnly(systems.flatMap(({ boot }) => boot?.image ?? []));
+  await cache.retainOnly(imageSettings.flatMap(({ boot }) => boot?.image ?? []));
   const images = {
     find: (image: Image, signal: AbortSignal) =>
       (image.stored && deps.images?.fetch(image.stored, signal)) ?? cache.find(image, signal),
@@ -193,9 +196,9 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
       return error as Error;
     }
   };
-  if (systems.some(({ kind }) => INSTANCE_KINDS[kind].isVm))
+  if (imageSettings.some(({ kind }) => INSTANCE_KINDS[kind].isVm))
     hypervisor = await findHypervisor(isService, log, "warn");
-  const hasContainers = systems.some(({ kind }) => kind === "container");
+  const hasContainers = imageSettings.some(({ kind }) => kind === "container");
   const offerOf = (kind: InstanceKind): { readonly kind: InstanceKind; readonly emulated?: true } | null => {
     if (kind === "container" && runtime instanceof Error) return null;
     if (!INSTANCE_KINDS[kind].isVm) return { kind };
@@ -215,7 +218,7 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
     },
     definitions: { variants, isService },
     get systems() {
-      return systems.flatMap(({ name, kind }) => {
+      return imageSettings.flatMap(({ name, kind }) => {
         const offer = offerOf(kind);
         if (offer === null || variants.get(name)?.isRunnable === false) return [];
         return { name, ...offer, ...(variants.has(name) && { verifies: true as const }) };
@@ -231,7 +234,7 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
     get cpu() {
       return typeof hypervisor === "string" ? undefined : hypervisor.cpu;
     },
-    exposureOf: (instance, desired) => exposureOf(instance, desired, driverOptions.systems),
+    exposureOf: (instance, desired) => exposureOf(instance, desired, driverOptions.imageSettings),
     async startUnitFence() {
       await privileged?.({ do: "fence", unit: "fence-instances", folder: directory });
     },
@@ -257,16 +260,16 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
       const reason = `its host runs only the commands in its settings; as root, create ${IMAGES_OPT_IN_FILE}`;
       throw new AppError("change_refused", { what: "run a command in the container", reason });
     },
-    async connectForCheck({ uuid, kind, system }, command, { isImagesOwn }) {
-      if (!isImagesOwn && (registryImages === undefined || systems.some(({ name }) => name === system)))
-        throw new Error(`this host takes no other command for the image ${system}`);
+    async connectForCheck({ uuid, kind, system: image }, command, { isImagesOwn }) {
+      if (!isImagesOwn && (registryImages === undefined || imageSettings.some(({ name }) => name === image)))
+        throw new Error(`this host takes no other command for the image ${image}`);
       const connection =
         kind === "container"
           ? containers.connectForExec(uuid).then((socket) => ({ socket, command }))
           : runner.connectForCheck(uuid, command);
       return connection.catch(() => null);
     },
-    imageCheckOf: ({ system }, signal) => containers.imageCheckOf(system, signal),
+    imageCheckOf: ({ system: image }, signal) => containers.imageCheckOf(image, signal),
     async [Symbol.asyncDispose]() {
       pruning[Symbol.dispose]();
       cache[Symbol.dispose]();

@@ -14,7 +14,7 @@ import type {
   Consoles,
   InsideChecks,
   LocalInstances,
-  SystemSetting,
+  ImageSetting,
   Usages,
 } from "#agent/ports/instances.ts";
 import type { HostTask, TaskHandler } from "#agent/ports/jobs.ts";
@@ -135,7 +135,7 @@ interface Deps {
 
 interface Options {
   readonly dataDir: string;
-  readonly systems: readonly SystemSetting[];
+  readonly imageSettings: readonly ImageSetting[];
   /** Directory for local instance disks. */
   readonly directory: string;
   /** Per-instance quota in MiB for files other than disks. Unlimited if 0 or omitted. */
@@ -207,7 +207,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     hostDrivers: HostDrivers,
   ) {
     const { registry, clock, log } = deps;
-    const { dataDir, systems, directory: local, shared } = options;
+    const { dataDir, imageSettings, directory: local, shared } = options;
     const directory = join(dataDir, "instances");
     this.#deps = deps;
     const notify = (): void => {
@@ -241,8 +241,8 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       },
       packRetained: (id: string, signal: AbortSignal) => this.#storage.packRetained(id, signal),
       hold: (uuid: string, signal: AbortSignal) => this.#ensureReconciler(uuid).hold(signal),
-      ownerOf: (system: string) => {
-        const user = systems.find(({ name }) => name === system)?.user ?? null;
+      ownerOf: (image: string) => {
+        const user = imageSettings.find(({ name }) => name === image)?.user ?? null;
         // If the configured Unix user is unusable, that is reported when the instance starts.
         return userOf(user).catch(() => null);
       },
@@ -308,9 +308,9 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
 
   /** Probes this host's capabilities without starting or changing any instance. */
   static async open(deps: Deps, options: Options): Promise<InstanceManager> {
-    const { dataDir, systems, directory, shared, homeMb = 0, trialAddress } = options;
+    const { dataDir, imageSettings, directory, shared, homeMb = 0, trialAddress } = options;
     await mkdir(join(dataDir, "instances"), { recursive: true, mode: 0o711 });
-    if (systems.length > 0) await makeDirectory(directory, 0o711);
+    if (imageSettings.length > 0) await makeDirectory(directory, 0o711);
     let opened: InstanceManager | null = null;
     const onEnd = (uuid: string): void => {
       if (opened !== null) opened.#reconcilers.get(uuid)?.wake();
@@ -318,7 +318,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     const { self } = deps.transport;
     const hostDrivers = await openDrivers(
       { ...deps, onEnd, rulesLevel: () => deps.registry.state.level },
-      { self, dataDir, systems, local: directory, homeMb, trialAddress },
+      { self, dataDir, imageSettings, local: directory, homeMb, trialAddress },
     );
     const name =
       shared === null

@@ -41,21 +41,21 @@ export interface Provisioning {
 export function provisioningOf({ registry, images, environment }: Deps, host: Host): Provisioning {
   return {
     async provide(instance, signal) {
-      const { uuid, system, kind, env, files = {}, command = [] } = instance;
-      const isOwn = host.systems.some((one) => one.name === system && one.kind === kind);
-      const isStored = !isOwn && registry.state.images.has(system);
+      const { uuid, system: image, kind, env, files = {}, command = [] } = instance;
+      const isOwn = host.systems.some((one) => one.name === image && one.kind === kind);
+      const isStored = !isOwn && registry.state.images.has(image);
       if (command.length > 0 && !isStored)
         throw new Error(
-          `the image ${system} is not from the registry on this host, so its command cannot be replaced`,
+          `the image ${image} is not from the registry on this host, so its command cannot be replaced`,
         );
       if (isSet(files) && !isStored)
-        throw new Error(`the image ${system} is not from the registry on this host, so it takes no files`);
+        throw new Error(`the image ${image} is not from the registry on this host, so it takes no files`);
       const needsIsolation = kind !== "fake" && (isStored || hasUnprefixedVariables(env));
       if (needsIsolation && host.registryImages === undefined) {
         const what = isStored ? "images from the registry" : "variables without the prefix OSP_";
         throw new Error(`this host does not allow ${what}; as root, create ${IMAGES_OPT_IN_FILE}`);
       }
-      const imageDirectory = isStored ? await images?.directoryFor(uuid, system, signal) : undefined;
+      const imageDirectory = isStored ? await images?.directoryFor(uuid, image, signal) : undefined;
       await environment?.untilServed(instance, signal);
       const resolved = environment?.resolve(withSecretFiles({ env, files })) ?? {
         environment: {},
@@ -91,8 +91,8 @@ export function provisioningOf({ registry, images, environment }: Deps, host: Ho
       return null;
     },
     redact(instance, output) {
-      const { env = {}, params = {}, system = "" } = instance;
-      const command = instance.command ?? registry.state.images.get(system)?.definition.command ?? [];
+      const { env = {}, params = {}, system: image = "" } = instance;
+      const command = instance.command ?? registry.state.images.get(image)?.definition.command ?? [];
       const literals = [...literalSecretsIn(env), ...literalSecretsIn(params), ...credentialsIn(command)];
       return environment?.redact(withSecretFiles(instance), output, literals) ?? output;
     },

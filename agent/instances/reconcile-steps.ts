@@ -361,7 +361,7 @@ export class ReconcileSteps {
       current.migration !== undefined
     )
       return RECONCILE_AGAIN;
-    const { name, system, kind, diskTemplate } = current;
+    const { name, system: image, kind, diskTemplate } = current;
     if (INSTANCE_KINDS[kind].isGuest && DISK_TEMPLATES[diskTemplate].isShared)
       await claimDisks(storage.directoryOf(current), current, registry.state);
     const run = Math.max(instance.started, instance.restarted);
@@ -374,7 +374,7 @@ export class ReconcileSteps {
     this.#retryMs = null;
     // An earlier stop request applied to the previous process, not to the new one.
     this.#stoppingSinceMs = null;
-    log.info({ name, system, ms: timings.phasesMs }, "started an instance");
+    log.info({ name, system: image, ms: timings.phasesMs }, "started an instance");
     return DISK_TEMPLATES[diskTemplate].isMirrored
       ? this.#reconcileRunning(current, driver, up)
       : runningOutcome(up);

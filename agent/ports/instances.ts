@@ -31,7 +31,7 @@ export interface DefinitionSetting {
 }
 
 /** A program or OS that this host's configuration allows instances to run. */
-export interface SystemSetting {
+export interface ImageSetting {
   /** Name of the program or OS, unique per host. Hosts that offer the same one use the same name. */
   readonly name: string;
   readonly kind: InstanceKind;

@@ -41,8 +41,8 @@ export function findReferences({
     for (const needed of neededBy(spec)) add(needed, reference);
   // A host that is down still has the exports of its last report.
   for (const peer of state.members.keys())
-    for (const { name, system } of membership.view(peer).report?.instances?.exports ?? [])
-      add(["images", system], { kind: "export", name });
+    for (const { name, system: image } of membership.view(peer).report?.instances?.exports ?? [])
+      add(["images", image], { kind: "export", name });
   return found;
 }
 

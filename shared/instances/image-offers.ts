@@ -56,10 +56,10 @@ export function offerFor(
   host: HostInstances | undefined,
   instance: Pick<Instance, "system" | "kind" | "env" | "container_port" | "uses">,
 ): { readonly emulated?: true } | string {
-  const { system, kind, env, uses = [] } = instance;
-  const own = host?.systems.find((one) => one.name === system && one.kind === kind);
-  if (own === undefined && registry.images.get(system)?.definition.kind !== kind)
-    return `does not offer image ${system} (${kind})`;
+  const { system: image, kind, env, uses = [] } = instance;
+  const own = host?.systems.find((one) => one.name === image && one.kind === kind);
+  if (own === undefined && registry.images.get(image)?.definition.kind !== kind)
+    return `does not offer image ${image} (${kind})`;
   if (hasOwnNetwork(instance) && host?.forwardsPorts === undefined)
     return "cannot give a container its own network (install nftables and iproute2; before 0.6.0, passt)";
   const hasAddresses = addressesIn(env).length > 0 || uses.some((name) => addressTargetOf(registry, name));
@@ -84,8 +84,8 @@ export function architectureOf({ membership }: ClusterView, peer: MemberId): str
 }
 
 /** Returns why a host's CPUs cannot run an image, as a phrase to follow the host's name, or null if they can. */
-export function whyWrongArchitecture(view: ClusterView, peer: MemberId, system: string): string | null {
-  const needed = view.registry.images.get(system)?.definition.architecture;
+export function whyWrongArchitecture(view: ClusterView, peer: MemberId, image: string): string | null {
+  const needed = view.registry.images.get(image)?.definition.architecture;
   const own = needed && architectureOf(view, peer);
   return own === undefined || own === needed ? null : `is ${own}, but the image is built for ${needed}`;
 }

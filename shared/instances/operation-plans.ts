@@ -176,7 +176,7 @@ export function prepareImageSteps(view: ClusterView, instance: Instance, image: 
     : [hostTaskStep(PREPARE_IMAGE_TASK, host, { image }, DISK_TASK_TIMEOUT_MS)];
 }
 
-/** Installs the system on the first disk again, and keeps the other disks. The instance has to be down. */
+/** Installs the image on the first disk again, and keeps the other disks. The instance has to be down. */
 export function reinstallInstance(
   view: ClusterView,
   instance: Instance,
@@ -246,12 +246,16 @@ export function changeInstance(
 function imageChangeRefusal(
   { registry }: ClusterView,
   instance: Instance,
-  { system, ...changes }: InstanceOptions & { readonly system?: string },
+  { system: image, ...changes }: InstanceOptions & { readonly system?: string },
 ): InstancePlan | null {
-  if (system === undefined || system === instance.system) return null;
-  const [problem] = invalidFields(registry, { ...instance, system }, optionsOf({ ...instance, ...changes }));
+  if (image === undefined || image === instance.system) return null;
+  const [problem] = invalidFields(
+    registry,
+    { ...instance, system: image },
+    optionsOf({ ...instance, ...changes }),
+  );
   if (problem === undefined) return null;
-  return refusedPlan(`give ${instance.name} the image ${system}`, `${problem.field}: ${problem.rule}`);
+  return refusedPlan(`give ${instance.name} the image ${image}`, `${problem.field}: ${problem.rule}`);
 }
 
 /** Plans growing the disk at `index` to `size` MiB. */

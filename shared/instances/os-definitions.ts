@@ -17,8 +17,8 @@ export const VERIFY_OS_TASK = "instances.verify";
 
 const COMMON_VM_PARAMS = new Set(["ssh_key", "user_data", "dns", "guest_port", "port"]);
 
-/** Lists the systems that an OS definition provides, named as in Ganeti. `name+variant` selects a single variant. */
-export function systemsOfDefinition(
+/** Lists the images that an OS definition provides, named as in Ganeti. `name+variant` selects a single variant. */
+export function imagesOfDefinition(
   name: string,
   variants: readonly string[],
 ): readonly { readonly name: string; readonly variant: string }[] {
@@ -42,23 +42,23 @@ export function parametersFor(given: Texts, known: readonly string[] | null): Te
   return `the OS definition has no parameter '${unknown}'${suggestion === null ? "" : `; did you mean ${suggestion}?`}`;
 }
 
-/** Returns the steps that verify a system and its parameters before an instance's disks are erased. */
+/** Returns the steps that verify an image and its parameters before an instance's disks are erased. */
 export function osVerificationSteps(
   view: ClusterView,
   instance: Instance,
   changes: Partial<Pick<Instance, "system" | "params">>,
 ): readonly StepSpec[] {
-  const { system = instance.system, params = instance.params } = changes;
+  const { system: image = instance.system, params = instance.params } = changes;
   const host = hostOf(view, instance);
   if (host === null) return [];
   // Match the OS definition even if the variant is unknown or omitted.
   const isNamed = ({ name }: { readonly name: string }): boolean =>
-    name.split("+")[0] === system.split("+")[0];
+    name.split("+")[0] === image.split("+")[0];
   const offered = liveReportOf(view, host.peer)?.instances?.systems ?? [];
-  const match = offered.find(({ name }) => name === system) ?? offered.find(isNamed);
+  const match = offered.find(({ name }) => name === image) ?? offered.find(isNamed);
   if (match?.verifies !== true) return [];
   const visible = visibleParamsOf({ ...instance, params }, true);
-  return [hostTaskStep(VERIFY_OS_TASK, host, { system, params: visible }, DISK_TASK_TIMEOUT_MS)];
+  return [hostTaskStep(VERIFY_OS_TASK, host, { system: image, params: visible }, DISK_TASK_TIMEOUT_MS)];
 }
 
 export function osScriptVariables(

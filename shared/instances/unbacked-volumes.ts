@@ -7,8 +7,11 @@ type Images = Pick<RegistryState, "images">;
 type Container = Pick<Instance, "system" | "disks">;
 
 /** Returns the paths that a container's image declares as a `VOLUME`, and that are on none of its disks. */
-export function unbackedVolumesOf({ images }: Images, { system, disks }: Container): readonly string[] {
-  const { definition } = images.get(system) ?? {};
+export function unbackedVolumesOf(
+  { images }: Images,
+  { system: image, disks }: Container,
+): readonly string[] {
+  const { definition } = images.get(image) ?? {};
   if (withoutVolumes(disks).length > 0) return [];
   return (definition?.volumes ?? []).filter((path) => !disks.some(({ mount = "" }) => isWithin(path, mount)));
 }

@@ -118,12 +118,12 @@ export function describeProfile(view: ClusterView, profile: TypedSpec): GroupTem
   const { admin_pass: _ignored, ...properties } = profile.properties;
   if (known?.name !== INSTANCE_PROFILE.type) return { profile: { ...profile, properties } };
   const resolved = propertiesOf(known, { ...profile });
-  const { system, memory, vcpus, env, params } = resolved;
+  const { system: image, memory, vcpus, env, params } = resolved;
   const sizes = (resolved["disks"] ?? []) as readonly number[];
   const options: ProfileOptions = withoutDefaults(profileOptionsOf(resolved), memory, sizes.length);
   const { min_memory, disk_names, volumes, availability_zone, ...same } = options;
   return {
-    image: pinImage(view, String(system)).system,
+    image: pinImage(view, String(image)).system,
     memory: formatSize(Number(memory)),
     vcpus: Number(vcpus),
     disks: sizes.map((size, at) => describeDisk({ size, name: disk_names?.[at] ?? null })),

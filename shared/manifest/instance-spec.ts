@@ -107,9 +107,9 @@ export function describeInstance(
   { registry }: { readonly registry: Pick<RegistryState, "networks"> },
   instance: DefinedInstance,
 ) {
-  const { system, memory, vcpus, spindles, disks, nics, params, tags } = instance;
+  const { system: image, memory, vcpus, spindles, disks, nics, params, tags } = instance;
   return {
-    image: system,
+    image,
     memory: formatSize(memory.max),
     min_memory: memory.min === memory.max ? null : formatSize(memory.min),
     vcpus,
@@ -172,7 +172,7 @@ export function defineInstance(
   const { view, path, newUuid } = context;
   if (spec.image === undefined) throw invalid(path, "needs an image");
   const isSameImage = spec.image === existing?.system;
-  const { system, kind } = isSameImage ? existing : pinImage(view, spec.image);
+  const { system: image, kind } = isSameImage ? existing : pinImage(view, spec.image);
   const { std } = policyOf(view.registry);
   const max = mibOf(spec.memory ?? std["memory-size"]);
   const volumes = defineVolumes(context, spec.volumes, volumeSizesOf(existing?.disks ?? []));
@@ -199,7 +199,11 @@ export function defineInstance(
   );
   const hvparams = parseHvparams(kind, secrets.hvparams ?? {});
   if (typeof hvparams === "string") throw invalid([...path, "hvparams"], hvparams);
-  const [problem] = invalidFields(view.registry, { kind, system, disks }, { ...spec, ...secrets, volumes });
+  const [problem] = invalidFields(
+    view.registry,
+    { kind, system: image, disks },
+    { ...spec, ...secrets, volumes },
+  );
   if (problem !== undefined) throw invalid([...path, problem.field], problem.rule);
   requireVariablesFit(view.registry, path, kind, secrets, existing ?? null);
   if (spec.backup_interval_h) requireBackupsSupported(view.registry, kind);
@@ -215,7 +219,7 @@ export function defineInstance(
     uuid,
     name,
     kind,
-    system,
+    system: image,
     memory: { min: mibOf(spec.min_memory ?? max), max },
     vcpus,
     spindles: spec.spindles ?? std["spindle-use"],
@@ -275,11 +279,11 @@ function defineDisks(
   // An omitted disk that is kept also keeps its index, by which the workload finds it.
   for (const [index, disk] of existing.entries())
     if (!prunes && !matches.includes(disk)) disks.splice(index, 0, disk);
-  const [[first], [system]] = [disks, existing];
-  if (instance && INSTANCE_KINDS[instance.kind].isGuest && first && system && first.uuid !== system.uuid)
+  const [[first], [image]] = [disks, existing];
+  if (instance && INSTANCE_KINDS[instance.kind].isGuest && first && image && first.uuid !== image.uuid)
     throw invalid(
       [...path, "disks"],
-      `must begin with ${system.name ?? "the present first disk"}, which holds the system`,
+      `must begin with ${image.name ?? "the present first disk"}, which holds the system`,
     );
   return disks;
 }

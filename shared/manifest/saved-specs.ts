@@ -58,13 +58,23 @@ export function exportOf(instance: Instance): InstanceExport {
 
 /** Describes a new instance for an export. */
 export function specOfExport(found: InstanceExport): InstanceSpec {
-  const { system, memory, vcpus, spindles, disks, networks, diskTemplate, diskFormat, firmware } = found;
+  const {
+    system: image,
+    memory,
+    vcpus,
+    spindles,
+    disks,
+    networks,
+    diskTemplate,
+    diskFormat,
+    firmware,
+  } = found;
   const parsed = tryParseJson(found.spec ?? "{}");
   const reported = checkDocument(InstanceSpec, isRecord(parsed) ? pickFields(parsed, REPORTED_FIELDS) : {});
   const { mounts = [] } = found;
   const firstVolume = disks.length - mounts.length;
   return {
-    image: system,
+    image,
     memory: formatSize(memory.max),
     ...(memory.min !== memory.max && { min_memory: formatSize(memory.min) }),
     vcpus,

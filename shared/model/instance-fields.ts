@@ -207,10 +207,10 @@ export function maskedSpec<T extends Fields>(spec: T): T {
 /** Returns the fields of a spec that an instance cannot have, each with the reason. */
 export function invalidFields(
   { images }: { readonly images: ReadonlyMap<string, unknown> },
-  { kind, system, disks }: Pick<Subject, "kind" | "disks"> & { readonly system: string },
+  { kind, system: image, disks }: Pick<Subject, "kind" | "disks"> & { readonly system: string },
   spec: Fields,
 ): readonly { readonly field: InstanceField; readonly rule: string }[] {
-  const subject = { kind, disks, hasRegistryImage: images.has(system) };
+  const subject = { kind, disks, hasRegistryImage: images.has(image) };
   return ROWS.flatMap(([field, traits]) => {
     const rule = isSet(spec[field]) ? (traits.rule?.(subject, spec[field] as never, spec) ?? null) : null;
     return rule === null ? [] : [{ field, rule }];

@@ -9,8 +9,8 @@ import { START_S_MAX } from "./health.ts";
 export const INSTANCES_PER_HOST_MAX = 512;
 export const EXPORTS_PER_HOST_MAX = 512;
 export const EXPORT_SPEC_CHARS_MAX = 2048;
-/** Maximum number of systems (programs or OS images) that one host offers. */
-export const SYSTEMS_PER_HOST_MAX = 256;
+/** Maximum number of images (programs or OS images) that one host offers. */
+export const IMAGES_PER_HOST_MAX = 256;
 export const INSTANCE_WHY_CHARS_MAX = 200;
 export const INSTANCE_OUTPUT_CHARS_MAX = 400;
 /** Maximum instances per host whose last output is reported. Mass failures tend to have identical output. */
@@ -78,7 +78,7 @@ const Text = Type.String({ maxLength: 128 });
 const Count = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 
 /** A program or OS image that a host is configured to run as instances. Ganeti calls this an OS. */
-const OfferedSystem = Type.Object({
+const OfferedImage = Type.Object({
   name: Text,
   kind: InstanceKind,
   /** Set if the host lacks KVM, which makes guests many times slower. */
@@ -203,10 +203,10 @@ export const InstanceExport = Type.Object({
 export type InstanceExport = Readonly<Static<typeof InstanceExport>>;
 
 export const HostInstances = Type.Object({
-  systems: Type.Array(OfferedSystem, { maxItems: SYSTEMS_PER_HOST_MAX }),
+  systems: Type.Array(OfferedImage, { maxItems: IMAGES_PER_HOST_MAX }),
   /** The kinds of images from the registry that the host runs. Absent unless root has allowed such images. */
   registryImages: Type.Optional(
-    Type.Array(Type.Pick(OfferedSystem, ["kind", "emulated"]), { maxItems: InstanceKind.enum.length }),
+    Type.Array(Type.Pick(OfferedImage, ["kind", "emulated"]), { maxItems: InstanceKind.enum.length }),
   ),
   /** Set if the host can give a container a network of its own. */
   forwardsPorts: Type.Optional(Type.Literal(true)),

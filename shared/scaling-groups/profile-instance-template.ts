@@ -49,7 +49,7 @@ function flavorOf(text: string): Pick<ProfileSettings, "vcpus" | "memory" | "roo
   return known === undefined ? null : { vcpus: known[0], memory: known[1], rootDisk: known[2] * 1024 };
 }
 
-/** Returns a profile's instance template, given the systems that hosts now offer, or an error message. */
+/** Returns a profile's instance template, given the images that hosts now offer, or an error message. */
 export function templateOf(
   view: ClusterView,
   profile: Pick<Profile, "type" | "spec">,

@@ -11,7 +11,7 @@ import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import { InstanceManager } from "#agent/instances/instance-manager.ts";
 import { HostTasks } from "#agent/jobs/host-task-dispatcher.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import type { SystemSetting } from "#agent/ports/instances.ts";
+import type { ImageSetting } from "#agent/ports/instances.ts";
 import { readPidFile } from "#agent/host/supervision/pid-file.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import type { InstancePlan } from "#shared/instances/job-steps.ts";
@@ -28,7 +28,7 @@ export const SELF = "12D3KooWLocal";
 export const LONG = { timeout: 30_000, interval: 20 };
 
 interface Options {
-  readonly systems: readonly SystemSetting[];
+  readonly imageSettings: readonly ImageSetting[];
   readonly secretPath?: string;
   readonly clock?: Clock;
   /** Directory for instance disks. Defaults to a temporary one. */
@@ -80,7 +80,7 @@ export class SingleHostCluster implements AsyncDisposable {
   /** Starts instance management and the task runner, as an agent start does. */
   async start(): Promise<void> {
     const { registry, root } = this;
-    const { systems, secretPath = null } = this.#options;
+    const { imageSettings: images, secretPath = null } = this.#options;
     const transport = {
       self: SELF,
       request: () => Promise.reject(new Error("alone")),
@@ -92,7 +92,7 @@ export class SingleHostCluster implements AsyncDisposable {
     const exports = join(root, "exports");
     const options = {
       dataDir: root,
-      systems,
+      imageSettings: images,
       directory,
       exports,
       backups: { place: join(root, "backups"), keepMs: 1 },

@@ -318,6 +318,8 @@ function toObserved(queries: Queries, view: InstanceView) {
 
 /** Muster's own profile type calls its image `system`; Senlin's types call it `image`. */
 function imageOf(queries: Queries, profile: ScalingGroup["previous"]): string | null {
-  const { system, image = system } = (profile?.spec["properties"] ?? {}) as Readonly<Record<string, unknown>>;
+  const { system: imageName, image = imageName } = (profile?.spec["properties"] ?? {}) as Readonly<
+    Record<string, unknown>
+  >;
   return typeof image === "string" ? pinImage(queries, image).system : null;
 }

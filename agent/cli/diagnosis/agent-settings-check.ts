@@ -18,11 +18,7 @@ import {
   checkEngineFiles,
   type EngineFiles,
 } from "./credential-file-checks.ts";
-import {
-  checkGuestPrerequisites,
-  checkVolumePrerequisites,
-  type SystemFiles,
-} from "./guest-prerequisites.ts";
+import { checkGuestPrerequisites, checkVolumePrerequisites, type ImagePaths } from "./guest-prerequisites.ts";
 import { readUnitPermissions } from "./systemd-permissions.ts";
 import {
   externalDirectories,
@@ -64,7 +60,7 @@ interface Settings {
     readonly listen?: string;
     readonly managed?: boolean;
   })[];
-  readonly systems?: readonly SystemFiles[];
+  readonly systems?: readonly ImagePaths[];
   readonly volume_group?: string;
   readonly balancer_listen?: string;
   readonly ganeti?: { readonly users?: string };

@@ -10,7 +10,7 @@ import { isUnder } from "#shared/lib/file-path-checks.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
 
 /** The fields that the config check reads from an entry of the agent's `systems` setting. */
-export interface SystemFiles {
+export interface ImagePaths {
   readonly name?: string;
   readonly kind?: string;
   readonly command?: unknown;
@@ -29,15 +29,15 @@ const HIDDEN_FROM_VMS = [...HIDDEN_FROM_SERVICE, "/etc/muster", "/var/lib/muster
  * hardware acceleration only prints a notice.
  */
 export async function checkGuestPrerequisites(
-  systems: readonly SystemFiles[],
+  images: readonly ImagePaths[],
   isService: boolean,
 ): Promise<readonly string[]> {
-  const guests = systems.filter(
+  const guests = images.filter(
     ({ kind, image, definition, kernel }) => kind === "vm" || (image ?? definition ?? kernel) !== undefined,
   );
   const problems: string[] = [];
   const note = (error: unknown): void => void problems.push(errorMessage(error));
-  const isContainer = ({ kind, command }: SystemFiles): boolean =>
+  const isContainer = ({ kind, command }: ImagePaths): boolean =>
     kind === "container" || Array.isArray(command);
   if (guests.some(isContainer)) await findRuntimes(isService).catch(note);
   if (guests.some(isContainer) && !hasNetworkTools())
@@ -52,18 +52,18 @@ export async function checkGuestPrerequisites(
   for (const { name = "", definition } of guests)
     if (definition !== undefined)
       await requireRunnableDefinition(definition.replace(/\/$/, ""), isService, name).catch(note);
-  for (const system of guests)
+  for (const image of guests)
     for (const key of ["image", "kernel", "initrd"] as const) {
-      const path = system[key];
+      const path = image[key];
       if (path?.startsWith("/") !== true) continue;
       const code = await access(path, constants.R_OK).then(() => null, errorCode);
       const hidden = (key === "image" ? HIDDEN_FROM_SERVICE : HIDDEN_FROM_VMS).find((directory) =>
         isUnder(path, directory),
       );
-      if (code !== null) problems.push(`the ${key} of ${system.name}, ${path}, cannot be read (${code})`);
+      if (code !== null) problems.push(`the ${key} of ${image.name}, ${path}, cannot be read (${code})`);
       else if (isService && hidden !== undefined)
         problems.push(
-          `the systemd service cannot access the ${key} of ${system.name} in ${hidden}; move the ${key} to /srv`,
+          `the systemd service cannot access the ${key} of ${image.name} in ${hidden}; move the ${key} to /srv`,
         );
     }
   return problems;

@@ -32,7 +32,9 @@ interface AddOptions extends ConnectionOptions, Partial<Record<(typeof IMAGE_FIL
 }
 
 export function imageCommands(program: Command): void {
-  const images = program.command("images").description("manage the programs and systems that instances run");
+  const images = program
+    .command("images")
+    .description("manage the programs and operating systems that instances run");
 
   defaultCommand(images, "list", "list the images").action(async (options: ConnectionOptions) => {
     const found = await callApi(await targetOf(options), "GET /images");

@@ -11,15 +11,15 @@ const REQUIRED_PROGRAMS = { "util-linux": "setpriv", mount: "/sbin/losetup" };
 /**
  * Rejects with setup instructions if this host cannot run the OS definition in the directory.
  *
- * @param system The definition's name in the settings.
+ * @param image The definition's name in the settings.
  */
 export async function requireRunnableDefinition(
   directory: string,
   hasRootHelper: boolean,
-  system: string,
+  image: string,
 ): Promise<void> {
   const { variants } = readDefinition(directory);
-  const [, named] = system.split(/\+(.*)/);
+  const [, named] = image.split(/\+(.*)/);
   if (named !== undefined && variants.length > 0 && !variants.includes(named))
     throw new Error(`${directory} has no variant ${named}; available variants: ${variants.join(", ")}`);
   for (const [name, program] of Object.entries(REQUIRED_PROGRAMS))

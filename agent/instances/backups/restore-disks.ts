@@ -43,7 +43,7 @@ const RestoreParams = Type.Object({
 export interface RestoreDeps extends ReplacementDeps {
   readonly registry: Pick<Registry, "state" | "submit">;
   /** Returns the user that a program with this image runs as, if its host's settings name one. */
-  readonly ownerOf: (system: string) => Promise<SystemUser | null>;
+  readonly ownerOf: (image: string) => Promise<SystemUser | null>;
 }
 
 interface Sources {

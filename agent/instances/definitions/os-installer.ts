@@ -64,7 +64,7 @@ export class OsInstaller {
     this.#options = options;
   }
 
-  /** Installs the OS on empty disks and syncs them. Does nothing if the system is not an OS definition. */
+  /** Installs the OS on empty disks and syncs them. Does nothing if the image is not an OS definition. */
   async install(
     instance: Instance,
     {
@@ -74,11 +74,11 @@ export class OsInstaller {
     signal: AbortSignal,
   ): Promise<void> {
     const { registry, clock } = this.#deps;
-    const { uuid, name, system, installed, started, params } = instance;
-    if (instance.kind !== "vm" || !this.#options.variants.has(system)) return;
+    const { uuid, name, system: image, installed, started, params } = instance;
+    if (instance.kind !== "vm" || !this.#options.variants.has(image)) return;
     for (const known of this.#attempts.keys())
       if (!registry.state.instances.has(known)) this.#attempts.delete(known);
-    const spec = JSON.stringify([name, system, installed, started, params, instance.disks]);
+    const spec = JSON.stringify([name, image, installed, started, params, instance.disks]);
     const previous = this.#attempts.get(uuid);
     if (previous?.spec === spec && previous.failed && clock.monotonicMs() < previous.failed.untilMs)
       throw previous.failed.error;
@@ -91,7 +91,7 @@ export class OsInstaller {
     };
     try {
       const request = {
-        ...this.#verifyRequestFor(system, paramsOf(registry.state, instance)),
+        ...this.#verifyRequestFor(image, paramsOf(registry.state, instance)),
         facts: this.#factsOf(instance),
         disks: disks.map(({ path, size }) => ({ path, size })),
       };
@@ -100,7 +100,7 @@ export class OsInstaller {
       await runScripts(request, { ...this.#options, signal: combinedSignal, logLine });
       for (const { path } of disks) await WorkloadPath.entry(path).syncFiles();
     } catch (cause) {
-      const error = new Error(`${system}: ${errorMessage(cause)}`, { cause });
+      const error = new Error(`${image}: ${errorMessage(cause)}`, { cause });
       const untilMs = attempt.canceled.signal.aborted ? Infinity : clock.monotonicMs() + RETRY_DELAY_MS;
       attempt.failed = { error, untilMs };
       throw error;
@@ -130,24 +130,24 @@ export class OsInstaller {
 
   /** Rejects if the OS definition does not accept these parameters. */
   async verify({ params: taskParams, signal, appendLog }: HostTask): Promise<null> {
-    const { system, params } = Value.Parse(VerifyParams, taskParams);
+    const { system: image, params } = Value.Parse(VerifyParams, taskParams);
     const lines: string[] = [];
     const logLine = (line: string): void => {
       if (lines.push(line) > JOB_REPORT_LINES_MAX) lines.shift();
     };
     try {
-      await runScripts(this.#verifyRequestFor(system, params), { ...this.#options, signal, logLine });
+      await runScripts(this.#verifyRequestFor(image, params), { ...this.#options, signal, logLine });
       return null;
     } catch (error) {
-      throw new AppError("change_refused", { what: `install ${system}`, reason: errorMessage(error) });
+      throw new AppError("change_refused", { what: `install ${image}`, reason: errorMessage(error) });
     } finally {
       for (const line of lines) appendLog(line);
     }
   }
 
   /** Builds an OS install request without disks, which only verifies the OS definition's parameters. */
-  #verifyRequestFor(system: string, given: Instance["params"]): InstallOsRequest {
-    const found = this.#options.variants.get(system);
+  #verifyRequestFor(image: string, given: Instance["params"]): InstallOsRequest {
+    const found = this.#options.variants.get(image);
     if (found === undefined) throw new Error("the instance's host does not offer this image");
     const { directory, variant, timeoutMs } = found;
     const parameters = parametersFor(given, readDefinition(directory).parameters);

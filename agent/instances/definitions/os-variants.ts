@@ -1,12 +1,12 @@
 import { Value } from "typebox/value";
 
-import type { DefinitionSetting, SystemSetting } from "#agent/ports/instances.ts";
+import type { DefinitionSetting, ImageSetting } from "#agent/ports/instances.ts";
 import type { Log } from "#agent/ports/log.ts";
 import { readDefinition } from "#agent/privileged/os-definitions.ts";
 import { requireRunnableDefinition } from "#agent/host/programs/os-definition-checks.ts";
-import { systemsOfDefinition } from "#shared/instances/os-definitions.ts";
+import { imagesOfDefinition } from "#shared/instances/os-definitions.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
-import { SYSTEMS_PER_HOST_MAX } from "#shared/model/instance-reports.ts";
+import { IMAGES_PER_HOST_MAX } from "#shared/model/instance-reports.ts";
 import { INSTANCE_FIELDS } from "#shared/registry/records/instance.ts";
 
 export interface OsVariant extends DefinitionSetting {
@@ -15,19 +15,19 @@ export interface OsVariant extends DefinitionSetting {
   readonly isRunnable: boolean;
 }
 
-export interface Systems {
-  /** The configured systems, with each OS definition replaced by one entry per variant. */
-  readonly systems: readonly SystemSetting[];
-  /** The variants of OS definitions, keyed by system name. */
+export interface ExpandedImages {
+  /** The configured images, with each OS definition replaced by one entry per variant. */
+  readonly images: readonly ImageSetting[];
+  /** The variants of OS definitions, keyed by image name. */
   readonly variants: ReadonlyMap<string, OsVariant>;
 }
 
 /** Reads the configured OS definitions and expands each into its variants. */
 export async function expandOsVariants(
-  settings: readonly SystemSetting[],
+  settings: readonly ImageSetting[],
   { isService, log }: { readonly isService: boolean; readonly log: Log },
-): Promise<Systems> {
-  const systems = settings.filter(({ definition }) => definition === undefined);
+): Promise<ExpandedImages> {
+  const images = settings.filter(({ definition }) => definition === undefined);
   const variants = new Map<string, OsVariant>();
   for (const setting of settings) {
     const { definition } = setting;
@@ -41,22 +41,22 @@ export async function expandOsVariants(
         return false;
       },
     );
-    for (const { name, variant } of systemsOfDefinition(setting.name, variantsIn(definition.directory))) {
-      // Skip an OS variant that already has its own entry among the systems.
+    for (const { name, variant } of imagesOfDefinition(setting.name, variantsIn(definition.directory))) {
+      // Skip an OS variant that already has its own entry among the images.
       if (variants.has(name) || settings.some((one) => one !== setting && one.name === name)) continue;
-      if (!isValidSystemName(name)) warn(`${name} is not a valid image name`);
-      else if (systems.length >= SYSTEMS_PER_HOST_MAX)
-        warn(`image ${name} is skipped: a host can offer at most ${SYSTEMS_PER_HOST_MAX} images`);
+      if (!isValidImageName(name)) warn(`${name} is not a valid image name`);
+      else if (images.length >= IMAGES_PER_HOST_MAX)
+        warn(`image ${name} is skipped: a host can offer at most ${IMAGES_PER_HOST_MAX} images`);
       else {
-        systems.push({ ...setting, name });
+        images.push({ ...setting, name });
         variants.set(name, { ...definition, variant, isRunnable });
       }
     }
   }
-  return { systems, variants };
+  return { images, variants };
 }
 
-const isValidSystemName = (name: string): boolean => Value.Check(INSTANCE_FIELDS.system, name);
+const isValidImageName = (name: string): boolean => Value.Check(INSTANCE_FIELDS.system, name);
 
 function variantsIn(directory: string): readonly string[] {
   try {

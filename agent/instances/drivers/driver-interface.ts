@@ -62,7 +62,7 @@ export interface DesiredInstance
 interface Program {
   /** Builds the program's command line, given the instance's port and the directory of its secret files. */
   readonly command: (port: number, secretsDirectory: string) => readonly [string, ...string[]];
-  /** The system user to run as; see `SystemSetting`. */
+  /** The system user to run as; see `ImageSetting`. */
   readonly user: string | null;
   /** Set if the program needs access to the virtualization devices. */
   readonly isMachine?: true;
@@ -91,7 +91,7 @@ export interface Provisions extends Partial<Listening> {
 export type Provide = (instance: Instance, signal: AbortSignal) => Promise<Provisions>;
 
 export interface LaunchSpec extends DesiredInstance, InstancePaths, Partial<Provisions> {
-  /** The program to launch. Defaults to the one configured for the instance's system. */
+  /** The program to launch. Defaults to the one configured for the instance's image. */
   readonly program?: Program;
   /**
    * Lease expiry in milliseconds since boot. The instance must not start later, however long the start is delayed. Null
@@ -163,14 +163,14 @@ export interface Driver extends AsyncDisposable {
   clearState(uuid: string): Promise<void>;
   /** Permanently removes a stopped instance's recorded state and output. */
   remove(uuid: string): Promise<void>;
-  /** Installs the instance's system on new disks. If a driver omits this, the disks stay empty. */
+  /** Installs the instance's image on new disks. If a driver omits this, the disks stay empty. */
   install?(
     desired: Pick<DesiredInstance, "system" | "params">,
     paths: InstancePaths,
     signal: AbortSignal,
   ): Promise<void>;
   /** Makes an image ready on this host, so that a later `install` is quick. */
-  prepareImage?(system: string, signal: AbortSignal): Promise<void>;
+  prepareImage?(image: string, signal: AbortSignal): Promise<void>;
   /**
    * Applies disk and NIC changes to a running instance, which keeps running if this rejects. If a driver omits this,
    * changes take effect at the next start.
@@ -193,7 +193,7 @@ export interface OutputChunk {
 
 /** A driver that runs programs, including those of the VM and container drivers. */
 export interface Runner extends Driver {
-  /** Returns the user that the instance will run as, given the `user` of its `SystemSetting`. */
+  /** Returns the user that the instance will run as, given the `user` of its `ImageSetting`. */
   ownerOf(of: Pick<LaunchSpec, "uuid" | "home">, user: string | null): Promise<Owner>;
   /** Reads an instance's output after a cursor from an earlier call or, given null, from shortly before its end. */
   readOutput(uuid: string, after: string | null): Promise<OutputChunk>;

@@ -2,7 +2,7 @@ import { spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { chown, mkdir, open, readdir, readFile, rm, stat } from "node:fs/promises";
-import { constants as system } from "node:os";
+import { constants as osConstants } from "node:os";
 import { basename, join } from "node:path";
 import type { Writable } from "node:stream";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -16,7 +16,7 @@ import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import { FurtherPorts, HOST_RESTARTED } from "#shared/model/instance-reports.ts";
-import type { InstanceUsage, SystemSetting } from "#agent/ports/instances.ts";
+import type { InstanceUsage, ImageSetting } from "#agent/ports/instances.ts";
 import { containerLaunchCommand } from "#agent/privileged/container-config.ts";
 import { OUTPUT_BYTES_MAX, childEnvironment } from "#agent/lib/child-environment.ts";
 import { runTool } from "#agent/lib/run-tool.ts";
@@ -109,7 +109,7 @@ interface Deps {
 interface Options {
   /** Contains one subdirectory per instance. */
   readonly directory: string;
-  readonly systems: readonly SystemSetting[];
+  readonly imageSettings: readonly ImageSetting[];
   /** The loopback address of a trial host, which also runs what elsewhere needs a systemd unit. */
   readonly trialAddress?: string | undefined;
   readonly ports?: InstancePortAllocator;
@@ -171,11 +171,11 @@ export class ProcessDriver implements Runner {
   }
 
   async start(given: LaunchSpec): Promise<RunningStatus> {
-    const { directory, systems, groups, trialAddress } = this.#options;
+    const { directory, imageSettings, groups, trialAddress } = this.#options;
     const launch = trialAddress === undefined ? given : { ...given, listenAddress: trialAddress };
     const { uuid, memory, vcpus, home, untilMs, secretFiles = {} } = launch;
     if (launch.needsIsolation === true && trialAddress === undefined) throw new Error(NOT_ISOLATED);
-    const offered = await resolveProgram(launch, systems, join(directory, uuid));
+    const offered = await resolveProgram(launch, imageSettings, join(directory, uuid));
     const user = await userOf(offered.user);
     if (user !== null) await chownToUser(user, offered.user ?? "", launch);
 
@@ -429,6 +429,6 @@ async function chownToUser(user: SystemUser, name: string, { home, disks }: Laun
 
 /** Interprets a shell exit code, in which 128 + N means signal N. */
 function describeExit(code: number): Pick<ExitedStatus, "why" | "code"> {
-  const signal = Object.entries(system.signals).find(([, number]) => number === code - 128)?.[0];
+  const signal = Object.entries(osConstants.signals).find(([, number]) => number === code - 128)?.[0];
   return signal === undefined ? { why: `exited with code ${code}`, code } : { why: `killed by ${signal}` };
 }

@@ -1,4 +1,4 @@
-import type { SystemSetting } from "#agent/ports/instances.ts";
+import type { ImageSetting } from "#agent/ports/instances.ts";
 import { mountPointOf } from "#agent/privileged/container-config.ts";
 import { childEnvironment } from "#agent/lib/child-environment.ts";
 import { hasProgram } from "#agent/host/programs/find-program.ts";
@@ -13,22 +13,22 @@ type ResolvedProgram = Pick<NonNullable<LaunchSpec["program"]>, "command" | "use
 /** Returns the command and the user of an instance that is a program. The command is null if the host lacks the image. */
 export function programOf(
   instance: DesiredInstance,
-  systems: readonly SystemSetting[],
-): Pick<SystemSetting, "command" | "user"> {
+  imageSettings: readonly ImageSetting[],
+): Pick<ImageSetting, "command" | "user"> {
   const { command = null, user = null } =
-    systems.find(({ name, kind }) => name === instance.system && kind === "process") ?? {};
+    imageSettings.find(({ name, kind }) => name === instance.system && kind === "process") ?? {};
   const [program, ...args] = instance.command ?? [];
   return { command: command === null || program === undefined ? command : [program, ...args], user };
 }
 
 export async function resolveProgram(
   launch: LaunchSpec,
-  systems: readonly SystemSetting[],
+  imageSettings: readonly ImageSetting[],
   directory: string,
 ): Promise<ResolvedProgram> {
   const { system: desired, program: given, environment, secretFiles } = launch;
   if (given !== undefined) return given;
-  const { command, user } = programOf(launch, systems);
+  const { command, user } = programOf(launch, imageSettings);
   if (command === null) throw new Error(`this host does not offer image ${desired}`);
   const [program] = command;
   if (!(await hasProgram(withImagePath(program, launch))))

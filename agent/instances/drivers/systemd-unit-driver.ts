@@ -9,7 +9,7 @@ import { Value } from "typebox/value";
 import { ProcessTrees } from "#agent/host/supervision/process-tree.ts";
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
 import { FurtherPorts, HOST_RESTARTED } from "#shared/model/instance-reports.ts";
-import type { InstanceUsage, SystemSetting } from "#agent/ports/instances.ts";
+import type { InstanceUsage, ImageSetting } from "#agent/ports/instances.ts";
 import { currentBoot, identify, isAlive, isThisBoot } from "#agent/host/supervision/process-identity.ts";
 import { whyNotShareable } from "#agent/host/supervision/unit-isolation-fallback.ts";
 import { readOutputTail, outputLogPath } from "#agent/host/supervision/output-log.ts";
@@ -77,7 +77,7 @@ interface Options {
   readonly directory: string;
   /** Directory for the home directories and disks that are local to this host. */
   readonly local: string;
-  readonly systems: readonly SystemSetting[];
+  readonly imageSettings: readonly ImageSetting[];
   /** Per-instance quota in MiB for files other than disks. Unlimited if 0 or omitted. */
   readonly homeMb?: number;
 }
@@ -126,8 +126,8 @@ export class IsolatedDriver implements Runner {
   async start(launch: LaunchSpec): Promise<RunningStatus> {
     const { uuid, run, memory, vcpus, home, disks, untilMs, secretFiles = {}, imageDirectory } = launch;
     const { privileged, unisolated, ports } = this.#deps;
-    const { directory, local, systems, homeMb = 0 } = this.#options;
-    const { command, user } = await resolveProgram(launch, systems, join(directory, uuid));
+    const { directory, local, imageSettings, homeMb = 0 } = this.#options;
+    const { command, user } = await resolveProgram(launch, imageSettings, join(directory, uuid));
     const own = dirname(home);
     const isGuestOrUntrusted = launch.program !== undefined || launch.needsIsolation === true;
     if (!(await this.#runsIsolated(home, user, isGuestOrUntrusted))) return unisolated.start(launch);

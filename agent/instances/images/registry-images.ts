@@ -4,7 +4,7 @@ import { ImageCache } from "#agent/instances/drivers/guest/image-cache.ts";
 import { Loop } from "#agent/lib/clock/loop.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { ImageArchive, LostImageFile } from "#agent/ports/images.ts";
-import type { SystemSetting } from "#agent/ports/instances.ts";
+import type { ImageSetting } from "#agent/ports/instances.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { FileTransport } from "#agent/ports/mesh-transport.ts";
 import { IMAGE_MOUNT_POINT } from "#agent/ports/privileged.ts";
@@ -65,8 +65,8 @@ export class RegistryImages implements AsyncDisposable {
   }
 
   /** The images in the form of a host's own. */
-  get systems(): readonly SystemSetting[] {
-    return [...this.#deps.registry.state.images.values()].map(toSystemSetting);
+  get imageSettings(): readonly ImageSetting[] {
+    return [...this.#deps.registry.state.images.values()].map(toImageSetting);
   }
 
   async lostFiles(): Promise<readonly LostImageFile[]> {
@@ -152,9 +152,9 @@ function mountedFilesOf({ kind, file, kernel, initrd }: ImageDefinition): readon
   );
 }
 
-function toSystemSetting({ id, definition }: ImageVersion): SystemSetting {
+function toImageSetting({ id, definition }: ImageVersion): ImageSetting {
   const { kind, file, blobs, kernel, initrd, kernel_args: args = "" } = definition;
-  const command = (definition.command ?? null) as SystemSetting["command"];
+  const command = (definition.command ?? null) as ImageSetting["command"];
   const image =
     file === undefined
       ? null

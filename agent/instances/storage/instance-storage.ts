@@ -62,7 +62,7 @@ interface Options {
 type Confirm = () => Promise<void>;
 
 /**
- * Installs a system. Data disks that survive a reinstall appear at `paths` only after `exposeDataDisks`, which may have
+ * Installs an image. Data disks that survive a reinstall appear at `paths` only after `exposeDataDisks`, which may have
  * to copy them.
  */
 export type Install = (
@@ -119,7 +119,7 @@ export class InstanceStorage {
         : marker.installed < installed;
     if (!isNew) return this.#ensureExisting(instance, marker, false, confirm);
     if (marker === null) await this.remove(uuid, diskTemplate);
-    const dataDisks = marker === null ? [] : await this.#retireSystem(instance, marker);
+    const dataDisks = marker === null ? [] : await this.#retireBootDisk(instance, marker);
     await makeHome(owner.directory);
     if (install !== undefined) {
       for (const disk of disks)
@@ -339,8 +339,8 @@ export class InstanceStorage {
     return store;
   }
 
-  /** Clears the system disk and the home directory for a reinstall. Resolves with the uuids of the disks that stay. */
-  async #retireSystem(instance: StoredInstance, { installed }: InstallMarker): Promise<readonly string[]> {
+  /** Clears the boot disk and the home directory for a reinstall. Resolves with the uuids of the disks that stay. */
+  async #retireBootDisk(instance: StoredInstance, { installed }: InstallMarker): Promise<readonly string[]> {
     const [store, owner] = [this.#storeOf(instance), this.#ownerOf(instance)];
     const { directory } = owner;
     const [first] = withoutVolumes(instance.disks);

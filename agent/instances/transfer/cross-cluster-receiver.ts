@@ -48,7 +48,7 @@ interface Deps {
   readonly storage: Pick<InstanceStorage, "directoryOf">;
   /** Stops the reconciler from touching an instance's disks; see `InstanceReconciler`. */
   readonly hold: (uuid: string, signal: AbortSignal) => Promise<Disposable>;
-  readonly ownerOf: (system: string) => Promise<SystemUser | null>;
+  readonly ownerOf: (image: string) => Promise<SystemUser | null>;
 }
 
 /** Receives instances from other clusters. An instance enters the registry only once it has fully arrived. */

@@ -80,8 +80,8 @@ interface Deps {
   readonly exportOf: (name: string) => string;
   /** Keeps an instance stopped until the result is disposed, so that its disks do not change. */
   readonly hold: (uuid: string, signal: AbortSignal) => Promise<Disposable>;
-  /** Returns the user that a system runs as on this host. */
-  readonly ownerOf: (system: string) => Promise<SystemUser | null>;
+  /** Returns the user that an image runs as on this host. */
+  readonly ownerOf: (image: string) => Promise<SystemUser | null>;
 }
 
 interface DownloadOptions {
@@ -136,7 +136,13 @@ export class DiskTransfers implements Disposable {
 
   /** Fetches a moved instance's disks from its source host. Rejects if the instance is reassigned meanwhile. */
   async fetch(
-    { uuid, term, source, disks, system }: Pick<Instance, "uuid" | "term" | "source" | "disks" | "system">,
+    {
+      uuid,
+      term,
+      source,
+      disks,
+      system: image,
+    }: Pick<Instance, "uuid" | "term" | "source" | "disks" | "system">,
     signal: AbortSignal,
   ): Promise<void> {
     const directory = this.#deps.directoryOf(uuid);
@@ -150,7 +156,7 @@ export class DiskTransfers implements Disposable {
       if (this.#deps.registry.state.instances.get(uuid)?.term !== term)
         throw refused("fetch the instance's disks", "the instance has been reassigned");
     };
-    const owner = await this.#deps.ownerOf(system);
+    const owner = await this.#deps.ownerOf(image);
     const options = { into: unfinished, disks, owner, signal, check };
     await this.download({ kind: "move", of: uuid }, source, options);
     await new WorkloadPath(unfinished).below(ARRIVAL_MARKER).write(`${term}\n`);

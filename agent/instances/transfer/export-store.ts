@@ -64,7 +64,7 @@ const ImportParams = Type.Object({
 interface Deps extends ReplacementDeps {
   readonly registry: Pick<Registry, "state" | "submit">;
   readonly transfers: Pick<DiskTransfers, "download">;
-  readonly ownerOf: (system: string) => Promise<SystemUser | null>;
+  readonly ownerOf: (image: string) => Promise<SystemUser | null>;
 }
 
 interface Options {

@@ -34,7 +34,7 @@ interface Deps {
   readonly transfers: Pick<DiskTransfers, "download">;
   /** Keeps an instance stopped while its disks are replaced; see `holdToReplace`. */
   readonly hold: (uuid: string, signal: AbortSignal) => Promise<Disposable>;
-  readonly ownerOf: (system: string) => Promise<SystemUser | null>;
+  readonly ownerOf: (image: string) => Promise<SystemUser | null>;
 }
 
 /** Lists the files that hosts have retained, and copies them into this host's instances. */

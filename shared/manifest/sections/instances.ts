@@ -107,8 +107,8 @@ const newTemplateOf = (before: Instance, { disks, diskTemplate }: DefinedInstanc
     : undefined;
 
 /** A guest runs from its first disk, so only a reinstall gives it another image. */
-const needsReinstall = (before: Instance, { system }: DefinedInstance): boolean =>
-  INSTANCE_KINDS[before.kind].isGuest && before.system !== system;
+const needsReinstall = (before: Instance, { system: image }: DefinedInstance): boolean =>
+  INSTANCE_KINDS[before.kind].isGuest && before.system !== image;
 
 /** Changes an instance, and restarts it if it would not see the change otherwise. */
 function changeSteps({ view }: Draft, before: Instance, desired: DefinedInstance): readonly StepSpec[] {
@@ -117,14 +117,14 @@ function changeSteps({ view }: Draft, before: Instance, desired: DefinedInstance
   const differs = (field: keyof InstanceDescription): boolean => !isSame(from[field], to[field]);
   const nics = withAddresses(view.registry, desired.nics);
   if (typeof nics === "string") throw invalid(["instances", desired.name, "nics"], nics);
-  const { system, memory, vcpus, spindles, disks, params, autoBalance, wanted: state } = desired;
+  const { system: image, memory, vcpus, spindles, disks, params, autoBalance, wanted: state } = desired;
   const reinstalls = needsReinstall(before, desired);
   const options = pickFields(to, OPTION_NAMES.filter(differs));
   const template = newTemplateOf(before, desired);
   const noInterval = view.registry.level < SINCE.volumeBackups ? 0 : null;
   const changes = {
     ...(template && { disk_template: template }),
-    ...(!reinstalls && { system }),
+    ...(!reinstalls && { system: image }),
     ...(differs("nics") && { nics }),
     ...options,
     ...pickFields(to, (["health", "https"] as const).filter(differs)),
@@ -148,9 +148,9 @@ function changeSteps({ view }: Draft, before: Instance, desired: DefinedInstance
     changeInstance(view, before, changes),
   ];
   const plans = [
-    reinstalls && { steps: prepareImageSteps(view, before, system) },
+    reinstalls && { steps: prepareImageSteps(view, before, image) },
     ...preparation.map((plan) => (plan && reinstalls ? beforeReinstall(plan) : plan)),
-    reinstalls && reinstallInstance(view, { ...before, ...options }, { system, params }),
+    reinstalls && reinstallInstance(view, { ...before, ...options }, { system: image, params }),
     stops && state === "up" && { steps: [startAfterFailure(before)] },
     isUp && needsRestart && restartInstance(view, before),
     !isUp && state === "up" && startInstance(view, before),

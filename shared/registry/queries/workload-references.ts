@@ -66,14 +66,14 @@ export function usersOfSecrets(state: State): ReadonlyMap<string, readonly strin
 function usersBy(state: State, referencesOf: ReferencesOf): ReadonlyMap<string, readonly string[]> {
   const instances = [...state.instances.values()]
     .filter(({ deleting }) => deleting === undefined)
-    .map(({ name, system, metadata, uses = [], ...own }) => {
+    .map(({ name, system: image, metadata, uses = [], ...own }) => {
       const env = withSecretFiles(own);
       const node = state.groupNodes.get(metadata["elastic_node"] ?? "");
-      return { name: state.scalingGroups.get(node?.cluster ?? "")?.name ?? name, image: system, env, uses };
+      return { name: state.scalingGroups.get(node?.cluster ?? "")?.name ?? name, image, env, uses };
     });
   const groups = [...state.scalingGroups.values()].map(({ name, profile }) => {
     const properties = state.profiles.get(profile)?.spec["properties"];
-    const { system, image = system, env, files, uses } = isRecord(properties) ? properties : {};
+    const { system: imageName, image = imageName, env, files, uses } = isRecord(properties) ? properties : {};
     const own = {
       env: isRecord(env) ? (env as Environment) : {},
       files: isRecord(files) ? (files as ContainerFiles) : {},

@@ -88,7 +88,7 @@ export const INSTANCE_FIELDS = {
   spindles: Type.Integer({ minimum: 0, maximum: 65_536 }),
   disks: Type.Array(InstanceDisk, { maxItems: INSTANCE_DISKS_MAX }),
   nics: Type.Array(InstanceNic, { maxItems: INSTANCE_NICS_MAX }),
-  /** Parameters passed to the instance's system at creation and at start. */
+  /** Parameters passed to the instance's image at creation and at start. */
   params: stringMapOf(longerSince(3, INSTANCE_PARAM_CHARS_MAX, LongText)),
   /** Annotations on the instance, set by its owner or by other cluster components. */
   metadata: InstanceTexts,
@@ -231,7 +231,7 @@ export const Instance = Type.Object({
   restarted: Count,
   /** Grace period for a clean shutdown of the instance. */
   graceS: Count,
-  /** Log index of the last request to install the instance's system; an older first disk is replaced. */
+  /** Log index of the last request to install the instance's image; an older first disk is replaced. */
   installed: Count,
   /** Whether the disks were created. If so, missing ones count as lost and are not recreated automatically. */
   made: Type.Boolean(),

@@ -19,9 +19,9 @@ function propertiesOf({ profiles }: RegistryState, id: string): Readonly<Record<
 /** Whether a group's instances had no disks under one profile, and have some under the next. */
 export function getsFirstDisks(state: RegistryState, before: string, after: string): boolean {
   const hasDisks = (id: string): boolean => {
-    const { disks, volumes, system } = propertiesOf(state, id);
+    const { disks, volumes, system: image } = propertiesOf(state, id);
     // The properties of other types of profiles do not show their disks.
-    return system === undefined || isSet(disks) || isSet(volumes);
+    return image === undefined || isSet(disks) || isSet(volumes);
   };
   return state.level >= SINCE.volumeBackups && !hasDisks(before) && hasDisks(after);
 }

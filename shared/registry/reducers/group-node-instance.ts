@@ -104,7 +104,7 @@ function instanceFieldsOf(
   template: NodeTemplate,
   renewal?: { readonly old: Instance; readonly index: number },
 ) {
-  const { kind, system, memory, vcpus, params, env, disks, disk_template } = template;
+  const { kind, system: image, memory, vcpus, params, env, disks, disk_template } = template;
   const inEffect = TEMPLATE_SETTING_NAMES.filter((name) => state.level >= levelOfSetting(name));
   const {
     disk_names: names = [],
@@ -117,7 +117,7 @@ function instanceFieldsOf(
   const seed = renewal === undefined ? node.instance : `${node.instance} ${renewal.index}`;
   return {
     kind,
-    system,
+    system: image,
     memory,
     vcpus,
     params,

@@ -53,7 +53,7 @@ import { relaxedSince } from "./level-gated-values.ts";
 const Name = Type.String({ pattern: `^[\\w-][\\w.-]{0,${INSTANCE_NAME_CHARS_MAX - 1}}$` });
 const GraceS = Type.Integer({ minimum: 0, maximum: INSTANCE_GRACE_S_MAX });
 const GRACE_S_DEFAULT = 120;
-const { system, memory, vcpus, spindles, disks, nics, params, metadata } = INSTANCE_FIELDS;
+const { system: image, memory, vcpus, spindles, disks, nics, params, metadata } = INSTANCE_FIELDS;
 /** 0 turns scheduled backups off. Null returns to the default. */
 const IntervalOrDefault = relaxedSince(
   { level: SINCE.volumeBackups, what: "the default backup interval", before: BackupInterval },
@@ -162,7 +162,7 @@ const change = ruleSince(
   2,
   {
     uuid: Uuid,
-    system: Type.Optional(system),
+    system: Type.Optional(image),
     memory: Type.Optional(memory),
     vcpus: Type.Optional(vcpus),
     spindles: Type.Optional(spindles),
@@ -278,14 +278,14 @@ const restart = ruleSince(
 );
 
 /**
- * Installs the current or a new system on the first disk. With `keep_data`, an instance with more disks or a volume
+ * Installs the current or a new image on the first disk. With `keep_data`, an instance with more disks or a volume
  * stays `made`, so that neither a move nor a failover leaves them behind.
  */
 const reinstall = ruleSince(
   2,
   {
     uuid: Uuid,
-    system: Type.Optional(system),
+    system: Type.Optional(image),
     params: Type.Optional(params),
     keep_data: newSince(4, Type.Optional(Type.Literal(true))),
   },
@@ -297,8 +297,8 @@ const reinstall = ruleSince(
     const emptied =
       keepsData && (existing.disks.length > 1 || hasVolumes(existing)) ? {} : { made: false, source: null };
     const reinstalled = { installed: entry.index, ...emptied, ...replica };
-    const { system: newSystem = existing.system, params: newParams = existing.params } = changes;
-    return putInstance(state, { ...existing, system: newSystem, params: newParams, ...reinstalled }, entry);
+    const { system: newImage = existing.system, params: newParams = existing.params } = changes;
+    return putInstance(state, { ...existing, system: newImage, params: newParams, ...reinstalled }, entry);
   },
 );
 

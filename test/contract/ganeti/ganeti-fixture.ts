@@ -61,7 +61,7 @@ lower {ha1}5E8BAD43F47E6C85FED2CA463098A1B3
 `;
 
 /** Instance operating systems that the test hosts offer. */
-const SYSTEMS = ["dummy+one", "dummy+two"].map((name) => ({ name, kind: "fake" as const }));
+const IMAGES = ["dummy+one", "dummy+two"].map((name) => ({ name, kind: "fake" as const }));
 
 export interface GanetiResponse {
   readonly status: number;
@@ -110,7 +110,7 @@ export class GanetiCluster implements AsyncDisposable {
       const onReport = (report: HostReport): void => {
         if (membership.view(report.peer).liveness !== "dead") membership.receive(report);
       };
-      const instances = new FakeInstanceHost({ registry, onReport }, baseReport, SYSTEMS);
+      const instances = new FakeInstanceHost({ registry, onReport }, baseReport, IMAGES);
       const { clock } = api;
       const handlers = [
         registryCheckHandler({ registry }),

@@ -148,14 +148,14 @@ describe("a cluster", () => {
   });
 
   test("reports ERROR and a failed action if its nodes cannot start", async () => {
-    api.systems = [];
+    api.images = [];
     await api.settle();
     const made = await create({ desired_capacity: 2, min_size: 1 });
     expect(made).toMatchObject({ status: "ERROR", nodes: [expect.any(String), expect.any(String)] });
     const { actions } = await api.requestOk<{ actions: Action[] }>("GET", "/v1/actions");
     expect(actions).toMatchObject([{ status: "FAILED", status_reason: "Failed in creating nodes." }]);
     expect(await nodes()).toMatchObject([{ status: "ERROR" }, { status: "ERROR" }]);
-    api.systems = ["i"];
+    api.images = ["i"];
     await api.settle();
     expect(await runAction({ recover: {} })).toMatchObject({ status: "SUCCEEDED" });
     expect(await cluster()).toMatchObject({ status: "ACTIVE" });

@@ -28,7 +28,7 @@ export class SenlinFixture extends FakeApi {
   /** Failure reasons by UUID, for instances to report as failed. */
   readonly broken = new Map<string, string>();
   /** Instance systems (images) that the host offers. */
-  systems = ["cirros-0.3.5-x86_64-disk", "i"];
+  images = ["cirros-0.3.5-x86_64-disk", "i"];
   /** The host's load balancer address, or null if it has none. */
   balancer: string | null = null;
   readonly #nodes = new ScalingGroupController(this);
@@ -117,7 +117,7 @@ export class SenlinFixture extends FakeApi {
   }
 
   #publishReport(): void {
-    const { name, apiUrls, meshAddrs, registry, systems, balancer } = this;
+    const { name, apiUrls, meshAddrs, registry, images: images, balancer } = this;
     const facts = seedFacts();
     const { live, static: fixed } = facts;
     const rich = {
@@ -126,7 +126,7 @@ export class SenlinFixture extends FakeApi {
       static: { ...fixed, cpu: { ...fixed.cpu, cores: 1024 } },
     };
     const instances: HostInstances = {
-      systems: systems.map((system) => ({ name: system, kind: "fake" })),
+      systems: images.map((image) => ({ name: image, kind: "fake" })),
       shared: null,
       limits: "none",
       used: 0,

@@ -31,8 +31,8 @@ const USERS = `operator {HA1}5408ee762358b8a74b71c7afbf22ee7b write\r\ntool pw\r
 
 const AUTH = `${LOGIN.user}:${LOGIN.password}`;
 
-/** The systems (Ganeti OS definitions) available to instances. */
-const SYSTEMS = [
+/** The images (Ganeti OS definitions) available to instances. */
+const IMAGES = [
   { name: "idle", command: ["/bin/sleep", "100000"] },
   { name: "nothing", kind: "fake" },
 ];
@@ -69,7 +69,7 @@ beforeAll(async () => {
   settings = {
     MUSTER_GANETI_USERS: users,
     MUSTER_GANETI_DOMAIN_SECRET: secret,
-    MUSTER_IMAGES: JSON.stringify(SYSTEMS),
+    MUSTER_IMAGES: JSON.stringify(IMAGES),
   };
   agents = await startCluster(fleet);
   const leader = await leaderOf(agents);
@@ -193,7 +193,7 @@ async function instances(): Promise<Record<string, { status: string; pnode: stri
 
 const SMALL = { beparams: { memory: 128, vcpus: 1 } };
 
-/** Creates diskless instances, given as systems by name, and `files.test` with a disk. Waits until all run. */
+/** Creates diskless instances, given as images by name, and `files.test` with a disk. Waits until all run. */
 async function createInstances(diskless: Record<string, string>): Promise<void> {
   for (const [name, os] of Object.entries(diskless)) {
     const args = ["create", name, "diskless", [], [{}]];

@@ -37,14 +37,14 @@ beforeAll(async () => {
   await mkdir(join(directory, "shared"));
   fleet = await TestFleet.create();
   const program = `echo "$INSTANCE_NAME" >>${directory}/began; echo lived >>lives; exec sleep 100000`;
-  const systems = [
+  const images = [
     { name: "one", command: ["sh", "-c", program] },
     ...(HAS_CONTAINERS
       ? [{ name: "box", image: makeRootArchive(directory), command: ["sh", "-c", COUNTER] }]
       : []),
   ];
   const settings = {
-    MUSTER_IMAGES: JSON.stringify(systems),
+    MUSTER_IMAGES: JSON.stringify(images),
     MUSTER_SHARED_PATH: join(directory, "shared"),
   };
   agents = await Promise.all([1, 2, 3].map(() => fleet.add(settings)));
@@ -54,7 +54,7 @@ beforeAll(async () => {
     await agent.until("there can be instances", async () => {
       const { json } = await agent.get("/muster/v1/status");
       const { json: systemsNow } = await agent.get("/2/os");
-      return json?.cluster?.level === SUPPORTED_LEVEL && systemsNow?.length === systems.length;
+      return json?.cluster?.level === SUPPORTED_LEVEL && systemsNow?.length === images.length;
     });
 });
 

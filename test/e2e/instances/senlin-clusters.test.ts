@@ -42,7 +42,7 @@ class Answer(web.BaseHTTPRequestHandler):
         pass
 web.ThreadingHTTPServer(("", int(os.environ["PORT"])), Answer).serve_forever()
 `;
-const SYSTEMS = [
+const IMAGES = [
   { name: "names", command: ["/usr/bin/python3", "-c", SERVER] },
   { name: "web", command: ["/bin/sleep", "infinity"] },
   { name: "nothing", kind: "fake" },
@@ -52,7 +52,7 @@ let fleet: TestFleet;
 let agents: [AgentProcess, AgentProcess, AgentProcess];
 beforeAll(async () => {
   const env = {
-    MUSTER_IMAGES: JSON.stringify(SYSTEMS),
+    MUSTER_IMAGES: JSON.stringify(IMAGES),
     MUSTER_OPENSTACK_IDENTITY: "on",
     MUSTER_SENLIN_WEBHOOKS_TO: "127.0.0.0/8",
   };
@@ -67,8 +67,8 @@ beforeAll(async () => {
   for (const agent of agents)
     await agent.until("instances can be created", async () => {
       const { json } = await agent.get("/muster/v1/status");
-      const { json: systems } = await agent.get("/2/os");
-      return json?.cluster?.level === SUPPORTED_LEVEL && systems?.length === SYSTEMS.length;
+      const { json: images } = await agent.get("/2/os");
+      return json?.cluster?.level === SUPPORTED_LEVEL && images?.length === IMAGES.length;
     });
 });
 afterAll(async () => {
@@ -134,8 +134,8 @@ async function deleteCluster(name: string): Promise<void> {
 }
 
 /** Creates a profile and a scaling group of the same name. The cluster is deleted after the test. */
-async function createCluster(name: string, size: number, system = "web"): Promise<void> {
-  const spec = { type: "muster.instance", version: "1.0", properties: { system, memory: 64 } };
+async function createCluster(name: string, size: number, image = "web"): Promise<void> {
+  const spec = { type: "muster.instance", version: "1.0", properties: { system: image, memory: 64 } };
   await post("profiles", { profile: { name, spec } }, 201);
   await post("clusters", { cluster: { name, profile_id: name, desired_capacity: size } }, 202);
   onTestFinished(() => deleteCluster(name));

@@ -45,8 +45,8 @@ async function switchFromTwo(): Promise<void> {
 }
 
 beforeAll(async () => {
-  const systems = [{ name: "web", command: ["sh", "-c", "echo serves; exec sleep 1000"] }];
-  fleet = await TestFleet.create({ env: { MUSTER_IMAGES: JSON.stringify(systems) } });
+  const images = [{ name: "web", command: ["sh", "-c", "echo serves; exec sleep 1000"] }];
+  fleet = await TestFleet.create({ env: { MUSTER_IMAGES: JSON.stringify(images) } });
   [one, two, three] = [await fleet.add(), await fleet.add(), await fleet.add()];
   await Promise.all(fleet.agents.map((agent) => agent.start()));
   await formCluster(fleet.agents);

@@ -14,7 +14,7 @@ import { expectAgreement, expectNoDivergence, makeLeader, untilLevel } from "./u
 
 // Tests that a cluster mixing several agent versions plans and runs jobs throughout a rolling upgrade.
 
-const SYSTEMS = JSON.stringify([{ name: "nothing", kind: "fake" }]);
+const IMAGES = JSON.stringify([{ name: "nothing", kind: "fake" }]);
 const PROFILE = { type: "muster.instance", version: "1.0", properties: { system: "nothing", memory: 16 } };
 
 /** Requests an instance through the agent and returns the response. */
@@ -62,7 +62,7 @@ test("agents of each version execute orders submitted through any other version"
     expect(await agent.stop()).toBe(0);
     agent.main = main;
     // Set `MUSTER_SYSTEMS` only on upgrade, because 0.1.0 rejects unknown settings.
-    agent.env["MUSTER_SYSTEMS"] = SYSTEMS;
+    agent.env["MUSTER_SYSTEMS"] = IMAGES;
     await agent.start();
   };
   await Promise.all(agents.map((agent) => agent.start()));

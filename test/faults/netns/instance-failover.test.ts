@@ -27,11 +27,11 @@ class InstanceFixture implements AsyncDisposable {
   static async start(harness: NetnsHarness): Promise<InstanceFixture> {
     const directory = await mkdtemp(join(tmpdir(), "muster-farm-"));
     const program = `cd ${directory}; exec 9>>lock; flock -n 9 || echo two >>two; echo began >>began; exec sleep 100000`;
-    const systems = JSON.stringify([{ name: "one", command: ["sh", "-c", program] }]);
+    const images = JSON.stringify([{ name: "one", command: ["sh", "-c", program] }]);
     const agents: AgentProcess[] = [];
     for (let i = 0; i < 3; i += 1) {
       const agent = await harness.add();
-      agent.env["MUSTER_IMAGES"] = systems;
+      agent.env["MUSTER_IMAGES"] = images;
       await agent.start();
       agents.push(agent);
     }

@@ -7,11 +7,11 @@ import { promisify } from "node:util";
 
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 
-import { parseSystem } from "#agent/config/guest-os-settings.ts";
+import { parseImageSetting } from "#agent/config/guest-os-settings.ts";
 import type { ContainerDriver } from "#agent/instances/drivers/container/driver.ts";
 import { openDrivers } from "#agent/instances/host-drivers.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
-import type { SystemSetting } from "#agent/ports/instances.ts";
+import type { ImageSetting } from "#agent/ports/instances.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { CONTAINER_SKIP_REASON } from "#test/support/instances/container-image.ts";
 import { debianImages, OCI_SKIP_REASON } from "#test/support/instances/oci-images.ts";
@@ -48,8 +48,8 @@ describe.skipIf(SKIP_REASON !== null)(SKIP_REASON ?? "a container's files", () =
     await mkdir(join(directory, "instances"));
     const image = { name: "image", image: join(directory, "image.tar"), command: ["sleep", "100000"] };
     const deps = { clock: new SystemClock(), log: new RecordingLog(), onEnd() {}, rulesLevel: () => 5 };
-    const systems = [parseSystem(image, 1) as SystemSetting];
-    const options = { self: SELF, dataDir: directory, systems, local: directory, homeMb: 0 };
+    const images = [parseImageSetting(image, 1) as ImageSetting];
+    const options = { self: SELF, dataDir: directory, imageSettings: images, local: directory, homeMb: 0 };
     driver = stack.use(await openDrivers(deps, options)).drivers.container;
   });
   afterEach(() => stack.disposeAsync());

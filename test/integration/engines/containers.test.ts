@@ -6,11 +6,11 @@ import { join } from "node:path";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test, vi } from "vitest";
 
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
-import { parseSystem } from "#agent/config/guest-os-settings.ts";
+import { parseImageSetting } from "#agent/config/guest-os-settings.ts";
 import { UnpackedImages } from "#agent/instances/drivers/container/unpacked-images.ts";
 import type { Runner } from "#agent/instances/drivers/driver-interface.ts";
 import { openDrivers } from "#agent/instances/host-drivers.ts";
-import type { SystemSetting } from "#agent/ports/instances.ts";
+import type { ImageSetting } from "#agent/ports/instances.ts";
 import { instanceView } from "#shared/instances/status-views.ts";
 import {
   changeInstance,
@@ -39,8 +39,8 @@ import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 let directory: string;
 let image: string;
 
-const systemOf = (name: string, more: object = {}): SystemSetting =>
-  parseSystem({ name, image, command: CONTAINER_COMMAND, ...more }, 1) as SystemSetting;
+const imageOf = (name: string, more: object = {}): ImageSetting =>
+  parseImageSetting({ name, image, command: CONTAINER_COMMAND, ...more }, 1) as ImageSetting;
 
 describe.skipIf(CONTAINER_SKIP_REASON !== null)(CONTAINER_SKIP_REASON ?? "containers", () => {
   beforeAll(async () => {
@@ -59,7 +59,7 @@ describe.skipIf(CONTAINER_SKIP_REASON !== null)(CONTAINER_SKIP_REASON ?? "contai
         onEnd: () => undefined,
         rulesLevel: () => 4,
       };
-      const options = { self: SELF, dataDir, systems: [systemOf("small")], local: dataDir, homeMb: 0 };
+      const options = { self: SELF, dataDir, imageSettings: [imageOf("small")], local: dataDir, homeMb: 0 };
       const driver = (await openDrivers(deps, options)).drivers.container;
       const next = (await openDrivers(deps, options)).drivers.container;
       return {
@@ -120,12 +120,12 @@ describe.skipIf(CONTAINER_SKIP_REASON !== null)(CONTAINER_SKIP_REASON ?? "contai
     });
 
     beforeEach(async () => {
-      const systems = [
-        systemOf("small"),
-        systemOf("text", { image: join(directory, "text") }),
-        systemOf("layers", { image: join(directory, "layers.tar") }),
+      const images = [
+        imageOf("small"),
+        imageOf("text", { image: join(directory, "text") }),
+        imageOf("layers", { image: join(directory, "layers.tar") }),
       ];
-      host = await SingleHostCluster.create({ systems, level: 5 });
+      host = await SingleHostCluster.create({ imageSettings: images, level: 5 });
       expect(await create(1)).toMatchObject({ status: "success" });
     });
     afterEach(() => host[Symbol.asyncDispose]());
@@ -298,8 +298,8 @@ describe.skipIf(CONTAINER_SKIP_REASON !== null)(CONTAINER_SKIP_REASON ?? "contai
       await vi.waitFor(() => expect(report()).toMatchObject({ end }), LONG);
     });
 
-    test("container systems are not reported at an older rules level", async () => {
-      await using older = await SingleHostCluster.create({ systems: [systemOf("small")] });
+    test("container images are not reported at an older rules level", async () => {
+      await using older = await SingleHostCluster.create({ imageSettings: [imageOf("small")] });
       expect(older.instances.reports().systems).toEqual([]);
     });
 

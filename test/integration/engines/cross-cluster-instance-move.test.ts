@@ -39,7 +39,7 @@ import { LONG, SingleHostCluster, SELF } from "#test/support/single-host-cluster
 
 // Tests moving an instance between clusters, including failures during the move.
 
-const SYSTEMS = [
+const IMAGES = [
   { name: "web", kind: "process", command: ["sh", "-c", "echo began >>began; exec sleep 1000"], user: null },
 ] as const;
 const SECRET = "known to both clusters";
@@ -68,14 +68,14 @@ beforeEach(async () => {
   await chmod(secretPath, 0o600);
   [isFastForwarding, count] = [false, 21];
   createRequested = Promise.withResolvers();
-  const system = new SystemClock();
+  const image = new SystemClock();
   let aheadMs = 0;
-  const monotonicMs = () => system.monotonicMs() + (aheadMs += isFastForwarding ? 60_000 : 0);
+  const monotonicMs = () => image.monotonicMs() + (aheadMs += isFastForwarding ? 60_000 : 0);
   const sleep = (ms: number, signal?: AbortSignal) =>
-    isFastForwarding ? createRequested.promise : system.sleep(ms, signal);
+    isFastForwarding ? createRequested.promise : image.sleep(ms, signal);
   const clock = Object.assign(new SystemClock(), { monotonicMs, sleep });
-  from = await SingleHostCluster.create({ systems: SYSTEMS, secretPath, clock });
-  to = await SingleHostCluster.create({ systems: SYSTEMS, secretPath });
+  from = await SingleHostCluster.create({ imageSettings: IMAGES, secretPath, clock });
+  to = await SingleHostCluster.create({ imageSettings: IMAGES, secretPath });
   const disks = [1, 2].map((n) => ({ uuid: `old-${n}`, name: null, size: 1024 }));
   await from.runJob(createInstance(from.clusterView, makeInstanceSpec(21, { disk_template: "file", disks })));
   await writeFile(join(from.root, "disks", "i-21", "disk-old-2"), "precious", { flag: "r+" });

@@ -76,7 +76,7 @@ async function createProcessHarness(
   const directory = join(root, "run");
   const uuids = new Set<string>();
   const open = (user: string | null = null): Runner => {
-    const systems = Object.entries(PROGRAMS).map(
+    const images = Object.entries(PROGRAMS).map(
       ([name, command]) => ({ name, kind: "process", command, user }) as const,
     );
     const ports = new InstancePortAllocator();
@@ -86,11 +86,14 @@ async function createProcessHarness(
     };
     const unisolated = new ProcessDriver(
       { clock: new SystemClock(), log: new RecordingLog(), uptimeMs, end, onEnd },
-      { directory, groups, systems, ports },
+      { directory, groups, imageSettings: images, ports },
     );
     if (units === undefined) return unisolated;
     const privileged = units.carryOut;
-    return new IsolatedDriver({ privileged, unisolated, ports, onEnd }, { directory, local: root, systems });
+    return new IsolatedDriver(
+      { privileged, unisolated, ports, onEnd },
+      { directory, local: root, imageSettings: images },
+    );
   };
   const driver = open();
   return {

@@ -6,8 +6,8 @@ import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 
 import { checkGuestPrerequisites } from "#agent/cli/diagnosis/guest-prerequisites.ts";
-import { parseSystem } from "#agent/config/guest-os-settings.ts";
-import type { SystemSetting } from "#agent/ports/instances.ts";
+import { parseImageSetting } from "#agent/config/guest-os-settings.ts";
+import type { ImageSetting } from "#agent/ports/instances.ts";
 import type { InstallOsRequest } from "#agent/ports/privileged.ts";
 import { installationOf } from "#agent/privileged/os-definitions.ts";
 import { createInstance, reinstallInstance } from "#shared/instances/operation-plans.ts";
@@ -47,14 +47,14 @@ const vm = (n: number): Instance => host.registry.state.instances.get(`i-${n}`) 
 const logOf = (job: Job | undefined): string => JSON.stringify(job?.log);
 const errorOf = (job: Job): string => JSON.stringify(job.ops.filter(({ status }) => status === "error"));
 
-function creation(n: number, system: string, params = {}) {
+function creation(n: number, image: string, params = {}) {
   const disks = [{ uuid: `d-${n}`, name: null, size: 4 }];
   const spec = makeInstanceSpec(n, {
     kind: "vm",
     wanted: "down",
     disk_template: "file",
     disks,
-    system,
+    system: image,
     params,
   });
   return createInstance(host.clusterView, spec, { ignorePolicy: true });
@@ -82,13 +82,13 @@ describe.skipIf(!IS_SUPPORTED)("OS definitions (with root, loop devices and gane
     for (const [name, text] of Object.entries(lists)) await writeFile(join(own, name), text, { mode: 0o644 });
     for (const [name, text] of Object.entries(SCRIPTS))
       await writeFile(join(own, name), `#!/bin/sh -e\n${text}\n`, { mode: 0o755 });
-    const systems = [
+    const images = [
       { name: "noop", definition: NOOP },
       { name: "own", definition: own },
       { name: "hasty+a", definition: own, timeout_ms: 1000 },
       { name: "gone", definition: join(root, "gone") },
-    ].map((one) => parseSystem(one, 1) as SystemSetting);
-    host = await SingleHostCluster.create({ systems, level: 3 });
+    ].map((one) => parseImageSetting(one, 1) as ImageSetting);
+    host = await SingleHostCluster.create({ imageSettings: images, level: 3 });
   });
   afterAll(async () => {
     await host[Symbol.asyncDispose]();
@@ -96,8 +96,8 @@ describe.skipIf(!IS_SUPPORTED)("OS definitions (with root, loop devices and gane
   });
 
   test("a host offers each variant of its usable definitions, and reports why others are unusable", async () => {
-    const { systems } = host.instances.reports();
-    expect(systems.map(({ name }) => name)).toEqual(["noop", "own+a", "own+b", "hasty+a"]);
+    const { systems: images } = host.instances.reports();
+    expect(images.map(({ name }) => name)).toEqual(["noop", "own+a", "own+b", "hasty+a"]);
     const settings = [
       { name: "own", definition: own },
       { name: "own+c", definition: own },
@@ -146,8 +146,8 @@ describe.skipIf(!IS_SUPPORTED)("OS definitions (with root, loop devices and gane
 
   test("a reinstall leaves the disks alone until `verify` has passed", async () => {
     expect(await host.runJob(creation(6, "own+b"))).toMatchObject({ status: "success" });
-    const reinstall = (system: string, params = {}) =>
-      host.runJob(reinstallInstance(host.clusterView, vm(6), { system, params }));
+    const reinstall = (image: string, params = {}) =>
+      host.runJob(reinstallInstance(host.clusterView, vm(6), { system: image, params }));
     expect(errorOf(await reinstall("own+a", { "to-do": "nonsense" }))).toContain(
       "exited with code 1: that is nonsense",
     );

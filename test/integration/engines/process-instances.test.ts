@@ -38,7 +38,7 @@ import { mountSmallDisk } from "#test/support/small-disk.ts";
 
 // Tests instances as real processes, driven by the same operations that the APIs submit.
 
-const SYSTEMS = [
+const IMAGES = [
   { name: "web", kind: "process", command: ["sh", "-c", "echo began >>began; exec sleep 1000"], user: null },
   // This program exits with the `code` parameter, 0 by default.
   {
@@ -63,7 +63,7 @@ const DISKS = [{ uuid: "d-1", name: null, size: 1024 }];
 let host: SingleHostCluster;
 
 beforeEach(async () => {
-  host = await SingleHostCluster.create({ systems: SYSTEMS });
+  host = await SingleHostCluster.create({ imageSettings: IMAGES });
 });
 afterEach(() => host[Symbol.asyncDispose]());
 
@@ -327,7 +327,7 @@ test("two instances of the manual's example run on one host (needs python3)", as
     command: [string, ...string[]];
   }[];
   await using other = await SingleHostCluster.create({
-    systems: images.slice(0, 1).map((one) => ({ ...one, kind: "process", user: null })),
+    imageSettings: images.slice(0, 1).map((one) => ({ ...one, kind: "process", user: null })),
   });
   for (const n of [31, 32]) await other.runJob(createInstance(other.clusterView, makeInstanceSpec(n)));
   const { instances } = other.instances.reports();
@@ -345,10 +345,10 @@ test.skipIf(process.getuid?.() !== 0)(
     // Fill the last part of the disk slowly, so that the agent detects it in time on a busy machine.
     const fill = "head -c 35M /dev/zero >>big; while :; do head -c 1M /dev/zero >>big; sleep 0.4; done";
     const note = "while :; do date >>notes; sleep 0.1; done";
-    const systems = [fill, note].map(
+    const images = [fill, note].map(
       (line, n) => ({ name: `s-${n}`, kind: "process", command: ["sh", "-c", line], user: null }) as const,
     );
-    await using own = await SingleHostCluster.create({ systems, directory: disk.path });
+    await using own = await SingleHostCluster.create({ imageSettings: images, directory: disk.path });
     for (const n of [1, 0])
       await own.runJob(createInstance(own.clusterView, { ...makeInstanceSpec(n + 1), system: `s-${n}` }));
     const reports = () => Object.fromEntries(own.instances.reports().instances.map((one) => [one.uuid, one]));

@@ -49,10 +49,10 @@ beforeEach(async () => {
   };
   // The server exits with 0, which prevents a restart, once a file named after its instance exists.
   const server = `while [ ! -e ${root}/$INSTANCE_NAME ]; do sleep 0.1; done`;
-  const systems = [{ name: "server", kind: "process", command: ["sh", "-c", server], user: null } as const];
+  const images = [{ name: "server", kind: "process", command: ["sh", "-c", server], user: null } as const];
   const options = {
     dataDir: root,
-    systems,
+    imageSettings: images,
     directory: join(root, "disks"),
     exports: join(root, "exports"),
     backups: { place: join(root, "backups"), keepMs: 1 },

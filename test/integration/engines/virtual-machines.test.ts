@@ -10,9 +10,9 @@ import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
-import { parseSystem } from "#agent/config/guest-os-settings.ts";
+import { parseImageSetting } from "#agent/config/guest-os-settings.ts";
 import { openDrivers } from "#agent/instances/host-drivers.ts";
-import type { SystemSetting } from "#agent/ports/instances.ts";
+import type { ImageSetting } from "#agent/ports/instances.ts";
 import { instanceMetrics } from "#agent/telemetry/metrics/instance-metrics.ts";
 import { whyEmulated } from "#agent/host/programs/qemu-detection.ts";
 import { instanceView } from "#shared/instances/status-views.ts";
@@ -43,8 +43,8 @@ const WITHOUT_KVM = await whyEmulated(false);
 let directory: string;
 let guest: Awaited<ReturnType<typeof makeGuest>>;
 
-const systemOf = (name: string, more: object = {}): SystemSetting =>
-  parseSystem({ name, ...guest, ...more }, 1) as SystemSetting;
+const imageOf = (name: string, more: object = {}): ImageSetting =>
+  parseImageSetting({ name, ...guest, ...more }, 1) as ImageSetting;
 
 async function openVmDriver(dataDir: string, level: number) {
   const deps = {
@@ -53,7 +53,7 @@ async function openVmDriver(dataDir: string, level: number) {
     onEnd: () => undefined,
     rulesLevel: () => level,
   };
-  const options = { self: SELF, dataDir, systems: [systemOf("small")], local: dataDir, homeMb: 0 };
+  const options = { self: SELF, dataDir, imageSettings: [imageOf("small")], local: dataDir, homeMb: 0 };
   return (await openDrivers(deps, options)).drivers.vm;
 }
 
@@ -171,22 +171,22 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
       const checksum = createHash("sha512")
         .update(await readFile(join(directory, "image.qcow2")))
         .digest("hex");
-      const systems = [
-        systemOf("small", { image: `${url}/image.qcow2`, checksum: `SHA512:${checksum.toUpperCase()}` }),
-        systemOf("forged", { image: `${url}/image.raw?secret`, checksum: "0".repeat(64) }),
-        systemOf("gone", { image: `${url}/none`, checksum: "1".repeat(64) }),
-        systemOf("slow", { image: `${url}/slow`, checksum: "2".repeat(64) }),
-        systemOf("part", { image: join(directory, "part.qcow2") }),
-        systemOf("packed", { image: join(directory, "image.raw.gz") }),
+      const images = [
+        imageOf("small", { image: `${url}/image.qcow2`, checksum: `SHA512:${checksum.toUpperCase()}` }),
+        imageOf("forged", { image: `${url}/image.raw?secret`, checksum: "0".repeat(64) }),
+        imageOf("gone", { image: `${url}/none`, checksum: "1".repeat(64) }),
+        imageOf("slow", { image: `${url}/slow`, checksum: "2".repeat(64) }),
+        imageOf("part", { image: join(directory, "part.qcow2") }),
+        imageOf("packed", { image: join(directory, "image.raw.gz") }),
         ...["vmdk", "vhdx", "vpc", "vdi"].map((format) => {
           const image = join(directory, `image.${format}`);
           execFileSync("qemu-img", ["create", "-q", "-f", format, image, "8M"]);
-          return systemOf(format, { image });
+          return imageOf(format, { image });
         }),
-        parseSystem({ name: "uefi", image: join(directory, "uefi.raw") }, 1) as SystemSetting,
+        parseImageSetting({ name: "uefi", image: join(directory, "uefi.raw") }, 1) as ImageSetting,
       ];
       await writeFile(join(directory, "uefi.raw"), `${"\0".repeat(512)}EFI PART`.padEnd(4096, "\0"));
-      host = await SingleHostCluster.create({ systems, level: 3, jobTimeoutMs: SLOW.timeout });
+      host = await SingleHostCluster.create({ imageSettings: images, level: 3, jobTimeoutMs: SLOW.timeout });
       const hvparams = { kernel_args: "told=yes" };
       expect(await create(1, { params: PARAMS, hvparams })).toMatchObject({ status: "success" });
     });
@@ -352,9 +352,9 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
       await succeeds(deleteInstance(host.clusterView, vm(2), { graceS: 0 }));
     });
 
-    test("VM systems are not reported at an older rules level", async () => {
+    test("VM images are not reported at an older rules level", async () => {
       await using older = await SingleHostCluster.create({
-        systems: [systemOf("small"), parseSystem({ name: "a", kind: "fake" }, 1) as SystemSetting],
+        imageSettings: [imageOf("small"), parseImageSetting({ name: "a", kind: "fake" }, 1) as ImageSetting],
       });
       expect(older.instances.reports().systems).toEqual([{ name: "a", kind: "fake" }]);
     });

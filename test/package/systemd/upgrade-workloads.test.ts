@@ -60,7 +60,7 @@ describe.skipIf(deb === "" || (VM_SKIP_REASON ?? CONTAINER_SKIP_REASON) !== null
         .toString()
         .trim();
       const serve = "stat -c %u /etc/note >>/etc/starts; exec httpd -f -h /etc";
-      const systems = [
+      const images = [
         { name: "program", command: ["sh", "-c", 'echo "$@" >>starts; exec sleep 1000', "sh", ...ARGUMENTS] },
         { name: "box", image: "/srv/root.tar.gz", command: ["sh", "-c", serve] },
         { name: "vm", kernel: "/srv/kernel", initrd: "/srv/initrd", kernel_args },
@@ -83,7 +83,7 @@ describe.skipIf(deb === "" || (VM_SKIP_REASON ?? CONTAINER_SKIP_REASON) !== null
        # A kernel without VLAN filtering cannot tag a port either.
        unshare --net ip link add br0 type bridge vlan_filtering 1 || ln -s /bin/true /usr/local/sbin/bridge
        mkdir -p /etc/muster /etc/systemd/system/muster.service.d; touch /etc/muster/allow-containers
-       echo '${JSON.stringify({ systems, engines: ENGINES })}' >/etc/muster/muster.json
+       echo '${JSON.stringify({ systems: images, engines: ENGINES })}' >/etc/muster/muster.json
        printf '[Service]\\nReadWritePaths=/srv\\n' >/etc/systemd/system/muster.service.d/local.conf
        dpkg --unpack /srv/${basename(old)}; systemd-sysusers
        ( umask 077; mkdir -p ${DIRECTORIES} /srv/granted; echo 'port 7002' >${DATA}/custom/redis.conf

@@ -436,8 +436,8 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
 
     test("cannot attach to a bridge that root has not allowed, nor can a VM", async () => {
       await hosts.run("h1", "ip link add br1 up type bridge");
-      for (const system of ["box", "small"]) {
-        const create = `muster instances create stray --image ${system} --disk 1G --bridge br1 --on h1`;
+      for (const image of ["box", "small"]) {
+        const create = `muster instances create stray --image ${image} --disk 1G --bridge br1 --on h1`;
         await expect(hosts.run("h1", create)).rejects.toThrow("echo br1 >>/etc/muster/allow-bridges");
         await hosts.run("h1", "! muster instances show stray || muster instances delete stray");
       }

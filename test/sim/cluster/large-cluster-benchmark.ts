@@ -14,12 +14,12 @@ const IDLE_MS = 20_000;
 async function reportPhase(what: string, part: () => Promise<Cost>): Promise<void> {
   const before = process.cpuUsage();
   const { seconds, connections, bytes } = await part();
-  const { user, system } = process.cpuUsage(before);
+  const { user, system: image } = process.cpuUsage(before);
   const each = (sum: number): string => (sum / size / 1024).toFixed(1);
   const most = [...bytes].toSorted(([, a], [, b]) => b - a).slice(0, 4);
   const all = [...bytes.values()].reduce((sum, one) => sum + one, 0);
   process.stdout.write(
-    `${what}: ${seconds} s, ${connections} connections; each host ${Math.round((user + system) / 1000 / size)} ms of a core, ` +
+    `${what}: ${seconds} s, ${connections} connections; each host ${Math.round((user + image) / 1000 / size)} ms of a core, ` +
       `${each(all)} KiB (${most.map(([name, sum]) => `${name} ${each(sum)}`).join(", ")})\n`,
   );
 }

@@ -35,7 +35,7 @@ const STEP_MS = 250;
 const DETECTION_MS = 3000;
 const FALL_MS = 6000;
 const LEASE_MS = 19_000;
-const SYSTEMS = [
+const IMAGES = [
   { name: "web", kind: "process" as const },
   { name: "box", kind: "container" as const },
 ];
@@ -413,7 +413,7 @@ export class GroupWorld {
       },
     );
     const view = makeHostView(
-      { instances, systems: SYSTEMS, balancer: "0.0.0.0" },
+      { instances, systems: IMAGES, balancer: "0.0.0.0" },
       { memory: this.#options.memory },
     );
     const { facts } = view.report ?? {};

@@ -31,15 +31,15 @@ const PROOF = {
 export class FakeInstanceHost implements Disposable {
   readonly #deps: Deps;
   readonly #self: Omit<HostReport, "instances">;
-  readonly #systems: HostInstances["systems"];
+  readonly #images: HostInstances["systems"];
   readonly #reports = new Map<string, InstanceReport>();
   readonly #exports = new Map<string, InstanceExport>();
   readonly #subscription: Disposable;
 
-  constructor(deps: Deps, self: Omit<HostReport, "instances">, systems: HostInstances["systems"]) {
+  constructor(deps: Deps, self: Omit<HostReport, "instances">, images: HostInstances["systems"]) {
     this.#deps = deps;
     this.#self = self;
-    this.#systems = systems;
+    this.#images = images;
     this.#subscription = deps.registry.onChange((changes) => {
       for (const { topic, id } of changes) if (topic === "instances") this.#reconcile(id);
     });
@@ -110,7 +110,7 @@ export class FakeInstanceHost implements Disposable {
 
   #publishReport(): void {
     const instances = [...this.#reports.values()];
-    const offer = { systems: this.#systems, shared: null, limits: "none" as const, used: 0 };
+    const offer = { systems: this.#images, shared: null, limits: "none" as const, used: 0 };
     const exports = [...this.#exports.values()];
     this.#deps.onReport({ ...this.#self, instances: { ...offer, exports, instances } });
   }

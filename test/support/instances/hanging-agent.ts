@@ -27,7 +27,7 @@ const instances = await InstanceManager.open(
   { registry, leaseManager, clock: new SystemClock(), log: new RecordingLog(), transport },
   {
     dataDir: root,
-    systems: [{ name: "web", kind: "process", command: ["sleep", "1000"], user: null }],
+    imageSettings: [{ name: "web", kind: "process", command: ["sleep", "1000"], user: null }],
     directory: `${root}/disks`,
     exports: `${root}/exports`,
     backups: { place: `${root}/backups`, keepMs: 1 },

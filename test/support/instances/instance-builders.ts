@@ -53,7 +53,7 @@ export function withHosts(
   return log;
 }
 
-/** Builds the view of a live host that offers the system `web`, 8 GiB of memory and 100 GiB of disk. */
+/** Builds the view of a live host that offers the image `web`, 8 GiB of memory and 100 GiB of disk. */
 export function makeHostView(
   more: Partial<HostInstances> = {},
   of: { readonly memory?: number } = {},
@@ -63,8 +63,15 @@ export function makeHostView(
   const facts = makeFacts({
     live: { memory_free: (of.memory ?? 8192) * MIB, storage: [{ ...storage, ...rest }] },
   });
-  const systems = [{ name: "web", kind: "process" as const }];
-  const instances = { systems, shared: null, limits: "rlimit" as const, used: 0, instances: [], ...more };
+  const images = [{ name: "web", kind: "process" as const }];
+  const instances = {
+    systems: images,
+    shared: null,
+    limits: "rlimit" as const,
+    used: 0,
+    instances: [],
+    ...more,
+  };
   return { liveness: "alive", report: { facts, instances } };
 }
 

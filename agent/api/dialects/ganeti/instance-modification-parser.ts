@@ -49,14 +49,14 @@ export function parseInstanceChanges(
   const disks = disksOf(instance, (params["disks"] ?? []) as readonly Change[]);
   if ("fails" in disks) return disks;
   const backend = backendOf(instance, withoutNulls(params["beparams"]));
-  const system = params["os_name"] as string | undefined;
+  const image = params["os_name"] as string | undefined;
   const own = (params["osparams"] ?? {}) as OpcodeParams;
   const changes = {
     ...backend.changes,
     ...nics.changes,
     ...disks.changes,
     ...(hasHvparams && { hvparams }),
-    ...(system === undefined ? {} : { system: pinImage(queries, system).system }),
+    ...(image === undefined ? {} : { system: pinImage(queries, image).system }),
     ...(Object.keys(own).length === 0 ? {} : { params: mergedParams(instance, own) }),
   };
   const summary = [

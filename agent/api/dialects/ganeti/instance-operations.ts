@@ -258,11 +258,11 @@ function parseReinstall(request: FastifyRequest) {
   const body = (request.body ?? {}) as OpcodeParams;
   if (Object.keys(body).length === 0) return { os, start: !queryFlag(request, "nostartup"), osparams: {} };
   if (isOld) throw badRequest("body", "Can't combine query and body parameters");
-  const { os: system, start = true, osparams = {} } = body;
+  const { os: image, start = true, osparams = {} } = body;
   const wrong = (key: string, value: unknown, type: string): Error =>
     badRequest(key, `'${key}' parameter: Type is '${pythonTypeName(value)}', but '${type}' is expected`);
-  if (system !== undefined && system !== null && typeof system !== "string") throw wrong("os", system, "str");
+  if (image !== undefined && image !== null && typeof image !== "string") throw wrong("os", image, "str");
   if (typeof start !== "boolean") throw wrong("start", start, "bool");
   if (typeof osparams !== "object" || osparams === null) throw wrong("osparams", osparams, "dict");
-  return { os: system ?? undefined, start, osparams: osparams as OpcodeParams };
+  return { os: image ?? undefined, start, osparams: osparams as OpcodeParams };
 }

@@ -37,7 +37,7 @@ export function parseInstanceSpec(
   const name = requireName("instance", params["instance_name"]);
   const refused = checkSupported(params) ?? checkAvailable(queries, params);
   if (refused !== null) return { fails: refused };
-  const { system, kind: imageKind } = pinImage(queries, params["os_type"] as string);
+  const { system: image, kind: imageKind } = pinImage(queries, params["os_type"] as string);
   const kind = InstanceKind.enum.find((one) => HYPERVISORS[one] === params["hypervisor"]) ?? imageKind;
   const hvparams = parseHvparams(kind, parseStringMap("hvparams", params["hvparams"]));
   if (typeof hvparams === "string") return { fails: wrongInput(hvparams) };
@@ -64,7 +64,7 @@ export function parseInstanceSpec(
       uuid: crypto.randomUUID(),
       name,
       kind,
-      system,
+      system: image,
       memory: { min, max },
       vcpus: beparams.vcpus ?? exportedVcpus ?? standard["cpu-count"],
       spindles: beparams.spindles ?? standard["spindle-use"],
@@ -92,10 +92,10 @@ function checkSupported(params: OpcodeParams): StepSpec | null {
 }
 
 function checkAvailable(queries: ClusterQueries, params: OpcodeParams): StepSpec | null {
-  const { os_type: system, instance_name: name } = params;
+  const { os_type: image, instance_name: name } = params;
   const hypervisor = params["hypervisor"] as string | undefined;
   const template = params["disk_template"] as string | undefined;
-  if (system === undefined) return wrongInput("No guest OS or OS image specified");
+  if (image === undefined) return wrongInput("No guest OS or OS image specified");
   const known = availableHypervisors(queries);
   if (hypervisor !== undefined && !known.includes(hypervisor))
     return wrongState(

@@ -94,7 +94,7 @@ export function toInstanceDetail(queries: ClusterQueries, instance: Instance, sh
 /** Formats an instance for bulk lists. Sizes are in MiB. */
 export function toInstance(queries: ClusterQueries, view: InstanceView, showsSecrets: boolean) {
   const { instance, host, status, report } = view;
-  const { name, uuid, disks, nics, system, diskTemplate, tags } = instance;
+  const { name, uuid, disks, nics, system: image, diskTemplate, tags } = instance;
   const hvparams = visibleHvparamsOf(instance, showsSecrets);
   const isNodeUp = !status.startsWith("ERROR_node");
   const running = isNodeUp ? isRunning(view) === true : null;
@@ -102,7 +102,7 @@ export function toInstance(queries: ClusterQueries, view: InstanceView, showsSec
   return {
     name,
     admin_state: instance.wanted,
-    os: system,
+    os: image,
     pnode: host?.name ?? null,
     snodes: secondariesOf(queries, instance).map((one) => one.name),
     disk_template: diskTemplate,

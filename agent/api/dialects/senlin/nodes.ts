@@ -333,17 +333,21 @@ export const nodeRoutes = defineRoutes("Nodes", (route, deps, app) => {
 });
 
 /** Derives a profile spec that would reproduce this instance. */
-function specOf({ name, system, memory, vcpus, params, disks }: Instance, full: string, overrides: Values) {
+function specOf(
+  { name, system: image, memory, vcpus, params, disks }: Instance,
+  full: string,
+  overrides: Values,
+) {
   const [, type = "", version = ""] = /^(.*)-([^-]*)$/.exec(full) ?? [];
   if (type === "os.heat.stack")
     throw badRequest(`The instance '${name}' is not a Heat stack; choose another profile type.`);
   const { command } = params;
   const own =
     type === "os.nova.server"
-      ? { name, flavor: `${wholeVcpusOf({ vcpus })}x${memory.max}`, image: system, metadata: params }
+      ? { name, flavor: `${wholeVcpusOf({ vcpus })}x${memory.max}`, image, metadata: params }
       : type === "container.dockerinc.docker"
-        ? { name, image: system, ...(command === undefined ? {} : { command }) }
-        : { system, memory: memory.max, vcpus, params, disks: disks.map(({ size }) => size) };
+        ? { name, image, ...(command === undefined ? {} : { command }) }
+        : { system: image, memory: memory.max, vcpus, params, disks: disks.map(({ size }) => size) };
   const spec = { type, version, properties: { ...own, ...overrides } };
   return specTypeNameOf(spec) === full ? spec : { ...spec, version };
 }

@@ -17,7 +17,7 @@ import { hostNameServers } from "#agent/instances/drivers/guest/host-name-server
 import { GuestStateFiles } from "#agent/instances/drivers/guest/state-files.ts";
 import type { TapDevices } from "#agent/instances/drivers/guest/tap-devices.ts";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
-import type { InstanceUsage, SystemSetting } from "#agent/ports/instances.ts";
+import type { InstanceUsage, ImageSetting } from "#agent/ports/instances.ts";
 import type { Container, ContainerNic } from "#agent/ports/privileged.ts";
 import { fixedAddressOf, nameServersOf } from "#shared/instances/nics.ts";
 import { prepareFileSystem, waitForLoopRelease } from "./ext4-disks.ts";
@@ -48,7 +48,7 @@ interface Deps {
 interface Options {
   /** Contains one subdirectory per instance. */
   readonly directory: string;
-  readonly systems: readonly SystemSetting[];
+  readonly imageSettings: readonly ImageSetting[];
   /** The container runtime, or the error that explains why this host cannot run containers. */
   readonly runtime: Container["runtime"] | Error;
 }
@@ -77,19 +77,19 @@ export class ContainerDriver implements Driver {
   }
 
   async install(
-    { system }: Pick<LaunchSpec, "system">,
+    { system: image }: Pick<LaunchSpec, "system">,
     paths: InstancePaths,
     signal: AbortSignal,
   ): Promise<void> {
-    await this.#roots.install(this.#systemOf(system).image, paths, signal);
+    await this.#roots.install(this.#imageOf(image).image, paths, signal);
   }
 
-  async prepareImage(system: string, signal: AbortSignal): Promise<void> {
-    await this.#deps.images.provide(this.#systemOf(system).image, signal);
+  async prepareImage(image: string, signal: AbortSignal): Promise<void> {
+    await this.#deps.images.provide(this.#imageOf(image).image, signal);
   }
 
-  async imageCheckOf(system: string, signal: AbortSignal): Promise<HealthMap> {
-    return imageCheckOf(await this.#deps.images.configOf(this.#systemOf(system).image, signal));
+  async imageCheckOf(image: string, signal: AbortSignal): Promise<HealthMap> {
+    return imageCheckOf(await this.#deps.images.configOf(this.#imageOf(image).image, signal));
   }
 
   /** Removes the unpacked images that no container has used for a while. */
@@ -98,7 +98,7 @@ export class ContainerDriver implements Driver {
   }
 
   async start(launch: LaunchSpec): Promise<RunningStatus> {
-    const { uuid, name, system, params, untilMs } = launch;
+    const { uuid, name, system: image, params, untilMs } = launch;
     const { runner, taps } = this.#deps;
     const { runtime } = this.#options;
     if (runtime instanceof Error) throw runtime;
@@ -110,9 +110,9 @@ export class ContainerDriver implements Driver {
     // As with `docker run`, a command replaces the image's CMD and keeps its ENTRYPOINT.
     const [executable, ...args] = [
       ...(process?.entrypoint ?? []),
-      ...(launch.command ?? this.#systemOf(system).command ?? process?.command ?? []),
+      ...(launch.command ?? this.#imageOf(image).command ?? process?.command ?? []),
     ];
-    if (executable === undefined) throw new Error(`image ${system} needs a command`);
+    if (executable === undefined) throw new Error(`image ${image} needs a command`);
     const files = [root.disk, ...launch.disks.filter((disk) => disk !== root.disk)];
     const disks = files.map(({ path }) => path);
     for (const disk of disks) await prepareFileSystem(disk);
@@ -216,8 +216,8 @@ export class ContainerDriver implements Driver {
     return this.#stateFiles.getMany(await this.#deps.runner.list());
   }
 
-  #systemOf(name: string) {
-    const found = this.#options.systems.find((one) => one.name === name && one.kind === this.kind);
+  #imageOf(name: string) {
+    const found = this.#options.imageSettings.find((one) => one.name === name && one.kind === this.kind);
     const { command = null, boot: { image = null } = {} } = found ?? {};
     if (image === null) throw new Error(`this host does not offer image ${name}`);
     return { command, image };

@@ -98,16 +98,18 @@ export class QemuDriver implements Driver {
   }
 
   async install(
-    { system, params }: Pick<LaunchSpec, "system" | "params">,
+    { system: imageName, params }: Pick<LaunchSpec, "system" | "params">,
     { disks: [first] }: InstancePaths,
     signal: AbortSignal,
   ): Promise<void> {
-    const { image, kernel } = this.#launcher.systemOf(system);
+    const { image, kernel } = this.#launcher.imageOf(imageName);
     if (image === null) return;
-    if (first === undefined) throw new Error(`image ${system} needs a disk`);
+    if (first === undefined) throw new Error(`image ${imageName} needs a disk`);
     await copyImage({ ...image, path: await this.#deps.images.find(image, signal) }, first, signal);
     if (kernel === null && firmwareOf(params).firmware === undefined && (await bootsOnlyWithUefi(first.path)))
-      throw new Error(`image ${system} boots only with UEFI; give the instance the parameter firmware=uefi`);
+      throw new Error(
+        `image ${imageName} boots only with UEFI; give the instance the parameter firmware=uefi`,
+      );
   }
 
   async start(launch: LaunchSpec): Promise<RunningStatus> {

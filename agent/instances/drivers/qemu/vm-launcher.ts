@@ -13,7 +13,7 @@ import type {
 import { exists } from "#agent/instances/drivers/file-exists.ts";
 import { hostNameServers } from "#agent/instances/drivers/guest/host-name-servers.ts";
 import type { TapDevices } from "#agent/instances/drivers/guest/tap-devices.ts";
-import type { SystemSetting } from "#agent/ports/instances.ts";
+import type { ImageSetting } from "#agent/ports/instances.ts";
 import { QEMU } from "#agent/host/programs/qemu-detection.ts";
 import { seedFiles, type HostNetwork } from "#shared/instances/cloud-init.ts";
 import {
@@ -49,7 +49,7 @@ interface Deps {
 export interface QemuOptions {
   /** Contains one subdirectory per instance. */
   readonly directory: string;
-  readonly systems: readonly SystemSetting[];
+  readonly imageSettings: readonly ImageSetting[];
   /** The hypervisor, or the reason why this host cannot run VMs. */
   readonly hypervisor: Hypervisor | string;
   /** File name suffix that distinguishes this host's files from other hosts' in a shared directory. */
@@ -74,9 +74,9 @@ export class VmLauncher {
     return hypervisor;
   }
 
-  systemOf(name: string): Pick<SystemSetting, "user"> & NonNullable<SystemSetting["boot"]> {
+  imageOf(name: string): Pick<ImageSetting, "user"> & NonNullable<ImageSetting["boot"]> {
     const { boot, user = null } =
-      this.#options.systems.find((one) => one.name === name && one.kind === "vm") ?? {};
+      this.#options.imageSettings.find((one) => one.name === name && one.kind === "vm") ?? {};
     if (boot === undefined) throw new Error(`this host does not offer image ${name}`);
     return { ...boot, user };
   }
@@ -88,16 +88,16 @@ export class VmLauncher {
     await this.#vms.put(uuid, { machine, home, replicaEpoch });
     const environment = { name, files: this.#vms.files, fileOf: (disk: VmDisk) => diskPathOf(launch, disk) };
     const command = () => [QEMU, ...replicaQemuArguments(machine.disks, environment)] as const;
-    const program = { command, user: this.systemOf(launch.system).user };
+    const program = { command, user: this.imageOf(launch.system).user };
     // The run number is 0 because a QEMU that only serves a disk replica does not satisfy any start request.
     await this.#deps.runner.start({ ...launch, ...processLimitsOf(machine), run: 0, params: {}, program });
     await this.#waitForMonitor(uuid);
   }
 
   async run(launch: LaunchSpec, vmState: VmState): Promise<RunningStatus> {
-    const { uuid, name, system, params, isMirrored, listenAddress = "" } = launch;
+    const { uuid, name, system: image, params, isMirrored, listenAddress = "" } = launch;
     const { machine } = vmState;
-    const { user, ...boot } = this.systemOf(system);
+    const { user, ...boot } = this.imageOf(image);
     if (machine.firmware === "uefi" && !(await exists(UEFI_FIRMWARE)))
       throw new Error("UEFI needs firmware on this host; run `apt-get install ovmf`");
     await this.#vms.put(uuid, { ...vmState, ...(isMirrored && { isMirrored }) });
@@ -150,7 +150,7 @@ export class VmLauncher {
     const nic = launch.cards.find((one) => one.uuid === uuid);
     if (link === "" || nic === undefined) return;
     const { taps, runner } = this.#deps;
-    await taps.create(nic, await runner.ownerOf(launch, this.systemOf(launch.system).user));
+    await taps.create(nic, await runner.ownerOf(launch, this.imageOf(launch.system).user));
   }
 
   connectionOf(nic: VmNic, forward: PortForward | null): NicConnection {

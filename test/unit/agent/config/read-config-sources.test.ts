@@ -75,7 +75,7 @@ describe("defaults", () => {
       engines: [],
       services: [],
       instances: {
-        systems: [],
+        imageSettings: [],
         directory: "/var/lib/muster/persist/instances",
         homeMb: 0,
         backupPauseS: 30,
@@ -697,7 +697,7 @@ describe("images", () => {
       { name: "none", kind: "fake" },
     ]);
     expect(config(["--persistent-path", "/srv"], { MUSTER_IMAGES: images }).instances).toEqual({
-      systems: [
+      imageSettings: [
         { ...WEB, kind: "process", user: "www-data" },
         { name: "none", kind: "fake", command: null, user: null },
       ],
@@ -760,7 +760,7 @@ describe("images", () => {
 describe("renamed settings", () => {
   const images = [{ name: "none", kind: "fake" }];
   const json = JSON.stringify(images);
-  const expected = { instances: { systems: images }, database: { busyTimeoutMs: 7000 } };
+  const expected = { instances: { imageSettings: images }, database: { busyTimeoutMs: 7000 } };
 
   test.each([
     { images, database: { busy_timeout_s: 7 } },

@@ -38,9 +38,9 @@ function provisioning(isAllowed: boolean) {
   return provisioningOf({ registry, environment }, host);
 }
 
-function provide(system: string, env: Environment, isAllowed: boolean, command: string[] = []) {
+function provide(image: string, env: Environment, isAllowed: boolean, command: string[] = []) {
   return provisioning(isAllowed).provide(
-    { system, kind: "process", env, command, nics: [] as Instance["nics"] } as Instance,
+    { system: image, kind: "process", env, command, nics: [] as Instance["nics"] } as Instance,
     new AbortController().signal,
   );
 }
@@ -48,9 +48,9 @@ function provide(system: string, env: Environment, isAllowed: boolean, command: 
 test.each([
   ["web+1", {}],
   ["own", { LD_PRELOAD: "/tmp/a.so" }],
-])("code that an API user chose needs root's opt-in and isolation: %s %j", async (system, env) => {
-  await expect(provide(system, env, false)).rejects.toThrow("as root, create /etc/muster/allow-images");
-  expect(await provide(system, env, true)).toMatchObject({ needsIsolation: true });
+])("code that an API user chose needs root's opt-in and isolation: %s %j", async (image, env) => {
+  await expect(provide(image, env, false)).rejects.toThrow("as root, create /etc/muster/allow-images");
+  expect(await provide(image, env, true)).toMatchObject({ needsIsolation: true });
 });
 
 test("a host never runs its own image with another command", async () => {

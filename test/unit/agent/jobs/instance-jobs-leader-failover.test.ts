@@ -29,7 +29,7 @@ import {
 // survive a restart of their host's agent.
 
 const UUID = "i-1";
-const SYSTEMS = [{ name: "web", kind: "fake" as const }];
+const IMAGES = [{ name: "web", kind: "fake" as const }];
 
 /** Fake driver that records each instance start once, regardless of later status checks. */
 class CountingDriver extends FakeDriver {
@@ -164,7 +164,7 @@ async function runWithLeaderCrash(nth: number): Promise<boolean> {
     changes += 1;
     if (changes === nth) cluster.crash(leader);
   });
-  const view = () => makeHostView({ systems: SYSTEMS });
+  const view = () => makeHostView({ systems: IMAGES });
   const jobOf = (id: number): Job | undefined => other.replica.state.jobs.get(id);
   for (const [i, order] of ORDERS.entries()) {
     const id = i + 1;

@@ -9,7 +9,7 @@ import {
   isAllowedScriptVariable,
   readDefinition,
 } from "#agent/privileged/os-definitions.ts";
-import { parametersFor, systemsOfDefinition } from "#shared/instances/os-definitions.ts";
+import { parametersFor, imagesOfDefinition } from "#shared/instances/os-definitions.ts";
 
 async function directoryWith(files: Readonly<Record<string, string>>): Promise<string> {
   const directory = await mkdtemp(join(tmpdir(), "muster-definition-"));
@@ -71,7 +71,7 @@ test.each([
 
 test("expands a definition to all its variants, or to the one in its name", () => {
   const names = (name: string, variants: string[]) =>
-    systemsOfDefinition(name, variants).map((one) => one.name);
+    imagesOfDefinition(name, variants).map((one) => one.name);
   expect(names("os", [])).toEqual(["os"]);
   expect(names("os", ["a", "b"])).toEqual(["os+a", "os+b"]);
   expect(names("os+b", ["a", "b"])).toEqual(["os+b"]);

@@ -67,8 +67,8 @@ test("suggests muster config check for permission errors of a service", () => {
     rule: "cannot listen: listen EACCES: permission denied 0.0.0.0:944",
   });
   expect(explainFailure(port, { asService })).toBe(`${port.message}${hint}`);
-  const system = Object.assign(new Error("EROFS"), { code: "EROFS", path: "/srv/muster" });
-  expect(explainFailure(system, { asService })).toBe(`/srv/muster: the file system is read-only${hint}`);
+  const image = Object.assign(new Error("EROFS"), { code: "EROFS", path: "/srv/muster" });
+  expect(explainFailure(image, { asService })).toBe(`/srv/muster: the file system is read-only${hint}`);
   const damaged = new StoreDamaged("the log is damaged", "join anew");
   expect(explainFailure(damaged, { asService })).toBe(explainFailure(damaged));
 });

@@ -60,7 +60,7 @@ describe("a new VM", () => {
   });
 
   test("is placed on a KVM host even if another has more capacity", () => {
-    const systems = [{ name: "web", kind: "vm" as const }];
+    const images = [{ name: "web", kind: "vm" as const }];
     const slow = makeHostView({ systems: [{ name: "web", kind: "vm", emulated: true }] }, { memory: 65_536 });
     const hostFor = (hosts: Parameters<typeof clusterViewOf>[1], hvparams = {}) => {
       const guest = {
@@ -73,7 +73,10 @@ describe("a new VM", () => {
       });
       return found?.host === null ? found.reasons.join() : found?.host.peer;
     };
-    expect([hostFor([slow, makeHostView({ systems })]), hostFor([slow])]).toEqual(["peer-2", "peer-1"]);
+    expect([hostFor([slow, makeHostView({ systems: images })]), hostFor([slow])]).toEqual([
+      "peer-2",
+      "peer-1",
+    ]);
     expect(hostFor([slow], { kvm_flag: "enabled" })).toContain("has no KVM");
   });
 });

@@ -453,9 +453,9 @@ describe("a command", () => {
   const worker = { image: "app", command: ["/bin/app", "work"] };
 
   test("replaces the image's, until a manifest omits it", () => {
-    const systems = [{ name: "app+1", kind: "process", command: ["/bin/app"], user: null }] as const;
+    const images = [{ name: "app+1", kind: "process", command: ["/bin/app"], user: null }] as const;
     const commandIn = (view: ClusterView) =>
-      programOf(desiredInstanceOf(view.registry, "peer-1", named(view, "one")), systems).command;
+      programOf(desiredInstanceOf(view.registry, "peer-1", named(view, "one")), images).command;
     const view = clusterWith({ instances: { one: worker } });
     expect(commandIn(view)).toEqual(worker.command);
     expect(commandIn(plan(view, { instances: { one: { image: "app" } } }).view)).toEqual(["/bin/app"]);

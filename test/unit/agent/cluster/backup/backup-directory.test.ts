@@ -60,12 +60,12 @@ beforeEach(() => {
 afterEach(() => rmSync(base, { recursive: true, force: true }));
 
 function createBackupDirectory(host = "host-1"): BackupDirectory {
-  const system = new SystemClock();
+  const image = new SystemClock();
   const clock: Clock = {
     now: () => epochMs(wall),
-    monotonicMs: () => system.monotonicMs(),
-    sleep: (ms, signal) => system.sleep(ms, signal),
-    every: (ms, callback) => system.every(ms, callback),
+    monotonicMs: () => image.monotonicMs(),
+    sleep: (ms, signal) => image.sleep(ms, signal),
+    every: (ms, callback) => image.every(ms, callback),
   };
   const paths = { persistent, ephemeral: join(base, "tmp"), bigstore: null };
   return new BackupDirectory(

@@ -53,7 +53,7 @@ test.each(["../outside", "..", "a/b", ""])("rejects the instance or disk ID %j",
 
 const retired = (...names: readonly string[]) => join(root, "disks", "muster-retired", ...names);
 
-test("retains the previous system after a reinstall, even if an attempt fails", async (context) => {
+test("retains the previous image after a reinstall, even if an attempt fails", async (context) => {
   context.skip(
     !isRetiredKept(await readDiskSpace(root), { ageMs: 0, neededBytes: 2 ** 30 }),
     "the disk is too full to keep anything",
