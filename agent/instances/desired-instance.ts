@@ -24,7 +24,7 @@ export function desiredInstanceOf(
     memory: memory.max,
     vcpus: cpuLimitOf(instance),
     nics,
-    cards: nics.map((nic) => resolveNic(state, host, nic)),
+    resolvedNics: nics.map((nic) => resolveNic(state, host, nic)),
     params: paramsOf(state, instance),
     installed,
     ...(DISK_TEMPLATES[instance.diskTemplate].isMirrored && { isMirrored: true }),

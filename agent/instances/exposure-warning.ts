@@ -12,9 +12,9 @@ export async function exposureOf(
   desired: DesiredInstance,
   imageSettings: readonly ImageSetting[],
 ): Promise<string | null> {
-  const { cards, params } = desired;
+  const { resolvedNics: nics, params } = desired;
   if (INSTANCE_KINDS[kind].isGuest)
-    return (await Promise.all(cards.map(whyVlanIsOpen))).find((why) => why !== null) ?? null;
+    return (await Promise.all(nics.map(whyVlanIsOpen))).find((why) => why !== null) ?? null;
   const { command } = programOf(desired, imageSettings);
   const [secret] = command
     ? secretsInCommand(command, { ...parameterVariables(params), ...withheld(env) })

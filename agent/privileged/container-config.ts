@@ -86,18 +86,18 @@ export function containerLaunchCommand(container: Container, inside: Run, owner:
  * The container's name resolves to its fixed addresses or, as in Debian, to a loopback address of its own. container.sh
  * replaces that with the address in a `network`.
  */
-function hostsFileOf({ hostname, cards, network }: Container): string {
+function hostsFileOf({ hostname, cards: nics, network }: Container): string {
   const names = [...new Set([hostname, hostname.split(".")[0]])].join(" ");
-  const addresses = cards.flatMap(({ address }) => address?.split("/")[0] ?? []);
+  const addresses = nics.flatMap(({ address }) => address?.split("/")[0] ?? []);
   const own = (addresses.length > 0 ? addresses : ["127.0.1.1"]).map((address) => `${address} ${names}`);
   const used = network ? nameEntriesOf(network) : [];
   return ["127.0.0.1 localhost", "::1 localhost ip6-localhost ip6-loopback", ...own, ...used].join("\n");
 }
 
 function configOf(container: Container, { command, variables, environment: own }: Run): object {
-  const { hostname, cards, network, process: image } = container;
+  const { hostname, cards: nics, network, process: image } = container;
   const { uid = 0, gid = 0, additionalGids = [] } = image?.user ?? {};
-  const [hasNics, isTool] = [cards.length > 0, container.root === "tools"];
+  const [hasNics, isTool] = [nics.length > 0, container.root === "tools"];
   const capabilities = (hasNics ? `${CAPABILITIES} ${NETWORK_CAPABILITIES}` : CAPABILITIES)
     .split(" ")
     .map((one) => `CAP_${one}`);
@@ -117,7 +117,7 @@ function configOf(container: Container, { command, variables, environment: own }
     container: "muster",
     ...own,
   };
-  const hooks = cards
+  const hooks = nics
     .flatMap(nicSetupCommands)
     .map((args) => ({ path: "/usr/bin/env", args: ["env", ...args] }));
   return {
@@ -150,7 +150,7 @@ function configOf(container: Container, { command, variables, environment: own }
   };
 }
 
-function mountsOf({ disks, volumes = [], files = {}, cards, root }: Container): readonly object[] {
+function mountsOf({ disks, volumes = [], files = {}, cards: nics, root }: Container): readonly object[] {
   const fresh = (type: string, destination: string, ...options: string[]): object => {
     return { type, source: type, destination, options: ["nosuid", ...options] };
   };
@@ -166,9 +166,7 @@ function mountsOf({ disks, volumes = [], files = {}, cards, root }: Container): 
     // container.sh replaces this mode with the owner and the mode in the image.
     fresh("tmpfs", "/run", "nodev", "mode=755", "tmpcopyup"),
     // Only a container with its own network namespace may mount its own sysfs.
-    cards.length > 0
-      ? fresh("sysfs", "/sys", "nodev", "noexec", "ro")
-      : bound("/sys", "/sys", "noexec", "ro"),
+    nics.length > 0 ? fresh("sysfs", "/sys", "nodev", "noexec", "ro") : bound("/sys", "/sys", "noexec", "ro"),
     // Of /sys/fs, a container sees only its own cgroup, in which runtimes such as Java's read their limits.
     fresh("tmpfs", "/sys/fs", "nodev", "noexec", "mode=755", "size=4k"),
     ...(existsSync("/sys/fs/cgroup/cgroup.controllers")

@@ -221,7 +221,7 @@ function readPort({ bridge, vlan, mtu }: UntrustedFields): BridgePort {
 }
 
 function checkContainer(container: UntrustedFields, directories: StartUnitRequest["folders"]): void {
-  const { runtime, hostname, disks, cards, nameServers, untilS, root } = container;
+  const { runtime, hostname, disks, cards: nics, nameServers, untilS, root } = container;
   const matches = (text: unknown, pattern: RegExp): text is string =>
     typeof text === "string" && pattern.test(text);
   const isAddress = (text: unknown): boolean => matches(text, /^[\da-f.:]+$/i) && isIP(text) !== 0;
@@ -252,8 +252,8 @@ function checkContainer(container: UntrustedFields, directories: StartUnitReques
   check(isStringArray(nameServers) && nameServers.every(isAddress), "bad name server list");
   check(untilS === null || Number.isSafeInteger(untilS), "bad lease deadline");
   if (container["process"] !== undefined) checkProcess(container["process"] as UntrustedFields);
-  check(Array.isArray(cards), "bad NIC list");
-  for (const nic of cards as readonly UntrustedFields[]) {
+  check(Array.isArray(nics), "bad NIC list");
+  for (const nic of nics as readonly UntrustedFields[]) {
     const { name, mac, address, gateway } = nic;
     readPort(nic);
     check(matches(name, TAP_NAME) && matches(mac, /^[\da-f:]{17}$/), "bad NIC name or MAC address");

@@ -5,7 +5,7 @@ import { fixedAddressOf, nameServersOf, type ResolvedNic } from "./nics.ts";
 // input.
 
 type SeedInput = Pick<Instance, "uuid" | "name" | "installed" | "params"> & {
-  readonly cards: readonly ResolvedNic[];
+  readonly resolvedNics: readonly ResolvedNic[];
 };
 
 /** What a guest takes over from its host. */
@@ -24,14 +24,14 @@ export function seedFiles(
   input: SeedInput,
   host: HostNetwork = { nameServers: [] },
 ): Readonly<Record<string, string>> {
-  const { uuid, name, installed, params, cards } = input;
+  const { uuid, name, installed, params, resolvedNics: nics } = input;
   const keys = (params["ssh_key"] ?? "").split(/[\r\n]+/).flatMap((one) => one.trim() || []);
   // A reinstall changes the instance ID, which makes cloud-init run again.
   const meta = { "instance-id": `${uuid}-${installed}`, "local-hostname": name, "public-keys": keys };
   const dns = params["dns"] === undefined ? host.nameServers : nameServersOf(params);
-  const ethernets = cards.map(
+  const ethernets = nics.map(
     (nic, index) =>
-      [`eth${index}`, { ...ethernetOf(nic, dns, cards), mtu: host.mtus?.get(nic.uuid) }] as const,
+      [`eth${index}`, { ...ethernetOf(nic, dns, nics), mtu: host.mtus?.get(nic.uuid) }] as const,
   );
   return {
     "meta-data": `${JSON.stringify(meta)}\n`,

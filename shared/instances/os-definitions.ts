@@ -63,7 +63,7 @@ export function osVerificationSteps(
 
 export function osScriptVariables(
   instance: Instance,
-  here: { readonly host: string; readonly cards: readonly ResolvedNic[] },
+  here: { readonly host: string; readonly nics: readonly ResolvedNic[] },
 ): Texts {
   const hvparams = parametersOf(instance.hvparams);
   const { memory, spindles, autoBalance } = instance;
@@ -89,8 +89,8 @@ export function osScriptVariables(
     }),
     ...named("INSTANCE_HV", typedParameters(hvparams)),
     ...instance.disks.flatMap(({ uuid, name }, index) => named(`DISK_${index}`, { UUID: uuid, NAME: name })),
-    ...named("NIC", { COUNT: here.cards.length }),
-    ...here.cards.flatMap((nic, index) => named(`NIC_${index}`, nicVariables(nic, hvparams.nic_type))),
+    ...named("NIC", { COUNT: here.nics.length }),
+    ...here.nics.flatMap((nic, index) => named(`NIC_${index}`, nicVariables(nic, hvparams.nic_type))),
   ]);
 }
 

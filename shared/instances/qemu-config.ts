@@ -153,7 +153,7 @@ export function diffDevices(machine: VmHardware, desired: Devices): DeviceChange
     taken.add(slot);
     return { ...device, slot };
   };
-  const cards = desired.cards.filter((one) => !machine.cards.some((nic) => isSame(one, nic))).map(withSlot);
+  const nics = desired.cards.filter((one) => !machine.cards.some((nic) => isSame(one, nic))).map(withSlot);
   const disks = desired.disks
     .filter(({ uuid }) => !machine.disks.some((one) => one.uuid === uuid))
     .map(withSlot);
@@ -161,7 +161,7 @@ export function diffDevices(machine: VmHardware, desired: Devices): DeviceChange
     const size = desired.disks.find(({ uuid }) => uuid === disk.uuid)?.size ?? 0;
     return size > disk.size ? [{ ...disk, size }] : [];
   });
-  return { removed, added: { disks, cards }, grown };
+  return { removed, added: { disks, cards: nics }, grown };
 }
 
 export function isUnchanged({ removed, added, grown }: DeviceChanges): boolean {

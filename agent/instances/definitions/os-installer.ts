@@ -159,8 +159,8 @@ export class OsInstaller {
   #factsOf(instance: Instance): InstallOsRequest["facts"] {
     const { registry, self } = this.#deps;
     const { state } = registry;
-    const cards = instance.nics.map((nic) => resolveNic(state, state.members.get(self) ?? null, nic));
-    const all = osScriptVariables(instance, { host: nameOf(state, self), cards });
+    const nics = instance.nics.map((nic) => resolveNic(state, state.members.get(self) ?? null, nic));
+    const all = osScriptVariables(instance, { host: nameOf(state, self), nics });
     // Omit free-text variables that the root helper would reject, except INSTANCE_NAME, which OS scripts require.
     return Object.fromEntries(
       Object.entries(all).filter(

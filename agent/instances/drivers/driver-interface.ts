@@ -53,7 +53,7 @@ export interface DesiredInstance
   /** Log index of the registry command that requested this run of the instance; see `Instance`. */
   readonly run: number;
   /** The instance's `nics`, resolved against this host's networks. */
-  readonly cards: readonly ResolvedNic[];
+  readonly resolvedNics: readonly ResolvedNic[];
   /** Set if the disks have or may get a replica. The VM then starts paused until it is released. */
   readonly isMirrored?: true;
 }

@@ -108,7 +108,7 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
       await fixture.isReached();
       const hasTaps = async (host: number) => (await runOn(harness, host, "ip tuntap")).includes("muster");
       await guest.asked.until(
-        "its card is gone where it was",
+        "its NIC is gone where it was",
         async () => !(await hasTaps(1)) && (await hasTaps(2)),
       );
     },

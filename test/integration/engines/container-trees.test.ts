@@ -63,7 +63,7 @@ describe.skipIf(SKIP_REASON !== null)(SKIP_REASON ?? "a container's files", () =
       await run(`mkdir -p ${home}; [ ${diskMib} = 0 ] || truncate -s ${diskMib}M ${path}`);
       await driver.install({ system: "image" }, paths, AbortSignal.timeout(LONG.timeout * 5));
     }
-    const same = { run: 1, installed: 1, memory: 128, vcpus: 1, nics: [], cards: [], params: {} };
+    const same = { run: 1, installed: 1, memory: 128, vcpus: 1, nics: [], resolvedNics: [], params: {} };
     await driver.start({ uuid, name, system: "image", untilMs: null, ...paths, ...same });
     const remove = () => driver.kill(uuid).then(() => driver.remove(uuid));
     stack.defer(remove);

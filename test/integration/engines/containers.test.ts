@@ -73,7 +73,15 @@ describe.skipIf(CONTAINER_SKIP_REASON !== null)(CONTAINER_SKIP_REASON ?? "contai
           await truncate(path, 16 * 2 ** 20);
           const place = { home, disks: [{ uuid, path, size: 16 }] };
           await driver.install?.({ system: "small", params: {} }, place, new AbortController().signal);
-          const same = { run: 7, installed: 1, memory: 128, vcpus: 1, nics: [], cards: [], params: {} };
+          const same = {
+            run: 7,
+            installed: 1,
+            memory: 128,
+            vcpus: 1,
+            nics: [],
+            resolvedNics: [],
+            params: {},
+          };
           return { uuid, name: `box${n}`, system: "small", untilMs: null, ...place, ...same };
         },
         [Symbol.asyncDispose]: async () => {

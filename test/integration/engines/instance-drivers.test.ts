@@ -59,7 +59,7 @@ const PROGRAMS: Readonly<Record<string, readonly [string, ...string[]]>> = {
 
 function launchOf(uuid: string, home: string): LaunchSpec {
   const same = { name: `${uuid}.example`, run: 7, memory: 128, vcpus: 1, nics: [], params: {}, disks: [] };
-  return { uuid, system: "sleeper", installed: 1, cards: [], home, untilMs: null, ...same };
+  return { uuid, system: "sleeper", installed: 1, resolvedNics: [], home, untilMs: null, ...same };
 }
 
 interface ProcessHarness extends DriverHarness {

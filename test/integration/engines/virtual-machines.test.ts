@@ -81,7 +81,7 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
             memory: GUEST_MIB,
             vcpus: 1,
             nics: [],
-            cards: [],
+            resolvedNics: [],
             params: {},
             disks: [],
           };
@@ -135,7 +135,7 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
       memory: GUEST_MIB,
       vcpus: 1,
       nics: [nic],
-      cards: [resolveNic(withHosts(1).state, null, nic)],
+      resolvedNics: [resolveNic(withHosts(1).state, null, nic)],
       disks: [],
       params: { guest_port: "22" },
       listenAddress: "127.0.0.9",

@@ -117,11 +117,11 @@ export class ContainerDriver implements Driver {
     const disks = files.map(({ path }) => path);
     for (const disk of disks) await prepareFileSystem(disk);
     await execSocket(disks).remove();
-    const linked = launch.cards.filter(({ link }) => link !== "");
-    const cards: ContainerNic[] = [];
+    const linked = launch.resolvedNics.filter(({ link }) => link !== "");
+    const nics: ContainerNic[] = [];
     for (const nic of linked) {
       const { address = null, gateway = null } = fixedAddressOf(nic, linked) ?? {};
-      cards.push({ name: taps.nameOf(nic), ...(await taps.bridgeOf(nic)), mac: nic.mac, address, gateway });
+      nics.push({ name: taps.nameOf(nic), ...(await taps.bridgeOf(nic)), mac: nic.mac, address, gateway });
       await taps.remove(nic);
     }
     await this.#stateFiles.put(uuid, { disks, cards: linked.map((nic) => ({ uuid: nic.uuid })) });
@@ -130,8 +130,8 @@ export class ContainerDriver implements Driver {
       runtime,
       hostname: name.slice(0, HOSTNAME_CHARS_MAX),
       disks,
-      cards,
-      nameServers: nameServers.length === 0 && cards.length > 0 ? await hostNameServers() : nameServers,
+      cards: nics,
+      nameServers: nameServers.length === 0 && nics.length > 0 ? await hostNameServers() : nameServers,
       untilS: untilMs === null ? null : Math.floor(untilMs / 1000),
       volumes: launch.disks.flatMap(({ mount }) => mount ?? []),
       ...(launch.mountedFiles && { files: launch.mountedFiles }),
@@ -191,9 +191,9 @@ export class ContainerDriver implements Driver {
   /** Returns containers' network usage only. The runner reports memory and CPU usage, as for all its programs. */
   async usage(): Promise<readonly InstanceUsage[]> {
     const usages = [];
-    for (const [uuid, { cards }] of await this.#listStates())
-      if (cards.length > 0 && (await this.inspect(uuid)).state === "up")
-        usages.push({ uuid, ...(await this.#deps.taps.trafficOf(cards)) });
+    for (const [uuid, { cards: nics }] of await this.#listStates())
+      if (nics.length > 0 && (await this.inspect(uuid)).state === "up")
+        usages.push({ uuid, ...(await this.#deps.taps.trafficOf(nics)) });
     return usages;
   }
 

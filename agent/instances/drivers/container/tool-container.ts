@@ -43,7 +43,16 @@ export async function runToolContainer(
   const [uuid, home] = [basename(directory), join(directory, "home")];
   const network = { hostname: "tool", cards: [], nameServers: [] };
   const container: Container = { runtime, disks, ...network, untilS: null, root: "tools" };
-  const desired = { uuid, name: uuid, system: uuid, run: 0, installed: 0, nics: [], cards: [], params: {} };
+  const desired = {
+    uuid,
+    name: uuid,
+    system: uuid,
+    run: 0,
+    installed: 0,
+    nics: [],
+    resolvedNics: [],
+    params: {},
+  };
   await mkdir(home, { recursive: true, mode: 0o700 });
   try {
     await runner.start({

@@ -133,8 +133,8 @@ export class QemuDriver implements Driver {
     else await this.snapshots.interrupt(uuid, "the VM's disks or NICs are changing");
     await this.#vms.withMonitor(uuid, async (monitor, home) => {
       await this.#recoverPausedGuest(uuid, monitor);
-      const cards = await this.#deps.taps.trafficOf(vmState.machine.cards.filter(({ link }) => link !== ""));
-      this.#traffic.set(uuid, { uuid, ...(await queryDiskIo(monitor)), ...cards });
+      const nics = await this.#deps.taps.trafficOf(vmState.machine.cards.filter(({ link }) => link !== ""));
+      this.#traffic.set(uuid, { uuid, ...(await queryDiskIo(monitor)), ...nics });
       await changeDevices(monitor, vmState.machine, devices, {
         ...hooks,
         // The root helper has already given the VM's unit access to the volume.
@@ -168,11 +168,15 @@ export class QemuDriver implements Driver {
     requireHypervisorSupport(sourceVm, this.#launcher.hypervisor);
     // The same NICs may connect to different bridges on this host.
     const localNics = nicsOf(launch);
-    const cards = sourceVm.cards.map((nic) => ({
+    const nics = sourceVm.cards.map((nic) => ({
       ...nic,
       link: localNics.find((one) => one.uuid === nic.uuid)?.link ?? "",
     }));
-    await this.#launcher.run(launch, { machine: { ...sourceVm, cards }, home, migration: session.part });
+    await this.#launcher.run(launch, {
+      machine: { ...sourceVm, cards: nics },
+      home,
+      migration: session.part,
+    });
     const holders = [`${uuid} memory`, `${uuid} disks`] as const;
     try {
       const at = { host, memory: await ports.allocate(holders[0]), disks: await ports.allocate(holders[1]) };
@@ -337,9 +341,12 @@ async function writeKey(home: QemuWorkDir, name: string, key: string): Promise<s
   return name;
 }
 
-function nicsOf({ cards, hvparams }: Pick<LaunchSpec, "cards" | "hvparams">): Devices["cards"] {
+function nicsOf({
+  resolvedNics: nics,
+  hvparams,
+}: Pick<LaunchSpec, "resolvedNics" | "hvparams">): Devices["cards"] {
   const model = nicModelOf(parametersOf(hvparams));
   const linkOf = ({ mode, link, vlan }: ResolvedNic): string =>
     link === "" ? "" : `${mode} ${link} ${vlan}`;
-  return cards.map((nic) => ({ uuid: nic.uuid, mac: nic.mac, model, link: linkOf(nic) }));
+  return nics.map((nic) => ({ uuid: nic.uuid, mac: nic.mac, model, link: linkOf(nic) }));
 }

@@ -29,7 +29,7 @@ type Options = Readonly<Record<string, unknown>>;
 
 const BACKENDS = {
   disk: { add: "blockdev-add", remove: "blockdev-del", by: "node-name" },
-  card: { add: "netdev_add", remove: "netdev_del", by: "id" },
+  nic: { add: "netdev_add", remove: "netdev_del", by: "id" },
 } as const;
 type Kind = keyof typeof BACKENDS;
 
@@ -57,7 +57,7 @@ export async function changeDevices(
     return host.saveState(machine);
   };
   for (const nic of changes.removed.cards) {
-    await unplug(monitor, "card", nic);
+    await unplug(monitor, "nic", nic);
     await host.disconnect(nic);
     await saveState({ cards: machine.cards.filter(({ slot }) => slot !== nic.slot) });
   }
@@ -81,7 +81,7 @@ export async function changeDevices(
   }
   for (const nic of changes.added.cards) {
     if (!(await isPlugged(monitor, nic)))
-      await plug(monitor, "card", nic, nicBackend(nic, await host.connect(nic)), nicDevice(nic));
+      await plug(monitor, "nic", nic, nicBackend(nic, await host.connect(nic)), nicDevice(nic));
     await saveState({ cards: [...machine.cards, nic] });
   }
 }

@@ -147,7 +147,7 @@ export class VmLauncher {
   }
 
   async connect(launch: DesiredInstance & Pick<InstancePaths, "home">, { uuid, link }: VmNic): Promise<void> {
-    const nic = launch.cards.find((one) => one.uuid === uuid);
+    const nic = launch.resolvedNics.find((one) => one.uuid === uuid);
     if (link === "" || nic === undefined) return;
     const { taps, runner } = this.#deps;
     await taps.create(nic, await runner.ownerOf(launch, this.imageOf(launch.system).user));
@@ -157,9 +157,9 @@ export class VmLauncher {
     return nic.link === "" ? { forward } : { tap: this.#deps.taps.nameOf(nic) };
   }
 
-  async #hostNetworkOf({ cards }: LaunchSpec): Promise<HostNetwork> {
+  async #hostNetworkOf({ resolvedNics: nics }: LaunchSpec): Promise<HostNetwork> {
     const mtus = new Map<string, number>();
-    for (const nic of cards.filter(({ link }) => link !== ""))
+    for (const nic of nics.filter(({ link }) => link !== ""))
       mtus.set(nic.uuid, (await this.#deps.taps.bridgeOf(nic)).mtu);
     return { nameServers: await hostNameServers(), mtus };
   }

@@ -144,9 +144,9 @@ test("cloud-init gets static addresses for bridged NICs and a single default rou
 
 test("cloud-init reapplies the network at each boot, with the host's name servers and the bridge's MTU", () => {
   const network = { subnet: "192.0.2.0/24", gateway: null };
-  const cards = [{ uuid: "n", mac: "m", link: "br0", ip: "192.0.2.6", network }] as never;
+  const nics = [{ uuid: "n", mac: "m", link: "br0", ip: "192.0.2.6", network }] as never;
   const host = { nameServers: ["192.0.2.53"], mtus: new Map([["n", 9000]]) };
-  const files = seedFiles({ uuid: "u", name: "vm", installed: 7, params: {}, cards }, host);
+  const files = seedFiles({ uuid: "u", name: "vm", installed: 7, params: {}, resolvedNics: nics }, host);
   expect(JSON.parse(files["network-config"] ?? "").ethernets.eth0).toMatchObject({
     mtu: 9000,
     nameservers: { addresses: host.nameServers },

@@ -9,7 +9,7 @@ test("an instance is up only after simulated_wait_time has elapsed", async () =>
     ...launch,
     installed: 1,
     nics: [],
-    cards: [],
+    resolvedNics: [],
     disks: [],
     untilMs: null,
     params: { simulated_wait_time: "0.02" },
