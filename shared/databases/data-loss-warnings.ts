@@ -144,10 +144,10 @@ function memoryLosses(facts: DatabaseFacts, set: ReplicaSet, nodes: readonly Reg
 function bypassLosses(
   { registry, statusOf }: DatabaseFacts,
   set: ReplicaSet,
-  promise: SetChange["promise"],
+  durability: SetChange["promise"],
 ): Loss[] {
   const before = appliedConfiguration(registry)?.replicaSets.find(({ uuid }) => uuid === set.uuid);
-  if (promise !== "safe" || before === undefined || before.promise === "safe") return [];
+  if (durability !== "safe" || before === undefined || before.promise === "safe") return [];
   // Skip Redis servers with TLS, for which the `safe` durability mode never takes effect.
   const reports = set.nodes.flatMap(({ uuid }) => statusOf(uuid)?.report ?? []).filter(({ tls }) => !tls);
   const users = new Set(reports.flatMap(({ otherWriters = [] }) => otherWriters));

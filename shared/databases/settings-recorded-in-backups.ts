@@ -63,10 +63,19 @@ export function settingDifferences(
 }
 
 function labelled(settings: BackupSettings): ReadonlyMap<string, string> {
-  const { promise, copies, memory, port, readPort, tls = null, options, omitted } = settings;
+  const {
+    promise: durability,
+    copies: replicas,
+    memory,
+    port,
+    readPort,
+    tls = null,
+    options,
+    omitted,
+  } = settings;
   const values: (readonly [string, unknown])[] = [
-    ["durability", promise],
-    ["replicas", copies],
+    ["durability", durability],
+    ["replicas", replicas],
     ["memory limit", memory && (memory % MIB === 0 ? `${memory / MIB}M` : `${memory} bytes`)],
     ["port", port],
     ["read port", readPort],

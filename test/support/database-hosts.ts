@@ -108,7 +108,7 @@ export async function stageSet(
   uuids: readonly string[],
   {
     cfg = {},
-    promise = "fast",
+    promise: durability = "fast",
     name,
   }: { readonly cfg?: object; readonly promise?: "fast" | "safe"; readonly name?: string } = {},
 ): Promise<void> {
@@ -127,5 +127,5 @@ export async function stageSet(
     });
   }
   const replicaset = uuids.map((uuid, at) => ({ uuid, master: at === 0 }));
-  await call("/api/v1/replicaset", { replicaset, promise, ...(name !== undefined && { name }) });
+  await call("/api/v1/replicaset", { replicaset, promise: durability, ...(name !== undefined && { name }) });
 }

@@ -148,11 +148,11 @@ function nameIn({ zones, nodes, replicasets }: Content, what: string, id: string
 
 function Summary({ zones, nodes, replicasets }: Content) {
   const sets = Object.entries(replicasets).map(([id, set]) => {
-    const copies = Object.values(set);
+    const replicas = Object.values(set);
     return (
       <div key={id}>
-        {copies[0]?.name}{" "}
-        <div class="muted small">on {formatList(copies.map(({ hostname }) => hostname).toSorted())}</div>
+        {replicas[0]?.name}{" "}
+        <div class="muted small">on {formatList(replicas.map(({ hostname }) => hostname).toSorted())}</div>
       </div>
     );
   });

@@ -136,7 +136,7 @@ function amount(n: number | null, unit: DatabaseAccess["unit"], none: string): s
   return unit === "changes" ? count(n, "change") : bytes(n);
 }
 
-function Actions({ name, replicaset, nodes, copies }: DatabaseAccess) {
+function Actions({ name, replicaset, nodes, copies: replicas }: DatabaseAccess) {
   return (
     <>
       <Action
@@ -156,7 +156,7 @@ function Actions({ name, replicaset, nodes, copies }: DatabaseAccess) {
           name="copies"
           type="number"
           min={1}
-          defaultValue={String(copies ?? nodes.length)}
+          defaultValue={String(replicas ?? nodes.length)}
         />
       </Action>
       <BackUpButton name={name} target={nodes[0]?.uuid ?? name} />

@@ -34,7 +34,7 @@ export function Databases() {
           return (
             <>
               <div class="tiles">
-                {sets.map(([id, copies]) => id !== null && <Tile key={id} id={id} copies={copies} />)}
+                {sets.map(([id, replicas]) => id !== null && <Tile key={id} id={id} copies={replicas} />)}
               </div>
               {unassigned > 0 && (
                 <p class="note quiet">
@@ -51,10 +51,10 @@ export function Databases() {
   );
 }
 
-function Tile({ id, copies }: { readonly id: string; readonly copies: readonly DatabaseNode[] }) {
-  const primary = copies.find(({ takes_writes }) => takes_writes === true);
-  const { called, name, engine = "", version } = primary ?? copies[0] ?? {};
-  const isHealthy = copies.every(({ takes_writes, error }) => takes_writes !== null && error === null);
+function Tile({ id, copies: replicas }: { readonly id: string; readonly copies: readonly DatabaseNode[] }) {
+  const primary = replicas.find(({ takes_writes }) => takes_writes === true);
+  const { called, name, engine = "", version } = primary ?? replicas[0] ?? {};
+  const isHealthy = replicas.every(({ takes_writes, error }) => takes_writes !== null && error === null);
   // A primary may be writable and still refuse writes, as without its write quorum.
   const isRefusing = useSnapshot().issues.some(
     ({ kind, severity, subject }) =>
@@ -71,7 +71,7 @@ function Tile({ id, copies }: { readonly id: string; readonly copies: readonly D
         {capitalize(engine)} {version} · {bytes(primary?.data_bytes)}
       </p>
       <div class="row chips">
-        {copies.map(({ uuid, host, takes_writes }) => (
+        {replicas.map(({ uuid, host, takes_writes }) => (
           <span key={uuid} class={`chip ${takes_writes === null ? "bad" : takes_writes ? "lead" : ""}`}>
             {host}
             {takes_writes === null ? " · not responding" : takes_writes && " · primary"}

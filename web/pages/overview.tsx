@@ -137,7 +137,9 @@ function Totals({ hosts }: { readonly hosts: readonly LiveHost[] }) {
   const cores = sum((host) => host.cores);
   const memory = sum((host) => host.total_memory);
   const used = memory - sum((host) => host.free_memory);
-  const copies = hosts.flatMap(({ databases }) => databases).filter(({ replicaset }) => replicaset !== null);
+  const replicas = hosts
+    .flatMap(({ databases }) => databases)
+    .filter(({ replicaset }) => replicaset !== null);
   const instances = hosts.flatMap((host) => host.instances).length;
   const running = hosts.filter((host) => host.instances.length > 0).length;
   return (
@@ -150,8 +152,8 @@ function Totals({ hosts }: { readonly hosts: readonly LiveHost[] }) {
       />
       <Stat
         label="Databases"
-        value={new Set(copies.map((one) => one.replicaset)).size}
-        about={count(copies.length, "replica")}
+        value={new Set(replicas.map((one) => one.replicaset)).size}
+        about={count(replicas.length, "replica")}
       />
       <Stat label="Instances" value={instances.toLocaleString("en")} about={`on ${count(running, "host")}`} />
     </section>

@@ -91,15 +91,16 @@ function setSpecOf(queries: Queries, body: Body, backup: FoundBackup | null): Se
   const alive = membersByUid(registry).filter(({ peer }) => membership.isAlive(peer)).length;
   const defaultCount =
     saved === undefined ? Math.min(REPLICAS_DEFAULT, registry.members.size) : Math.min(saved.copies, alive);
-  const { copies = Math.max(1, defaultCount), promise = saved?.promise ?? "fast" } = withStoredNames(body);
+  const { copies: replicas = Math.max(1, defaultCount), promise: durability = saved?.promise ?? "fast" } =
+    withStoredNames(body);
   return {
     replicaset: crypto.randomUUID(),
     name,
     engine,
-    promise,
+    promise: durability,
     memory: size === undefined ? null : size * MIB,
     ...portFieldsOf(registry, port),
-    copies: Array.from({ length: copies }, () => crypto.randomUUID()),
+    copies: Array.from({ length: replicas }, () => crypto.randomUUID()),
     ...(options !== undefined && { options }),
     ...(tls !== "off" && { tls }),
     ...shardingFieldsIn(body),

@@ -176,7 +176,7 @@ async function restoreInPlace(
 async function restoreOnNewReplicas(
   queries: Queries,
   files: ImageFiles,
-  { uuid: replicaset, name = replicaset, nodes, copies = nodes.length }: ReplicaSet,
+  { uuid: replicaset, name = replicaset, nodes, copies: replicaCount = nodes.length }: ReplicaSet,
   { backup = "", file, authenticated }: RestoreSource,
 ): Promise<JobSpec> {
   requireRulesLevel(queries.registry, SINCE.lostDatabases, "restoring a database that has no replica left");
@@ -184,7 +184,7 @@ async function restoreOnNewReplicas(
     file === undefined ? await chooseFromAllHosts(queries, queries.databaseBackups, backup) : null;
   const data =
     found === null ? await uploadedDump(queries, files, file ?? "") : backupSource(found, authenticated);
-  const uuids = Array.from({ length: copies }, () => crypto.randomUUID());
+  const uuids = Array.from({ length: replicaCount }, () => crypto.randomUUID());
   const replicas = { engine: found?.engine ?? "redis", uuids };
   return databaseJobSpec({ what: "restore_database", replicaset, ...data, replicas }, name);
 }

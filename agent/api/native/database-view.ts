@@ -26,7 +26,7 @@ export async function databaseView(
   { principal, nowMs }: { readonly principal: Principal | null; readonly nowMs: number },
 ): Promise<DatabaseAccess> {
   const { registry, membership, logins, engines, databaseBackups } = queries;
-  const { uuid, name = uuid, port = null, promise = "fast", copies = null } = set;
+  const { uuid, name = uuid, port = null, promise: durability = "fast", copies: replicas = null } = set;
   // Prefer the applied configuration: staged node changes may never be applied.
   const applied = new Map(appliedConfiguration(registry)?.nodes.map((node) => [node.uuid, node]));
   const running = appliedConfiguration(registry)?.replicaSets.find((one) => one.uuid === uuid) ?? set;
@@ -116,15 +116,15 @@ export async function databaseView(
     name,
     replicaset: uuid,
     engine,
-    promise,
-    copies,
+    promise: durability,
+    copies: replicas,
     nodes,
     writes: writesOf(nodes, refusal, queries.status().quorum),
     no_failover: failoverGapOf(registry, running, queries.status().config.voters.length)?.reason ?? null,
     ...shardingView(registry, running),
     unit: engine === null ? null : ENGINES[engine].unit,
     at_risk:
-      promise === "safe" && engine !== null && supportsWriteQuorum(engine, set) && !hasOwnTls
+      durability === "safe" && engine !== null && supportsWriteQuorum(engine, set) && !hasOwnTls
         ? 0
         : lags.length === 0
           ? null
@@ -151,7 +151,7 @@ export async function databaseView(
     password,
     logins: all,
     tls: set.tls ?? "off",
-    keeps_direct_writes: promise === "safe" && keepsDirectWrites(registry, uuid),
+    keeps_direct_writes: durability === "safe" && keepsDirectWrites(registry, uuid),
     source: set.source ?? null,
     urls:
       engine === null

@@ -269,7 +269,7 @@ export function databaseLifecycleCommands(databases: Command): void {
     .option("--force", "confirm the operation without a prompt, even for a shard that holds buckets")
     .action(async (name: string, options: ConnectionOptions & DeleteOptions) => {
       const target = await targetOf(options);
-      const { nodes, replicaset, copies } = await fetchDatabaseAccess(target, name);
+      const { nodes, replicaset, copies: replicas } = await fetchDatabaseAccess(target, name);
       const hosts = nodes.map(({ host }) => host).join(", ");
       const request = nativeRequest("DELETE /databases/sets/:set", {
         set: replicaset,
@@ -281,7 +281,7 @@ export function databaseLifecycleCommands(databases: Command): void {
       });
       if (!isAccepted && options.yes !== true)
         throw new CliError(
-          `this would stop ${name} and delete its data on ${hosts}${options.backup ? "; a final backup would be kept" : ""}${copies === null ? "; replicas declared in their hosts' settings would keep running standalone" : ""}; use --force to confirm`,
+          `this would stop ${name} and delete its data on ${hosts}${options.backup ? "; a final backup would be kept" : ""}${replicas === null ? "; replicas declared in their hosts' settings would keep running standalone" : ""}; use --force to confirm`,
         );
       const job = await runJob(target, forcedIf(isAccepted, request));
       print(options, job, () => escapeControls(`deleted database ${name} on ${hosts}`));

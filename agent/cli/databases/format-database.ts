@@ -14,12 +14,12 @@ const STATES: Readonly<Record<DatabaseNode["state"], string>> = {
 };
 
 export function formatDatabase(access: DatabaseAccess, nowMs: number): string {
-  const { name, engine, promise, nodes, port, closed, user, password, urls, sentinels } = access;
+  const { name, engine, promise: durability, nodes, port, closed, user, password, urls, sentinels } = access;
   const { read_port: reads, tls = "off", source = null, logins = [] } = access;
   const primary = nodes.find((node) => node.is_primary ?? node.takes_writes);
   const count = nodes.length === 1 ? "1 replica" : `${nodes.length} replicas`;
   const head: (readonly [string, string])[] = [
-    ["database", `${name}: ${engine ?? "on no host"}, ${count}, durability ${promise}`],
+    ["database", `${name}: ${engine ?? "on no host"}, ${count}, durability ${durability}`],
     ...(source === null
       ? ([
           ["writes", writesText(access)],
@@ -148,13 +148,13 @@ function historyTable({ history = [] }: DatabaseAccess): string {
 
 /** Describes the data that would be lost if the primary's host failed. */
 function riskOf(
-  { at_risk: risk, unit, promise, nodes, engine, port }: DatabaseAccess,
+  { at_risk: risk, unit, promise: durability, nodes, engine, port }: DatabaseAccess,
   primary: DatabaseNode | undefined,
 ): string {
   // Redis itself acknowledges writes before replicating them, so only writes through the proxy port are safe.
-  if (risk === 0 && promise === "safe" && engine === "redis")
+  if (risk === 0 && durability === "safe" && engine === "redis")
     return `nothing, provided that applications write through port ${port} and not directly to a replica`;
-  if (risk === 0 && promise === "safe")
+  if (risk === 0 && durability === "safe")
     return "nothing: writes are acknowledged only after they are replicated";
   if (risk === 0) return "only the most recent writes: another replica is caught up";
   if (risk !== null) return `${unit === "bytes" ? bytes(risk) : `${risk} ${unit}`} not yet replicated`;

@@ -99,11 +99,11 @@ export function replicaSetChangeCommands(sets: Command): void {
   )
     .argument("<set>", SET_HELP)
     .addArgument(new Argument("<mode>").choices(["fast", "safe"]))
-    .action(async (text: string, promise: string, options: ConnectionOptions) => {
+    .action(async (text: string, durability: string, options: ConnectionOptions) => {
       const found = await loadTopology(options);
       const set = await findSet(found, text);
-      await updateSet(found.target, set, (now) => ({ replicaset: nodesOf(now), promise }));
-      printStaged(options, set, `changed the durability of ${set} to ${promise}`);
+      await updateSet(found.target, set, (now) => ({ replicaset: nodesOf(now), promise: durability }));
+      printStaged(options, set, `changed the durability of ${set} to ${durability}`);
     });
 
   clientCommand(sets, "name", "set the name that applications use to discover a replica set's primary")

@@ -64,9 +64,9 @@ async function listReplicas(target: Target): Promise<readonly Replica[]> {
   const byUuid = new Map(all.map((node) => [node.uuid, node]));
   const primaries = new Set(cluster.storages.map(({ uuid }) => uuid));
   const setDetails = new Map(
-    cluster.storages.map(({ uuid, promise = null, backup = null, replicaset_name = null }) => [
+    cluster.storages.map(({ uuid, promise: durability = null, backup = null, replicaset_name = null }) => [
       uuid,
-      { promise, backup, replicaset_name },
+      { promise: durability, backup, replicaset_name },
     ]),
   );
   return Object.entries(sets).flatMap(([replicaset, nodes]) =>
@@ -133,8 +133,8 @@ function replicasTable(replicas: readonly Replica[]): string {
   const late = replicas.flatMap(({ replicaset, name, backup }) =>
     backup?.late === true ? [`LATE  ${formatOverdueBackup({ ...backup, replicaset, nodes: [name] })}`] : [],
   );
-  const durabilityLines = replicas.flatMap(({ name, promise }) =>
-    promise === null ? [] : [escapeControls(`durability of ${name} is ${durabilityText(promise)}`)],
+  const durabilityLines = replicas.flatMap(({ name, promise: durability }) =>
+    durability === null ? [] : [escapeControls(`durability of ${name} is ${durabilityText(durability)}`)],
   );
   const names = replicas.flatMap(({ replicaset, replicaset_name: setName }) =>
     setName === null ? [] : [escapeControls(`replica set ${replicaset} is named ${setName}`)],

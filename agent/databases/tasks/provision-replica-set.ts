@@ -49,7 +49,7 @@ export class ReplicaSetCreator {
   async #join(task: HostTask): Promise<unknown> {
     const { params, signal } = task;
     const spec = Value.Parse(JoinTaskParams, params);
-    const { replicaset, name, promise, port, uid, nodes, tls, source } = spec;
+    const { replicaset, name, promise: durability, port, uid, nodes, tls, source } = spec;
     const { state } = this.#deps.registry;
     const before = state.replicaSets.get(replicaset);
     const fresh = nodes.filter(({ uuid }) => !state.nodes.has(uuid));
@@ -61,7 +61,7 @@ export class ReplicaSetCreator {
     const managesReplicaCount = before === undefined || before.copies !== undefined;
     const all = {
       uuid: replicaset,
-      promise,
+      promise: durability,
       ...(managesReplicaCount && nodes.length > 0 ? { copies: nodes.length } : {}),
       ...(before?.name === name || before === undefined ? { name } : {}),
       ...(port === null ? {} : { port }),

@@ -56,7 +56,7 @@ export function changeSetHandler(deps: Deps): TaskHandler {
   const { registry, logins, clock } = deps;
   const execute = async (task: HostTask): Promise<null> => {
     const { engine, ...change } = Value.Parse(TaskParams, task.params);
-    const { replicaset: uuid, name, promise, port } = change;
+    const { replicaset: uuid, name, promise: durability, port } = change;
     const { state } = registry;
     const set = state.replicaSets.get(uuid);
     if (set === undefined) throw new AppError("replicaset_not_found", { replicaset: uuid });
@@ -102,7 +102,7 @@ export function changeSetHandler(deps: Deps): TaskHandler {
       uuid,
       nodes,
       ...(name === undefined ? {} : { name }),
-      ...(promise === undefined ? {} : { promise }),
+      ...(durability === undefined ? {} : { promise: durability }),
       ...(port === undefined ? {} : { port }),
       // Naming a port publishes it, even under the same number.
       ...(port !== undefined && set.isPortPrivate && { private_port: false }),

@@ -42,15 +42,15 @@ export function describeBlockedElection(
   const quorum = supportsWriteQuorum(engine, set) ? quorumOf(applied, set, primary) : null;
   if (quorum !== null && primary.begun === true && primary.position === null) {
     const present = set.nodes.filter(({ off }) => !off).length;
-    const copies = Math.min(quorum, primary.formerQuorum ?? quorum);
-    const enough = `${present - copies + 1} of its ${present} replicas`;
+    const holders = Math.min(quorum, primary.formerQuorum ?? quorum);
+    const enough = `${present - holders + 1} of its ${present} replicas`;
     const last = primary.writer?.node ?? primary.former;
     const losesPositionOnCrash =
       engine !== undefined && !ENGINES[engine].comparator.survivesCrash && last !== null;
     const awaited = losesPositionOnCrash
       ? `for its last primary ${nameOf(last)}, or until ${enough} that have not restarted`
       : `until ${enough}`;
-    return `the replica set waits ${awaited} report their position, because each write is stored on ${copies} replicas${FORCE_ADVICE} and lose any writes it lacks, run \`${command}\``;
+    return `the replica set waits ${awaited} report their position, because each write is stored on ${holders} replicas${FORCE_ADVICE} and lose any writes it lacks, run \`${command}\``;
   }
   if (primary.synced === undefined) return null;
   const newer = [...new Set([...(primary.former === null ? [] : [primary.former]), ...primary.synced])];

@@ -69,11 +69,14 @@ function formerPort(state: Readonly<RegistryState>, name: string, backup: Backup
 }
 
 /** Returns a backup's engine options, except those that conflict with the new set's durability mode or size. */
-function optionsFor({ engine, promise, copies }: SetSpec, { settings }: Backup): Record<string, unknown> {
+function optionsFor(
+  { engine, promise: durability, copies: replicas }: SetSpec,
+  { settings }: Backup,
+): Record<string, unknown> {
   if (settings === undefined) return {};
   const unsafe =
-    promise === "safe" ? optionsThatVoidSafe(engine, settings.options, majorityOf(copies.length)) : [];
+    durability === "safe" ? optionsThatVoidSafe(engine, settings.options, majorityOf(replicas.length)) : [];
   const isCompatible = (name: string): boolean =>
-    !unsafe.includes(name) && (copies.length >= settings.copies || !COUNTS_REPLICAS.test(name));
+    !unsafe.includes(name) && (replicas.length >= settings.copies || !COUNTS_REPLICAS.test(name));
   return Object.fromEntries(Object.entries(settings.options).filter(([name]) => isCompatible(name)));
 }

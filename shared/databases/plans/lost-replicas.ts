@@ -16,7 +16,9 @@ interface LostReplicas {
  * where an operator must decide which node has the newest data.
  */
 export function findLostReplicas(state: Readonly<RegistryState>, now: EpochMs): readonly LostReplicas[] {
-  const managedSets = [...state.replicaSets.values()].filter(({ copies }) => copies !== undefined);
+  const managedSets = [...state.replicaSets.values()].filter(
+    ({ copies: replicas }) => replicas !== undefined,
+  );
   if (managedSets.length === 0) return [];
   const afterMs = state.cluster?.settings.copyAfterMs ?? COPY_AFTER_MS_DEFAULT;
   const locations = nodeLocationsOf(state);

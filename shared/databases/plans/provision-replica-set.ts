@@ -54,7 +54,7 @@ export type Plan = Pick<InstancePlan, "steps" | "log">;
  */
 export function createDatabaseSteps(
   view: ClusterView,
-  { copies, apart: distinctRacks = false, ...spec }: SetSpec,
+  { copies: replicas, apart: distinctRacks = false, ...spec }: SetSpec,
   restore?: StepSpec,
 ): Plan {
   const { name, engine, replicaset } = spec;
@@ -64,7 +64,7 @@ export function createDatabaseSteps(
   const obstacle =
     whyNoSharding(view.registry, engine, spec) ??
     (spec.tls === undefined ? null : whyNoTls(view.registry, engine)) ??
-    (spec.promise === "safe" ? whyOptionsUnsafe(engine, spec.options ?? {}, copies.length) : null);
+    (spec.promise === "safe" ? whyOptionsUnsafe(engine, spec.options ?? {}, replicas.length) : null);
   if (obstacle !== null) return refused(what, obstacle);
   const used = usedPorts(view.registry);
   if (spec.port !== null && used.has(spec.port))
@@ -72,17 +72,17 @@ export function createDatabaseSteps(
   const port = spec.port ?? portFor(view, SET_PORTS);
   const own = portFor(view, NODE_PORTS);
   if (port === null || own === null || own === port) return refused(what, "no port is free");
-  const found = hostsFor(view, { ...spec, count: copies.length });
+  const found = hostsFor(view, { ...spec, count: replicas.length });
   if ("reasons" in found) return refused(what, found.reasons.join("; "));
   const racks = new Set(found.hosts.map((host) => host.rack_id)).size;
-  if (distinctRacks && racks < copies.length)
+  if (distinctRacks && racks < replicas.length)
     return refused(
       what,
-      `the replicas need ${copies.length} different racks, but the eligible hosts span only ${racks}; add hosts in other racks or request fewer replicas`,
+      `the replicas need ${replicas.length} different racks, but the eligible hosts span only ${racks}; add hosts in other racks or request fewer replicas`,
     );
   // The first node becomes the primary.
   const hosts = oldestFirst(view, engine, byFewestPrimaries(view.registry, found.hosts));
-  const nodes = hosts.map(({ peer }, i) => ({ uuid: copies[i] ?? "", peer, port: own }));
+  const nodes = hosts.map(({ peer }, i) => ({ uuid: replicas[i] ?? "", peer, port: own }));
   const steps: StepSpec[] = [
     hostStep(view.registry, { name, engine }, nodes),
     joinStep({ ...spec, port, nodes }, nodes[0]?.peer ?? ""),
@@ -94,7 +94,7 @@ export function createDatabaseSteps(
     const abandon = {
       type: "replicaset.abandon",
       uuid: replicaset,
-      nodes: copies,
+      nodes: replicas,
       from_backup: restore !== undefined,
     } as const;
     // Retain the data on rollback: an application may have written to the new database before its restore failed.
@@ -127,7 +127,7 @@ export function scaleSteps(
 ): Plan {
   const { registry } = view;
   const { uuid: replicaset } = set;
-  const promise = set.promise ?? ("fast" as const);
+  const durability = set.promise ?? ("fast" as const);
   const nodes = set.nodes.flatMap(({ uuid }) => {
     const node = registry.nodes.get(uuid);
     return node === undefined ? [] : [{ uuid, node, place: places.get(uuid) }];
@@ -154,7 +154,7 @@ export function scaleSteps(
   const own = ports.size === 1 ? same : portFor(view, NODE_PORTS);
   if (own === null) return refused(what, "no port is free");
   const { memory } = databaseSpec(registry, replicaset, places);
-  const spec = { replicaset, name, engine, promise, memory, port: set.port ?? null };
+  const spec = { replicaset, name, engine, promise: durability, memory, port: set.port ?? null };
   const found = hostsFor(view, {
     ...spec,
     count: count - retained.length,

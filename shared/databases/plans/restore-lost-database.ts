@@ -34,8 +34,8 @@ export function restoreLostSteps(
   if (set.source !== undefined) return refused(what, `the database follows ${set.source}`);
   const other = engineOfCfg(former.cfg) ?? engine;
   if (other !== engine) return refused(what, `it is from ${engine}, but this database runs ${other}`);
-  const { uuid: replicaset, name = former.name, promise = "fast" as const, port = null } = set;
-  const spec = { replicaset, name, engine, promise, port, memory: memoryOf(former.cfg, engine) };
+  const { uuid: replicaset, name = former.name, promise: durability = "fast" as const, port = null } = set;
+  const spec = { replicaset, name, engine, promise: durability, port, memory: memoryOf(former.cfg, engine) };
   let found = hostsFor(view, { ...spec, count: uuids.length });
   for (let count = uuids.length - 1; count > 0 && "reasons" in found; count -= 1)
     found = hostsFor(view, { ...spec, count });

@@ -101,19 +101,9 @@ function desiredOf({ state }: Draft, name: string, spec: DatabaseSpec, before: D
 function planCreation(draft: Draft, name: string, spec: DatabaseSpec): void {
   const { newUuid } = draft.options;
   const desired = desiredOf(draft, name, spec, null);
-  const {
-    engine,
-    replicas,
-    durability: promise,
-    memory,
-    port,
-    read_port,
-    tls,
-    backup_interval_h,
-    options,
-  } = desired;
+  const { engine, replicas, durability, memory, port, read_port, tls, backup_interval_h, options } = desired;
   const replicaset = newUuid();
-  const copies = Array.from({ length: replicas }, newUuid);
+  const replicaCount = Array.from({ length: replicas }, newUuid);
   const optional = {
     ...portFieldsOf(draft.state, port),
     ...(tls !== null && { tls }),
@@ -136,7 +126,15 @@ function planCreation(draft: Draft, name: string, spec: DatabaseSpec): void {
     steps: [
       orderStep({
         what: "create_database",
-        set: { replicaset, name, engine, promise, memory: bytesOf(memory), copies, ...optional },
+        set: {
+          replicaset,
+          name,
+          engine,
+          promise: durability,
+          memory: bytesOf(memory),
+          copies: replicaCount,
+          ...optional,
+        },
       }),
     ],
     untriedSteps:

@@ -12,8 +12,8 @@ export function setsToExempt(state: Readonly<RegistryState>): string[] {
   if (state.level + 1 !== SINCE.portUsers) return [];
   const engines = enginesByUuid(state);
   const sets = [...state.replicaSets.values(), ...(appliedConfiguration(state)?.replicaSets ?? [])].filter(
-    ({ promise, nodes }) =>
-      promise === "safe" && nodes.every(({ uuid }) => engines.get(uuid) !== "tarantool"),
+    ({ promise: durability, nodes }) =>
+      durability === "safe" && nodes.every(({ uuid }) => engines.get(uuid) !== "tarantool"),
   );
   return [...new Set(sets.map(({ uuid }) => uuid))].toSorted(byText);
 }

@@ -7,8 +7,8 @@ import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 // configuration, so these functions exempt the managed sets. Reducers use them: they are rules of level 4.
 
 /** Whether the cluster placed the replica set's members and removes them when the set is deleted. */
-export function isManaged({ copies }: ReplicaSet): boolean {
-  return copies !== undefined;
+export function isManaged({ copies: replicas }: ReplicaSet): boolean {
+  return replicas !== undefined;
 }
 
 /** A configuration's managed replica sets with their nodes and zones, except the uuids in `included`. */

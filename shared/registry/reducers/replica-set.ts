@@ -33,7 +33,7 @@ const NodeName = Type.String({ minLength: 1, maxLength: 512 });
 /** Optional fields of `ReplicaSet`. An absent field keeps its current value. */
 const DurabilityMode = newSince(3, Type.Optional(Type.Union([Type.Literal("fast"), Type.Literal("safe")])));
 const Name = newSince(3, Type.Optional(Type.String({ pattern: SET_NAME })));
-const Copies = newSince(3, Type.Optional(Type.Integer({ minimum: 1, maximum: REPLICA_SET_NODES_MAX })));
+const ReplicaCount = newSince(3, Type.Optional(Type.Integer({ minimum: 1, maximum: REPLICA_SET_NODES_MAX })));
 const Port = newSince(3, Type.Optional(Type.Integer({ minimum: 1, maximum: 65_535 })));
 /** The replica set's read-only proxy port. Null removes it. */
 const ReadPort = newSince(
@@ -53,7 +53,7 @@ const SetFields = {
   nodes: Nodes,
   promise: DurabilityMode,
   name: Name,
-  copies: Copies,
+  copies: ReplicaCount,
   port: Port,
   /** If absent, a private port stays private until its number changes. */
   private_port: newSince(SINCE.privatePorts, Type.Optional(Type.Boolean())),
@@ -156,7 +156,7 @@ const addNode = ruleSince(2, { uuid: Uuid, node: NodeName, ...Role }, (state, co
  * errors about the primary.
  */
 function put(state: RegistryState, { uuid, nodes, ...given }: SetFields): Outcome<EmptyResult> {
-  const { promise, name, copies, port, read_port: requestedReadPort } = given;
+  const { promise: durability, name, copies: replicas, port, read_port: requestedReadPort } = given;
   if (nodes.length === 0) return refuse("replicaset_empty", {});
   if (nodes.length > REPLICA_SET_NODES_MAX) {
     return refuse("limit_reached", { what: "nodes in a replica set", limit: REPLICA_SET_NODES_MAX });
@@ -174,7 +174,7 @@ function put(state: RegistryState, { uuid, nodes, ...given }: SetFields): Outcom
   if (primary.off === true) return invalidSet("the master cannot be off");
   const before = state.replicaSets.get(uuid);
   const newName = name ?? before?.name;
-  const newCopies = copies ?? before?.copies;
+  const newReplicaCount = replicas ?? before?.copies;
   const newPort = port ?? before?.port;
   const others = [...state.replicaSets.values()].filter((one) => one.uuid !== uuid);
   if (name !== undefined && others.some((one) => one.name === newName))
@@ -201,9 +201,9 @@ function put(state: RegistryState, { uuid, nodes, ...given }: SetFields): Outcom
     ...(uid === undefined ? {} : { uid }),
     master: primary.uuid,
     nodes: nodes.map((node) => ({ uuid: node.uuid, off: node.off ?? false })),
-    ...((promise ?? before?.promise) === "safe" ? { promise: "safe" } : {}),
+    ...((durability ?? before?.promise) === "safe" ? { promise: "safe" } : {}),
     ...(newName === undefined ? {} : { name: newName }),
-    ...(newCopies === undefined ? {} : { copies: newCopies }),
+    ...(newReplicaCount === undefined ? {} : { copies: newReplicaCount }),
     ...(newPort === undefined ? {} : { port: newPort }),
     ...(isPortPrivate && newPort !== undefined && { isPortPrivate }),
     ...(readPort === undefined ? {} : { readPort }),

@@ -108,12 +108,12 @@ test("status and node responses list data retained from a reinitialization", asy
 });
 
 test("the status reports the staged and effective durability modes and the possible loss", async () => {
-  const at = (uuid: string, changes: number, promise?: "safe") => {
+  const at = (uuid: string, changes: number, mode?: "safe") => {
     const status = running(uuid);
     const position = JSON.stringify({ 1: changes });
     return {
       ...status,
-      report: status.report && { ...status.report, position, ...(promise && { promise }) },
+      report: status.report && { ...status.report, position, ...(mode && { promise: mode }) },
     };
   };
   const durability = async () => (await storage()).promise;

@@ -40,8 +40,12 @@ test.skipIf(reason !== null || requestedSeeds === undefined).each(seeds)(
   "replica sets keep one primary and their data under random faults (seed %i)",
   async (seed) => {
     const random = new Prng(seed);
-    const promise = chosen ?? random.pick(DURABILITY_MODES);
-    await runFaultScenario(`seed-${seed}`, random, { kinds, promise, steps: randomSteps(random, kinds) });
+    const durability = chosen ?? random.pick(DURABILITY_MODES);
+    await runFaultScenario(`seed-${seed}`, random, {
+      kinds,
+      promise: durability,
+      steps: randomSteps(random, kinds),
+    });
   },
 );
 
@@ -59,7 +63,7 @@ const COMMON_FAULTS = [
 
 test.skipIf(reason !== null || requestedSeeds !== undefined).each(DURABILITY_MODES)(
   "replica sets in %s mode survive each common fault on the primary's host",
-  async (promise) => {
+  async (durability) => {
     const steps = COMMON_FAULTS.map((fault, i): Step => ({
       fault,
       kind: KINDS[i % KINDS.length] as Kind,
@@ -68,19 +72,27 @@ test.skipIf(reason !== null || requestedSeeds !== undefined).each(DURABILITY_MOD
       role: 0,
       lastsMs: FAULT_DURATION_MS,
     }));
-    await runFaultScenario(`common-faults-${promise}`, new Prng(1), { kinds: KINDS, promise, steps });
+    await runFaultScenario(`common-faults-${durability}`, new Prng(1), {
+      kinds: KINDS,
+      promise: durability,
+      steps,
+    });
   },
 );
 
 test.skipIf(reason !== null || requestedSeeds !== undefined).each(DURABILITY_MODES)(
   "replica sets in %s mode and a scaling group keep serving without agents and without quorum",
-  async (promise) => {
+  async (durability) => {
     const step = { kind: "redis", waits: true, afterMs: 0, role: 0, lastsMs: 20_000 } as const;
     const steps: Step[] = [
       { ...step, fault: "all agents down" },
-      { ...step, fault: "quorum lost", role: promise === "safe" ? 0 : 1 },
+      { ...step, fault: "quorum lost", role: durability === "safe" ? 0 : 1 },
     ];
-    await runFaultScenario(`control-plane-${promise}`, new Prng(1), { kinds: KINDS, promise, steps });
+    await runFaultScenario(`control-plane-${durability}`, new Prng(1), {
+      kinds: KINDS,
+      promise: durability,
+      steps,
+    });
   },
 );
 

@@ -57,8 +57,8 @@ describe.each([
     for (const host of [a, b]) {
       // The data may be readable before the agent has finished the restore.
       await vi.waitFor(async () => expect((await host.status()).error).toBeNull(), LONG);
-      const { copies = [] } = await host.status();
-      expect([copies.length, copies[0]?.reason]).toEqual([1, expect.stringContaining("backup")]);
+      const { copies: replicas = [] } = await host.status();
+      expect([replicas.length, replicas[0]?.reason]).toEqual([1, expect.stringContaining("backup")]);
     }
     // Repeating the task for the same job, as after an agent restart, is a no-op.
     expect(await a.restore(backup, b, 2)).toEqual(result);

@@ -431,10 +431,10 @@ describe("`safe` durability mode", () => {
     is = true,
   ) => {
     const desired = memberSpec(one, set);
-    const promise = is ? { promise: "safe" as const } : {};
+    const durability = is ? { promise: "safe" as const } : {};
     return one.engine.configure({
       ...desired,
-      replicaSet: desired.replicaSet && { ...desired.replicaSet, ...promise },
+      replicaSet: desired.replicaSet && { ...desired.replicaSet, ...durability },
     });
   };
   const isSync = (one: TestTarantool, space: string) =>

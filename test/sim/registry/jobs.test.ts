@@ -30,8 +30,8 @@ function randomSubmit(prng: Prng, id: number): Submit {
   const waits = (): Step => {
     const tasks = peers();
     if (tasks.length > 0) return { do: "hosts", work: "make", timeout_ms: 1000, tasks } as Step;
-    const name = `wish ${prng.below(4)}`;
-    const field = { field: "name", in: [name], never: [`wish ${prng.below(4)}`] };
+    const name = `zone ${prng.below(4)}`;
+    const field = { field: "name", in: [name], never: [`zone ${prng.below(4)}`] };
     const conditions = [{ topic: "zones", id: `${1 + prng.below(9)}`, is: field }];
     return { do: "until", timeout_ms: 1000, conditions };
   };
@@ -79,7 +79,7 @@ function randomCommand(prng: Prng, state: Readonly<RegistryState>): Command {
       outcome: { ok: false, error: null },
     }),
     () => ({ type: "job.report", id, turn: 1, task: 0, log: ["at it"] }),
-    () => ({ type: "zone.create", name: `wish ${prng.below(4)}` }),
+    () => ({ type: "zone.create", name: `zone ${prng.below(4)}` }),
     () => ({ type: "job.advance" }),
     () => (prng.chance(0.1) ? { type: "member.remove", peer: "peer-3" } : { type: "job.advance" }),
   ])();

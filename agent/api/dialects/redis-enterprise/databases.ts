@@ -174,7 +174,7 @@ function pendingBdb(set: SetSpec, body: BdbBody): Bdb {
 }
 
 function settingsOf(
-  { uid = 0, name, port, copies, apart: rackAware = false, cfg = {}, tls }: SetSpec,
+  { uid = 0, name, port, copies: replicas, apart: rackAware = false, cfg = {}, tls }: SetSpec,
   body: BdbBody,
 ): BdbSettings {
   return {
@@ -182,7 +182,7 @@ function settingsOf(
     name,
     memory_size: body.memory_size ?? 0,
     port: port ?? 0,
-    replication: copies.length > 1,
+    replication: replicas.length > 1,
     rack_aware: rackAware,
     ...storageSettingsOf(cfg),
     tls_mode: tls === undefined ? "disabled" : "enabled",

@@ -52,12 +52,12 @@ export async function clusterStatus(
     storages: sets.flatMap((set) => {
       const others = set.nodes.filter(({ uuid }) => uuid !== set.master);
       const replicas = others.flatMap(({ uuid }) => statusOf(uuid));
-      const [promise, backup] = [health.promise(set), health.backups(set)];
+      const [durability, backup] = [health.durability(set), health.backups(set)];
       return statusOf(set.master).map((primary) => ({
         ...primary,
         replicaset_uuid: set.uuid,
         ...(set.name === undefined ? {} : { replicaset_name: set.name }),
-        ...(promise === null ? {} : { promise }),
+        ...(durability === null ? {} : { promise: durability }),
         ...(backup === null ? {} : { backup }),
         replicas: replicas.map((replica) => ({
           ...replica,

@@ -17,7 +17,7 @@ export interface HealthReport {
   /** Returns a replica set's backup status; null if backups are disabled or no node responds. */
   backups(set: Pick<ReplicaSet, "nodes">): SetBackup | null;
   /** A replica set's durability; null if the primary does not respond. `may_lose` is null if no replica does. */
-  promise(set: Pick<ReplicaSet, "uuid" | "master" | "nodes" | "promise">): DurabilityStatus | null;
+  durability(set: Pick<ReplicaSet, "uuid" | "master" | "nodes" | "promise">): DurabilityStatus | null;
   replication(uuid: string, primary: string): Static<typeof ReplicationView> | null;
 }
 
@@ -86,7 +86,7 @@ export async function queryNodeHealth(
       const summary = mergeBackupStatuses(nodes.flatMap(({ uuid }) => byUuid.get(uuid)?.backup ?? []));
       return summary && { newest_ms: summary.newestMs, late: summary.isAlarm, error: summary.error };
     },
-    promise: ({ uuid: set, master, nodes, promise }) => {
+    durability: ({ uuid: set, master, nodes, promise: durability }) => {
       const report = byUuid.get(master)?.report ?? null;
       const engine = locations.get(master)?.engine;
       if (report === null || engine === undefined) return null;
@@ -101,7 +101,7 @@ export async function queryNodeHealth(
         .flatMap(({ uuid }) => byUuid.get(uuid)?.report ?? [])
         .map((replica) => Math.max(0, progress(position) - progress(replica.position)));
       const least = lags.length === 0 ? null : Math.min(...lags);
-      return { wanted: promise ?? "fast", holds, may_lose: holds === "safe" ? 0 : least, unit, ...atPort };
+      return { wanted: durability ?? "fast", holds, may_lose: holds === "safe" ? 0 : least, unit, ...atPort };
     },
     replication: (uuid, primary) => {
       const links = byUuid.get(uuid)?.report?.replication ?? [];

@@ -132,9 +132,9 @@ const STATUS = "status";
 type Extensions = Omit<Static<typeof ReplicaSetBody>, "replicaset">;
 
 /** Returns the extension fields that a request sets, so that the others keep their stored values. */
-function extensionsOf({ promise, name, ...rest }: Extensions): Extensions {
+function extensionsOf({ promise: durability, name, ...rest }: Extensions): Extensions {
   return {
-    ...(promise !== undefined && { promise }),
+    ...(durability !== undefined && { promise: durability }),
     ...(name !== undefined && { name }),
     ...shardingFieldsIn(rest),
   };

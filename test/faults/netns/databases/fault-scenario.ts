@@ -17,14 +17,14 @@ export async function runFaultScenario(
   random: Prng,
   {
     kinds,
-    promise = "fast",
+    promise: durability = "fast",
     steps,
   }: { readonly kinds: readonly Kind[]; readonly promise?: DurabilityMode; readonly steps: readonly Step[] },
 ): Promise<number> {
   await using world = await DatabaseFaultHarness.create(random);
   try {
-    world.record(`writes are ${promise}`);
-    await world.start({ kinds, promise });
+    world.record(`writes are ${durability}`);
+    await world.start({ kinds, promise: durability });
     await using status = new StatusWatch(world);
     await injectFaults(world, status, steps);
     // The current primary may have missed the last removal of the filler values.

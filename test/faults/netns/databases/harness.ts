@@ -145,7 +145,7 @@ export class DatabaseFaultHarness implements AsyncDisposable {
   }
 
   /** Starts the cluster and resolves once clients are writing to all replica sets. */
-  async start({ kinds = KINDS, promise = "fast" }: DatabaseFaultOptions): Promise<void> {
+  async start({ kinds = KINDS, promise: durability = "fast" }: DatabaseFaultOptions): Promise<void> {
     const { network } = this.#harness;
     for (let number = 1; number <= SIZE; number += 1) {
       const agent = await this.#harness.add();
@@ -164,20 +164,20 @@ export class DatabaseFaultHarness implements AsyncDisposable {
     for (const kind of kinds) {
       const own = databases.filter((database) => database.kind === kind);
       const uuids = await waitForDetection(apiAgent, own);
-      await stageSet(apiAgent, own, uuids, { cfg: CFG[kind], promise });
+      await stageSet(apiAgent, own, uuids, { cfg: CFG[kind], promise: durability });
       const clientFactory = this.#stack.use(await createClientFactory(kind));
       const members = own.map((database, at) => {
         const clients = this.hosts.map((host) => clientFactory.open(host.socketFor(database.address)));
         return { ...database, uuid: uuids[at] ?? "", clients };
       });
       const record = (text: string): void => this.record(text);
-      const atPort = kind === "redis" && promise === "safe";
+      const atPort = kind === "redis" && durability === "safe";
       const ports = atPort
         ? this.hosts.map((host) => clientFactory.openProxy(host.socketFor(portOf(host))))
         : [];
       this.sets.set(
         kind,
-        this.#stack.use(new ReplicaSetLoad(clientFactory, members, { record, promise, ports })),
+        this.#stack.use(new ReplicaSetLoad(clientFactory, members, { record, promise: durability, ports })),
       );
     }
     const applied = await apiAgent.post("/api/v1/version", undefined);
@@ -213,11 +213,11 @@ export class DatabaseFaultHarness implements AsyncDisposable {
     this.record("writes go on");
   }
 
-  async #meetsDurability({ promise, members }: ReplicaSetLoad): Promise<boolean> {
+  async #meetsDurability({ promise: durability, members }: ReplicaSetLoad): Promise<boolean> {
     const { json } = await (this.agents[0] as AgentProcess).get("/api/v1/replicaset/status");
     const { cluster } = (json?.data ?? {}) as Static<typeof ReplicaSetStatus>;
     const uuids = members.map(({ uuid }) => uuid);
-    return cluster.storages.find(({ uuid }) => uuids.includes(uuid))?.promise?.holds === promise;
+    return cluster.storages.find(({ uuid }) => uuids.includes(uuid))?.promise?.holds === durability;
   }
 }
 

@@ -67,7 +67,7 @@ export class ReplicaSetLoad implements AsyncDisposable {
     members: readonly Member[],
     {
       record,
-      promise,
+      promise: durability,
       ports = [],
     }: {
       readonly record: (text: string) => void;
@@ -78,7 +78,7 @@ export class ReplicaSetLoad implements AsyncDisposable {
     this.#clientFactory = clientFactory;
     this.members = members;
     this.#record = record;
-    this.promise = promise;
+    this.promise = durability;
     this.#ports = ports;
   }
 
@@ -145,13 +145,13 @@ export class ReplicaSetLoad implements AsyncDisposable {
     let common: ReadonlyMap<string, string> = new Map();
     let differences = "";
     const isEqual = async (): Promise<boolean> => {
-      const copies = await Promise.all(
+      const replicas = await Promise.all(
         this.members.map(({ clients }, host) => (clients[host] as DatabaseClient).all()),
       );
-      const missing = copies.flatMap((copy, at) =>
+      const missing = replicas.flatMap((copy, at) =>
         copy.type === "done" ? [] : [`${this.members[at]?.name}: ${copy.message}`],
       );
-      const maps = copies.flatMap((copy) =>
+      const maps = replicas.flatMap((copy) =>
         copy.type === "done" ? [new Map(copy.value.filter(([key]) => !key.startsWith(FILLER)))] : [],
       );
       [common = common] = maps;

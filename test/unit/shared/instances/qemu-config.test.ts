@@ -122,7 +122,7 @@ test("cloud-init gets static addresses for bridged NICs and a single default rou
     name: "vm",
     installed: 7,
     params,
-    cards: [on("", 5), on("br0", 6), on("br1", 7)],
+    resolvedNics: [on("", 5), on("br0", 6), on("br1", 7)],
   });
   expect(JSON.parse(files["meta-data"] ?? "")).toEqual({
     "instance-id": "u-7",

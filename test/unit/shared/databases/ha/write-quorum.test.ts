@@ -13,10 +13,10 @@ test("intersectsEveryQuorum requires enough reports to intersect every write quo
 });
 
 test("the write quorum is a majority of the enabled nodes unless configured lower", () => {
-  const of = (promise: "safe" | undefined, off: readonly string[], quorum?: unknown) => {
+  const of = (durability: "safe" | undefined, off: readonly string[], quorum?: unknown) => {
     const uuids = ["a", "b", "c", "d"];
     const nodes = uuids.map((uuid) => ({ uuid, cfg: { replication_synchro_quorum: quorum } }));
-    const set = { promise, nodes: uuids.map((uuid) => ({ uuid, off: off.includes(uuid) })) };
+    const set = { promise: durability, nodes: uuids.map((uuid) => ({ uuid, off: off.includes(uuid) })) };
     return quorumOf({ nodes } as unknown as ConfigVersion, set as ReplicaSet, null);
   };
   expect([

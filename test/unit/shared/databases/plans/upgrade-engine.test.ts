@@ -52,14 +52,14 @@ test.each([
   ["fast", 1, 1, true],
 ] as const)(
   "a %s database of %d replicas, %d reachable, is warned that writes stop: %s",
-  (promise, size, up, warns) => {
+  (durability, size, up, warns) => {
     const uuids = ["a", "b", "c"].slice(0, size);
     const log = withReplicaSet(uuids, { level: 3, engine: "redis" });
     const set = {
       uuid: SET,
       master: "a",
       nodes: uuids.map((uuid) => ({ uuid, off: false })),
-      ...(promise === "safe" && { promise }),
+      ...(durability === "safe" && { promise: durability }),
     };
     const clusterView = clusterViewOf(
       log,

@@ -13,13 +13,13 @@ const NODES = ["a", "b", "c"];
 /** Creates a replica set with a proxy port, plus helpers to change its primary and read its routes. */
 function makeFixture({
   engine = "redis",
-  promise,
+  promise: durability,
   port = 10_000,
   level = 4,
 }: { engine?: EngineKind; promise?: "safe"; port?: number; level?: number } = {}) {
   const log = withReplicaSet(NODES, { level, engine });
   const nodes = NODES.map((uuid, i) => (i === 0 ? { uuid, master: true } : { uuid }));
-  log.must({ type: "replicaset.update", uuid: SET, nodes, port, ...(promise && { promise }) });
+  log.must({ type: "replicaset.update", uuid: SET, nodes, port, ...(durability && { promise: durability }) });
   log.must({ type: "config.apply" });
   const term = () => log.state.masters.get(SET)?.term ?? 0;
   const grant = (node: string) => {
