@@ -3,7 +3,7 @@ import type { ApiDeps, Commands, Jobs, WriteContext } from "./ports.ts";
 import { describeHosts } from "./settings-changes.ts";
 import type { ClusterSettings } from "#agent/ports/settings.ts";
 import { extraLoginsOf } from "#shared/databases/logins.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import { forecast, type HostReports, type Intent } from "#shared/planner/data-loss-forecast.ts";

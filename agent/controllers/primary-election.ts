@@ -15,8 +15,8 @@ import { reasonField } from "#shared/databases/ha/desired-replication-role.ts";
 import { POLL_MS, RETRY_MS, STALL_MS } from "#shared/databases/ha/timing.ts";
 import { nextStep, releaseMsOf } from "#shared/databases/ha/primary-decisions.ts";
 import { supportsWriteQuorum, quorumOf } from "#shared/databases/ha/write-quorum.ts";
-import { nodeLocationsOf, setMembersOf, usedBefore } from "#shared/databases/ha/replica-set-members.ts";
-import type { PrimaryCommand, SetMember } from "#shared/databases/ha/replica-set-view.ts";
+import { nodeLocationsOf, setReplicasOf, usedBefore } from "#shared/databases/ha/set-replicas.ts";
+import type { PrimaryCommand, SetReplica } from "#shared/databases/ha/replica-set-view.ts";
 import { EngineStatusPoller } from "./engine-status-poller.ts";
 import { FailureDetector } from "./failure-detector.ts";
 import { FailoverTracker } from "./failover-lease-tracker.ts";
@@ -43,7 +43,7 @@ interface AppliedSets {
   readonly state: Readonly<RegistryState>;
   readonly members: number;
   readonly applied: ConfigVersion;
-  readonly setMembers: ReadonlyMap<string, readonly SetMember[]>;
+  readonly replicas: ReadonlyMap<string, readonly SetReplica[]>;
   /** Cached uuids of the replica sets and nodes in earlier configurations; null if that history is incomplete. */
   readonly used: ReadonlySet<string> | null;
 }
@@ -76,7 +76,7 @@ export class PrimaryController implements Controller {
     const sets = this.#setsOf(state);
     if (sets === null) return;
     for (const replicaset of this.#trackers.keys())
-      if (!sets.setMembers.has(replicaset)) this.#trackers.delete(replicaset);
+      if (!sets.replicas.has(replicaset)) this.#trackers.delete(replicaset);
     this.#detector.observe(view);
     for (const set of sets.applied.replicaSets) this.#reconcileSet(set, sets, view);
   }
@@ -90,9 +90,9 @@ export class PrimaryController implements Controller {
     this.#leadsSinceMs = null;
   }
 
-  #reconcileSet(set: ReplicaSet, { applied, setMembers, used }: AppliedSets, view: ControllerView): void {
+  #reconcileSet(set: ReplicaSet, { applied, replicas, used }: AppliedSets, view: ControllerView): void {
     const { state, nowMs, alive } = view;
-    const own = setMembers.get(set.uuid) ?? [];
+    const own = replicas.get(set.uuid) ?? [];
     const master = state.masters.get(set.uuid) ?? null;
     if ((own.length === 0 && master === null) || set.source !== undefined) return;
     const mark = master?.term ?? -applied.version;
@@ -139,7 +139,7 @@ export class PrimaryController implements Controller {
       replicaset: set.uuid,
       version: applied.version,
       configuredPrimary: set.master,
-      setMembers: own,
+      replicas: own,
       master,
       vacantMs: nowMs - freeFromMs,
       idleMs: Math.max(0, nowMs - tracker.provenMs - this.#detector.waitMs),
@@ -224,8 +224,8 @@ export class PrimaryController implements Controller {
     const members = state.topicVersions.members;
     const known = this.#sets;
     if (known?.state === state && known.members === members && known.applied === applied) return known;
-    const setMembers = setMembersOf(applied, nodeLocationsOf(state));
-    this.#sets = { state, members, applied, setMembers, used: usedBefore(state, applied) };
+    const replicas = setReplicasOf(applied, nodeLocationsOf(state));
+    this.#sets = { state, members, applied, replicas, used: usedBefore(state, applied) };
     return this.#sets;
   }
 

@@ -7,7 +7,7 @@ import { databaseJobSpec, type DatabaseOrder } from "#shared/databases/plans/pla
 import { scaleSteps } from "#shared/databases/plans/provision-replica-set.ts";
 import { findLostReplicas } from "#shared/databases/plans/lost-replicas.ts";
 import { lockOf } from "#shared/databases/plans/backup-restore-reinitialize.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { jobCommand } from "#shared/jobs/job-spec.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import { ReplacementPace } from "./replacement-pace.ts";

@@ -116,7 +116,7 @@ export interface Transport {
   dropIfUnresponsive(peer: MemberId): void;
   onPeer(listener: (event: PeerEvent) => void): Disposable;
   /** Sets the cluster's members. Other peers can use only the join protocol. */
-  setMembers(members: readonly PeerAddresses[]): void;
+  replicas(members: readonly PeerAddresses[]): void;
   /** Sets the members to stay connected to; null, the default, means all. Other members may still dial in. */
   setLinks(peers: ReadonlySet<MemberId> | null): void;
   /** Sets the cluster identity, or null for none. The handshake rejects other clusters and incarnations. */

@@ -34,9 +34,9 @@ const MEMBER_UPDATE_INTERVAL_MS = 250;
 interface Deps {
   readonly registry: OwnedRegistry;
   readonly clock: Clock;
-  readonly transport: Pick<Transport, "self" | "setCluster" | "setMembers" | "dropIfUnresponsive">;
+  readonly transport: Pick<Transport, "self" | "setCluster" | "replicas" | "dropIfUnresponsive">;
   readonly membership: Pick<Membership, "view" | "onChange"> & {
-    setMembers(members: readonly { peer: MemberId; name: string }[], voters: readonly MemberId[]): void;
+    replicas(members: readonly { peer: MemberId; name: string }[], voters: readonly MemberId[]): void;
   };
 }
 
@@ -132,8 +132,8 @@ export class Cluster implements ClusterRuntime, Disposable {
     this.#lingering.clear();
     await this.#deps.registry.forget();
     this.#deps.transport.setCluster(null);
-    this.#deps.transport.setMembers([]);
-    this.#deps.membership.setMembers([], []);
+    this.#deps.transport.replicas([]);
+    this.#deps.membership.replicas([], []);
   }
 
   [Symbol.dispose](): void {
@@ -173,17 +173,17 @@ export class Cluster implements ClusterRuntime, Disposable {
     // contacts are used instead.
     const { state } = registry;
     if (state.members.has(transport.self) || state.tombstones.has(transport.self)) {
-      membership.setMembers(
+      membership.replicas(
         members.map(({ peer, name }) => ({ peer, name })),
         this.#voters,
       );
     } else {
-      membership.setMembers(
+      membership.replicas(
         [],
         identity.contacts.map(({ peer }) => peer),
       );
     }
-    transport.setMembers([...known.values(), ...this.#lingering.values()]);
+    transport.replicas([...known.values(), ...this.#lingering.values()]);
   }
 
   async #linger(peer: MemberId, addresses: PeerAddresses): Promise<void> {
@@ -191,7 +191,7 @@ export class Cluster implements ClusterRuntime, Disposable {
     await this.#deps.clock.sleep(LINGER_MS);
     if (this.#lingering.get(peer) !== addresses) return;
     this.#lingering.delete(peer);
-    this.#deps.transport.setMembers([...this.#knownPeers.values(), ...this.#lingering.values()]);
+    this.#deps.transport.replicas([...this.#knownPeers.values(), ...this.#lingering.values()]);
   }
 
   #reportedAddresses(peer: MemberId): readonly string[] {

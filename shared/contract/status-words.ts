@@ -63,14 +63,17 @@ export function shownGroupStatus(
   return { word: status === "active" && running >= size ? "running" : "degraded", reason };
 }
 
-type GroupMember = Pick<ScalingGroupDetail["instances"][number], "status" | "reason" | "observed">;
+type GroupInstance = Pick<ScalingGroupDetail["instances"][number], "status" | "reason" | "observed">;
 
 /** A group's instance has its own status, except that the group decides whether it is ready. */
-export function shownMemberStatus(member: GroupMember): ShownStatus {
-  return { word: memberWord(member), reason: plainReason(member.reason) || (member.observed?.problem ?? "") };
+export function shownGroupInstanceStatus(instance: GroupInstance): ShownStatus {
+  return {
+    word: instanceWord(instance),
+    reason: plainReason(instance.reason) || (instance.observed?.problem ?? ""),
+  };
 }
 
-function memberWord({ status, observed }: GroupMember): string {
+function instanceWord({ status, observed }: GroupInstance): string {
   if (status === "unknown") return status;
   const own = observed && instanceStatusWord(observed);
   if (own !== undefined && own !== "running" && own !== "starting") return own;

@@ -3,7 +3,7 @@ import type { EngineReport } from "#shared/model/engine-status.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { nodeLocationsOf } from "./ha/replica-set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { PORT_BLOCKED } from "./ha/step-data-path.ts";
 import { ACK_AGE_S_MAX } from "./ha/timing.ts";
 import { quorumOf, supportsWriteQuorum } from "./ha/write-quorum.ts";

@@ -1,7 +1,7 @@
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { nodeLocationsOf } from "./ha/replica-set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { Source } from "./desired-state.ts";

@@ -21,7 +21,7 @@ import {
   REINITIALIZE_TASK,
   RESTORE_TASK,
 } from "#shared/databases/plans/backup-restore-reinitialize.ts";
-import { hasNoHost, type NodeLocation } from "#shared/databases/ha/replica-set-members.ts";
+import { hasNoHost, type NodeLocation } from "#shared/databases/ha/set-replicas.ts";
 import { UPGRADE_TASK, type ReplicaUpgradeParams } from "#shared/databases/plans/upgrade-engine.ts";
 import { keepsDirectWrites } from "#shared/registry/queries/direct-writes.ts";
 import {
@@ -54,7 +54,7 @@ export function taskLosses(
 ): Loss[] {
   const hasBackup = steps.some(({ work }) => work === BACKUP_TASK);
   const byTask: Readonly<Record<string, (params: Params) => Loss[]>> = {
-    [JOIN_TASK]: (params) => membershipLosses(facts, params as JoinTaskParams, hasBackup),
+    [JOIN_TASK]: (params) => replicaLosses(facts, params as JoinTaskParams, hasBackup),
     [CHANGE_TASK]: (params) => changeLosses(facts, params as SetChange),
     [UPGRADE_TASK]: (params) => upgradeLosses(facts, params as ReplicaUpgradeParams),
     [RESTORE_TASK]: (params) => restoreLosses(facts, params),
@@ -222,7 +222,7 @@ function accessLosses(
   return texts.flatMap((text) => (text === false ? [] : requestedLoss("writes", text)));
 }
 
-function membershipLosses(
+function replicaLosses(
   facts: DatabaseFacts,
   { replicaset, nodes }: JoinTaskParams,
   hasBackup: boolean,

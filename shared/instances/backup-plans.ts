@@ -83,14 +83,14 @@ export function scheduledBackups(
  * Selects the expired backups of an instance that its scaling group has replaced or removed, including the newest. Each
  * release of a group would otherwise leave backups forever. Those of a deleted group stay.
  */
-export function expiredOfFormerMember(
+export function expiredOfFormerInstance(
   state: State,
   series: readonly InstanceBackup[],
   beforeMs: number,
 ): readonly string[] {
-  const isFormerMember = ({ instance, group = "" }: InstanceBackup): boolean =>
+  const isFormerInstance = ({ instance, group = "" }: InstanceBackup): boolean =>
     state.scalingGroups.has(group) && !state.instances.has(instance);
-  if (!series.every(isFormerMember)) return [];
+  if (!series.every(isFormerInstance)) return [];
   return series.flatMap((one) => (one.at < beforeMs && ownerOfBackup(state, one) === "own" ? one.id : []));
 }
 

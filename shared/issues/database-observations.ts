@@ -1,5 +1,5 @@
 import { withoutForceAdvice } from "#shared/databases/ha/blocked-election-message.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { cliNameOrId } from "#shared/lib/human-readable-format.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";

@@ -15,7 +15,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { EXITED, hasIssue, type IssueObservation } from "./issue-tracking.ts";
 import { REGISTRY_AGE_MS_MAX } from "./rule-types.ts";
 import { isLoading, whyNotReady } from "#shared/databases/ha/readiness.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { holdsData } from "#shared/databases/ha/replica-set-view.ts";
 
 // Detects a host's own issues.

@@ -1,4 +1,4 @@
-import { hasNoHost, nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { hasNoHost, nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { cliNameOrId, formatNameList, shellQuote } from "#shared/lib/human-readable-format.ts";
 import { filesOf } from "#shared/model/images.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";

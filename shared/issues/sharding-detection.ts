@@ -1,4 +1,4 @@
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { bucketsHeld, whyNotReady, type ObservedShard } from "#shared/databases/sharding/bucket-placement.ts";
 import {
   asksForVshard,

@@ -1,4 +1,4 @@
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { asksForVshard } from "#shared/databases/sharding/status-view.ts";
 import { formatNameList, shellQuote } from "#shared/lib/human-readable-format.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";

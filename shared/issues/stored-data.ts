@@ -1,4 +1,4 @@
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { oneOffOwnerOf } from "#shared/model/before-release.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import type { MemberId } from "#shared/lib/ids.ts";

@@ -14,10 +14,10 @@ export interface PositionComparator {
 /** Tarantool positions: a vector clock of changes per set member. Member 0 counts unreplicated changes. */
 export const VCLOCK_COMPARATOR: PositionComparator = {
   reaches: (position, target) => {
-    const has = new Map(changesByMember(position));
-    return changesByMember(target).every(([member, changes]) => (has.get(member) ?? 0) >= changes);
+    const has = new Map(changesByReplica(position));
+    return changesByReplica(target).every(([replica, changes]) => (has.get(replica) ?? 0) >= changes);
   },
-  progress: (position) => changesByMember(position).reduce((sum, [, changes]) => sum + changes, 0),
+  progress: (position) => changesByReplica(position).reduce((sum, [, changes]) => sum + changes, 0),
   survivesCrash: true,
 };
 
@@ -41,11 +41,11 @@ export const OFFSET_COMPARATOR: PositionComparator = {
   survivesCrash: false,
 };
 
-function changesByMember(position: Position): [member: string, changes: number][] {
+function changesByReplica(position: Position): [member: string, changes: number][] {
   const clock = tryParseJson(position);
   if (typeof clock !== "object" || clock === null) return [];
-  return Object.entries(clock).flatMap(([member, changes]: [string, unknown]) =>
-    member !== "0" && typeof changes === "number" ? [[member, changes]] : [],
+  return Object.entries(clock).flatMap(([replica, changes]: [string, unknown]) =>
+    replica !== "0" && typeof changes === "number" ? [[replica, changes]] : [],
   );
 }
 

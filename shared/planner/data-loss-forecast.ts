@@ -6,7 +6,7 @@ import {
   type DatabaseFacts,
   type DatabaseReports,
 } from "#shared/databases/data-loss-warnings.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import type { Refusal } from "#shared/errors/kinds.ts";
 import {
   instanceDepartureLosses,

@@ -31,7 +31,7 @@ import {
 } from "#shared/scaling-groups/plans/cluster-actions.ts";
 import {
   checkNodePlan,
-  createMemberPlan,
+  createNodeInGroupPlan,
   createNodePlan,
   deleteNodePlan,
   operateNodePlan,
@@ -215,7 +215,9 @@ const KINDS = {
     name: () => "NODE_CREATE",
     isConcurrent: true,
     planForCluster: (context, cluster, { profile: id, ...node }) =>
-      withProfile(context, id, (found) => createMemberPlan(context, cluster, { ...node, profile: found })),
+      withProfile(context, id, (found) =>
+        createNodeInGroupPlan(context, cluster, { ...node, profile: found }),
+      ),
   }),
   delete_node: nodeKind({
     body: Type.Object({ node: Uuid, isForced: Type.Boolean() }),

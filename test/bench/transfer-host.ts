@@ -98,7 +98,7 @@ const COPIES = {
 
 limitHeapGrowth();
 transport.setCluster(CLUSTER);
-transport.setMembers([{ peer: other.peer, meshAddrs: [`/ip4/127.0.0.1/tcp/${other.meshPort}`] }]);
+transport.replicas([{ peer: other.peer, meshAddrs: [`/ip4/127.0.0.1/tcp/${other.meshPort}`] }]);
 await until(() => transport.connected().length > 0);
 process.on("message", (copy: Copy) => void COPIES[copy]().then(() => process.send?.("done")));
 process.on("disconnect", () => process.exit());

@@ -34,7 +34,7 @@ export function Databases() {
           return (
             <>
               <div class="tiles">
-                {sets.map(([id, replicas]) => id !== null && <Tile key={id} id={id} copies={replicas} />)}
+                {sets.map(([id, replicas]) => id !== null && <Tile key={id} id={id} replicas={replicas} />)}
               </div>
               {unassigned > 0 && (
                 <p class="note quiet">
@@ -51,7 +51,7 @@ export function Databases() {
   );
 }
 
-function Tile({ id, copies: replicas }: { readonly id: string; readonly copies: readonly DatabaseNode[] }) {
+function Tile({ id, replicas }: { readonly id: string; readonly replicas: readonly DatabaseNode[] }) {
   const primary = replicas.find(({ takes_writes }) => takes_writes === true);
   const { called, name, engine = "", version } = primary ?? replicas[0] ?? {};
   const isHealthy = replicas.every(({ takes_writes, error }) => takes_writes !== null && error === null);

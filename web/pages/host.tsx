@@ -24,10 +24,10 @@ export function Host({ name }: { readonly name: string }) {
   const host = useSnapshot().hosts.find((one) => one.name === name);
   if (host === undefined)
     return <Page title={name} under={PARENT_PAGE} about="The cluster has no host with this name." />;
-  return <Member host={host} />;
+  return <HostDetails host={host} />;
 }
 
-function Member({ host }: { readonly host: LiveHost }) {
+function HostDetails({ host }: { readonly host: LiveHost }) {
   const { name, role, address, zone } = host;
   const { issues, host: servingHost } = useSnapshot();
   const query = useWatched(nativeRequest("GET /hosts/:name", { name }));

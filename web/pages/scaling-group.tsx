@@ -1,5 +1,5 @@
 import { nativeRequest } from "#shared/contract/native-request.ts";
-import { shownGroupStatus, shownMemberStatus } from "#shared/contract/status-words.ts";
+import { shownGroupStatus, shownGroupInstanceStatus } from "#shared/contract/status-words.ts";
 import { linkTo } from "#web/data/hash-route.ts";
 import { useWatched } from "#web/data/query-hooks.ts";
 import { capitalize, count } from "#web/data/formatting.ts";
@@ -95,7 +95,7 @@ export function ScalingGroup({ id }: { readonly id: string }) {
                 {cluster.instances.length === 0 && <p class="muted">No instances.</p>}
                 <ul class="list">
                   {cluster.instances.map((node) => (
-                    <Member key={node.instance ?? node.name} {...node} />
+                    <GroupInstance key={node.instance ?? node.name} {...node} />
                   ))}
                 </ul>
               </Card>
@@ -125,10 +125,10 @@ export function ScalingGroup({ id }: { readonly id: string }) {
   );
 }
 
-function Member(member: ScalingGroupDetail["instances"][number]) {
-  const { instance, image, address, host } = member;
-  const { name } = member.observed ?? member;
-  const { word, reason } = shownMemberStatus(member);
+function GroupInstance(node: ScalingGroupDetail["instances"][number]) {
+  const { instance, image, address, host } = node;
+  const { name } = node.observed ?? node;
+  const { word, reason } = shownGroupInstanceStatus(node);
   return (
     <Item
       title={instance === null ? name : <a href={linkTo("instances", instance)}>{name}</a>}

@@ -22,7 +22,7 @@ import {
   reinitializeJobSpec,
   restoreJobSpec,
 } from "#shared/databases/plans/backup-restore-reinitialize.ts";
-import { hasNoHost, nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { hasNoHost, nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { databaseJobSpec } from "#shared/databases/plans/plan-dispatch.ts";
 
 import { READ_CLUSTER, WRITE, defineRoutes, OPERATE } from "./route-access.ts";
@@ -155,7 +155,7 @@ async function restoreInPlace(
 ): Promise<JobSpec> {
   const { registry } = queries;
   const node = resolvePrimary(queries, text);
-  const peer = activeSetMembers(registry, node).find(({ uuid }) => uuid === node)?.peer;
+  const peer = activeSetReplicas(registry, node).find(({ uuid }) => uuid === node)?.peer;
   const set = setOf(registry, node);
   if (peer === undefined || set === undefined)
     throw new AppError("not_found", { what: `a replica set with the database ${node}` });
@@ -226,15 +226,15 @@ export async function backupJobOnBestNode(queries: Queries, node: string): Promi
 
 /** Chooses a healthy replica of a node's set, or else the primary, on a host that takes backups if possible. Rejects with `not_found`. */
 async function bestNodeToDump({ registry, engines, membership }: Queries, node: string) {
-  const members = activeSetMembers(registry, node);
-  const statuses = await engines?.of(members.map(({ peer }) => peer));
-  const rankOf = ({ peer, uuid }: (typeof members)[number]): number => {
+  const replicas = activeSetReplicas(registry, node);
+  const statuses = await engines?.of(replicas.map(({ peer }) => peer));
+  const rankOf = ({ peer, uuid }: (typeof replicas)[number]): number => {
     const status = statuses?.get(peer)?.find((one) => one.uuid === uuid);
     if (status === undefined || status.report === null) return 4;
     if (membership.view(peer).report?.settings?.disabled?.includes(BACKUPS_FEATURE) === true) return 2;
     return status.error === null && !isSyncing(status.report) ? Number(status.report.takesWrites) : 3;
   };
-  const [best] = members.toSorted((a, b) => rankOf(a) - rankOf(b));
+  const [best] = replicas.toSorted((a, b) => rankOf(a) - rankOf(b));
   if (best === undefined)
     throw new AppError("not_found", { what: `a replica set with the database ${node}` });
   return best;
@@ -263,12 +263,12 @@ function resolvePrimary({ registry, membership }: Queries, text: string): string
   const set = setOf(registry, text);
   if (set === undefined || set.nodes.some(({ uuid }) => uuid === text)) return text;
   const primary = registry.masters.get(set.uuid)?.node ?? set.master;
-  const placed = activeSetMembers(registry, text);
+  const placed = activeSetReplicas(registry, text);
   if (placed.some(({ uuid }) => uuid === primary)) return primary;
   return (placed.find(({ peer }) => membership.isAlive(peer)) ?? placed[0])?.uuid ?? primary;
 }
 
-function activeSetMembers(registry: Queries["registry"], node: string) {
+function activeSetReplicas(registry: Queries["registry"], node: string) {
   const locations = nodeLocationsOf(registry);
   return (setOf(registry, node)?.nodes ?? []).flatMap(({ uuid, off }) => {
     const peer = locations.get(uuid)?.peer;

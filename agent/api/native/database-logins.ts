@@ -2,7 +2,7 @@ import type { FastifyReply, FastifyRequest } from "fastify";
 
 import { writeContext } from "#agent/api/http/caller-context.ts";
 import { randomPassword } from "#agent/lib/random-password.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { extraLoginsAfter, loginOf, type LoginChange } from "#shared/databases/logins.ts";
 import { databaseJobSpec } from "#shared/databases/plans/plan-dispatch.ts";
 import { AppError } from "#shared/errors/app-error.ts";

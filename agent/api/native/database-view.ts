@@ -3,7 +3,7 @@ import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import { failoverGapOf, whyNotWritable } from "#shared/databases/availability.ts";
 import { mergeBackupStatuses } from "#shared/databases/backup-policy.ts";
 import { supportsWriteQuorum } from "#shared/databases/ha/write-quorum.ts";
-import { nodeLocationsOf, priorityOf } from "#shared/databases/ha/replica-set-members.ts";
+import { nodeLocationsOf, priorityOf } from "#shared/databases/ha/set-replicas.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { isStreaming, type EngineReport, type EngineStatus } from "#shared/model/engine-status.ts";

@@ -32,7 +32,7 @@ import {
 } from "#shared/contract/native-request.ts";
 import { policiesWith, type Policies } from "#shared/contract/scaling-group-policies.ts";
 import type { ScalingGroupDetail } from "#shared/contract/scaling-groups.ts";
-import { shownGroupStatus, shownMemberStatus } from "#shared/contract/status-words.ts";
+import { shownGroupStatus, shownGroupInstanceStatus } from "#shared/contract/status-words.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import { isRecord } from "#shared/lib/json.ts";
@@ -303,7 +303,7 @@ async function show(target: Target, text: string, options: ConnectionOptions): P
     ...(addresses.length === 0 ? [] : [["load balancers", formatNameList(addresses)]]),
   ]);
   const rows = instances.map((one) => {
-    const { word, reason } = shownMemberStatus(one);
+    const { word, reason } = shownGroupInstanceStatus(one);
     const cells = [one.image, one.host, one.address].map((cell) => cell ?? "-");
     return [one.observed?.name ?? one.name, word, ...cells, reason];
   });

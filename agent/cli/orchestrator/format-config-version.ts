@@ -22,15 +22,15 @@ function rowsOf({
   routers,
 }: ConfigurationVersion): readonly (readonly string[])[] {
   const zoneNames = new Map(zones.map(({ id, name }) => [id, name]));
-  const setMembers = Object.entries(replicasets).flatMap(([set, replicas]) =>
+  const replicas = Object.entries(replicasets).flatMap(([set, replicas]) =>
     Object.entries(replicas).map(([uuid, { master, off }]) => {
       const role = master ? "primary" : off ? "off" : "replica";
       return { set, uuid, role };
     }),
   );
-  const memberUuids = new Set(setMembers.map(({ uuid }) => uuid));
-  const others = Object.keys(nodes).filter((uuid) => !memberUuids.has(uuid));
-  return [...setMembers, ...others.map((uuid) => ({ set: "-", uuid, role: null }))].flatMap(
+  const replicaUuids = new Set(replicas.map(({ uuid }) => uuid));
+  const others = Object.keys(nodes).filter((uuid) => !replicaUuids.has(uuid));
+  return [...replicas, ...others.map((uuid) => ({ set: "-", uuid, role: null }))].flatMap(
     ({ set, uuid, role }) => {
       const node = nodes[uuid];
       if (node === undefined) return [];

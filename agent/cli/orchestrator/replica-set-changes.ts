@@ -132,10 +132,10 @@ export function replicaSetChangeCommands(sets: Command): void {
     ),
   ).action(async (text: string, settings: readonly string[], options: ConnectionOptions & CfgFlags) => {
     const found = await loadTopology(options);
-    const members = Object.keys(found.sets[await findSet(found, text)] ?? {});
+    const replicas = Object.keys(found.sets[await findSet(found, text)] ?? {});
     const change = await parseCfgChange(settings, options);
     const cfgs: [Node, Readonly<Record<string, unknown>>][] = [];
-    for (const uuid of members)
+    for (const uuid of replicas)
       cfgs.push([findNode(found.nodes, uuid), await changeCfg(found.target, uuid, change)]);
     const byUuid = Object.fromEntries(cfgs.map(([{ uuid }, cfg]) => [uuid, cfg]));
     print(options, byUuid, () => {

@@ -93,7 +93,7 @@ export class FactsExchange {
     this.#stopped = true;
   }
 
-  setMembers(members: ReadonlySet<MemberId>): void {
+  replicas(members: ReadonlySet<MemberId>): void {
     this.#members = members;
     for (const peer of this.#reports.keys()) {
       if (members.has(peer) || peer === this.#deps.transport.self) continue;

@@ -126,7 +126,7 @@ export class MembershipDriver implements Membership {
    * Sets the members and voters from the registry; other peers are neither probed nor accepted. Until the registry
    * arrives, `members` is empty and `voters` lists the peers to fetch it from.
    */
-  setMembers(
+  replicas(
     members: readonly { readonly peer: MemberId; readonly name: string }[],
     voters: readonly MemberId[] = [],
   ): void {
@@ -143,7 +143,7 @@ export class MembershipDriver implements Membership {
         : null;
     this.#step({ type: "members", peers: [...peers], voters });
     this.#updateLinks(nowMs);
-    this.#facts.setMembers(peers);
+    this.#facts.replicas(peers);
     this.#roundTrips.retainOnly(peers);
     this.#clockSkew.retainOnly(peers);
     for (const peer of this.#deps.transport.connected()) {

@@ -213,7 +213,7 @@ export class Mesh implements Transport, JoinTransport {
     return { [Symbol.dispose]: () => void this.#listeners.delete(listener) };
   }
 
-  setMembers(members: readonly PeerAddresses[]): void {
+  replicas(members: readonly PeerAddresses[]): void {
     const desired = new Map(members.map((member) => [member.peer, member.meshAddrs]));
     desired.delete(this.self);
     for (const [id, peer] of this.#peers) {

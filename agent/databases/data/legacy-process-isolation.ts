@@ -5,7 +5,7 @@ import { Loop } from "#agent/lib/clock/loop.ts";
 import type { EngineStatus } from "#shared/model/engine-status.ts";
 import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import { nextToIsolate } from "#shared/databases/plans/legacy-process-isolation.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 
 const CHECK_INTERVAL_MS = 2000;
 /** Check interval when no database process needs a restart in isolation before the agent's next start. */

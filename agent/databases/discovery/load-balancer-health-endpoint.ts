@@ -13,7 +13,7 @@ import {
   type HealthResponse,
   type LocalDatabaseStatus,
 } from "#shared/databases/load-balancer-health-responses.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { HEALTH_CONNECTIONS_MAX } from "#shared/lib/limits.ts";

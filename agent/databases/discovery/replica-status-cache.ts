@@ -1,7 +1,7 @@
 import type { Clock } from "#agent/ports/clock.ts";
 import type { EngineReports } from "#agent/ports/database-engines.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import type { EngineStatus } from "#shared/model/engine-status.ts";

@@ -4,13 +4,13 @@ import { currentGenerationReport } from "#shared/databases/ha/data-position.ts";
 import { nodeDisplayName } from "#shared/databases/node-display-name.ts";
 import { rank, whyExcluded, whyIneligible } from "#shared/databases/ha/promotion-candidates.ts";
 import { RETRY_MS } from "#shared/databases/ha/timing.ts";
-import { appliedSetMembers } from "#shared/databases/ha/replica-set-members.ts";
+import { appliedSetReplicas } from "#shared/databases/ha/set-replicas.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EngineRelease, EngineReport, EngineStatus } from "#shared/model/engine-status.ts";
 import { appliedConfiguration, indexOfVersion } from "#shared/registry/queries/database-config.ts";
 import { detectedNode } from "#shared/registry/queries/database-nodes.ts";
 import type { MeshEngineReports } from "#agent/databases/status-rpc.ts";
-import type { SetMember } from "#shared/databases/ha/replica-set-view.ts";
+import type { SetReplica } from "#shared/databases/ha/replica-set-view.ts";
 import { findUnrelatedReplicas } from "./unrelated-replicas.ts";
 
 export const DUPLICATE_UUID_HINT =
@@ -87,13 +87,13 @@ export async function awaitSuccessor(
   { replicaset, primary, to, returnsAs, waitMs, signal }: Handover,
 ): Promise<readonly { readonly node: string; readonly obstacle: ReturnType<typeof whyIneligible> }[]> {
   const untilMs = clock.monotonicMs() + waitMs;
-  const set = appliedSetMembers(registry.state, replicaset);
-  const isTarget = (one: SetMember): boolean => to?.includes(one.node) ?? whyExcluded(one) === null;
-  const members = set.setMembers.filter(({ node }) => node !== primary.node);
+  const set = appliedSetReplicas(registry.state, replicaset);
+  const isTarget = (one: SetReplica): boolean => to?.includes(one.node) ?? whyExcluded(one) === null;
+  const others = set.replicas.filter(({ node }) => node !== primary.node);
   const returning = returnsAs === undefined ? [] : [{ report: returnsAs }];
   for (;;) {
     const replicas = await Promise.all(
-      members.map(async (one) => ({ ...one, report: await reportOf(one.node) })),
+      others.map(async (one) => ({ ...one, report: await reportOf(one.node) })),
     );
     const choices = rank(replicas.filter(isTarget), set, primary.node).map((one) => ({
       node: one.node,

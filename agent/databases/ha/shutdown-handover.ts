@@ -7,7 +7,7 @@ import {
   type Held,
 } from "#shared/databases/ha/desired-replication-role.ts";
 import { whyExcluded } from "#shared/databases/ha/promotion-candidates.ts";
-import { appliedSetMembers } from "#shared/databases/ha/replica-set-members.ts";
+import { appliedSetReplicas } from "#shared/databases/ha/set-replicas.ts";
 import { ACTION_MS, REPORT_MS, RETRY_MS } from "#shared/databases/ha/timing.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
@@ -41,8 +41,8 @@ export async function handOverForShutdown(
     const role = primaryRoleOf(registry.state, node, self);
     const record = registry.state.masters.get(first.replicaset);
     if (record === undefined) return;
-    const to = appliedSetMembers(registry.state, record.replicaset)
-      .setMembers.filter((one) => one.peer !== null && isStaying(one.peer) && whyExcluded(one) === null)
+    const to = appliedSetReplicas(registry.state, record.replicaset)
+      .replicas.filter((one) => one.peer !== null && isStaying(one.peer) && whyExcluded(one) === null)
       .map((one) => one.node);
     const hasSuccessor = record.node !== null && record.writer?.term === record.term;
     if (to.length === 0 || (role.type === "none" && hasSuccessor)) return;

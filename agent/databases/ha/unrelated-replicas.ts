@@ -1,6 +1,6 @@
 import type { EngineReports } from "#agent/ports/database-engines.ts";
 import { firstPrimary } from "#shared/databases/ha/initial-primary.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 

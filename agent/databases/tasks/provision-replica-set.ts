@@ -73,7 +73,7 @@ export class ReplicaSetCreator {
     };
     // The primary recorded in the registry keeps its role if it stays in the set.
     const primary = nodes.some(({ uuid }) => uuid === before?.master) ? before?.master : nodes[0]?.uuid;
-    const members = nodes.map(({ uuid }) => ({
+    const replicas = nodes.map(({ uuid }) => ({
       uuid,
       master: uuid === primary,
       off: before?.nodes.some((one) => one.uuid === uuid && one.off) ?? false,
@@ -81,8 +81,8 @@ export class ReplicaSetCreator {
     const isSame = before?.nodes.map(({ uuid }) => uuid).join() === nodes.map(({ uuid }) => uuid).join();
     if (nodes.length === 0) {
       if (before !== undefined) commands.push({ type: "replicaset.delete", uuid: replicaset });
-    } else if (before === undefined) commands.push({ type: "replicaset.create", ...all, nodes: members });
-    else if (!isSame) commands.push({ type: "replicaset.update", ...all, nodes: members });
+    } else if (before === undefined) commands.push({ type: "replicaset.create", ...all, nodes: replicas });
+    else if (!isSame) commands.push({ type: "replicaset.update", ...all, nodes: replicas });
     const applied = appliedConfiguration(this.#deps.registry.state)?.replicaSets ?? [];
     const former = applied.find(({ uuid }) => uuid === replicaset)?.nodes.map(({ uuid }) => uuid) ?? [];
     if (former.join() !== nodes.map(({ uuid }) => uuid).join())

@@ -12,7 +12,7 @@ import { errorMessage } from "#shared/lib/error-message.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import { waitForRegistry } from "./wait-for-registry.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 
 interface Parts {
   readonly registry: Pick<Registry, "state" | "submit" | "watch">;

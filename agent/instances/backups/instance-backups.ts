@@ -18,7 +18,7 @@ import type { FileTransport } from "#agent/ports/mesh-transport.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import {
   DELETE_BACKUP_TASK,
-  expiredOfFormerMember,
+  expiredOfFormerInstance,
   RESTORE_TASK,
   scheduledBackups,
   SNAPSHOT_TASK,
@@ -202,7 +202,7 @@ export class InstanceBackups implements AsyncDisposable {
       await prune(deps, { keepMs, list: async () => backups }, 0, signal);
       await removeBackups(
         deps,
-        expiredOfFormerMember(registry.state, backups, deps.clock.now() - keepMs),
+        expiredOfFormerInstance(registry.state, backups, deps.clock.now() - keepMs),
         signal,
       );
     }

@@ -1,4 +1,4 @@
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { reportingNodes } from "#shared/databases/sharding/status-view.ts";
 import { isResponding } from "#shared/issues/rule-types.ts";
 import { detectShardingIssues } from "#shared/issues/sharding-detection.ts";

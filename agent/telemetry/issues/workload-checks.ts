@@ -5,7 +5,7 @@ import type { LostImageFile } from "#agent/ports/images.ts";
 import type { LocalInstances } from "#agent/ports/instances.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { holdsData } from "#shared/databases/ha/replica-set-view.ts";
 import type { IssueObservation } from "#shared/issues/issue-tracking.ts";
 import {

@@ -1,4 +1,4 @@
-import { nodeLocationsOf, priorityOf } from "#shared/databases/ha/replica-set-members.ts";
+import { nodeLocationsOf, priorityOf } from "#shared/databases/ha/set-replicas.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";

@@ -1,4 +1,4 @@
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";

@@ -5,7 +5,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { predatesRestore } from "./data-position.ts";
 import { nodeDisplayName } from "#shared/databases/node-display-name.ts";
 import { supportsWriteQuorum, quorumOf } from "./write-quorum.ts";
-import { nodeLocationsOf } from "./replica-set-members.ts";
+import { nodeLocationsOf } from "./set-replicas.ts";
 
 interface OwnData {
   readonly dataBytes?: number | undefined;

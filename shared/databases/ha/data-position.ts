@@ -7,12 +7,12 @@ import {
   UNWRITTEN_BYTES,
 } from "#shared/model/replication-positions.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
-import { compareRanks, type SetMember } from "./replica-set-view.ts";
+import { compareRanks, type SetReplica } from "./replica-set-view.ts";
 
 // A replica's data is a prefix of the log that the primary of some term wrote, and that primary started with all that
 // was acknowledged before. So term and offset order any two replicas, as in Raft.
 
-type Reported = SetMember & { readonly report: EngineReport };
+type Reported = SetReplica & { readonly report: EngineReport };
 
 export interface DataPosition {
   /** The term of the last primary whose data the replica has. A lower bound unless `isTermExact`. */

@@ -21,7 +21,7 @@ export interface Assignment {
   readonly replicaset: string;
   /** The current or most recent primary, which may not accept writes yet. Null if none was ever chosen. */
   readonly master: string | null;
-  /** The other replicating members. */
+  /** The other serving replicas. */
   readonly others: readonly string[];
   readonly isOff: boolean;
   /** `Readiness.quorum`, which the desired state enforces. */

@@ -10,10 +10,10 @@ import {
   isNamedByOperator,
   isUp,
   canBecomePrimary,
-  setMemberOf,
+  setReplicaOf,
   type PrimaryCommand,
   type PrimaryStep,
-  type SetMember,
+  type SetReplica,
   type SetView,
 } from "./replica-set-view.ts";
 import { ACTION_MS, BACKOFF_MS, LOAD_MS, REPORT_MS, RETURN_MS, STABLE_MS } from "./timing.ts";
@@ -25,17 +25,17 @@ type Candidate = Positioned & { readonly isCaughtUp: boolean };
 
 /** Returns the next election step for a replica set that has no primary. */
 export function electPrimary(view: SetView): PrimaryStep {
-  const { master, setMembers } = view;
-  const unreported = setMembers.filter((member) => lacksReport(view, member));
-  const queryAll = { type: "ask", nodes: setMembers.map(({ node }) => node) } as const;
+  const { master, replicas } = view;
+  const unreported = replicas.filter((replica) => lacksReport(view, replica));
+  const queryAll = { type: "ask", nodes: replicas.map(({ node }) => node) } as const;
   const queryUnreported: PrimaryStep = { type: "ask", nodes: unreported.map(({ node }) => node) };
-  const isExpected = (awaited: readonly SetMember[]): boolean =>
-    view.vacantMs < REPORT_MS && awaited.some((member) => isAwaited(view, member));
+  const isExpected = (awaited: readonly SetReplica[]): boolean =>
+    view.vacantMs < REPORT_MS && awaited.some((replica) => isAwaited(view, replica));
   if (hasActiveFailsafeLease(view)) return queryAll;
   if (mayGetFailsafeLease(view)) return { ...queryAll, isUrgent: true };
   if (master?.begun !== true)
     return isExpected(unreported) ? queryUnreported : electFirstPrimary(view, unreported, queryUnreported);
-  if (isExpected(unreported.filter((member) => isFailoverCandidate(view, master, member))))
+  if (isExpected(unreported.filter((replica) => isFailoverCandidate(view, master, replica))))
     return queryUnreported;
   if (!view.failover && waitsForFormer(view, master)) return queryUnreported;
   // A primary behind a blocked port is better than none.
@@ -58,7 +58,7 @@ export function electPrimary(view: SetView): PrimaryStep {
 function electSuccessor(
   view: SetView,
   primary: Primary,
-  unreported: readonly SetMember[],
+  unreported: readonly SetReplica[],
   blocked: readonly string[],
 ): PrimaryCommand | null {
   const { vacantMs, quorum } = view;
@@ -66,14 +66,14 @@ function electSuccessor(
   const witnesses = candidatesOf(view, primary);
   const all = witnesses.filter(({ node, report }) => report.stuck !== true && !blocked.includes(node));
   const formerReport = view.reportOf(primary.former ?? "");
-  const mayHaveData = view.setMembers.filter((member) => {
-    const report = view.reportOf(member.node);
-    return report === null || unreported.includes(member) || holdsData(report, member.engine);
+  const mayHaveData = view.replicas.filter((replica) => {
+    const report = view.reportOf(replica.node);
+    return report === null || unreported.includes(replica) || holdsData(report, replica.engine);
   });
   // An empty replica is never chosen while another may have data, since replication would wipe that.
   if (mayHaveData.length === 0 && all.length === 0 && primary.former !== null && formerReport !== null) {
     // On another host than before, the former primary is empty because its data was lost.
-    if (setMemberOf(view, primary.former)?.peer !== primary.host) return null;
+    if (setReplicaOf(view, primary.former)?.peer !== primary.host) return null;
     return grant(view, primary.former, formerReport.position, "no replica has data");
   }
   const eligible = eligibleAmong(view, primary, all, mayHaveData);
@@ -106,7 +106,7 @@ function electSuccessor(
     (isLastWriter(one, primary) && mayHaveData.every(({ node }) => node === one.node)) ||
     (hasAllOf(one, primary.readiness?.quorum) &&
       (primary.formerQuorum === undefined || hasAllOf(one, primary.formerQuorum)));
-  const reports = view.setMembers.map(({ node }) => ({ report: view.reportOf(node) }));
+  const reports = view.replicas.map(({ node }) => ({ report: view.reportOf(node) }));
   const complete = eligible.filter(hasAll);
   const readable = complete.find((one) => olderThan(one, reports) === undefined);
   const proven = readable ?? complete[0];
@@ -128,21 +128,21 @@ function isLastWriter({ node, engine, term, isSource }: Candidate, { writer }: P
   return node === writer?.node && term >= writer.term;
 }
 
-/** Whether the set has none of the members that its last primary knew. None of them can then extend its lease. */
+/** Whether the set has none of the replicas that its last primary knew. None of them can then extend its lease. */
 function isRenewed(view: SetView, { former, among = [] }: Primary): boolean {
-  return [former ?? "", ...among].every((node) => setMemberOf(view, node) === undefined);
+  return [former ?? "", ...among].every((node) => setReplicaOf(view, node) === undefined);
 }
 
 /** Returns the replicas whose data counts, the most advanced first. `rank` breaks ties. */
 function candidatesOf(view: SetView, primary: Primary): readonly Candidate[] {
-  const reported = view.setMembers.flatMap((member) => {
-    const report = view.reportOf(member.node);
-    const change = { type: "failover", isForced: isNamedByOperator(view, primary, member.node) } as const;
+  const reported = view.replicas.flatMap((replica) => {
+    const report = view.reportOf(replica.node);
+    const change = { type: "failover", isForced: isNamedByOperator(view, primary, replica.node) } as const;
     if (report === null) return [];
     const { stuck: _, ...unstuck } = report;
-    if (whyIneligible({ ...member, report: unstuck }, change) !== null) return [];
-    const isCaughtUp = primary.position !== null && reaches({ ...member, report }, primary.position);
-    return isCaughtUp || holdsData(report, member.engine) ? [{ ...member, report, isCaughtUp }] : [];
+    if (whyIneligible({ ...replica, report: unstuck }, change) !== null) return [];
+    const isCaughtUp = primary.position !== null && reaches({ ...replica, report }, primary.position);
+    return isCaughtUp || holdsData(report, replica.engine) ? [{ ...replica, report, isCaughtUp }] : [];
   });
   return rank(withPositions(reported, primary), view, primary.former).toSorted(
     (a, b) => Number(b.isCaughtUp) - Number(a.isCaughtUp) || compareData(b, a),
@@ -154,10 +154,10 @@ function eligibleAmong(
   view: SetView,
   primary: Primary,
   all: readonly Candidate[],
-  mayHaveData: readonly SetMember[],
+  mayHaveData: readonly SetReplica[],
 ): readonly Candidate[] {
   const recorded = all.filter((one) => isFailoverCandidate(view, primary, one));
-  if (view.setMembers.some((one) => lacksReport(view, one))) return recorded;
+  if (view.replicas.some((one) => lacksReport(view, one))) return recorded;
   if (recorded.length === 0 && mayHaveData.some((one) => isFailoverCandidate(view, primary, one))) return [];
   const { synced: _, ...unrecorded } = primary;
   const isAhead = (one: Candidate): boolean =>
@@ -175,7 +175,7 @@ function mayBeOutdone(
   view: SetView,
   primary: Primary,
   { node, report, isExact, isTermExact }: Candidate,
-  unreported: readonly SetMember[],
+  unreported: readonly SetReplica[],
 ): boolean {
   const { vacantMs, configuredPrimary } = view;
   // Only a switchover that was requested after the primary was lost ends the wait.
@@ -194,14 +194,14 @@ function mayBeOutdone(
 
 /** Whether the nodes together hold every acknowledged write, under the current and last primary's membership. */
 function coversAll(
-  { setMembers, quorum, reportOf, predatesRestore }: SetView,
+  { replicas, quorum, reportOf, predatesRestore }: SetView,
   primary: Primary,
   responders: readonly Candidate[],
 ): boolean {
   const responds = (node: string | null): boolean => responders.some((one) => one.node === node);
   // A replica that has yet to get its data has confirmed no write. An empty one may instead have lost its disk, so it
   // counts only if it is new, or beside the former primary.
-  const unsynced = setMembers.filter(({ node, engine }) => {
+  const unsynced = replicas.filter(({ node, engine }) => {
     const report = reportOf(node);
     if (report === null) return predatesRestore(node);
     const mayHaveSynced = primary.synced?.includes(node) ?? primary.writer !== undefined;
@@ -209,7 +209,7 @@ function coversAll(
     const isEmpty = !holdsData(report, engine) && !isLoading(report);
     return isEmpty && !mayHaveSynced && (isNew || responds(primary.former));
   });
-  const now = setMembers.map(({ node }) => node);
+  const now = replicas.map(({ node }) => node);
   const before = primary.among && [...primary.among, ...(primary.former === null ? [] : [primary.former])];
   return [now, before ?? now].every((nodes) => {
     const covered = nodes.filter(
@@ -223,14 +223,14 @@ function coversAll(
 export function grantAfterRestore(view: SetView, node: string): PrimaryStep {
   const report = view.reportOf(node);
   const isLoaded = report !== null && !isLoading(report);
-  // The former primary may still run on a failsafe lease, so members unknown to it cannot be promoted.
+  // The former primary may still run on a failsafe lease, so replicas unknown to it cannot be promoted.
   const { released = false, among } = view.master ?? {};
   const isKnown =
     released ||
     node === view.master?.former ||
     (among?.includes(node) ?? true) ||
     (view.master !== null && isRenewed(view, view.master));
-  if (!isLoaded || !isKnown || setMemberOf(view, node) === undefined) return { type: "ask", nodes: [node] };
+  if (!isLoaded || !isKnown || setReplicaOf(view, node) === undefined) return { type: "ask", nodes: [node] };
   return {
     ...grant(view, node, report.position, "it has loaded the restored backup"),
     version: view.version,
@@ -238,8 +238,8 @@ export function grantAfterRestore(view: SetView, node: string): PrimaryStep {
 }
 
 /** Returns whether the former primary may still write under a failsafe lease, so positions are not final. */
-function hasActiveFailsafeLease({ master, setMembers, reportOf }: SetView): boolean {
-  return master?.released === false && setMembers.some(({ node }) => reportOf(node)?.agreed === true);
+function hasActiveFailsafeLease({ master, replicas, reportOf }: SetView): boolean {
+  return master?.released === false && replicas.some(({ node }) => reportOf(node)?.agreed === true);
 }
 
 /** Returns whether no grantor had learned of the former primary's release when it reported. */
@@ -251,15 +251,15 @@ function mayGetFailsafeLease({ master, reportOf }: SetView): boolean {
 
 function electFirstPrimary(
   view: SetView,
-  unreported: readonly SetMember[],
+  unreported: readonly SetReplica[],
   queryUnreported: PrimaryStep,
 ): PrimaryStep {
-  const { master, setMembers, configuredPrimary, failover, reportOf } = view;
-  const responsive = setMembers.filter((member) => !unreported.includes(member));
-  const candidates = responsive.flatMap((member) => {
-    const { node, engine } = member;
+  const { master, replicas, configuredPrimary, failover, reportOf } = view;
+  const responsive = replicas.filter((replica) => !unreported.includes(replica));
+  const candidates = responsive.flatMap((replica) => {
+    const { node, engine } = replica;
     const { position = "", history = [] } = reportOf(node) ?? {};
-    if (history.length === 0 && !canBecomePrimary(view, member)) return [];
+    if (history.length === 0 && !canBecomePrimary(view, replica)) return [];
     return [{ node, history, progress: ENGINES[engine].comparator.progress(position) }];
   });
   const first = firstPrimary(candidates, configuredPrimary);
@@ -274,16 +274,16 @@ function electFirstPrimary(
  * Chooses a first primary in place of the configured one, once the replicas on live hosts have started. The configured
  * one would take over as soon as it starts, and an older one can never get its first sync from a newer engine.
  */
-function substituteAmong(view: SetView, responsive: readonly SetMember[]): string | undefined {
-  const isStarting = view.setMembers.some((member) => isUp(view, member) && !responsive.includes(member));
+function substituteAmong(view: SetView, responsive: readonly SetReplica[]): string | undefined {
+  const isStarting = view.replicas.some((replica) => isUp(view, replica) && !responsive.includes(replica));
   if (isStarting && view.vacantMs < STABLE_MS) return undefined;
-  const replicas = responsive.map((member) => ({ ...member, report: view.reportOf(member.node) }));
+  const replicas = responsive.map((replica) => ({ ...replica, report: view.reportOf(replica.node) }));
   const eligible = replicas.filter((one) => canBecomePrimary(view, one));
   return (eligible.find((one) => olderThan(one, replicas) === undefined) ?? eligible[0])?.node;
 }
 
 /** A node that is still loading its data counts as not having reported. */
-function lacksReport({ reportOf }: SetView, { node }: SetMember): boolean {
+function lacksReport({ reportOf }: SetView, { node }: SetReplica): boolean {
   const report = reportOf(node);
   return report === null || isLoading(report);
 }
@@ -292,12 +292,12 @@ function lacksReport({ reportOf }: SetView, { node }: SetMember): boolean {
  * Returns whether to wait for a node's report. The former primary is awaited only if it confirmed its release. If a
  * crash erases its position, it is asked just once, and only if it left no final position.
  */
-function isAwaited(view: SetView, member: SetMember): boolean {
+function isAwaited(view: SetView, replica: SetReplica): boolean {
   const { master } = view;
-  if (!isUp(view, member)) return false;
-  if (member.node !== master?.former) return true;
-  const mayBeAhead = master.position === null && view.isPending(member.node);
-  return master.released && (ENGINES[member.engine].comparator.survivesCrash || mayBeAhead);
+  if (!isUp(view, replica)) return false;
+  if (replica.node !== master?.former) return true;
+  const mayBeAhead = master.position === null && view.isPending(replica.node);
+  return master.released && (ENGINES[replica.engine].comparator.survivesCrash || mayBeAhead);
 }
 
 function grant(view: SetView, node: string, position: Position | null, reason: string): PrimaryCommand {

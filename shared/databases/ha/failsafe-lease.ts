@@ -3,9 +3,9 @@ import { FAILSAFE_LEASE_MS } from "#shared/lib/limits.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { nodeLocationsOf } from "./replica-set-members.ts";
+import { nodeLocationsOf } from "./set-replicas.ts";
 
-// Failsafe lease: a primary that cannot reach a quorum keeps running while every other set member grants it a lease. A
+// Failsafe lease: a primary that cannot reach a quorum keeps running while every other replica grants it a lease. A
 // grantor blocks writes on its own database for the lease's duration, and refuses if it has seen a later primary term.
 // Only grantors can replace a primary that has not confirmed its release (`Primary.among`), so there are never two
 // primaries, whatever the quorum decides. Agents grant it over the mesh, and their watchdogs without them (failsafe-renewer.ts).
@@ -16,9 +16,9 @@ export interface FailsafeGrantor {
 }
 
 /**
- * Returns the members that must grant a failsafe lease, or null if they or their hosts are unknown.
+ * Returns the replicas that must grant a failsafe lease, or null if they or their hosts are unknown.
  *
- * @param announced Nodes that may already be set members although the local registry does not show it yet.
+ * @param announced Nodes that may already be replicas although the local registry does not show it yet.
  */
 export function failsafeGrantorsOf(
   state: Readonly<RegistryState>,

@@ -6,7 +6,7 @@ import {
   isFailoverCandidate,
   isUp,
   canBecomePrimary,
-  setMemberOf,
+  setReplicaOf,
   type PrimaryStep,
   type SetView,
 } from "./replica-set-view.ts";
@@ -33,25 +33,25 @@ export function nextStep(view: SetView): PrimaryStep {
 function reviewPrimary(view: SetView, master: Primary, node: string): PrimaryStep {
   const { configuredPrimary } = view;
   const { version } = master;
-  const member = setMemberOf(view, node);
+  const replica = setReplicaOf(view, node);
   // The primary was removed from the set or moved to another host.
-  const isGone = member === undefined || (member.peer !== null && member.peer !== master.host);
+  const isGone = replica === undefined || (replica.peer !== null && replica.peer !== master.host);
   if (isGone) return release(master, null, version, "it left the replica set or its host");
   // An agent that stopped deliberately does not count as dead. Its extended lease sets the grace period.
-  const isLost = member.peer === null || (master.leaseMs === undefined && view.isDown(member.peer));
+  const isLost = replica.peer === null || (master.leaseMs === undefined && view.isDown(replica.peer));
   // A configuration version that names this primary is fulfilled. One that names another node stays pending.
   const isExtended = view.isLeaseExpired && mayHaveFailsafeLease(view, master);
   const isLapsed = view.isLeaseExpired && !isExtended && hasLiveCandidate(view, master);
   // Without another live replica, a release would only cut clients off from a primary whose agent alone is down.
   const isReplaceable =
-    member.peer === null || view.setMembers.some((one) => one !== member && isUp(view, one));
+    replica.peer === null || view.replicas.some((one) => one !== replica && isUp(view, one));
   const failure =
     (isLost && isReplaceable && "its host is down") ||
     (isLapsed && "its host did not renew the lease") ||
     (isStuck(view, master, node) && "it has stopped accepting writes");
   if (view.failover && failure)
     return release(master, null, configuredPrimary === node ? view.version : version, failure);
-  const named = setMemberOf(view, configuredPrimary);
+  const named = setReplicaOf(view, configuredPrimary);
   const isRequested = configuredPrimary !== node && view.version > version;
   if (isRequested && named !== undefined && canBecomePrimary(view, named)) {
     const primary = { node, report: view.reportOf(node) };
@@ -67,7 +67,7 @@ function reviewPrimary(view: SetView, master: Primary, node: string): PrimarySte
       : { type: "ask", nodes: [...new Set([configuredPrimary, node, ...others.map((one) => one.node)])] };
   }
   if (isExtended) return { type: "ask", nodes: master.among ?? [] };
-  const isOutOfService = isUp(view, member) && !canBecomePrimary(view, member);
+  const isOutOfService = isUp(view, replica) && !canBecomePrimary(view, replica);
   return isOutOfService && view.recordAgeMs >= STABLE_MS ? drain(view, master, node) : null;
 }
 
@@ -77,10 +77,10 @@ function reviewPrimary(view: SetView, master: Primary, node: string): PrimarySte
  */
 function mayHaveFailsafeLease(view: SetView, { isRestarting, among = [] }: Primary): boolean {
   const mayGrant = (node: string): boolean => {
-    const member = setMemberOf(view, node);
+    const replica = setReplicaOf(view, node);
     return (
-      member !== undefined &&
-      isUp(view, member) &&
+      replica !== undefined &&
+      isUp(view, replica) &&
       (view.isPending(node) || view.reportOf(node)?.agreed === true)
     );
   };
@@ -89,9 +89,9 @@ function mayHaveFailsafeLease(view: SetView, { isRestarting, among = [] }: Prima
 
 /** Moves the primary off a host that is out of service. */
 function drain(view: SetView, master: Primary, node: string): PrimaryStep {
-  const others = view.setMembers.filter((member) => isUp(view, member) && whyExcluded(member) === null);
+  const others = view.replicas.filter((replica) => isUp(view, replica) && whyExcluded(replica) === null);
   if (others.length === 0) return null;
-  const candidates = others.map((member) => ({ ...member, report: view.reportOf(member.node) }));
+  const candidates = others.map((replica) => ({ ...replica, report: view.reportOf(replica.node) }));
   const ranked = rank(candidates, view, node);
   const primary = { node, report: view.reportOf(node) };
   const followers = followersOf(view, node);
@@ -106,8 +106,8 @@ function drain(view: SetView, master: Primary, node: string): PrimaryStep {
 
 /** The live Redis replicas, whose versions limit the choice of a successor. */
 function followersOf(view: SetView, primary: string) {
-  return view.setMembers
-    .filter((member) => member.engine === "redis" && member.node !== primary && isUp(view, member))
+  return view.replicas
+    .filter((replica) => replica.engine === "redis" && replica.node !== primary && isUp(view, replica))
     .map(({ node }) => ({ node, report: view.reportOf(node) }));
 }
 
@@ -129,9 +129,9 @@ function isStuck(view: SetView, primary: Primary, node: string): boolean {
 }
 
 function hasLiveCandidate(view: SetView, primary: Primary): boolean {
-  return view.setMembers.some(
-    (member) =>
-      member.node !== primary.node && isUp(view, member) && isFailoverCandidate(view, primary, member),
+  return view.replicas.some(
+    (replica) =>
+      replica.node !== primary.node && isUp(view, replica) && isFailoverCandidate(view, primary, replica),
   );
 }
 
@@ -143,7 +143,7 @@ function hasBegun(view: SetView, primary: Primary, node: string): boolean {
 
 /** Returns whether the node has data, or null if it is unresponsive. */
 function hasData(view: SetView, node: string): boolean | null {
-  const member = setMemberOf(view, node);
+  const replica = setReplicaOf(view, node);
   const report = view.reportOf(node);
-  return member === undefined || report === null ? null : holdsData(report, member.engine);
+  return replica === undefined || report === null ? null : holdsData(report, replica.engine);
 }

@@ -1,6 +1,6 @@
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { isStreaming, type EngineRelease, type EngineReport } from "#shared/model/engine-status.ts";
-import { compareRanks, holdsData, type SetMember, type SetView } from "./replica-set-view.ts";
+import { compareRanks, holdsData, type SetReplica, type SetView } from "./replica-set-view.ts";
 import { canRead, releaseName } from "#shared/databases/data-formats.ts";
 import { hasCaughtUp, isLoading, whyNotReady } from "./readiness.ts";
 
@@ -9,8 +9,8 @@ import { hasCaughtUp, isLoading, whyNotReady } from "./readiness.ts";
 /** How far a replica may lag and still take over from a drained host. */
 const DRAIN_LAG_S_MAX = 2;
 
-/** A member of a replica set. Its report is null while it does not respond. */
-interface Candidate extends SetMember {
+/** A replica of a replica set. Its report is null while it does not respond. */
+interface Candidate extends SetReplica {
   readonly report: EngineReport | null;
 }
 
@@ -42,7 +42,7 @@ interface Ineligible {
 
 /**
  * Returns why a replica cannot become primary, or null. In a failover, null means that its data counts: even a full,
- * drained or priority 0 member may hold the only copy of a write. The election then chooses by data, among the members
+ * drained or priority 0 replica may hold the only copy of a write. The election then chooses by data, among the replicas
  * that `isFailoverCandidate` allows.
  */
 export function whyIneligible(candidate: Candidate, change: PrimaryChange): Ineligible | null {
@@ -76,13 +76,13 @@ export function whyIneligible(candidate: Candidate, change: PrimaryChange): Inel
 export function whyExcluded({
   priority,
   inService,
-}: Pick<SetMember, "priority" | "inService">): string | null {
+}: Pick<SetReplica, "priority" | "inService">): string | null {
   if (priority === 0) return "cannot be promoted: its replica-priority is 0";
   return inService ? null : "is on a host that is out of service";
 }
 
 /** Whether the replica will get all of the primary's writes. If not, the set takes no writes while the replica waits for them. */
-function isCaughtUp({ engine }: SetMember, report: EngineReport, { type, primary }: PlannedChange): boolean {
+function isCaughtUp({ engine }: SetReplica, report: EngineReport, { type, primary }: PlannedChange): boolean {
   const isComplete = primary.report !== null && hasCaughtUp(engine, report, primary.report);
   if (type === "handover") return isComplete;
   const link = report.replication.find(({ uuid }) => uuid === primary.node);
@@ -113,7 +113,7 @@ function whyTooNew(candidate: Candidate, { others = [] }: PlannedChange): string
   return `runs ${releaseName(engine, report)}, whose data a replica with ${releaseName(engine, older)} cannot load; install the same version on all hosts of the database, and run \`muster databases upgrade\``;
 }
 
-type RankedSet = Pick<SetView, "setMembers" | "configuredPrimary">;
+type RankedSet = Pick<SetView, "replicas" | "configuredPrimary">;
 
 /**
  * Orders candidates with equal data, the best first: one that would accept writes, whose data the others can load, on a
@@ -125,7 +125,7 @@ export function rank<C extends Candidate>(
   set: RankedSet,
   outgoing: string | null,
 ): C[] {
-  const zone = set.setMembers.find(({ node }) => node === outgoing)?.zone;
+  const zone = set.replicas.find(({ node }) => node === outgoing)?.zone;
   const rankOf = (one: C): readonly number[] =>
     [
       one.report?.refuses === undefined,

@@ -4,8 +4,8 @@ import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 
-/** A replicating member of a replica set. */
-export interface SetMember {
+/** A replicating replica of a replica set. */
+export interface SetReplica {
   readonly node: string;
   readonly engine: EngineKind;
   readonly zone: number;
@@ -23,7 +23,7 @@ export interface SetView {
   /** Version of the applied configuration. */
   readonly version: number;
   readonly configuredPrimary: string;
-  readonly setMembers: readonly SetMember[];
+  readonly replicas: readonly SetReplica[];
   readonly master: Primary | null;
   /** Time since it became certain that no node accepts writes; negative until then. Only valid without a primary. */
   readonly vacantMs: number;
@@ -64,22 +64,22 @@ export type PrimaryStep =
   | { readonly type: "rivals"; readonly nodes: readonly [string, string] }
   | null;
 
-export function setMemberOf({ setMembers }: SetView, node: string): SetMember | undefined {
-  return setMembers.find((member) => member.node === node);
+export function setReplicaOf({ replicas }: SetView, node: string): SetReplica | undefined {
+  return replicas.find((replica) => replica.node === node);
 }
 
-export function isUp(view: SetView, member: SetMember | undefined): boolean {
-  return member !== undefined && member.peer !== null && view.isUp(member.peer);
+export function isUp(view: SetView, replica: SetReplica | undefined): boolean {
+  return replica !== undefined && replica.peer !== null && view.isUp(replica.peer);
 }
 
 /**
- * Returns whether the member's host is up and in service. Being out of service is tolerated if no live host is in
+ * Returns whether the replica's host is up and in service. Being out of service is tolerated if no live host is in
  * service or automatic failover is off.
  */
-export function canBecomePrimary(view: SetView, member: SetMember | undefined): boolean {
-  if (member === undefined || !isUp(view, member)) return false;
+export function canBecomePrimary(view: SetView, replica: SetReplica | undefined): boolean {
+  if (replica === undefined || !isUp(view, replica)) return false;
   return (
-    member.inService || !view.failover || !view.setMembers.some((one) => one.inService && isUp(view, one))
+    replica.inService || !view.failover || !view.replicas.some((one) => one.inService && isUp(view, one))
   );
 }
 
@@ -87,9 +87,13 @@ export function canBecomePrimary(view: SetView, member: SetMember | undefined): 
  * Returns whether a node may replace a lost primary: it is believed to have been in sync just before. A stale or
  * priority 0 node qualifies only if an operator has named it since.
  */
-export function isFailoverCandidate(view: SetView, primary: Primary, { node, priority }: SetMember): boolean {
+export function isFailoverCandidate(
+  view: SetView,
+  primary: Primary,
+  { node, priority }: SetReplica,
+): boolean {
   if (node === (primary.node ?? primary.former)) return true;
-  // The former primary may still run on a failsafe lease, so members unknown to it cannot be promoted.
+  // The former primary may still run on a failsafe lease, so replicas unknown to it cannot be promoted.
   const wasKnownToPrimary = primary.released || (primary.among?.includes(node) ?? true);
   if (isNamedByOperator(view, primary, node)) return wasKnownToPrimary;
   // With quorum writes, the primary's in-sync list does not determine which nodes have all data.

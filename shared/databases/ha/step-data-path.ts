@@ -6,8 +6,8 @@ import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 import { switchoverCommand } from "./desired-replication-role.ts";
 import { electPrimary } from "./election.ts";
-import { appliedSetMembers } from "./replica-set-members.ts";
-import type { SetMember } from "./replica-set-view.ts";
+import { appliedSetReplicas } from "./set-replicas.ts";
+import type { SetReplica } from "./replica-set-view.ts";
 import type { DataPath, Result, Step, Tenure } from "./step-types.ts";
 import { ACK_AGE_S_MAX, BLOCKED_MS, POLL_MS, REPORT_MS, STABLE_MS } from "./timing.ts";
 import { majorityOf, quorumOf, supportsWriteQuorum } from "./write-quorum.ts";
@@ -61,16 +61,16 @@ export function recordPortProbe(
   { replicaset, startedMs, value = [] }: Extract<Result, { type: "probePorts" }>,
 ): void {
   if (tenure.dataPath === null) return;
-  const { setMembers } = appliedSetMembers(registry, replicaset);
+  const { replicas } = appliedSetReplicas(registry, replicaset);
   // A host that connects to no port at all may be firewalled by design.
   const witnesses = value.filter(({ reached }) => reached.length > 0);
-  const reaches = ({ peer }: SetMember, node: string): boolean =>
+  const reaches = ({ peer }: SetReplica, node: string): boolean =>
     witnesses.some(({ host, reached }) => host === peer && reached.includes(node));
-  const blocked = setMembers
+  const blocked = replicas
     .map(({ node }) => node)
     .filter((node) => {
-      const followers = setMembers.filter((one) => one.node !== node && reaches(one, node));
-      return followers.length + 1 < majorityOf(setMembers.length);
+      const followers = replicas.filter((one) => one.node !== node && reaches(one, node));
+      return followers.length + 1 < majorityOf(replicas.length);
     });
   const failures = witnesses.filter(({ reached }) => !reached.includes(local.uuid)).length;
   if (!blocked.includes(local.uuid) || failures < WITNESSES_MIN) {
@@ -114,7 +114,7 @@ function isReplicationInterrupted(now: Step, tenure: Tenure, own: EngineReport):
 
 /** Returns the hosts of the replica set, and a few others, which settle the matter between two replicas. */
 function witnessesOf({ registry }: Step, { replicaset }: Primary): MemberId[] {
-  const hosts = appliedSetMembers(registry, replicaset).setMembers.flatMap(({ peer }) => peer ?? []);
+  const hosts = appliedSetReplicas(registry, replicaset).replicas.flatMap(({ peer }) => peer ?? []);
   const spares = membersByUid(registry)
     .filter(({ peer, failedAt }) => failedAt === null && !hosts.includes(peer))
     .slice(0, WITNESSES_MIN);
@@ -138,7 +138,7 @@ function hasSuccessor(
   const version = appliedConfiguration(registry)?.version ?? 0;
   const { uuid, generation } = local;
   const step = electPrimary({
-    ...appliedSetMembers(registry, replicaset),
+    ...appliedSetReplicas(registry, replicaset),
     replicaset,
     version,
     master: { ...record, node: null, former: uuid, released: true, position: own.position, endedIn: version },

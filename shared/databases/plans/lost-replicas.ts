@@ -3,7 +3,7 @@ import { appliedConfiguration } from "#shared/registry/queries/database-config.t
 import { COPY_AFTER_MS_DEFAULT } from "#shared/registry/records/cluster.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 
 interface LostReplicas {
   readonly set: ReplicaSet;

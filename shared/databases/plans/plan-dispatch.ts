@@ -17,7 +17,7 @@ import {
 } from "./provision-replica-set.ts";
 import { lockOf, restoreStep, RestoreSpec } from "./backup-restore-reinitialize.ts";
 import { NewReplicas, restoreLostSteps } from "./restore-lost-database.ts";
-import { hasNoHost, nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { hasNoHost, nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { switchoverSteps, SwitchoverRequest } from "./switchover.ts";
 import { upgradeSteps, UpgradeSpec } from "./upgrade-engine.ts";
 

@@ -12,7 +12,7 @@ import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { databaseSpec } from "#shared/databases/database-spec.ts";
-import { hasNoHost, type NodeLocation } from "#shared/databases/ha/replica-set-members.ts";
+import { hasNoHost, type NodeLocation } from "#shared/databases/ha/set-replicas.ts";
 import { majorityOf } from "#shared/databases/ha/write-quorum.ts";
 import { optionsThatVoidSafe } from "#shared/model/durability-options.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";

@@ -9,7 +9,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { parseMemorySize } from "#shared/databases/backup-policy.ts";
 import { replicaBufferBytesFor } from "#shared/databases/redis-buffers.ts";
 import { compareRanks } from "#shared/databases/ha/replica-set-view.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
 import { versionCheck } from "./engine-versions.ts";
 import { HOST_TASK, JOIN_TASK, unfinishedTasks, type JoinTaskParams } from "./provisioning-tasks.ts";

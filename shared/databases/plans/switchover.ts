@@ -6,11 +6,7 @@ import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import { rank, whyExcluded } from "#shared/databases/ha/promotion-candidates.ts";
 import { refused, type PlacedSet, type Plan } from "./provision-replica-set.ts";
-import {
-  appliedSetMembers,
-  priorityOf,
-  type NodeLocation,
-} from "#shared/databases/ha/replica-set-members.ts";
+import { appliedSetReplicas, priorityOf, type NodeLocation } from "#shared/databases/ha/set-replicas.ts";
 
 // Plans a switchover: a requested change of primary, as opposed to a failover.
 
@@ -97,9 +93,9 @@ export function switchoverSteps(
   if (liveReportOf(view, peer) === null)
     return refused(what, `the primary's host ${host} is not responding; ${failoverHint(view)}`);
   // Rank the switchover candidates. The primary's agent reranks by status reports; older ones keep this order.
-  const applied = appliedSetMembers(view.registry, set.uuid);
+  const applied = appliedSetReplicas(view.registry, set.uuid);
   const order = rank(
-    applied.setMembers.map((member) => ({ ...member, report: null })),
+    applied.replicas.map((replica) => ({ ...replica, report: null })),
     applied,
     primary.uuid,
   ).map(({ node }) => node);

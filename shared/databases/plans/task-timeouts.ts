@@ -14,7 +14,7 @@ import { SWITCHOVER_TASK } from "./switchover.ts";
 // effect.
 
 type State = Readonly<RegistryState>;
-type Membership = Pick<JoinTaskParams, "replicaset" | "nodes">;
+type SetNodes = Pick<JoinTaskParams, "replicaset" | "nodes">;
 
 /** Database tasks that may be slow on a busy host. Omits the switchover, whose lock would block a forced one. */
 const SLOW_WHEN_BUSY: ReadonlySet<string> = new Set([
@@ -48,7 +48,7 @@ export function overdueOutcome(
     case JOIN_TASK: {
       const set = params as JoinTaskParams;
       if (isJoined(state, set)) return { ok: true, result: null };
-      return primary?.begun === true && hasMembers(state, set)
+      return primary?.begun === true && hasNodes(state, set)
         ? unconfirmed("the database was created, and its primary is starting")
         : null;
     }
@@ -76,9 +76,9 @@ export function overdueOutcome(
 }
 
 /** Whether the set has the requested members and, unless it is being deleted or follows a source, has had a primary. */
-export function isJoined(state: State, set: Membership): boolean {
+export function isJoined(state: State, set: SetNodes): boolean {
   const needsPrimary = set.nodes.length > 0 && state.replicaSets.get(set.replicaset)?.source === undefined;
-  return hasMembers(state, set) && (!needsPrimary || state.masters.get(set.replicaset)?.writer !== undefined);
+  return hasNodes(state, set) && (!needsPrimary || state.masters.get(set.replicaset)?.writer !== undefined);
 }
 
 /**
@@ -93,7 +93,7 @@ function isCommitted(state: State, job: number, { replicaset }: SetChange): bool
   return isApplied && index > versionOf(state, "jobs", String(job));
 }
 
-function hasMembers(state: State, { replicaset, nodes }: Membership): boolean {
+function hasNodes(state: State, { replicaset, nodes }: SetNodes): boolean {
   const applied =
     appliedConfiguration(state)?.replicaSets.find(({ uuid }) => uuid === replicaset)?.nodes ?? [];
   return applied.map(({ uuid }) => uuid).join() === nodes.map(({ uuid }) => uuid).join();

@@ -4,7 +4,7 @@ import { watchedNodeOf } from "#shared/databases/ha/failsafe-delegation.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { furtherLoginsOf, loginOf } from "#shared/databases/logins.ts";
 import { replicaTrustOf } from "#shared/databases/tls.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { EngineKind } from "#shared/model/engine-kinds.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { fnv1a52 } from "#shared/registry/fnv-hash.ts";

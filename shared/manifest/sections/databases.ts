@@ -1,6 +1,6 @@
 import type { Manifest } from "#shared/contract/manifest.ts";
 import { databaseSpec } from "#shared/databases/database-spec.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { backupJobSpec, lockOf } from "#shared/databases/plans/backup-restore-reinitialize.ts";
 import { orderStep } from "#shared/databases/plans/plan-dispatch.ts";
 import { portFieldsOf } from "#shared/databases/plans/port-allocation.ts";
@@ -103,7 +103,7 @@ function planCreation(draft: Draft, name: string, spec: DatabaseSpec): void {
   const desired = desiredOf(draft, name, spec, null);
   const { engine, replicas, durability, memory, port, read_port, tls, backup_interval_h, options } = desired;
   const replicaset = newUuid();
-  const replicaCount = Array.from({ length: replicas }, newUuid);
+  const uuids = Array.from({ length: replicas }, newUuid);
   const optional = {
     ...portFieldsOf(draft.state, port),
     ...(tls !== null && { tls }),
@@ -132,7 +132,7 @@ function planCreation(draft: Draft, name: string, spec: DatabaseSpec): void {
           engine,
           promise: durability,
           memory: bytesOf(memory),
-          copies: replicaCount,
+          copies: uuids,
           ...optional,
         },
       }),

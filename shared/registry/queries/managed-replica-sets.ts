@@ -14,8 +14,8 @@ export function isManaged({ copies: replicas }: ReplicaSet): boolean {
 /** A configuration's managed replica sets with their nodes and zones, except the uuids in `included`. */
 export function managedPart(config: Configuration, included: readonly string[]) {
   const replicaSets = config.replicaSets.filter((set) => isManaged(set) && !included.includes(set.uuid));
-  const members = new Set(replicaSets.flatMap((set) => set.nodes.map(({ uuid }) => uuid)));
-  const nodes = config.nodes.filter(({ uuid }) => members.has(uuid));
+  const replicas = new Set(replicaSets.flatMap((set) => set.nodes.map(({ uuid }) => uuid)));
+  const nodes = config.nodes.filter(({ uuid }) => replicas.has(uuid));
   const zones = config.zones.filter(({ id }) => nodes.some(({ zoneId }) => zoneId === id));
   return { replicaSets, nodes, zones };
 }

@@ -65,7 +65,7 @@ export function sizeWithOneMore(
 }
 
 /** Plans `NODE_CREATE` in a cluster and raises its desired size by one. Does not wait for other actions. */
-export function createMemberPlan(
+export function createNodeInGroupPlan(
   context: PlanContext,
   cluster: ScalingGroup,
   { id, profile, role, metadata }: { readonly profile: Profile } & Pick<NewNode, "id" | "role" | "metadata">,

@@ -5,7 +5,7 @@ import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { beginTransaction } from "#shared/registry/state-transaction.ts";
-import { recordedMember } from "./node-states.ts";
+import { recordedNodeState } from "./node-states.ts";
 import { nextStep } from "./next-step.ts";
 import type { Steps } from "#shared/lib/time-slicing.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
@@ -44,7 +44,7 @@ export function* forecastChange(
       if (!isReconciled(group)) break;
       const step = nextStep({ ...view, registry: state }, group, {
         nodes: nodesOfCluster(state, group.id),
-        describe: ({ move: _move, ...node }, { surges }) => recordedMember(state, group, node, surges),
+        describe: ({ move: _move, ...node }, { surges }) => recordedNodeState(state, group, node, surges),
         overrides: { batch: Math.max(1, group.desired), stepSize: Infinity },
       });
       if (step.reason === "no_capacity") return [...steps, ...failureSteps(step.detail ?? "")];

@@ -11,7 +11,7 @@ import type { GroupNode } from "#shared/registry/records/group-node.ts";
 import type { Spot } from "#shared/registry/reducers/scaling-group-step.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { beginTransaction } from "#shared/registry/state-transaction.ts";
-import type { Member, Placement } from "./reconcile-group.ts";
+import type { NodeState, Placement } from "./reconcile-group.ts";
 import { SCALING_GROUP_NODES_MAX, ALL_GROUP_NODES_MAX, INSTANCES_MAX } from "#shared/registry/limits.ts";
 import { hostOf, isHostResponsive } from "#shared/instances/job-steps.ts";
 import { hasVolumes } from "#shared/registry/queries/instance-volumes.ts";
@@ -46,7 +46,7 @@ export class GroupPlacement implements Placement {
     this.#spreadsTo = spreadsTo;
   }
 
-  place(count: number, staying: readonly Member[]): readonly Spot[] | string {
+  place(count: number, staying: readonly NodeState[]): readonly Spot[] | string {
     const { groupNodes, instances: all } = this.#view.registry;
     const allowed = Math.min(
       SCALING_GROUP_NODES_MAX - this.#nodes.length,
@@ -69,13 +69,13 @@ export class GroupPlacement implements Placement {
     });
   }
 
-  placeInstead(members: readonly Member[]): readonly (Spot | string | null)[] {
-    const healed = new Set(members.flatMap(({ id, due }) => (due === "replace" ? id : [])));
+  placeInstead(nodes: readonly NodeState[]): readonly (Spot | string | null)[] {
+    const healed = new Set(nodes.flatMap(({ id, due }) => (due === "replace" ? id : [])));
     let budget = SEARCH_BUDGET;
     const freed = new Map<MemberId | null, number>();
     const policies = { ...this.#policies, regions: null, zones: null };
     return this.#trying((view, { instances }) =>
-      this.#nodesOf(members).map((node) => {
+      this.#nodesOf(nodes).map((node) => {
         const old = instances.get(node.instance);
         const host = old === undefined ? null : assignedHostOf(old);
         instances.delete(node.instance);
@@ -121,9 +121,9 @@ export class GroupPlacement implements Placement {
     return !isHealed || (host !== null && isHostResponsive(this.#view, host));
   }
 
-  removalOrder(members: readonly Member[], count: number): readonly Member[] {
+  removalOrder(states: readonly NodeState[], count: number): readonly NodeState[] {
     const { deletion, regions, zones } = this.#policies;
-    const nodes = this.#nodesOf(members);
+    const nodes = this.#nodesOf(states);
     const options = {
       criteria: deletion?.criteria ?? "YOUNGEST_FIRST",
       policies: this.#policies,
@@ -133,16 +133,16 @@ export class GroupPlacement implements Placement {
       (deletion ?? regions ?? zones) ? selectNodesToRemove(this.#view.registry, nodes, count, options) : [];
     const order = [...new Set([...first, ...this.#byCrowding(nodes).map(({ node }) => node)])];
     const ranks = new Map(order.map(({ id }, rank) => [id, rank]));
-    return members.toSorted((a, b) => (ranks.get(a.id) ?? 0) - (ranks.get(b.id) ?? 0));
+    return states.toSorted((a, b) => (ranks.get(a.id) ?? 0) - (ranks.get(b.id) ?? 0));
   }
 
-  crowded(members: readonly Member[], countMax: number): readonly Member[] {
+  crowded(nodes: readonly NodeState[], countMax: number): readonly NodeState[] {
     const { rule } = this.#policies.affinity ?? {};
     if (this.#spreadsTo.size === 0 || rule === "affinity" || rule === "soft-affinity") return [];
-    const hosts = this.#nodesOf(members).map((node) => this.#hostOf(node));
+    const hosts = this.#nodesOf(nodes).map((node) => this.#hostOf(node));
     const byHost = Map.groupBy(hosts, (host) => host);
     const counts = [...this.#spreadsTo].map((host) => byHost.get(host)?.length ?? 0);
-    const movable = this.#byCrowding(this.#nodesOf(members)).filter(({ node, host }) => {
+    const movable = this.#byCrowding(this.#nodesOf(nodes)).filter(({ node, host }) => {
       // A drain moves the instances of a host that is out of service.
       return (
         node.pinnedTo !== host && this.#view.registry.members.get(host ?? "")?.outOfService === undefined
@@ -155,12 +155,12 @@ export class GroupPlacement implements Placement {
     });
     for (const tried of leaving.length > 1 ? [leaving, leaving.slice(0, 1)] : [leaving]) {
       const ids = new Set(tried.map(({ node }) => node.id));
-      const staying = members.filter(({ id }) => !ids.has(id));
+      const staying = nodes.filter(({ id }) => !ids.has(id));
       const spots = ids.size === 0 ? "" : this.place(ids.size, staying);
       const targets = typeof spots === "string" ? [] : spots.map(({ place }) => place.host);
       if (targets.length < ids.size || !targets.every((host) => this.#spreadsTo.has(host ?? ""))) continue;
       const after = [...this.#nodesOf(staying).map((node) => this.#hostOf(node)), ...targets];
-      if (unevenness(after) < unevenness(hosts)) return members.filter(({ id }) => ids.has(id));
+      if (unevenness(after) < unevenness(hosts)) return nodes.filter(({ id }) => ids.has(id));
     }
     return [];
   }
@@ -190,8 +190,8 @@ export class GroupPlacement implements Placement {
       : { template: growth.template, spots };
   }
 
-  #nodesOf(members: readonly Member[]): readonly GroupNode[] {
-    return members.flatMap(({ id }) => this.#view.registry.groupNodes.get(id) ?? []);
+  #nodesOf(nodes: readonly NodeState[]): readonly GroupNode[] {
+    return nodes.flatMap(({ id }) => this.#view.registry.groupNodes.get(id) ?? []);
   }
 
   #hostOf({ instance }: GroupNode): MemberId | null {

@@ -12,7 +12,7 @@ import {
 import { isAtEnd } from "#shared/registry/records/desired-state.ts";
 import { beginTransaction } from "#shared/registry/state-transaction.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
-import { observedMember } from "./node-states.ts";
+import { observedNodeState } from "./node-states.ts";
 import { emptyStep, nextStep, type StepCommand } from "./next-step.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import { SpreadSchedule } from "./spread-schedule.ts";
@@ -137,7 +137,7 @@ function stepOf(
   const step = nextStep(view, group, {
     nodes: [...byNode.keys()],
     describe: (node, spec) =>
-      observedMember(view.registry, group, byNode.get(node) as NodeCondition, { spec, nowMs, at }),
+      observedNodeState(view.registry, group, byNode.get(node) as NodeCondition, { spec, nowMs, at }),
     spreadsTo,
   });
   if (step.reason !== "no_capacity") {

@@ -6,7 +6,7 @@ import type { ReconciledGroup } from "#shared/registry/queries/reconciled-groups
 import type { GroupNode } from "#shared/registry/records/group-node.ts";
 import { GroupPlacement } from "./group-placement.ts";
 import { groupSpecOf } from "./group-spec.ts";
-import { reconcileGroup, type GroupSpec, type Member } from "./reconcile-group.ts";
+import { reconcileGroup, type GroupSpec, type NodeState } from "./reconcile-group.ts";
 
 export type StepCommand = CommandOf<"scalinggroup.step">;
 
@@ -15,7 +15,7 @@ const TEXT_CHARS_MAX = 1024;
 
 interface Inputs {
   readonly nodes: readonly GroupNode[];
-  readonly describe: (node: GroupNode, spec: GroupSpec) => Member;
+  readonly describe: (node: GroupNode, spec: GroupSpec) => NodeState;
   /** The hosts that may take instances only to spread the group. */
   readonly spreadsTo?: ReadonlySet<MemberId>;
   readonly overrides?: Partial<GroupSpec>;
@@ -31,10 +31,10 @@ export function nextStep(
   const found = profile === undefined ? "" : templateOf(view, profile);
   const template = typeof found === "string" ? null : found;
   const spec = { ...groupSpecOf(view.registry, group, { template, nodes }), ...overrides };
-  const members = nodes.map((node) => describe(node, spec));
+  const states = nodes.map((node) => describe(node, spec));
   const { commands, reason, detail, failure } = reconcileGroup(
     spec,
-    members,
+    states,
     new GroupPlacement(view, group, nodes, spreadsTo),
   );
   const creates = commands.some((one) => "spot" in one);

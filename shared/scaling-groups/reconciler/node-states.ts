@@ -18,11 +18,11 @@ import type { GroupNode } from "#shared/registry/records/group-node.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
-import type { GroupSpec, Member } from "./reconcile-group.ts";
+import type { GroupSpec, NodeState } from "./reconcile-group.ts";
 import { nextImageOf } from "#shared/scaling-groups/next-image.ts";
 import type { CheckHistory } from "./common-failure.ts";
 
-// Describes a group's nodes as the members that the reconciler compares with its spec.
+// Describes a group's nodes as the states that the reconciler compares with its spec.
 
 type State = Readonly<RegistryState>;
 
@@ -37,12 +37,12 @@ export function outdatedBy(group: ReconciledGroup, node: GroupNode, instance: In
 }
 
 /** Describes a node by the registry alone, as if its recorded status were the whole truth. */
-export function recordedMember(
+export function recordedNodeState(
   registry: State,
   group: ReconciledGroup,
   node: GroupNode,
   surges: boolean,
-): Member {
+): NodeState {
   const { id, name, work, status, isSpare = false } = node;
   const instance = registry.instances.get(node.instance);
   const phase = phaseOf(group, node, instance);
@@ -67,7 +67,11 @@ export function recordedMember(
   };
 }
 
-function phaseOf(group: ReconciledGroup, node: GroupNode, instance: Instance | undefined): Member["phase"] {
+function phaseOf(
+  group: ReconciledGroup,
+  node: GroupNode,
+  instance: Instance | undefined,
+): NodeState["phase"] {
   if (node.work === "delete") return "deleting";
   if (node.leaving !== group.id) return "serving";
   if (!node.isDrained) return "draining";
@@ -75,14 +79,14 @@ function phaseOf(group: ReconciledGroup, node: GroupNode, instance: Instance | u
 }
 
 /** Describes a node with what the leader has seen of its instance. */
-export function observedMember(
+export function observedNodeState(
   registry: State,
   group: ReconciledGroup,
   condition: NodeCondition,
   { spec, nowMs, at }: { readonly spec: GroupSpec; readonly nowMs: number; readonly at: EpochMs },
-): Member {
+): NodeState {
   const { node, view, seen, awaitsAgent } = condition;
-  const recorded = recordedMember(registry, group, node, spec.surges);
+  const recorded = recordedNodeState(registry, group, node, spec.surges);
   const { rollout, stable } = group.desiredState;
   const isOnTrial = rollout !== null && !isSameRelease(releaseOf(group), stable) && recorded.due === null;
   const runs = view !== undefined && isRunning(view) === true;
@@ -117,7 +121,7 @@ function checkHistoryOf({ view, check, seen }: NodeCondition, nowMs: number): Om
   return seen.state === "runs" && !healthOf(view, check)?.why ? { passingForMs: forMs } : {};
 }
 
-function pendingImageOf(registry: State, { instance, report }: InstanceView): Pick<Member, "nextImage"> {
+function pendingImageOf(registry: State, { instance, report }: InstanceView): Pick<NodeState, "nextImage"> {
   const image = nextImageOf(registry, instance);
   const result = report?.nextImage?.image === image ? report.nextImage : undefined;
   return image === null || result?.why === "" ? {} : { nextImage: { failure: result?.why ?? "" } };
@@ -128,7 +132,7 @@ function healthFrom(
   group: ReconciledGroup,
   { node, view, check, seen, awaitsAgent }: NodeCondition,
   nowMs: number,
-): Member["health"] {
+): NodeState["health"] {
   const { work, status } = node;
   const forMs = nowMs - seen.stateSinceMs;
   if (status === "active") return seen.state === "runs" ? "ready" : "unknown";

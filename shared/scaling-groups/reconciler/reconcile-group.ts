@@ -32,7 +32,7 @@ export interface GroupSpec {
   readonly recovery: Exclude<NodeDue, "spread"> | null;
   /** How long an instance stays failed before it is healed. */
   readonly healAfterMs: number;
-  /** How long members may lag behind the first that recovers from a common failure. Null if they are healed anyway. */
+  /** How long nodes may lag behind the first that recovers from a common failure. Null if they are healed anyway. */
   readonly recoveryMs: number | null;
   /** How long after its creation or update a health policy leaves an instance alone. */
   readonly gracePeriodMs: number;
@@ -41,7 +41,7 @@ export interface GroupSpec {
 }
 
 /** One instance of a group, with its health. */
-export interface Member extends CheckHistory {
+export interface NodeState extends CheckHistory {
   readonly name: string;
   /**
    * `unknown`: it was ready and may still be, such as while its agent restarts. `lost`: its host is down, and it is about
@@ -51,7 +51,7 @@ export interface Member extends CheckHistory {
   readonly failedForMs: number;
   /** Why it has failed. */
   readonly failure: string;
-  /** Whether its process exists. A failed member may be hung. */
+  /** Whether its process exists. A failed node may be hung. */
   readonly isRunning: boolean;
   /** How far the reconciler has taken it out of service. */
   readonly phase: "serving" | "draining" | "drained" | "stopping" | "stopped" | "deleting";
@@ -61,7 +61,7 @@ export interface Member extends CheckHistory {
   readonly nextImage?: { readonly failure: string };
   readonly hasDisks: boolean;
   readonly isSpare: boolean;
-  /** Whether a job waits for this member to become ready, and fails if it does not. */
+  /** Whether a job waits for this node to become ready, and fails if it does not. */
   readonly isAwaited: boolean;
   /** Set by the reconciler if it fails its health check together with the others. */
   readonly isExcused?: true;
@@ -69,17 +69,17 @@ export interface Member extends CheckHistory {
 
 /** The decisions that depend on hosts. A string says why no host fits. */
 export interface Placement {
-  /** Finds hosts for at least one of `count` new instances, spread from the members that stay. */
-  place(count: number, staying: readonly Member[]): readonly Spot[] | string;
+  /** Finds hosts for at least one of `count` new instances, spread from the nodes that stay. */
+  place(count: number, staying: readonly NodeState[]): readonly Spot[] | string;
   /**
-   * Finds a host for each member's next instance, given the capacity that the member frees. Prefers its own host. Null
+   * Finds a host for each node's next instance, given the capacity that the node frees. Prefers its own host. Null
    * leaves the search for another host to a later step.
    */
-  placeInstead(members: readonly Member[]): readonly (Spot | string | null)[];
-  /** Orders members by which should go first, if `count` are removed. */
-  removalOrder(members: readonly Member[], count: number): readonly Member[];
-  /** Returns members whose successors would spread the group more evenly. */
-  crowded(members: readonly Member[], countMax: number): readonly Member[];
+  placeInstead(nodes: readonly NodeState[]): readonly (Spot | string | null)[];
+  /** Orders nodes by which should go first, if `count` are removed. */
+  removalOrder(nodes: readonly NodeState[], count: number): readonly NodeState[];
+  /** Returns nodes whose successors would spread the group more evenly. */
+  crowded(nodes: readonly NodeState[], countMax: number): readonly NodeState[];
 }
 
 export interface GroupStep {
@@ -91,12 +91,16 @@ export interface GroupStep {
   readonly failure?: string;
 }
 
-export function reconcileGroup(spec: GroupSpec, members: readonly Member[], placement: Placement): GroupStep {
+export function reconcileGroup(
+  spec: GroupSpec,
+  nodes: readonly NodeState[],
+  placement: Placement,
+): GroupStep {
   const live = withHealing(
     spec,
     withExcuses(
       spec,
-      members.filter(({ phase }) => phase !== "deleting"),
+      nodes.filter(({ phase }) => phase !== "deleting"),
     ),
   );
   const { kept, outgoing, surplus } = divide(spec, live, placement);
@@ -112,7 +116,7 @@ export function reconcileGroup(spec: GroupSpec, members: readonly Member[], plac
     };
 
   const missing = spec.size - kept.length;
-  const present = members.filter((one) => one.phase !== "deleting" || !isHostDown(one));
+  const present = nodes.filter((one) => one.phase !== "deleting" || !isHostDown(one));
   const room = spec.size + (spec.surges ? spec.batch : 0) - present.length;
   const count = Math.min(missing, room, spec.stepSize);
   const spots = count > 0 ? placement.place(count, kept) : [];
@@ -135,7 +139,7 @@ export function reconcileGroup(spec: GroupSpec, members: readonly Member[], plac
     ...(mustFit ? live.filter((one) => one.due === "spread" && one.phase === "serving") : []).map(({ id }) =>
       on("keep", id),
     ),
-    ...members.filter((one) => one.phase === "deleting" && isHostDown(one)).map(({ id }) => on("forget", id)),
+    ...nodes.filter((one) => one.phase === "deleting" && isHostDown(one)).map(({ id }) => on("forget", id)),
   ];
   const detail = retiring.obstacle ?? (isFull ? spots : null);
   if (commands.length === 0 && !isBusy && detail !== null) return { commands, reason: "no_capacity", detail };
@@ -156,25 +160,25 @@ const on = (
   node: string,
   due?: NodeDue,
 ) => ({ do: what, node, ...(due && { due }) }) as GroupCommand;
-const isServing = ({ health, phase }: Member): boolean => health === "ready" && phase === "serving";
-const isHostDown = ({ health }: Member): boolean => health === "lost" || health === "stranded";
-const failsChange = ({ isAwaited, health, phase, due }: Member): boolean =>
+const isServing = ({ health, phase }: NodeState): boolean => health === "ready" && phase === "serving";
+const isHostDown = ({ health }: NodeState): boolean => health === "lost" || health === "stranded";
+const failsChange = ({ isAwaited, health, phase, due }: NodeState): boolean =>
   isAwaited && (health === "failed" || health === "stranded") && phase === "serving" && due === null;
-const isReplaced = ({ due }: Member): boolean => due === "update" || due === "replace" || due === "spread";
+const isReplaced = ({ due }: NodeState): boolean => due === "update" || due === "replace" || due === "spread";
 
-/** Returns how a failed member is healed, or null if it is not. Its host already restarts one that has crashed. */
-function remedyFor({ recovery, autoReplaces }: GroupSpec, member: Member): GroupSpec["recovery"] {
-  if (member.health !== "failed" && !isHostDown(member)) return null;
-  if (isHostDown(member)) return recovery === "replace" ? recovery : null;
-  if (member.isExcused) return null;
-  if (!autoReplaces) return member.isRunning ? null : recovery;
+/** Returns how a failed node is healed, or null if it is not. Its host already restarts one that has crashed. */
+function remedyFor({ recovery, autoReplaces }: GroupSpec, node: NodeState): GroupSpec["recovery"] {
+  if (node.health !== "failed" && !isHostDown(node)) return null;
+  if (isHostDown(node)) return recovery === "replace" ? recovery : null;
+  if (node.isExcused) return null;
+  if (!autoReplaces) return node.isRunning ? null : recovery;
   // A health check can fail for a reason outside the instance, which must not cost it its disks.
-  if (member.hasDisks && member.isRunning) return "restart";
-  return recovery ?? (member.hasDisks ? null : "replace");
+  if (node.hasDisks && node.isRunning) return "restart";
+  return recovery ?? (node.hasDisks ? null : "replace");
 }
 
-/** A member that stays down says nothing about the check. */
-function withExcuses({ recoveryMs }: GroupSpec, live: readonly Member[]): readonly Member[] {
+/** A node that stays down says nothing about the check. */
+function withExcuses({ recoveryMs }: GroupSpec, live: readonly NodeState[]): readonly NodeState[] {
   if (recoveryMs === null) return live;
   const compared = live.filter(({ health }) => health !== "stopped" && health !== "stranded");
   const excused = withCommonFailure(compared, recoveryMs);
@@ -184,7 +188,7 @@ function withExcuses({ recoveryMs }: GroupSpec, live: readonly Member[]): readon
 }
 
 /** Starts to heal one batch at a time, since the cause may be outside the group. The longest failed come first. */
-function withHealing(spec: GroupSpec, live: readonly Member[]): readonly Member[] {
+function withHealing(spec: GroupSpec, live: readonly NodeState[]): readonly NodeState[] {
   const inProgress = live.filter(({ health, phase }) => health === "starting" || phase !== "serving").length;
   const chosen = live
     .filter((one) => one.due === null && one.phase === "serving" && !failsChange(one))
@@ -195,18 +199,18 @@ function withHealing(spec: GroupSpec, live: readonly Member[]): readonly Member[
 }
 
 interface Division {
-  /** The members that count toward the size. Some may be restarted or replaced in place. */
-  readonly kept: readonly Member[];
-  /** The members that get a successor first. */
-  readonly outgoing: readonly Member[];
-  readonly surplus: readonly Member[];
+  /** The nodes that count toward the size. Some may be restarted or replaced in place. */
+  readonly kept: readonly NodeState[];
+  /** The nodes that get a successor first. */
+  readonly outgoing: readonly NodeState[];
+  readonly surplus: readonly NodeState[];
 }
 
-function divide(spec: GroupSpec, live: readonly Member[], placement: Placement): Division {
-  const isOutgoing = (one: Member): boolean => spec.surges && (isReplaced(one) || one.due === "move");
+function divide(spec: GroupSpec, live: readonly NodeState[], placement: Placement): Division {
+  const isOutgoing = (one: NodeState): boolean => spec.surges && (isReplaced(one) || one.due === "move");
   const [outgoing, others] = [live.filter(isOutgoing), live.filter((one) => !isOutgoing(one))];
   if (others.length <= spec.size) return { kept: others, outgoing, surplus: [] };
-  const worth = ({ phase, health, isSpare, due }: Member): number => {
+  const worth = ({ phase, health, isSpare, due }: NodeState): number => {
     const isDown = health !== "ready" && health !== "starting" && health !== "unknown";
     return [phase !== "serving", isDown, isSpare, health === "starting", due !== null, true].indexOf(true);
   };
@@ -221,25 +225,25 @@ function divide(spec: GroupSpec, live: readonly Member[], placement: Placement):
   return { kept: others.filter((one) => !isSurplus.has(one)), outgoing, surplus };
 }
 
-function isBeyondHelp(spec: GroupSpec, member: Member): boolean {
-  const { health, phase, due } = member;
+function isBeyondHelp(spec: GroupSpec, node: NodeState): boolean {
+  const { health, phase, due } = node;
   const isDown = health === "stopped" || health === "stranded" || health === "failed";
-  return isDown && phase === "serving" && due === null && remedyFor(spec, member) === null;
+  return isDown && phase === "serving" && due === null && remedyFor(spec, node) === null;
 }
 
-function isPending(spec: GroupSpec, member: Member): boolean {
-  return member.due !== null || (member.health !== "ready" && !isBeyondHelp(spec, member));
+function isPending(spec: GroupSpec, node: NodeState): boolean {
+  return node.due !== null || (node.health !== "ready" && !isBeyondHelp(spec, node));
 }
 
 interface Retirement {
-  readonly live: readonly Member[];
-  readonly surplus: readonly Member[];
+  readonly live: readonly NodeState[];
+  readonly surplus: readonly NodeState[];
   readonly minReady: number;
-  /** Whether a member's successor starts only after the member has stopped. Then it must be certain to fit. */
+  /** Whether a node's successor starts only after the node has stopped. Then it must be certain to fit. */
   readonly mustFit: boolean;
 }
 
-/** Drains the members that must stop, as far as enough others are ready. */
+/** Drains the nodes that must stop, as far as enough others are ready. */
 function retire(spec: GroupSpec, { live, surplus, minReady, mustFit }: Retirement, placement: Placement) {
   const isSurplus = new Set(surplus);
   const others = live.filter(
@@ -268,17 +272,17 @@ function retire(spec: GroupSpec, { live, surplus, minReady, mustFit }: Retiremen
 }
 
 /** An update or a move follows from other records, and ends with them. */
-const recordedDue = ({ due }: Member) =>
+const recordedDue = ({ due }: NodeState) =>
   due === null || due === "update" || due === "move" ? undefined : due;
 
-/** Takes each member that is out of service one step further, or back into service if it is needed after all. */
+/** Takes each node that is out of service one step further, or back into service if it is needed after all. */
 function advance(
   spec: GroupSpec,
   { kept, outgoing, surplus }: Division,
   placement: Placement,
 ): readonly GroupCommand[] {
-  const isIdle = ({ phase }: Member): boolean => phase !== "serving" && phase !== "draining";
-  const deletion = (one: Member) => on(isHostDown(one) ? "forget" : "delete", one.id);
+  const isIdle = ({ phase }: NodeState): boolean => phase !== "serving" && phase !== "draining";
+  const deletion = (one: NodeState) => on(isHostDown(one) ? "forget" : "delete", one.id);
   const recreated = kept.filter((one) => one.phase === "stopped" && isReplaced(one)).slice(0, spec.stepSize);
   const spots = recreated.length === 0 ? [] : placement.placeInstead(recreated);
   const inPlace = kept.flatMap((one): GroupCommand[] => {
@@ -302,10 +306,11 @@ function advance(
   ];
 }
 
-function reasonOf(spec: GroupSpec, live: readonly Member[]): GroupReason {
+function reasonOf(spec: GroupSpec, live: readonly NodeState[]): GroupReason {
   if (spec.rollout !== null) return spec.rollout;
   if (live.some(({ due }) => due === "move")) return "moving";
   if (live.some(({ due }) => due === "spread")) return "spreading";
-  const isSick = ({ health, due }: Member) => due !== null || (health !== "ready" && health !== "starting");
+  const isSick = ({ health, due }: NodeState) =>
+    due !== null || (health !== "ready" && health !== "starting");
   return live.some(isSick) ? "healing" : "scaling";
 }

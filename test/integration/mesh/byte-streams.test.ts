@@ -50,9 +50,9 @@ async function connect(dialer: string): Promise<void> {
   relay = await TcpRelay.start(Number(listening.listenAddrs()[0]?.split("/")[4]));
   [sender, reader] = dialer === "sender" ? [dialing, listening] : [listening, dialing];
   for (const mesh of [sender, reader]) mesh.setCluster(CLUSTER);
-  listening.setMembers([{ peer: dialing.self, meshAddrs: [] }]);
+  listening.replicas([{ peer: dialing.self, meshAddrs: [] }]);
   dialing.setLinks(new Set());
-  dialing.setMembers([{ peer: listening.self, meshAddrs: [`/ip4/127.0.0.1/tcp/${relay.port}`] }]);
+  dialing.replicas([{ peer: listening.self, meshAddrs: [`/ip4/127.0.0.1/tcp/${relay.port}`] }]);
   await dialing.isResponsive(listening.self);
   dialing.setLinks(null);
   await untilMeshed(harness.nodes);
@@ -152,7 +152,7 @@ describe("a stream", () => {
   test.each<[string, (abort: AbortController) => void]>([
     ["its signal aborts", (abort) => abort.abort()],
     ["its reader takes nothing", () => clock.fire(60_000, 2)],
-    ["its peers remove each other", () => [sender, reader].forEach((mesh) => mesh.setMembers([]))],
+    ["its peers remove each other", () => [sender, reader].forEach((mesh) => mesh.replicas([]))],
     [
       "the cluster is recovered",
       () => [sender, reader].forEach((mesh) => mesh.setCluster({ ...CLUSTER, incarnation: 2 })),

@@ -37,8 +37,8 @@ test("sends more than a megabyte without waiting for a window update", async () 
     let received = 0;
     far.mesh.onMessage("bulk", () => (received += 1));
     for (const { mesh } of harness.nodes) mesh.setCluster(CLUSTER);
-    far.mesh.setMembers([{ peer: near.mesh.self, meshAddrs: [] }]);
-    near.mesh.setMembers([{ peer: far.mesh.self, meshAddrs: [proxy.address] }]);
+    far.mesh.replicas([{ peer: near.mesh.self, meshAddrs: [] }]);
+    near.mesh.replicas([{ peer: far.mesh.self, meshAddrs: [proxy.address] }]);
     await until(() => near.mesh.connected().length === 1 && far.mesh.connected().length === 1);
     // The first exchange enlarges the flow-control window.
     far.mesh.onRequest("there?", async () => "yes");

@@ -81,7 +81,7 @@ export function addressOf(mesh: Mesh): PeerAddresses {
 export function joinIntoCluster(nodes: readonly Node[]): void {
   const members = nodes.map(({ mesh }) => addressOf(mesh));
   for (const { mesh } of nodes) mesh.setCluster(CLUSTER);
-  for (const { mesh } of nodes) mesh.setMembers(members);
+  for (const { mesh } of nodes) mesh.replicas(members);
 }
 
 /** Polls a condition that has no event to await. Only the test timeout limits the wait. */

@@ -47,7 +47,7 @@ test("a request to an unreachable member fails with `peer_unreachable`", async (
   mesh.setLinks(NO_PEERS);
   mesh.setCluster(CLUSTER);
   const gone = await harness.add();
-  mesh.setMembers([addressOf(gone.mesh)]);
+  mesh.replicas([addressOf(gone.mesh)]);
   await gone.mesh.close();
   const { self } = gone.mesh;
   await expect(mesh.request(self, "control", "echo", 1, { timeoutMs: 10_000 })).rejects.toMatchObject({
@@ -64,8 +64,8 @@ test("the peer that needs a persistent link redials when the other peer closes i
   const [a, b] = [await harness.add(), await harness.add({ clock: new FastClock() })];
   b.mesh.setLinks(NO_PEERS);
   for (const { mesh } of [a, b]) mesh.setCluster(CLUSTER);
-  a.mesh.setMembers([{ peer: b.mesh.self, meshAddrs: [] }]); // Without an address, `a` cannot dial first.
-  b.mesh.setMembers([addressOf(a.mesh)]);
+  a.mesh.replicas([{ peer: b.mesh.self, meshAddrs: [] }]); // Without an address, `a` cannot dial first.
+  b.mesh.replicas([addressOf(a.mesh)]);
   await expect(b.mesh.isResponsive(a.mesh.self)).resolves.toBe(true);
   await until(() => a.events.length === 3);
   expect(a.events.map(({ type }) => type)).toEqual(["up", "down", "up"]);
@@ -88,11 +88,11 @@ test("distinguishes a member that rejects links from one that is down", async ()
   await using harness = new MeshHarness();
   const [a, b, gone] = [await harness.add(), await harness.add(), await harness.add()];
   for (const { mesh } of [a, b]) mesh.setCluster(CLUSTER);
-  a.mesh.setMembers([addressOf(b.mesh), addressOf(gone.mesh)]); // `b` does not list `a` as a member.
+  a.mesh.replicas([addressOf(b.mesh), addressOf(gone.mesh)]); // `b` does not list `a` as a member.
   await gone.mesh.close();
   await until(() => a.mesh.refusing().length > 0);
   expect(a.mesh.refusing()).toEqual([b.mesh.self]);
-  b.mesh.setMembers([addressOf(a.mesh)]);
+  b.mesh.replicas([addressOf(a.mesh)]);
   await until(() => a.mesh.connected().length > 0);
   expect(a.mesh.refusing()).toEqual([]);
 });

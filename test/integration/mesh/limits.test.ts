@@ -16,7 +16,7 @@ async function meshWithRawMember(harness: MeshHarness) {
   const identity = await newIdentity();
   const { mesh } = await harness.add();
   mesh.setCluster(CLUSTER);
-  mesh.setMembers([{ peer: identity.peerId, meshAddrs: [] }]);
+  mesh.replicas([{ peer: identity.peerId, meshAddrs: [] }]);
   return { mesh, raw: await RawPeer.start(identity) };
 }
 

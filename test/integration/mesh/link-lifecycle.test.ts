@@ -47,7 +47,7 @@ test.each([0, 1])(
     const [from, to] = caller === 0 ? [nodes[0]!, nodes[1]!] : [nodes[1]!, nodes[0]!];
     to.mesh.onRequest("echo", async (_from, body) => body);
     // A new address for a peer triggers a redial only if there is no link.
-    from.mesh.setMembers([
+    from.mesh.replicas([
       { peer: to.mesh.self, meshAddrs: [...to.mesh.listenAddrs(), "/ip4/127.0.0.99/tcp/1"] },
     ]);
     await expect(from.mesh.request(to.mesh.self, "control", "echo", 1, SOON)).resolves.toBe(1);
@@ -77,10 +77,10 @@ test("an agent with an unknown address dials in and is later redialed at its adv
   await using harness = new MeshHarness();
   const [a, b] = [await harness.add(), await harness.add()];
   for (const { mesh } of [a, b]) mesh.setCluster(CLUSTER);
-  a.mesh.setMembers([{ peer: b.mesh.self, meshAddrs: [] }]);
-  b.mesh.setMembers([addressOf(a.mesh)]);
+  a.mesh.replicas([{ peer: b.mesh.self, meshAddrs: [] }]);
+  b.mesh.replicas([addressOf(a.mesh)]);
   await untilMeshed(harness.nodes);
-  b.mesh.setMembers([{ peer: a.mesh.self, meshAddrs: [] }]); // Now both peers have only the addresses learned in the handshake.
+  b.mesh.replicas([{ peer: a.mesh.self, meshAddrs: [] }]); // Now both peers have only the addresses learned in the handshake.
   b.mesh.setCluster({ ...CLUSTER, incarnation: 2 });
   await until(() => a.mesh.connected().length === 0);
   b.mesh.setCluster(CLUSTER);
@@ -93,7 +93,7 @@ test("a removed member is disconnected immediately and cannot reconnect", async 
   joinIntoCluster(harness.nodes);
   await untilMeshed(harness.nodes);
   await until(async () => (await acceptedConnections(harness.nodes)) === 1);
-  a.mesh.setMembers([]);
+  a.mesh.replicas([]);
   expect(a.mesh.connected()).toEqual([]);
   await until(() => b.mesh.connected().length === 0);
   expect(b.events.at(-1)).toEqual({ type: "down", peer: a.mesh.self, reason: "not_a_member" });
@@ -110,8 +110,8 @@ test.each([
   const [a, b] = [await harness.add(), await harness.add()];
   a.mesh.setCluster(CLUSTER);
   b.mesh.setCluster(other);
-  a.mesh.setMembers([addressOf(b.mesh)]);
-  b.mesh.setMembers([addressOf(a.mesh)]);
+  a.mesh.replicas([addressOf(b.mesh)]);
+  b.mesh.replicas([addressOf(a.mesh)]);
   const warnings = (): unknown[] =>
     harness.nodes.flatMap(({ log }) => log.lines.filter(({ level }) => level === "warn"));
   await until(() => warnings().length >= 2);
@@ -138,14 +138,14 @@ test.each([
     stale.mesh.setCluster(CLUSTER);
     recovered.mesh.setCluster({ ...CLUSTER, incarnation: 2, lineage: "x" });
     const [from, to] = caller === 0 ? [stale, recovered] : [recovered, stale];
-    to.mesh.setMembers([{ peer: from.mesh.self, meshAddrs: [] }]);
-    from.mesh.setMembers([addressOf(to.mesh)]);
+    to.mesh.replicas([{ peer: from.mesh.self, meshAddrs: [] }]);
+    from.mesh.replicas([addressOf(to.mesh)]);
     const outlived = { type: "outlived", peer: recovered.mesh.self, incarnation: 2 };
     await until(
       () => stale.events.length === 1 && recovered.log.matching("an earlier incarnation").length === 1,
     );
     // Each dial emits the `outlived` event again, but neither peer logs it again.
-    from.mesh.setMembers([
+    from.mesh.replicas([
       { peer: to.mesh.self, meshAddrs: [...to.mesh.listenAddrs(), "/ip4/127.0.0.99/tcp/1"] },
     ]);
     await until(() => stale.events.length === 2 && from.log.matching("dial failed").length === 2);
@@ -163,7 +163,7 @@ test("an older agent without lineage support also receives the later incarnation
   const identity = await newIdentity();
   await using raw = await RawPeer.start(identity);
   mesh.setCluster({ ...CLUSTER, incarnation: 2, lineage: "x" });
-  mesh.setMembers([{ peer: identity.peerId, meshAddrs: [] }]);
+  mesh.replicas([{ peer: identity.peerId, meshAddrs: [] }]);
   const connection = await raw.dial(mesh);
   const control = new RawStream(await connection.newStream("/muster/control/1"));
   control.sendJson({ hello: raw.hello() });
@@ -181,10 +181,10 @@ test("two live hosts with the same key are both rejected and notified", async ()
     const first = await harness.add({ identity: two });
     const second = await harness.add({ identity: two });
     for (const { mesh } of [witness, first, second]) mesh.setCluster(CLUSTER);
-    witness.mesh.setMembers([addressOf(first.mesh)]);
-    first.mesh.setMembers([addressOf(witness.mesh)]);
+    witness.mesh.replicas([addressOf(first.mesh)]);
+    first.mesh.replicas([addressOf(witness.mesh)]);
     await until(() => witness.mesh.connected().length === 1);
-    second.mesh.setMembers([addressOf(witness.mesh)]);
+    second.mesh.replicas([addressOf(witness.mesh)]);
     await until(() => witness.log.matching("the same key").length > 0);
     const [line] = witness.log.matching("the same key");
     expect(JSON.stringify(line?.fields)).toContain(first.mesh.self);
@@ -209,7 +209,7 @@ test.each([0, 1])(
       clock: new ShortSleepClock(),
     });
     copy.mesh.setCluster(CLUSTER);
-    copy.mesh.setMembers([addressOf(witness.mesh)]);
+    copy.mesh.replicas([addressOf(witness.mesh)]);
     // Wait for several rejected dials before stopping the duplicate.
     await until(() => witness.log.matching("dial failed").length > 2);
     expect(witness.mesh.connected()).toEqual([]);
@@ -237,7 +237,7 @@ test("a stopping agent notifies its peers, which redial it after its restart", a
   await until(() => failedDials() > before);
   const again = await harness.add({ identity, listen: { address, port: Number(port) } });
   again.mesh.setCluster(CLUSTER);
-  again.mesh.setMembers([{ peer: a.mesh.self, meshAddrs: [] }]);
+  again.mesh.replicas([{ peer: a.mesh.self, meshAddrs: [] }]);
   await until(() => a.mesh.connected().length === 1 && again.mesh.connected().length === 1);
 });
 
@@ -248,13 +248,13 @@ test("an agent waits seconds to redial a member that has not started, which then
   const [a, absent] = [await harness.add({ clock }), await newIdentity()];
   const port = await freePort();
   a.mesh.setCluster(CLUSTER);
-  a.mesh.setMembers([{ peer: absent.peerId, meshAddrs: [`/ip4/127.0.0.1/tcp/${port}`] }]);
+  a.mesh.replicas([{ peer: absent.peerId, meshAddrs: [`/ip4/127.0.0.1/tcp/${port}`] }]);
   await until(() => a.log.matching("dial failed").length > 0);
   // Peer discovery sleeps on the same clock, at first for less than this.
   expect(Math.max(...sleeps.mock.calls.map(([ms]) => ms))).toBeGreaterThan(3000);
   sleeps.mockImplementation(() => new Promise(() => {}));
   const started = await harness.add({ identity: absent, listen: { address: "127.0.0.1", port } });
   started.mesh.setCluster(CLUSTER);
-  started.mesh.setMembers([addressOf(a.mesh)]);
+  started.mesh.replicas([addressOf(a.mesh)]);
   await untilMeshed(harness.nodes);
 });

@@ -22,7 +22,7 @@ async function meshWithRawMember(harness: MeshHarness) {
   const identity = await newIdentity();
   const node = await harness.add();
   node.mesh.setCluster(CLUSTER);
-  node.mesh.setMembers([{ peer: identity.peerId, meshAddrs: [] }]);
+  node.mesh.replicas([{ peer: identity.peerId, meshAddrs: [] }]);
   return { ...node, raw: await RawPeer.start(identity) };
 }
 
@@ -117,7 +117,7 @@ test("sends heartbeats only on an idle control stream and drops a peer that miss
   const [small, large] = await orderedIdentities();
   const { mesh, events } = await harness.add({ clock, identity: large }); // With the larger peer id, the mesh marks the link up on the peer's last handshake frame.
   mesh.setCluster(CLUSTER);
-  mesh.setMembers([{ peer: small.peerId, meshAddrs: [] }]);
+  mesh.replicas([{ peer: small.peerId, meshAddrs: [] }]);
   await using raw = await RawPeer.start(small);
   const { control, bulk } = await raw.link(mesh);
   const before = [control.bytes, bulk.bytes] as const;
@@ -202,7 +202,7 @@ test.each([0, 1])("a new connection replaces an unresponsive link (identity %i)"
   const { mesh, events } = await harness.add({ identity: pair[identityIndex] });
   await using raw = await RawPeer.start(pair[1 - identityIndex]);
   mesh.setCluster(CLUSTER);
-  mesh.setMembers([{ peer: raw.id, meshAddrs: [] }]);
+  mesh.replicas([{ peer: raw.id, meshAddrs: [] }]);
   const old = await raw.link(mesh); // The old link never responds to pings.
   const young = await raw.link(mesh);
   await until(() => old.control.ended);
@@ -217,7 +217,7 @@ test("a new connection is rejected as a duplicate while the link is responsive",
   const { mesh, events } = await harness.add({ identity: small });
   await using raw = await RawPeer.start(large);
   mesh.setCluster(CLUSTER);
-  mesh.setMembers([{ peer: raw.id, meshAddrs: [] }]);
+  mesh.replicas([{ peer: raw.id, meshAddrs: [] }]);
   const old = await raw.link(mesh);
   const connection = await raw.dial(mesh);
   const young = new RawStream(await connection.newStream("/muster/control/1"));

@@ -25,7 +25,7 @@ class Child implements AsyncDisposable {
     return new Child(process, address);
   }
 
-  setMembers(members: readonly PeerAddresses[]): void {
+  replicas(members: readonly PeerAddresses[]): void {
     this.#process.send([...members]);
   }
 
@@ -49,8 +49,8 @@ test("detects a killed agent immediately and reconnects at its old or a new addr
   const connected = (count: number): Promise<void> => until(() => mesh.connected().length === count);
   {
     await using first = await Child.start(dir, "127.0.0.2");
-    first.setMembers([addressOf(mesh)]);
-    mesh.setMembers([first.address]);
+    first.replicas([addressOf(mesh)]);
+    mesh.replicas([first.address]);
     await connected(1);
     const pendingRequest = mesh.request(first.address.peer, "control", "never", null, { timeoutMs: 60_000 });
     const failed = expect(pendingRequest).rejects.toMatchObject({ kind: "peer_timeout" });
@@ -62,13 +62,13 @@ test("detects a killed agent immediately and reconnects at its old or a new addr
     const [, , host, , port] = first.address.meshAddrs[0]?.split("/") ?? [];
     await using second = await Child.start(dir, host, port);
     expect(second.address.peer).toBe(first.address.peer);
-    second.setMembers([{ peer: mesh.self, meshAddrs: [] }]);
+    second.replicas([{ peer: mesh.self, meshAddrs: [] }]);
     await connected(1);
     await second.kill();
     await connected(0);
     // The peer restarts at a new address and dials this mesh.
     await using third = await Child.start(dir, "127.0.0.3");
-    third.setMembers([addressOf(mesh)]);
+    third.replicas([addressOf(mesh)]);
     await connected(1);
   }
   // A second connection may have been opening when the first died, which adds an up and a down event.

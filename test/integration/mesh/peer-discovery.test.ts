@@ -13,7 +13,7 @@ function joinWithoutAddresses(nodes: readonly Node[]): void {
   const members = nodes.map(({ mesh }) => ({ peer: mesh.self, meshAddrs: [] }));
   for (const { mesh } of nodes) {
     mesh.setCluster(CLUSTER);
-    mesh.setMembers(members);
+    mesh.replicas(members);
   }
 }
 

@@ -16,5 +16,5 @@ const mesh = new Mesh(
 mesh.onRequest("never", () => new Promise(() => undefined));
 await mesh.start();
 mesh.setCluster(CLUSTER);
-process.on("message", (members) => mesh.setMembers(members as PeerAddresses[]));
+process.on("message", (members) => mesh.replicas(members as PeerAddresses[]));
 process.send?.({ peer: mesh.self, meshAddrs: mesh.listenAddrs() });

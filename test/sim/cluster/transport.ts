@@ -149,7 +149,7 @@ export class SimTransport implements Transport, JoinTransport {
     return { [Symbol.dispose]: () => void this.#listeners.delete(listener) };
   }
 
-  setMembers(members: readonly PeerAddresses[]): void {
+  replicas(members: readonly PeerAddresses[]): void {
     this.#members = new Set(members.map(({ peer }) => peer));
   }
 

@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { recoveryJob, rollbackJob } from "#shared/manifest/group-jobs.ts";
 import { GroupWorld } from "./group-world.ts";
 import { backupIntervalOf } from "#shared/registry/queries/backup-intervals.ts";
-import { expiredOfFormerMember } from "#shared/instances/backup-plans.ts";
+import { expiredOfFormerInstance } from "#shared/instances/backup-plans.ts";
 import type { InstanceBackup } from "#shared/model/instance-backups.ts";
 import { newBackupId } from "#shared/registry/queries/backup-ids.ts";
 
@@ -126,7 +126,7 @@ test("all scheduled backups of an instance expire once its group has removed it,
       return { id, at, host: "h", instance, group } as InstanceBackup;
     });
   const expired = (series: readonly InstanceBackup[], beforeMs = 5000) =>
-    expiredOfFormerMember(registry, series, beforeMs).length;
+    expiredOfFormerInstance(registry, series, beforeMs).length;
   const { id } = world.group();
   expect([expired(seriesOf("gone", id)), expired(seriesOf("gone", id), 2000)]).toEqual([2, 1]);
   expect(expired(seriesOf(world.instances()[0]?.uuid ?? "gone", id))).toBe(0);

@@ -334,7 +334,7 @@ export class FakeTransport implements Transport {
     return { [Symbol.dispose]: () => this.#listeners.delete(listener) };
   }
 
-  setMembers(members: readonly PeerAddresses[]): void {
+  replicas(members: readonly PeerAddresses[]): void {
     this.members = members;
   }
 

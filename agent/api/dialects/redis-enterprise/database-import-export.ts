@@ -2,7 +2,7 @@ import { Type, type Static } from "typebox";
 
 import { writeContext } from "#agent/api/http/caller-context.ts";
 import type { Queries } from "#agent/api/ports.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import {
   DUMP_URL_CONTEXT,
   exportJobSpec,

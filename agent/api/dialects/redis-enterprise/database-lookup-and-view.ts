@@ -1,6 +1,6 @@
 import type { Queries } from "#agent/api/ports.ts";
 import { databaseSpec, type DatabaseSpec } from "#shared/databases/database-spec.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { liveReportOf } from "#shared/instances/cluster-view.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import { hasEnded } from "#shared/registry/records/job.ts";

@@ -1,7 +1,7 @@
 import { Type, type Static } from "typebox";
 
 import { described, type OperationDetails, Text } from "#agent/api/openapi/operation.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { epochMs, isoSeconds, type EpochMs } from "#shared/lib/time.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
 

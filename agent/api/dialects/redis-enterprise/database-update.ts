@@ -12,7 +12,7 @@ import {
 } from "#shared/databases/plans/plan-dispatch.ts";
 import { memoryInUse } from "#shared/databases/data-loss-warnings.ts";
 import { databaseSpec } from "#shared/databases/database-spec.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";

@@ -6,7 +6,7 @@ import { writeContext } from "#agent/api/http/caller-context.ts";
 import { databaseSteps, databaseJobSpec } from "#shared/databases/plans/plan-dispatch.ts";
 import type { SetSpec } from "#shared/databases/plans/provision-replica-set.ts";
 import { backupJobSpec, lockOf } from "#shared/databases/plans/backup-restore-reinitialize.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { isKind, AppError } from "#shared/errors/app-error.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import { requireRulesLevelFor } from "#shared/registry/rules-level-requirements.ts";

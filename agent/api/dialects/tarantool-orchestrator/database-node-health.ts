@@ -9,7 +9,7 @@ import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { mergeBackupStatuses } from "#shared/databases/backup-policy.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 
 export interface HealthReport {
   of(uuid: string): NodeHealth;

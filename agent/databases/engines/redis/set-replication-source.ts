@@ -20,8 +20,8 @@ export async function requireNoForeignData(
 ): Promise<void> {
   const info = await redis.info();
   const upstream = primaryOf(info);
-  const isMember = [master, ...peers].some(({ address }) => address === upstream);
-  if (isMember || (await localState.read()).set === uuid || historiesOf(info).length === 0) return;
+  const isOfSet = [master, ...peers].some(({ address }) => address === upstream);
+  if (isOfSet || (await localState.read()).set === uuid || historiesOf(info).length === 0) return;
   const advice =
     "if this replica has the newest data, make it the primary; otherwise empty its data directory and stop Redis without saving, and it joins the replica set at its next start";
   throw new CfgRefused("replicaof", `this replica has data that ${master.address} lacks; ${advice}`);

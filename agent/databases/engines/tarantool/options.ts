@@ -1,5 +1,5 @@
 import { CfgRefused } from "#agent/databases/engines/engine-interface.ts";
-import { isPriority } from "#shared/databases/ha/replica-set-members.ts";
+import { isPriority } from "#shared/databases/ha/set-replicas.ts";
 
 /** A Tarantool option with its value; null stands for Tarantool's default. */
 export interface Option {

@@ -13,7 +13,7 @@ export const Vclock = Type.Record(Type.String({ pattern: "^\\d+$" }), Type.Integ
 
 const LinkStatus = { status: Type.String(), message: Type.Optional(Type.String()) };
 
-const Member = Type.Object({
+const Replica = Type.Object({
   uuid: Type.String(),
   /** Status of replication from another set member to this database. */
   upstream: Type.Optional(
@@ -68,7 +68,7 @@ const RunningState = Type.Object({
   writes_through: Type.Boolean(),
   requests_per_second: Type.Number(),
   connections: Type.Number(),
-  replication: Type.Array(Member),
+  replication: Type.Array(Replica),
   /** The scalar values of `box.cfg`. */
   cfg: Type.Record(Type.String(), Type.Union([Type.String(), Type.Number(), Type.Boolean()])),
   /** Replication sources, including those not connected yet. */

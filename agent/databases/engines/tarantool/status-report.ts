@@ -85,7 +85,7 @@ export function conflictOf({ replication, predates_master: predatesPrimary }: Ru
 
 function linksOf({ uuid, replication, sources, diverged }: RunningState): ReplicationLink[] {
   const links = replication
-    .filter((member) => member.uuid !== uuid)
+    .filter((replica) => replica.uuid !== uuid)
     .flatMap(({ uuid, upstream, downstream }): ReplicationLink[] => {
       if (upstream !== undefined) {
         const { status, peer, lag = null, message = null } = upstream;

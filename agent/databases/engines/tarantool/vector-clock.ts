@@ -3,8 +3,8 @@ import type { Position } from "#agent/databases/engines/engine-interface.ts";
 
 /** Serializes a vector clock canonically, so that equal clocks give equal strings. */
 export function formatPosition(vclock: Vclock): Position {
-  const members = Object.entries(vclock).sort(([a], [b]) => Number(a) - Number(b));
-  return JSON.stringify(Object.fromEntries(members));
+  const replicas = Object.entries(vclock).sort(([a], [b]) => Number(a) - Number(b));
+  return JSON.stringify(Object.fromEntries(replicas));
 }
 
 export function parsePosition(position: Position): Vclock {

@@ -84,7 +84,7 @@ async function createCluster() {
       return { membership, services };
     }),
   );
-  for (const { membership } of hosts) membership.setMembers(members);
+  for (const { membership } of hosts) membership.replicas(members);
   const [leader] = hosts as [(typeof hosts)[0]];
   const controller = new ServiceClusterController({ registry, membership: leader.membership, log });
   stack.current.use(

@@ -1,6 +1,10 @@
 import { expect, test } from "vitest";
 
-import { instanceStatusWord, shownGroupStatus, shownMemberStatus } from "#shared/contract/status-words.ts";
+import {
+  instanceStatusWord,
+  shownGroupStatus,
+  shownGroupInstanceStatus,
+} from "#shared/contract/status-words.ts";
 
 test.each([
   ["running", "up", false, "running"],
@@ -69,7 +73,7 @@ test.each([
   "a member with status %s, whose instance has %s and is_failing %s, is %s",
   (status, own, isFailing, word) => {
     const observed = own && { name: "web-1", status: own, state: "up", is_failing: isFailing, problem: null };
-    expect(shownMemberStatus({ status, reason: "", ...(observed && { observed }) }).word).toBe(word);
+    expect(shownGroupInstanceStatus({ status, reason: "", ...(observed && { observed }) }).word).toBe(word);
   },
 );
 

@@ -14,7 +14,7 @@ const setMember = (node: string, more: Partial<BackupCandidate> = {}): BackupCan
   return { node, isMaster: false, isHealthy: true, isSpare: false, ...more };
 };
 
-test.each<[what: string, setMembers: BackupCandidate[], inTurn: string]>([
+test.each<[what: string, replicas: BackupCandidate[], inTurn: string]>([
   [
     "replicas precede the primary",
     [setMember("a", { isMaster: true }), setMember("b"), setMember("c")],
@@ -27,11 +27,11 @@ test.each<[what: string, setMembers: BackupCandidate[], inTurn: string]>([
     "a15 b15",
   ],
   ["a lone primary does not wait", [setMember("a", { isMaster: true })], "a0"],
-])("backup order: %s", (_, setMembers, inTurn) => {
-  const delays = setMembers.map(({ node }) => [node, backupDelayMs(setMembers, node) / MINUTE] as const);
+])("backup order: %s", (_, replicas, inTurn) => {
+  const delays = replicas.map(({ node }) => [node, backupDelayMs(replicas, node) / MINUTE] as const);
   const sorted = delays.toSorted((one, other) => one[1] - other[1]);
   expect(sorted.map(([node, minutes]) => `${node}${minutes}`).join(" ")).toBe(inTurn);
-  expect(backupDelayMs(setMembers, "stranger")).toBe(Infinity);
+  expect(backupDelayMs(replicas, "stranger")).toBe(Infinity);
 });
 
 test("a backup is overdue after two intervals, and never without a schedule", () => {

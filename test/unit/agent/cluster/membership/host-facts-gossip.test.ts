@@ -39,7 +39,7 @@ test("a newer report replaces the older; versions are (starts, count)", async ()
   agents.kill("a");
   await agents.clock.advance(5000);
   agents.start("a", 2);
-  agents.setMembers(["a", "b", "c"]);
+  agents.replicas(["a", "b", "c"]);
   await agents.clock.advance(10_000);
   // A restarted agent does not adopt the report of its previous run from its peers.
   expect(agents.get("a").driver.view("a").report).toBeNull();
@@ -52,12 +52,12 @@ test("a host that lost its start counter still replaces its old report", async (
   const agents = Agents.of("a", "b", "c");
   agents.kill("a");
   agents.start("a", 7);
-  agents.setMembers(["a", "b", "c"]);
+  agents.replicas(["a", "b", "c"]);
   agents.publish("a", "old");
   await agents.clock.until(() => agents.allHold("a", "old"), 5000);
   agents.kill("a");
   agents.start("a", 1);
-  agents.setMembers(["a", "b", "c"]);
+  agents.replicas(["a", "b", "c"]);
   agents.publish("a", "new");
   await agents.clock.until(() => agents.allHold("a", "new"), 15_000);
 });

@@ -12,7 +12,7 @@ let agents: Agents;
 beforeEach(async () => {
   agents = new Agents();
   for (const id of IDS) agents.start(id);
-  agents.setMembers(IDS, VOTERS);
+  agents.replicas(IDS, VOTERS);
   await agents.clock.advance(12_000);
 });
 
@@ -64,7 +64,7 @@ describe("a killed member", () => {
 
   test("is marked alive by all agents after a restart", async () => {
     agents.start(KILLED, 2);
-    agents.get(KILLED).driver.setMembers(
+    agents.get(KILLED).driver.replicas(
       IDS.map((peer) => ({ peer, name: peer })),
       VOTERS,
     );
@@ -76,9 +76,9 @@ describe("a killed member", () => {
 test("a joining member is not marked dead before it has the member list", async () => {
   const id = "peer-60";
   const { driver } = agents.start(id);
-  driver.setMembers([], VOTERS);
+  driver.replicas([], VOTERS);
   const all = [...IDS, id].map((peer) => ({ peer, name: peer }));
-  for (const [other, agent] of agents.all) if (other !== id) agent.driver.setMembers(all, VOTERS);
+  for (const [other, agent] of agents.all) if (other !== id) agent.driver.replicas(all, VOTERS);
   const seen = new Set<string>();
   for (let s = 0; s < 9; s += 1) {
     await agents.clock.advance(1000);
@@ -86,7 +86,7 @@ test("a joining member is not marked dead before it has the member list", async 
   }
   expect(agents.get(VOTERS[0] ?? "").transport.connected()).toContain(id);
   expect([...seen]).toEqual(["unknown"]);
-  driver.setMembers(all, VOTERS);
+  driver.replicas(all, VOTERS);
   await agents.clock.advance(3000);
   expect(new Set(agents.liveness(id))).toEqual(new Set(["alive"]));
 });

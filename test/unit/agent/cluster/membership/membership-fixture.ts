@@ -30,7 +30,7 @@ export class Agents {
   static of(...ids: readonly string[]): Agents {
     const agents = new Agents();
     for (const id of ids) agents.start(id);
-    agents.setMembers(ids);
+    agents.replicas(ids);
     return agents;
   }
 
@@ -51,9 +51,9 @@ export class Agents {
     this.all.delete(id);
   }
 
-  setMembers(ids: readonly string[], voters: readonly string[] = []): void {
+  replicas(ids: readonly string[], voters: readonly string[] = []): void {
     const members = ids.map((peer) => ({ peer, name: `name of ${peer}` }));
-    for (const { driver } of this.all.values()) driver.setMembers(members, voters);
+    for (const { driver } of this.all.values()) driver.replicas(members, voters);
   }
 
   get(id: string): Agent {

@@ -28,7 +28,7 @@ test("agents find each other alive, and measure round trip and clock offset", as
 
 test("a member that was never seen is not reported alive, even while suspected", async () => {
   const agents = Agents.of("a", "b");
-  agents.setMembers(["a", "b", "gone"]);
+  agents.replicas(["a", "b", "gone"]);
   const seen = new Set<string>();
   await agents.clock.until(() => {
     for (const { driver } of agents.all.values()) {
@@ -95,7 +95,7 @@ test("clears the clock alarm of a removed member", async () => {
   agents.skewMs.set("b", 400);
   const { driver } = agents.get("a");
   await agents.clock.until(() => driver.view("b").clockAlarm, 30_000);
-  driver.setMembers([{ peer: "a", name: "a" }]);
+  driver.replicas([{ peer: "a", name: "a" }]);
   expect(driver.view("b").clockAlarm).toBe(false);
 });
 
@@ -168,7 +168,7 @@ test("marks a killed member dead within seconds and a restarted one alive immedi
     liveness: "dead",
   });
   agents.start("d", 2);
-  agents.setMembers(["a", "b", "c", "d"]);
+  agents.replicas(["a", "b", "c", "d"]);
   await agents.clock.until(() => agents.liveness("d").every((liveness) => liveness === "alive"), 1500);
 });
 
@@ -178,7 +178,7 @@ test("allows a new member time to connect, and marks it dead if it never does", 
   await agents.clock.advance(3000);
   for (const late of ["e", "f"]) agents.mesh.cut([late], ids);
   agents.start("e");
-  agents.setMembers([...ids, "e", "f"]);
+  agents.replicas([...ids, "e", "f"]);
   const dead = (): string[] =>
     [...agents.all.values()]
       .flatMap(({ log }) => log.matching("member liveness"))
@@ -225,7 +225,7 @@ test("ignores a removed member", async () => {
   const agents = Agents.of("a", "b", "c");
   agents.publish("c", "k");
   await agents.clock.until(() => agents.allHold("c", "k"));
-  agents.get("a").driver.setMembers([
+  agents.get("a").driver.replicas([
     { peer: "a", name: "a" },
     { peer: "b", name: "b" },
   ]);
@@ -290,7 +290,7 @@ test.each([0, 130, 500, 870])(
       { starts: 1 },
     );
     driver.start();
-    driver.setMembers([{ peer: "a", name: "a" }]);
+    driver.replicas([{ peer: "a", name: "a" }]);
     vi.advanceTimersByTime(10_000);
     wakeUps.clear();
     vi.advanceTimersByTime(10_000);

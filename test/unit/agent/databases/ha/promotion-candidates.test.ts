@@ -5,7 +5,7 @@ import { switchOver } from "#agent/databases/tasks/switchover.ts";
 import { nextStep } from "#shared/databases/ha/primary-decisions.ts";
 import { whyIneligible } from "#shared/databases/ha/promotion-candidates.ts";
 import { STABLE_MS } from "#shared/databases/ha/timing.ts";
-import { appliedSetMembers } from "#shared/databases/ha/replica-set-members.ts";
+import { appliedSetReplicas } from "#shared/databases/ha/set-replicas.ts";
 import type { SetView } from "#shared/databases/ha/replica-set-view.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
@@ -65,7 +65,7 @@ function clusterWith({ report = {}, priority = 100, zone = 1, isDrained }: Repli
   registry.replace(log.state);
   const master: Primary = { ...(log.state.masters.get(SET) as Primary), begun: true };
   const view: SetView = {
-    ...appliedSetMembers(log.state, SET),
+    ...appliedSetReplicas(log.state, SET),
     replicaset: SET,
     version: 2,
     master,
@@ -83,7 +83,7 @@ function clusterWith({ report = {}, priority = 100, zone = 1, isDrained }: Repli
   };
   const drained = {
     ...view,
-    setMembers: view.setMembers.map((setMember) =>
+    replicas: view.replicas.map((setMember) =>
       setMember.node === "a" ? { ...setMember, inService: false } : setMember,
     ),
   };

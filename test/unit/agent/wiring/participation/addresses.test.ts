@@ -19,13 +19,13 @@ async function memberOfTwo() {
   const other = makeMember(2, { mesh_addrs: [OLD] });
   await local.submit(makeCluster(self), BY);
   await local.submit({ type: "member.add", member: other }, BY);
-  const membership = Object.assign(new FakeMembership(self.peer), { setMembers: () => undefined });
+  const membership = Object.assign(new FakeMembership(self.peer), { replicas: () => undefined });
   const memberUpdates: (readonly PeerAddresses[])[] = [];
   const doubted: string[] = [];
   const transport = {
     self: self.peer,
     setCluster: () => undefined,
-    setMembers: (members: readonly PeerAddresses[]) => void memberUpdates.push(members),
+    replicas: (members: readonly PeerAddresses[]) => void memberUpdates.push(members),
     dropIfUnresponsive: (peer: string) => void doubted.push(peer),
   };
   const clock = new FakeClock();

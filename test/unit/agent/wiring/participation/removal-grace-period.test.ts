@@ -24,11 +24,11 @@ async function clusterOfThree() {
     transport: {
       self: self.peer,
       setCluster: () => undefined,
-      setMembers: (members: readonly PeerAddresses[]) => void linked.push(members.map(({ peer }) => peer)),
+      replicas: (members: readonly PeerAddresses[]) => void linked.push(members.map(({ peer }) => peer)),
       dropIfUnresponsive: () => undefined,
     },
     membership: Object.assign(new FakeMembership(self.peer), {
-      setMembers: (members: readonly { peer: string }[]) => void probed.push(members.map(({ peer }) => peer)),
+      replicas: (members: readonly { peer: string }[]) => void probed.push(members.map(({ peer }) => peer)),
     }),
   });
   await cluster.resume(IDENTITY);

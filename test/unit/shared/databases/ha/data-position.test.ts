@@ -31,7 +31,7 @@ function elected(
   const step = electPrimary({
     ...set,
     configuredPrimary: "a",
-    setMembers: ["a", "b", "c"].map((node) => ({
+    replicas: ["a", "b", "c"].map((node) => ({
       node,
       engine: "redis",
       zone: 1,

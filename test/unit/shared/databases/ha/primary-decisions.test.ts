@@ -4,14 +4,14 @@ import type { EngineReport } from "#shared/model/engine-status.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import { predatesRestore } from "#shared/databases/ha/data-position.ts";
 import { nextStep, releaseMsOf } from "#shared/databases/ha/primary-decisions.ts";
-import type { PrimaryStep, SetMember, SetView } from "#shared/databases/ha/replica-set-view.ts";
+import type { PrimaryStep, SetReplica, SetView } from "#shared/databases/ha/replica-set-view.ts";
 import { RETURN_MS, REPORT_MS, BACKOFF_MS, STALL_MS, STABLE_MS } from "#shared/databases/ha/timing.ts";
 import { redisReport } from "#test/support/fakes/redis-report.ts";
 
 /** Number of changes each database reports; null means no report. An unlisted database's host is down. */
 type ChangeCounts = Readonly<Record<string, number | null>>;
 
-interface Case extends Partial<Omit<SetView, "master" | "setMembers">> {
+interface Case extends Partial<Omit<SetView, "master" | "replicas">> {
   readonly master?: Partial<Primary> | null;
   readonly changeCounts?: ChangeCounts;
   readonly zones?: Readonly<Record<string, number>>;
@@ -21,7 +21,7 @@ interface Case extends Partial<Omit<SetView, "master" | "setMembers">> {
   readonly priorities?: Readonly<Record<string, number>>;
   /** Whether the replica set has ever been written to. */
   readonly begun?: boolean;
-  readonly engine?: SetMember["engine"];
+  readonly engine?: SetReplica["engine"];
 }
 
 const SERVING: Primary = {
@@ -61,7 +61,7 @@ function decide({
 }: Case): PrimaryStep {
   const known =
     master === null ? null : { ...SERVING, ...(begun ? { begun: true as const } : {}), ...master };
-  const setMembers = nodes.map((node): SetMember => ({
+  const replicas = nodes.map((node): SetReplica => ({
     node,
     engine,
     zone: zones[node] ?? 1,
@@ -74,7 +74,7 @@ function decide({
     replicaset: "s",
     version: 1,
     configuredPrimary: "a",
-    setMembers,
+    replicas,
     master: known,
     vacantMs: 0,
     idleMs: 0,

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { switchoverSteps } from "#shared/databases/plans/switchover.ts";
 import { makeHostView, clusterViewOf } from "#test/support/instances/instance-builders.ts";
 import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";

@@ -6,7 +6,7 @@ import {
   loginCommands,
   type SetChange,
 } from "#shared/databases/plans/update-replica-set.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { makeFacts } from "#test/support/host-facts-builder.ts";
 import type { RegistryLog } from "#test/support/registry-log.ts";
 import { makeHostView, clusterViewOf } from "#test/support/instances/instance-builders.ts";

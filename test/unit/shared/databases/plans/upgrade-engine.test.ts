@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import {
   COMPLETE_UPGRADE_TASK,
   UPGRADE_TASK,

@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
 
 import { hostRemovalLosses, promotionLosses, taskLosses } from "#shared/databases/data-loss-warnings.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { RESTORE_TASK } from "#shared/databases/plans/backup-restore-reinitialize.ts";
 import {
   auditBuckets,

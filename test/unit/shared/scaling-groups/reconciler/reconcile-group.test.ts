@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import {
   reconcileGroup,
   type GroupSpec,
-  type Member,
+  type NodeState,
   type Placement,
 } from "#shared/scaling-groups/reconciler/reconcile-group.ts";
 
@@ -23,14 +23,14 @@ const IN_PLACE = { surges: false };
 const SPOT = { region: null, zone: null, place: { host: "h", memory_room: 1 } };
 const HOSTS: Placement = {
   place: (count) => Array.from({ length: count }, () => SPOT),
-  placeInstead: (members) => members.map(() => SPOT),
-  removalOrder: (members) => members.toReversed(),
+  placeInstead: (nodes) => nodes.map(() => SPOT),
+  removalOrder: (nodes) => nodes.toReversed(),
   crowded: () => [],
 };
 const FULL = { place: () => "full" };
 
-/** The words that describe a member, beyond being ready and in service. */
-const WORDS: Readonly<Record<string, Partial<Member>>> = {
+/** The words that describe a node, beyond being ready and in service. */
+const WORDS: Readonly<Record<string, Partial<NodeState>>> = {
   ok: {},
   old: { due: "update" },
   restart: { due: "restart" },
@@ -55,9 +55,9 @@ const WORDS: Readonly<Record<string, Partial<Member>>> = {
   awaited: { isAwaited: true },
 };
 
-function memberOf(words: string, index: number): Member {
+function memberOf(words: string, index: number): NodeState {
   const id = "abcdef".charAt(index);
-  const base: Member = {
+  const base: NodeState = {
     id,
     name: id,
     health: "ready",
@@ -70,7 +70,7 @@ function memberOf(words: string, index: number): Member {
     isSpare: false,
     isAwaited: false,
   };
-  return Object.assign(base, ...words.split(" ").map((word) => WORDS[word])) as Member;
+  return Object.assign(base, ...words.split(" ").map((word) => WORDS[word])) as NodeState;
 }
 
 test.each<[string, string, string, Partial<GroupSpec>?, Partial<Placement>?]>([
@@ -195,11 +195,11 @@ test.each<[string, string, string, Partial<GroupSpec>?, Partial<Placement>?]>([
     "ok, ok",
     "spreading: mark a to spread",
     {},
-    { crowded: (members) => members.slice(0, 1) },
+    { crowded: (nodes) => nodes.slice(0, 1) },
   ],
   ["gives that up rather than go short", "spread, ok", "spreading: keep a", {}, FULL],
-])("%s: [%s] → %s", (_name, members, expected, spec, placement) => {
-  const all = members === "" ? [] : members.split(", ").map(memberOf);
+])("%s: [%s] → %s", (_name, nodes, expected, spec, placement) => {
+  const all = nodes === "" ? [] : nodes.split(", ").map(memberOf);
   const { commands, reason, failure } = reconcileGroup({ ...SPEC, ...spec }, all, { ...HOSTS, ...placement });
   const texts = commands.map((one) =>
     "node" in one ? [one.do, one.node, ...("due" in one ? ["to", one.due] : [])].join(" ") : one.do,

@@ -6,7 +6,7 @@ import { hostsOfPrimaries } from "#shared/registry/queries/database-nodes.ts";
 import type { ConfigVersion } from "#shared/registry/records/database-config.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import type { SetMember, SetView } from "./replica-set-view.ts";
+import type { SetReplica, SetView } from "./replica-set-view.ts";
 
 export interface NodeLocation {
   readonly peer: MemberId;
@@ -34,11 +34,11 @@ export function hasNoHost({ nodes }: ReplicaSet, locations: ReadonlyMap<string, 
   return !nodes.some(({ uuid }) => locations.has(uuid));
 }
 
-/** Returns each set's replicating members. The list is empty if no host declares any of the set's nodes. */
-export function setMembersOf(
+/** Returns each set's serving replicas. The list is empty if no host declares any of the set's nodes. */
+export function setReplicasOf(
   { replicaSets, nodes }: ConfigVersion,
   locations: ReadonlyMap<string, NodeLocation>,
-): ReadonlyMap<string, readonly SetMember[]> {
+): ReadonlyMap<string, readonly SetReplica[]> {
   const known = new Map(nodes.map((node) => [node.uuid, node]));
   return new Map(
     replicaSets.map((set) => {
@@ -47,7 +47,7 @@ export function setMembersOf(
         .map(({ uuid }) => locations.get(uuid)?.engine)
         .find((one) => one !== undefined);
       const serving = engine === undefined ? [] : set.nodes.filter(({ off }) => !off);
-      const setMembers = serving.map(({ uuid }): SetMember => {
+      const replicas = serving.map(({ uuid }): SetReplica => {
         const location = locations.get(uuid);
         return {
           node: uuid,
@@ -58,26 +58,26 @@ export function setMembersOf(
           priority: priorityOf(known.get(uuid)?.cfg ?? {}),
         };
       });
-      return [set.uuid, setMembers];
+      return [set.uuid, replicas];
     }),
   );
 }
 
-/** The replicating members of one applied replica set, and its configured primary. A set that is not applied has neither. */
-export function appliedSetMembers(
+/** The serving replicas of one applied replica set, and its configured primary. A set that is not applied has neither. */
+export function appliedSetReplicas(
   state: Readonly<RegistryState>,
   replicaset: string,
-): Pick<SetView, "setMembers" | "configuredPrimary"> {
+): Pick<SetView, "replicas" | "configuredPrimary"> {
   const applied = appliedConfiguration(state);
   const set = applied?.replicaSets.find(({ uuid }) => uuid === replicaset);
-  if (applied === null || set === undefined) return { setMembers: [], configuredPrimary: "" };
-  const setMembers =
-    setMembersOf({ ...applied, replicaSets: [set] }, nodeLocationsOf(state)).get(replicaset) ?? [];
-  return { setMembers, configuredPrimary: set.master };
+  if (applied === null || set === undefined) return { replicas: [], configuredPrimary: "" };
+  const replicas =
+    setReplicasOf({ ...applied, replicaSets: [set] }, nodeLocationsOf(state)).get(replicaset) ?? [];
+  return { replicas, configuredPrimary: set.master };
 }
 
 /**
- * Returns the uuids of all sets and member nodes in earlier versions. No others can have accepted writes. Null if the
+ * Returns the uuids of all sets and their nodes in earlier versions. No others can have accepted writes. Null if the
  * version history is incomplete.
  */
 export function usedBefore(
