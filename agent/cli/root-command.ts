@@ -34,7 +34,7 @@ import { databaseCommands } from "./databases/database-list-and-backups.ts";
 import { debugCommands } from "./diagnosis/debug-bundle.ts";
 import { runDev } from "./dev/run-cluster.ts";
 import { doctorCommand } from "./diagnosis/doctor.ts";
-import { scalingGroupCommands } from "#agent/cli/instances/scaling-groups.ts";
+import { scalingGroupCommands } from "./instances/scaling-groups.ts";
 import { subcommand } from "./command/command-tree.ts";
 import { configureHelp } from "./help/help.ts";
 import { addLegacyAliases } from "./command/legacy-aliases.ts";

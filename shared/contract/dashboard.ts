@@ -98,6 +98,6 @@ export type HostChanges = Static<typeof HostChanges>;
 export const RoundTrips = Type.Object({ hosts: Type.Array(Type.String()), rtt_ms: Type.Array(Samples) });
 export type RoundTrips = Static<typeof RoundTrips>;
 
-/** GET elastic-clusters/{id}/sizes: the node count over time; the last entry is current. */
+/** `GET elastic-clusters/{id}/sizes`: the node count over time; the last entry is current. */
 export const Sizes = Type.Object({ at_ms: Type.Array(Type.Number()), nodes: Type.Array(Type.Integer()) });
 export type Sizes = Static<typeof Sizes>;

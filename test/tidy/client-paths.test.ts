@@ -23,10 +23,10 @@ test("clients call a foreign API for hosts, instances or networks only to keep r
     "agent/cli/administration/networks.ts /2/networks?bulk=1",
     // Not a call: it selects an error message.
     "agent/cli/client/ganeti-client.ts /2/instances/",
-    "agent/cli/instances/scaling-groups.ts /clustering/v1${below}",
     "agent/cli/instances/instance-disks.ts /2/modify",
     "agent/cli/instances/instances.ts /2/instances/${found.uuid}",
     "agent/cli/instances/instances.ts /2/instances?bulk=1",
+    "agent/cli/instances/scaling-groups.ts /clustering/v1${below}",
   ]);
 });
 

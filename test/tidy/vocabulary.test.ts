@@ -14,6 +14,7 @@ const RETIRED: WordList = [
   ["demand(s|ed)?", "require"],
   ["doors?", "listener"],
   ["dut(y|ies)", "controller"],
+  ["elastic", "scaling group"],
   ["farewells?", "deletion hook"],
   ["folders?", "directory"],
   ["founding|founder", "create"],
@@ -45,7 +46,6 @@ const RETIRED_IN_PROSE: WordList = [
   ["(?<!certificate )authority", "CA"],
   ["cards?", "NIC"],
   ["curves", "graphs"],
-  ["elastic clusters?", "scaling group"],
   ["for good", "permanently"],
   ["leads to", "proxies to"],
   ["left out", "omitted, default"],
@@ -77,7 +77,9 @@ const FIXED_WORDING: readonly (readonly [path: RegExp, words: RegExp])[] = [
  * fixtures. Each may name a property, but not a variable, function or type.
  */
 const PUBLIC_PROPERTIES: ReadonlySet<string> = new Set(
-  `anew answer answered_version answers apart append_answer consented DatabaseWish duty folder folders
+  `anew answer answered_version answers apart append_answer consented DatabaseWish duty elastic
+  elastic_cluster_locked elastic_clusters elastic_degraded elastic_down elastic_in_use elastic_inherited_behavior
+  elastic_node elastic_refused elasticClusters elasticNodes folder folders
   heartbeat_answer knocks mastership MUSTER_DATABASE_PATIENCE_S patience_s pre_vote_answer said sealed
   sealed_repl_user sealed_user sealedAt seals tells trouble Trouble troubles Troubles vote_answer wanted wish`.split(
     /\s+/,
@@ -157,6 +159,37 @@ test.each([
   ["a.ts", "const theirs = { wanted: instance.wanted }; // Copies `wanted`.", 0],
 ])("%s containing %j has %i violations", (path, source, count) => {
   expect(violationsIn(path, source)).toHaveLength(count);
+});
+
+/** Stored fields that a variable may not be named after, and the name to give it. */
+const STORED_FIELDS: ReadonlyMap<string, string> = new Map([
+  ["cards", "nics"],
+  ["promise", "durability"],
+  ["system", "image"],
+  ["systems", "images"],
+]);
+/** Where those words have their ordinary meaning. */
+const OTHER_MEANINGS = /Promise\.withResolvers|process\.cpuUsage/;
+
+/** Returns one message for each stored field that a module destructures without renaming it. */
+function variablesNamedAfterFields(path: string, source: string): string[] {
+  if (OTHER_MEANINGS.test(source)) return [];
+  const found: string[] = [];
+  new Visitor({
+    ObjectPattern: ({ properties }) => {
+      for (const one of properties) {
+        const name = one.type === "Property" && one.shorthand ? source.slice(one.key.start, one.key.end) : "";
+        if (STORED_FIELDS.has(name)) found.push(`${path}: write \`${name}: ${STORED_FIELDS.get(name)}\``);
+      }
+    },
+  }).visit(parseSync(path, source).program);
+  return found;
+}
+
+test("no variable is named after a stored field whose concept has another name", () => {
+  expect(variablesNamedAfterFields("a.ts", "const { system = 1, cards: nics } = a;")).toHaveLength(1);
+  const paths = repositoryFiles().filter((path) => /^(agent|shared|web)\/.*\.tsx?$/.test(path));
+  expect(paths.flatMap((path) => variablesNamedAfterFields(path, read(path)))).toEqual([]);
 });
 
 const PROSE_RULES = [...RETIRED, ...RETIRED_IN_PROSE].map(([pattern, instead]) => ({

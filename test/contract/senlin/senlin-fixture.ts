@@ -117,7 +117,7 @@ export class SenlinFixture extends FakeApi {
   }
 
   #publishReport(): void {
-    const { name, apiUrls, meshAddrs, registry, images: images, balancer } = this;
+    const { name, apiUrls, meshAddrs, registry, images, balancer } = this;
     const facts = seedFacts();
     const { live, static: fixed } = facts;
     const rich = {

@@ -73,7 +73,7 @@ export const STALE_INPUTS: MutationGroup = {
       edits: [
         {
           file: "shared/planner/job-planner.ts",
-          find: 'expectUnchanged("elasticClusters", cluster)',
+          find: "expectUnchanged(SCALING_GROUPS_TOPIC, cluster)",
           put: "void 0",
         },
       ],
