@@ -217,6 +217,13 @@ export function recordsOf(state: Readonly<Collections>, name: TableName): Map<An
   return state[propertyOf(name)];
 }
 
+/** Returns the record that a change or a job's condition names. */
+export function recordAt(state: Readonly<Collections>, topic: string, id: string): AnyRecord | undefined {
+  if (!Object.hasOwn(TABLES, topic)) return undefined;
+  const name = topic as TableName;
+  return recordsOf(state, name).get(hasNumericKeys(name) ? Number(id) : id);
+}
+
 function propertyOf(name: TableName): keyof Collections {
   const { property = name }: Table = TABLES[name];
   return property as keyof Collections;

@@ -2,6 +2,7 @@ import type { Queries } from "#agent/api/ports.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { areEquivalentNames } from "#shared/lib/name-matching.ts";
 import type { Member } from "#shared/registry/records/member.ts";
+import { recordAt } from "#shared/registry/tables.ts";
 
 /**
  * Finds a member by name, peer id, UUID, uid, and finally current OS hostname, which may have changed since it joined.
@@ -58,8 +59,6 @@ export function recordName(
     const job = registry.jobs.get(Number(id));
     return job === undefined ? null : `${id} ${job.ops[0]?.name ?? ""}`;
   }
-  const table: unknown = Reflect.get(registry, topic);
-  if (!(table instanceof Map)) return null;
-  const { name } = (table.get(id) ?? table.get(Number(id)) ?? {}) as { readonly name?: unknown };
+  const name = recordAt(registry, topic, id)?.["name"];
   return typeof name === "string" ? name : null;
 }

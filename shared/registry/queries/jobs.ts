@@ -10,7 +10,7 @@ import {
   type JobTime,
 } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { COLLECTIONS, hasNumericKeys, recordsOf, type AnyRecord } from "#shared/registry/tables.ts";
+import { recordAt } from "#shared/registry/tables.ts";
 
 type State = Readonly<RegistryState>;
 type WaitCause = Pick<JobTime, "do" | "on" | "behind">;
@@ -230,9 +230,4 @@ export function unsatisfiableReason(state: State, conditions: readonly Condition
       return `${topic}/${id} has ${is.field} ${String(value)}`;
   }
   return null;
-}
-
-function recordAt(state: State, topic: string, id: string): AnyRecord | undefined {
-  const name = COLLECTIONS.find((one) => one.name === topic)?.name;
-  return name === undefined ? undefined : recordsOf(state, name).get(hasNumericKeys(name) ? Number(id) : id);
 }

@@ -117,3 +117,7 @@ test("following prints whole lines once, and takes in new instances", async () =
   cluster.api.registry.state.groupNodes.delete(added);
   expect(await muster("poll")).toBe(`${added} | bye`);
 });
+
+test("`muster events` names a scaling group", async () => {
+  expect(await muster("events")).toMatch(/changed {2}scaling groups +web$/m);
+});

@@ -16,7 +16,7 @@ const MACHINE = {
   vcpus: 1,
   localTime: false,
   disks: [],
-  resolvedNics: [],
+  cards: [],
 };
 
 /** The host `self` during the second attempt to migrate from peer-1 to peer-2. */
