@@ -2,6 +2,7 @@ import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import type { EngineRelease, EngineStatus } from "#shared/model/engine-status.ts";
 import { canRead, releaseName } from "./data-formats.ts";
+import { parseMemorySize } from "#shared/model/memory-size.ts";
 
 /** How long a node has to make a due backup before the next node takes over. */
 const TAKEOVER_DELAY_MS = 15 * 60_000;
@@ -75,17 +76,6 @@ function latest(times: readonly (number | null)[]): number | null {
   return times.reduce((one, other) => (one === null || (other ?? 0) > one ? other : one), null);
 }
 
-const UNITS: Readonly<Record<string, number>> = {
-  "": 1,
-  b: 1,
-  k: 1000,
-  kb: 1024,
-  m: 1000 ** 2,
-  mb: 1024 ** 2,
-  g: 1000 ** 3,
-  gb: 1024 ** 3,
-};
-
 interface RestoreTarget {
   readonly engine: EngineKind;
   /** The release of the database to restore into; null if it is not running. */
@@ -140,12 +130,4 @@ export function whyTooLarge(
   if (given === null || given === 0 || given >= memoryBytes) return null;
   const needed = `${Math.ceil(memoryBytes / 2 ** 20)} MiB`;
   return `${subject} needs ${needed} of memory, but ${option} limits this database to ${Math.floor(given / 2 ** 20)} MiB; raise the limit first`;
-}
-
-/** Parses a byte count, with optional Redis-style units. Returns null if it is unset or invalid. */
-export function parseMemorySize(value: unknown): number | null {
-  if (typeof value === "number") return value;
-  const [, number, unit = ""] = (typeof value === "string" && /^(\d+)([a-z]*)$/i.exec(value)) || [];
-  const factor = UNITS[unit.toLowerCase()];
-  return number === undefined || factor === undefined ? null : Number(number) * factor;
 }

@@ -1,7 +1,7 @@
 import { EngineKind, ENGINES } from "#shared/model/engine-kinds.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { parseMemorySize } from "./backup-policy.ts";
+import { parseMemorySize } from "#shared/model/memory-size.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 
 type Cfg = RegisteredNode["cfg"];

@@ -4,7 +4,7 @@ import type { BackupSettings } from "#shared/model/database-backups.ts";
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { parseMemorySize } from "./backup-policy.ts";
+import { parseMemorySize } from "#shared/model/memory-size.ts";
 
 /** Engine options that backups omit, because they hold a login, or an address or file of one host. */
 const NOT_PORTABLE =

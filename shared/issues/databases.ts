@@ -1,5 +1,5 @@
 import { failoverGapOf, VOTERS_MIN } from "#shared/databases/availability.ts";
-import { parseMemorySize } from "#shared/databases/backup-policy.ts";
+import { parseMemorySize } from "#shared/model/memory-size.ts";
 import { confirmsAtPort, supportsWriteQuorum, majorityOf } from "#shared/databases/ha/write-quorum.ts";
 import { shellQuote, formatNameList, cliNameOrId } from "#shared/lib/human-readable-format.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";

@@ -6,7 +6,7 @@ import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { parseMemorySize } from "#shared/databases/backup-policy.ts";
+import { parseMemorySize } from "#shared/model/memory-size.ts";
 import { replicaBufferBytesFor } from "#shared/databases/redis-buffers.ts";
 import { compareRanks } from "#shared/databases/ha/replica-set-view.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";

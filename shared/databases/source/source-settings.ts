@@ -1,4 +1,4 @@
-import { parseMemorySize } from "#shared/databases/backup-policy.ts";
+import { parseMemorySize } from "#shared/model/memory-size.ts";
 import { DEFAULT_USER } from "#shared/databases/proxy-user-variants.ts";
 
 /** Options that applications depend on and that a new database takes from its source, with Redis's defaults. */

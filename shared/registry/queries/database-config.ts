@@ -32,15 +32,22 @@ export function appliedConfiguration({
 
 interface ConfigIndex {
   readonly nodes: ReadonlyMap<string, RegisteredNode>;
+  readonly sets: ReadonlyMap<string, ReplicaSet>;
+  /** If several replica sets have one name, it means the newest. */
+  readonly setByName: ReadonlyMap<string | undefined, ReplicaSet>;
   readonly setOfNode: ReadonlyMap<string, ReplicaSet>;
 }
 
-const INDEXES = new WeakMap<ConfigVersion, ConfigIndex>();
+const INDEXES = new WeakMap<Configuration, ConfigIndex>();
 
-/** Indexes a version by node UUID, for lookups that each database's control loop repeats several times a second. */
-export function indexOfVersion(version: ConfigVersion): ConfigIndex {
+/** Indexes a version, for lookups that each database's control loop repeats several times a second. */
+export function indexOfVersion(version: Configuration): ConfigIndex {
   const index = INDEXES.get(version) ?? {
     nodes: new Map(version.nodes.map((node) => [node.uuid, node])),
+    sets: new Map(version.replicaSets.map((set) => [set.uuid, set])),
+    setByName: new Map(
+      version.replicaSets.toSorted((a, b) => (a.uid ?? 0) - (b.uid ?? 0)).map((set) => [set.name, set]),
+    ),
     setOfNode: new Map(version.replicaSets.flatMap((set) => set.nodes.map(({ uuid }) => [uuid, set]))),
   };
   INDEXES.set(version, index);
