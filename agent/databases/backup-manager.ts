@@ -23,6 +23,7 @@ import { DumpTransfer } from "./backups/dump-transfer.ts";
 import { openStore } from "#agent/lib/backup-store/open-store.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import { refusingOnError } from "#agent/lib/task-errors.ts";
+import { ENGINES } from "#shared/model/engine-kinds.ts";
 
 const LIST_MS_MAX = 4000;
 
@@ -107,7 +108,7 @@ export class BackupManager implements Disposable {
   export({ uuid, kind }: Database, { params, signal }: HostTask): Promise<unknown> {
     const { path } = Value.Parse(ExportParams, params);
     return refusingOnError("export the database", signal, async () => {
-      if (kind !== "redis")
+      if (!ENGINES[kind].hasRdbFormat)
         throw new Error(`only Redis has RDB files; a backup of ${kind} holds its plain files`);
       if (path !== undefined && this.#setting?.refusal !== undefined) throw new Error(this.#setting.refusal);
       return this.#scheduler?.export(uuid, signal, async ({ directory, files: [name = ""] }) => {

@@ -54,8 +54,12 @@ export class InstalledEngines implements Disposable {
     );
   }
 
-  /** Runs for each status report, so PATH is searched only by `refresh`. */
   async versionOf(kind: EngineKind): Promise<string | null> {
+    return (await this.#releaseOf(kind))?.version ?? null;
+  }
+
+  /** Runs for each status report, so PATH is searched only by `refresh`. */
+  async #releaseOf(kind: EngineKind): Promise<EngineRelease | null> {
     const found = this.#binaries[kind] ?? null;
     if (found === null) return null;
     const { path } = found;
@@ -70,7 +74,7 @@ export class InstalledEngines implements Disposable {
             () => "",
           );
     this.#versions.set(kind, { fingerprint, output });
-    return DRIVERS[kind].parseVersion(await output);
+    return DRIVERS[kind].parseRelease(await output);
   }
 
   /** @param suspectPort An allocated port to check too, because another program may be using it. */
@@ -78,19 +82,17 @@ export class InstalledEngines implements Disposable {
     const kinds = Object.entries(ENGINES);
     const binaries = await Promise.all(kinds.map(([, { programs }]) => firstProgram(programs)));
     this.#binaries = Object.fromEntries(kinds.map(([engine], i) => [engine, binaries[i]]));
-    const found = kinds.flatMap(([engine], i) => {
+    const found = kinds.flatMap(([engine, { forks }], i) => {
       const name = binaries[i]?.name;
       if (name === undefined) return [];
-      // List Valkey separately, because Redis does not satisfy a request for Valkey.
-      return name === "valkey-server" ? [engine, "valkey"] : [engine];
+      // A fork is listed too, because the original does not satisfy a request for it.
+      return [engine, ...Object.keys(forks).filter((fork) => forks[fork] === name)];
     });
     const taken = await takenPorts(this.#deps, suspectPort);
     const releases: Record<string, EngineRelease> = {};
     for (const kind of EngineKind.enum) {
-      const version = await this.versionOf(kind).catch(() => null);
-      const isValkey =
-        kind === "redis" && (await this.#versions.get(kind)?.output)?.startsWith("Redis") === false;
-      if (version !== null) releases[kind] = { version, product: isValkey ? "valkey" : kind };
+      const release = await this.#releaseOf(kind).catch(() => null);
+      if (release !== null) releases[kind] = release;
     }
     if (isDeepStrictEqual([found, releases, taken], [this.found, this.releases, this.takenPorts])) return;
     this.releases = releases;

@@ -9,6 +9,7 @@ import { SyncStatus } from "#shared/model/sync-status.ts";
 import { BackupStanding } from "#shared/model/stored-backups.ts";
 import { BackupInterval } from "#shared/model/instance-backups.ts";
 
+export { traitsOf } from "#shared/model/engine-kinds.ts";
 export type { ShardingStatus } from "#shared/model/sharding-status.ts";
 export { DatabasePassword, LoginRole };
 

@@ -24,6 +24,7 @@ import { ScalingName, ScalingGroupSpec } from "./scaling-groups.ts";
 import { CLUSTER_SETTINGS } from "./native-api.ts";
 import { ShardingRole, ShardWeight } from "#shared/model/sharding.ts";
 import { BackupInterval } from "#shared/model/instance-backups.ts";
+import { DEFAULT_ENGINE, EngineKind } from "#shared/model/engine-kinds.ts";
 
 // The file of `muster apply` and `muster export`: docs/reference/MANIFEST.md.
 
@@ -81,7 +82,9 @@ const NetworkSpec = fields({
 });
 
 const DatabaseSpec = fields({
-  engine: Type.Enum(["redis", "tarantool"], { description: "Default: redis. Cannot be changed." }),
+  engine: Type.Enum(EngineKind.enum.toSorted(), {
+    description: `Default: ${DEFAULT_ENGINE}. Cannot be changed.`,
+  }),
   replicas: Type.Integer({
     minimum: 1,
     maximum: limits.REPLICA_SET_NODES_MAX,

@@ -1,4 +1,4 @@
-import type { EngineKind } from "#shared/model/engine-kinds.ts";
+import { DEFAULT_ENGINE, ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
@@ -22,8 +22,8 @@ export function connectionUrlOf(
 ): string {
   const quoted = [user, password].flatMap((part) => (part === null ? [] : [encodeURIComponent(part)]));
   const login = user === null ? "" : `${quoted.join(":")}@`;
-  const scheme = isSecure ? "rediss" : "redis";
-  return engine === "redis" ? `${scheme}://${login}${address}` : `${login}${address}`;
+  const scheme = ENGINES[engine].urlSchemes?.[isSecure ? "tls" : "plain"];
+  return scheme === undefined ? `${login}${address}` : `${scheme}://${login}${address}`;
 }
 
 export interface ProxyAccess {
@@ -45,7 +45,7 @@ export function proxyAccessOf(
   const locations = nodeLocationsOf(registry);
   const [node] = nodes.flatMap(({ uuid }) => registry.nodes.get(uuid) ?? []);
   // After a recovery, a workload may be started without a database that no host runs yet.
-  const assumed = wasRecovered(registry) ? (engineOfCfg(node?.cfg ?? {}) ?? "redis") : undefined;
+  const assumed = wasRecovered(registry) ? (engineOfCfg(node?.cfg ?? {}) ?? DEFAULT_ENGINE) : undefined;
   const [engine = assumed] = nodes.flatMap(({ uuid }) => locations.get(uuid)?.engine ?? []);
   if (port === undefined || engine === undefined || node === undefined) return null;
   const [user = null, password = null] = openLogins(node).user?.split(/:(.*)/s) ?? [];

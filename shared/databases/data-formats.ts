@@ -1,4 +1,4 @@
-import type { EngineKind } from "#shared/model/engine-kinds.ts";
+import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import type { EngineRelease } from "#shared/model/engine-status.ts";
 
 // An engine reads the data of its own and of older formats. A Redis replica discards its data before it learns that it
@@ -31,6 +31,11 @@ export function canRead(engine: EngineKind, reader: EngineRelease, writer: Engin
   const [known, needed] = [formatOf(reads, reader.version), formatOf(writes, writer.version)];
   if (Number.isNaN(known + needed)) return true;
   return needed <= known && (reads === writes || needed <= FORK);
+}
+
+/** Whether a replica of one release can sync from a primary of another. */
+export function canFollow(engine: EngineKind, replica: EngineRelease, primary: EngineRelease): boolean {
+  return !ENGINES[engine].replicatesInOwnFormat || canRead(engine, replica, primary);
 }
 
 /** Returns a name such as `Valkey 9.1`. */

@@ -1,7 +1,7 @@
 import { extraLoginsOf, loginOf, REPLICATION_USER, type LoginRoles } from "#shared/databases/logins.ts";
 import { AGENT_USER, DEFAULT_USER } from "#shared/databases/proxy-user-variants.ts";
 import { EXTRA_LOGINS_MAX, type LoginRole } from "#shared/model/database-logins.ts";
-import type { EngineKind } from "#shared/model/engine-kinds.ts";
+import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import type { DecryptedNode, RegisteredNode } from "#shared/registry/records/database-node.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
@@ -38,7 +38,7 @@ export function planLogins(
   const fields = diff({ logins: before }, { logins: after });
   if (fields.length === 0) return { fields, change: {} };
   requireRulesLevel(draft.state, SINCE.loginRoles, "logins in a manifest");
-  if (engine !== "redis") throw invalid(path, "further logins need Redis");
+  if (!ENGINES[engine].hasFurtherLogins) throw invalid(path, "further logins need Redis");
   if (Object.keys(after).length > EXTRA_LOGINS_MAX)
     throw invalid(path, `a database has at most ${EXTRA_LOGINS_MAX} further logins`);
   const own = opened

@@ -5,7 +5,15 @@ import { VCLOCK_COMPARATOR, OFFSET_COMPARATOR, type PositionComparator } from ".
 export const EngineKind = Type.Enum(["tarantool", "redis"]);
 export type EngineKind = Static<typeof EngineKind>;
 
-/** Engine properties that cluster logic depends on. The drivers are in agent/databases/engines/supported-engines.ts. */
+/** The engine of a database for which none is named or known. */
+export const DEFAULT_ENGINE: EngineKind = "redis";
+/** The engine of a database that gets a sharding role, if none is named. */
+export const DEFAULT_SHARDING_ENGINE: EngineKind = "tarantool";
+
+/**
+ * What the code outside the drivers may know of an engine. No trait is optional, so that a new engine must state each.
+ * Decisions are in shared/databases/engines/engine-logic.ts, and drivers in agent/databases/engines/supported-engines.ts.
+ */
 interface EngineKindTraits {
   readonly comparator: PositionComparator;
   /** Unit of the engine's replication positions. */
@@ -26,6 +34,25 @@ interface EngineKindTraits {
   readonly programs: readonly [string, ...string[]];
   /** Whether operator-supplied files give the agent access to an externally managed database. */
   readonly hasAccessFiles: boolean;
+  /** Compatible products that muster manages as this engine, each with the one of `programs` that it installs. */
+  readonly forks: Readonly<Record<string, string>>;
+  /** The schemes of connection URLs. Null if clients take `USER:PASSWORD@HOST:PORT`. */
+  readonly urlSchemes: { readonly plain: string; readonly tls: string } | null;
+  /** Why muster cannot set up TLS for the engine, or null if it can. */
+  readonly tlsObstacle: string | null;
+  /** Whether a database can have logins besides the application's, and accept a former password for a time. */
+  readonly hasFurtherLogins: boolean;
+  /** Whether replicas pass their login in a URI, which restricts the characters of its password. */
+  readonly replicatesByUri: boolean;
+  /**
+   * Whether a primary sends its data in its own release's format, which an older replica cannot load. Otherwise the
+   * format stays until all replicas are upgraded.
+   */
+  readonly replicatesInOwnFormat: boolean;
+  /** Whether Redis's management clients can use the database: those of Sentinel and of the Redis Enterprise API. */
+  readonly servesRedisTools: boolean;
+  /** Whether the data is in Redis's format, so that RDB files can be imported and exported, and a Redis followed. */
+  readonly hasRdbFormat: boolean;
 }
 
 export const ENGINES: Readonly<Record<EngineKind, EngineKindTraits>> = {
@@ -40,6 +67,14 @@ export const ENGINES: Readonly<Record<EngineKind, EngineKindTraits>> = {
     package: "tarantool",
     programs: ["tarantool"],
     hasAccessFiles: false,
+    forks: {},
+    urlSchemes: null,
+    tlsObstacle: "the open-source edition of tarantool has no TLS",
+    hasFurtherLogins: false,
+    replicatesByUri: true,
+    replicatesInOwnFormat: false,
+    servesRedisTools: false,
+    hasRdbFormat: false,
   },
   redis: {
     comparator: OFFSET_COMPARATOR,
@@ -52,5 +87,19 @@ export const ENGINES: Readonly<Record<EngineKind, EngineKindTraits>> = {
     package: "redis-server",
     programs: ["redis-server", "valkey-server"],
     hasAccessFiles: true,
+    forks: { valkey: "valkey-server" },
+    urlSchemes: { plain: "redis", tls: "rediss" },
+    tlsObstacle: null,
+    hasFurtherLogins: true,
+    replicatesByUri: false,
+    replicatesInOwnFormat: true,
+    servesRedisTools: true,
+    hasRdbFormat: true,
   },
 };
+
+/** Returns the traits of an engine that may be unknown: no host declares the database, or a newer agent names it. */
+export function traitsOf(engine: string | null | undefined): EngineKindTraits | undefined {
+  const kind = EngineKind.enum.find((one) => one === engine);
+  return kind && ENGINES[kind];
+}

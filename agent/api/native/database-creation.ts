@@ -10,7 +10,7 @@ import { databaseJobSpec } from "#shared/databases/plans/plan-dispatch.ts";
 import { portFieldsOf } from "#shared/databases/plans/port-allocation.ts";
 import { REPLICAS_DEFAULT, type SetSpec } from "#shared/databases/plans/provision-replica-set.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { EngineKind } from "#shared/model/engine-kinds.ts";
+import { DEFAULT_ENGINE, DEFAULT_SHARDING_ENGINE, ENGINES, EngineKind } from "#shared/model/engine-kinds.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
@@ -24,8 +24,6 @@ import { shardingFieldsIn } from "#shared/model/sharding.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 
 const MIB = 2 ** 20;
-/** Valkey is managed as Redis. Hosts that use it report both engine names. */
-const VALKEY = "valkey";
 
 type Body = Static<typeof NewDatabase>;
 
@@ -40,8 +38,8 @@ export const databaseCreationRoutes = defineRoutes("Databases", (route, deps) =>
       const { body } = request;
       const { name, from, from_file: checksum, password } = body;
       const source = from === undefined ? null : parseSourceUrl(from, body.from_password);
-      const isRedisData = source !== null || checksum !== undefined;
-      if (isRedisData || (body.options ?? body.tls ?? password) !== undefined)
+      const importsRdb = source !== null || checksum !== undefined;
+      if (importsRdb || (body.options ?? body.tls ?? password) !== undefined)
         requireRulesLevel(queries.registry, SINCE.databaseAccess, "these settings for a new database");
       requireShardingLevel(queries, body);
       if (from !== undefined && body.sharding === "shard")
@@ -53,7 +51,7 @@ export const databaseCreationRoutes = defineRoutes("Databases", (route, deps) =>
         throw invalid("from_file", "cannot be combined with from");
       const backup = from === undefined || source !== null ? null : await requireBackup(queries, from);
       const base = setSpecOf(queries, body, backup);
-      if (isRedisData && base.engine !== "redis")
+      if (importsRdb && !ENGINES[base.engine].hasRdbFormat)
         throw invalid("engine", "must be redis for data from a Redis");
       const encrypt = (login: string, id = "") =>
         queries.logins.encrypt(login, id, writeContext(request).signal);
@@ -82,11 +80,13 @@ function setSpecOf(queries: Queries, body: Body, backup: FoundBackup | null): Se
   const desired = (
     body.engine ??
     backup?.engine ??
-    ((body.sharding ?? "none") === "none" ? "redis" : "tarantool")
+    ((body.sharding ?? "none") === "none" ? DEFAULT_ENGINE : DEFAULT_SHARDING_ENGINE)
   ).toLowerCase();
-  if (desired === VALKEY) requireValkey(queries);
-  const engine = desired === VALKEY ? "redis" : EngineKind.enum.find((kind) => kind === desired);
+  const engine = EngineKind.enum.find(
+    (kind) => kind === desired || Object.hasOwn(ENGINES[kind].forks, desired),
+  );
   if (engine === undefined) throw invalid("engine", `must be one of ${EngineKind.enum.join(", ")}`);
+  if (desired !== engine) requireFork(queries, engine, desired);
   if (findSet(queries, name) !== undefined) throw invalid("name", "is already used by another replica set");
   const alive = membersByUid(registry).filter(({ peer }) => membership.isAlive(peer)).length;
   const defaultCount =
@@ -107,17 +107,18 @@ function setSpecOf(queries: Queries, body: Body, backup: FoundBackup | null): Se
   };
 }
 
-/** Requires Valkey: throws `bad_request` if any host would run Redis, which hosts prefer if both are installed. */
-function requireValkey({ registry, membership }: Queries): void {
+/** Throws `bad_request` if any host would run the original, which hosts prefer. One that uses a fork reports both names. */
+function requireFork({ registry, membership }: Queries, engine: EngineKind, fork: string): void {
   const others = membersByUid(registry).filter(({ peer }) => {
     const { engines = [] } = membership.view(peer).report ?? {};
-    return engines.includes("redis") && !engines.includes(VALKEY);
+    return engines.includes(engine) && !engines.includes(fork);
   });
   if (others.length === 0) return;
   const names = others.map(({ name }) => name).join(", ");
+  const { programs, package: original } = ENGINES[engine];
   throw invalid(
     "engine",
-    `cannot be valkey: ${names} would run redis-server instead; uninstall redis-server there first`,
+    `cannot be ${fork}: ${names} would run ${programs[0]} instead; uninstall ${original} there first`,
   );
 }
 

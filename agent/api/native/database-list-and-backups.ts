@@ -38,6 +38,7 @@ import {
 } from "./backup-lookup.ts";
 import { isSyncing } from "#shared/databases/ha/readiness.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
+import { DEFAULT_ENGINE } from "#shared/model/engine-kinds.ts";
 
 /** Route config for reads that include live data reported by hosts, which is not in the registry. */
 const READ_LIVE: FastifyContextConfig = {
@@ -185,7 +186,7 @@ async function restoreOnNewReplicas(
   const data =
     found === null ? await uploadedDump(queries, files, file ?? "") : backupSource(found, authenticated);
   const uuids = Array.from({ length: replicaCount }, () => crypto.randomUUID());
-  const replicas = { engine: found?.engine ?? "redis", uuids };
+  const replicas = { engine: found?.engine ?? DEFAULT_ENGINE, uuids };
   return databaseJobSpec({ what: "restore_database", replicaset, ...data, replicas }, name);
 }
 

@@ -13,6 +13,7 @@ import { JOB_NOTE } from "./jobs.ts";
 import { defineRoutes, WRITE } from "./route-access.ts";
 import { isUriSafe, URI_LOGIN_RULE } from "#shared/databases/sharding/vshard-login.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
+import { traitsOf } from "#shared/model/engine-kinds.ts";
 
 const LOGIN_PATH = { pathParams: { login: "The login's user name." } };
 const NOTE = `\`GET /databases/sets/{set}\` returns the logins. ${JOB_NOTE}`;
@@ -36,12 +37,12 @@ export const databaseLoginRoutes = defineRoutes("Databases", (route, deps) => {
       new AppError("change_refused", { what: `change the logins of ${name}`, reason });
     if (node?.user === undefined)
       throw refused("it has no login yet; see `muster databases change --new-password`");
-    const isRedis = nodeLocationsOf(registry).get(master)?.engine === "redis";
-    if (!isRedis && (change.action === "add" || change.grace_ms))
+    const traits = traitsOf(nodeLocationsOf(registry).get(master)?.engine);
+    if (traits?.hasFurtherLogins !== true && (change.action === "add" || change.grace_ms))
       throw refused("further logins and a grace period need Redis");
     const opened = logins.open(node);
     if (
-      !isRedis &&
+      traits?.replicatesByUri !== false &&
       loginOf(opened.replUser)?.name === change.name &&
       !isUriSafe({ name: change.name, password })
     )

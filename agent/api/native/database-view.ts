@@ -5,7 +5,7 @@ import { mergeBackupStatuses } from "#shared/databases/backup-policy.ts";
 import { supportsWriteQuorum } from "#shared/databases/ha/write-quorum.ts";
 import { nodeLocationsOf, priorityOf } from "#shared/databases/ha/set-replicas.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
-import { ENGINES } from "#shared/model/engine-kinds.ts";
+import { traitsOf, ENGINES } from "#shared/model/engine-kinds.ts";
 import { isStreaming, type EngineReport, type EngineStatus } from "#shared/model/engine-status.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { membersByUid, withHostNames } from "#shared/registry/queries/members.ts";
@@ -163,7 +163,9 @@ export async function databaseView(
               isSecure: hasOwnTls || set.tls !== undefined,
             }),
           ),
-    sentinels: engine === "redis" ? views.flatMap(({ report }) => report?.sentinel ?? []) : [],
+    sentinels: traitsOf(engine)?.servesRedisTools
+      ? views.flatMap(({ report }) => report?.sentinel ?? [])
+      : [],
   };
 }
 

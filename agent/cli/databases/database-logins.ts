@@ -13,7 +13,7 @@ import {
 import { runJob } from "#agent/cli/command/jobs.ts";
 import { withNewPasswordOption, type NewPassword } from "#agent/cli/command/read-or-generate-password.ts";
 import { formatTime, table } from "#agent/cli/output/format-table.ts";
-import { DatabasePassword, LoginRole, type DatabaseAccess } from "#shared/contract/databases.ts";
+import { DatabasePassword, LoginRole, traitsOf, type DatabaseAccess } from "#shared/contract/databases.ts";
 import { nativeRequest, type BodyOf } from "#shared/contract/native-request.ts";
 import { validOrNull } from "#shared/contract/schema-validation.ts";
 import { durationMs } from "#shared/lib/duration.ts";
@@ -69,7 +69,10 @@ export function databaseLoginCommands(databases: Command): void {
         const target = await targetOf(options);
         const { user, engine } = await fetchDatabaseAccess(target, name);
         const login = given ?? user ?? name;
-        const body = { password, grace_s: options.grace ?? (engine === "redis" ? GRACE_S_DEFAULT : 0) };
+        const body = {
+          password,
+          grace_s: options.grace ?? (traitsOf(engine)?.hasFurtherLogins ? GRACE_S_DEFAULT : 0),
+        };
         const request = nativeRequest("POST /databases/sets/:set/logins/:login/rotate", {
           set: name,
           login,

@@ -1,5 +1,5 @@
 import { bytes, table, formatTime } from "#agent/cli/output/format-table.ts";
-import type { DatabaseAccess } from "#shared/contract/databases.ts";
+import { traitsOf, type DatabaseAccess } from "#shared/contract/databases.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { formatDuration } from "#shared/lib/human-readable-format.ts";
 
@@ -151,8 +151,8 @@ function riskOf(
   { at_risk: risk, unit, promise: durability, nodes, engine, port }: DatabaseAccess,
   primary: DatabaseNode | undefined,
 ): string {
-  // Redis itself acknowledges writes before replicating them, so only writes through the proxy port are safe.
-  if (risk === 0 && durability === "safe" && engine === "redis")
+  // An engine without quorum writes acknowledges before it replicates, so only writes through the proxy port are safe.
+  if (risk === 0 && durability === "safe" && traitsOf(engine)?.hasQuorum === false)
     return `nothing, provided that applications write through port ${port} and not directly to a replica`;
   if (risk === 0 && durability === "safe")
     return "nothing: writes are acknowledged only after they are replicated";

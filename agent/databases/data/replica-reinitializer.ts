@@ -21,7 +21,7 @@ import type { LocalStateStore } from "#agent/databases/local-state.ts";
 import { raceAbort } from "#agent/lib/timeouts.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { StagedBackup } from "./restore-staging.ts";
-import { canRead } from "#shared/databases/data-formats.ts";
+import { canFollow } from "#shared/databases/data-formats.ts";
 import { describeUnreadable } from "#shared/databases/ha/step-sync-permission.ts";
 import { LAG_MS, POLL_MS } from "#shared/databases/ha/timing.ts";
 import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
@@ -236,7 +236,8 @@ export class Reinitializer implements AsyncDisposable {
     if (primary === null || primary === uuid) return "the replica has no primary to resync from";
     if (report?.takesWrites !== true) return PRIMARY_UNAVAILABLE;
     const own = await this.#deps.engine.report().catch(() => null);
-    if (this.#setting.engine === "redis" && own !== null && !canRead("redis", own, report))
+    const { engine } = this.#setting;
+    if (own !== null && !canFollow(engine, own, report))
       return describeUnreadable(own, report, appliedSetOf(registry.state, uuid));
     // After a restore, even an empty primary is authoritative.
     const isRestored = (report.generation?.index ?? 0) > (localState.current.generation?.index ?? 0);

@@ -6,6 +6,8 @@ import type { LeaseRecipient } from "#agent/databases/engines/watchdog/messages.
 import type { DataFiles } from "./data-files.ts";
 import type { Engine } from "./engine-interface.ts";
 import type { ShardingDriver } from "./sharding-interface.ts";
+import type { ImportDriver } from "./import-interface.ts";
+import type { EngineRelease } from "#shared/model/engine-status.ts";
 
 export interface HostingDeps {
   readonly clock: Clock;
@@ -56,7 +58,7 @@ interface DumpedData {
 /** The operations that each kind of database engine must implement. */
 export interface EngineDriver {
   /** Parses the binary's version output into the form that databases report. Null if unparsable. */
-  readonly parseVersion: (text: string) => string | null;
+  readonly parseRelease: (text: string) => Required<EngineRelease> | null;
   /** Preloads slow modules, so that loading does not block the agent while other hosts wait for it. */
   readonly load: () => Promise<unknown>;
   /** Returns the database uuid recorded in a directory's data, or null if there is none. */
@@ -74,4 +76,6 @@ export interface EngineDriver {
     data: DumpedData,
     to: { readonly uuid: string; readonly replicaset: string },
   ) => Promise<void>;
+  /** Null unless the engine has the trait `hasRdbFormat`. */
+  readonly imports: ImportDriver | null;
 }

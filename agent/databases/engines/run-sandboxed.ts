@@ -1,5 +1,5 @@
 import { runInSandbox, type SandboxOptions } from "#agent/host/supervision/sandbox.ts";
-import { explainRdbFailure } from "#shared/databases/rdb-failures.ts";
+import { explainRdbFailure } from "#shared/databases/engines/redis/rdb-failures.ts";
 
 /** Runs an engine's program on a database's files, in a sandbox. Resolves with its output; rejects with the cause, or its last lines. */
 export async function runEngine(command: readonly string[], options: SandboxOptions): Promise<string> {

@@ -1,7 +1,6 @@
 import { Value } from "typebox/value";
 
-import { probeQuietSource } from "#agent/databases/engines/redis/source-final-position.ts";
-import { probeSource, readSourceSettings } from "#agent/databases/engines/redis/source-probe.ts";
+import { importDriverOf } from "#agent/databases/engines/supported-engines.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
@@ -17,6 +16,7 @@ import { isStreaming, type EngineReport, type Position } from "#shared/model/eng
 import { isAtOrAfter, splitPosition } from "#shared/model/replication-positions.ts";
 import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
+import type { EngineKind } from "#shared/model/engine-kinds.ts";
 
 const POLL_MS = 200;
 /** How long a replica may be kept from syncing in all. Awaiting, transferring and loading a snapshot do not count. */
@@ -24,6 +24,7 @@ const BLOCKED_MS_MAX = { synced: 60_000, final: 8000 };
 
 interface Parts {
   readonly uuid: string;
+  readonly kind: EngineKind;
   readonly registry: Pick<Registry, "state" | "readBarrier">;
   readonly clock: Pick<Clock, "sleep">;
   readonly openLogins: DecryptLogins;
@@ -43,7 +44,7 @@ export async function awaitSource({ params, signal, appendLog }: HostTask, parts
   const { name = "NAME", nodes = [] } = appliedSetOf(registry.state, node) ?? {};
   try {
     // This also fails early if the host cannot reach the source.
-    const settings = await readSourceSettings(source);
+    const settings = await importDriverOf(parts.kind).readSourceSettings(source);
     await catchUp(following, until, parts, signal);
     const database = { name, cfg, logins: [user, ...logins].flatMap((login) => login?.name ?? []) };
     if (nodes[0]?.uuid === node) for (const line of sourceSettingNotes(settings, database)) appendLog(line);
@@ -69,6 +70,7 @@ export async function requireSourceForResync(parts: Parts): Promise<void> {
   if (following === null) return;
   const { source, cfg } = following;
   const release = (await parts.report()) ?? { version: "" };
+  const { probeSource } = importDriverOf(parts.kind);
   const reason = await probeSource(source).then(
     (facts) =>
       whyNotFollowable(facts, { name: "this replica", release, cfg }) ??
@@ -89,9 +91,10 @@ function followingOf({ uuid, registry: { state }, openLogins }: Parts): Followin
 async function catchUp(
   { source, cfg }: Following,
   until: SourceTaskParams["until"],
-  { clock, report }: Parts,
+  { kind, clock, report }: Parts,
   signal: AbortSignal,
 ): Promise<void> {
+  const { probeSource, probeQuietSource } = importDriverOf(kind);
   const findTarget = async (): Promise<Position | null> => {
     if (until === "synced")
       return probeSource(source).then(

@@ -13,7 +13,7 @@ import type { SetCommand } from "#shared/registry/reducers/replica-set-transacti
 import { changeSetHandler, decryptLogin, encryptExtraLogins } from "./update-replica-set.ts";
 import { commitSet, type TransactionDeps } from "./replica-set-transaction.ts";
 import { waitForRegistry } from "./wait-for-registry.ts";
-import { probeSource, readSourceSettings } from "#agent/databases/engines/redis/source-probe.ts";
+import { importDriverOf } from "#agent/databases/engines/supported-engines.ts";
 import { randomPassword } from "#agent/lib/random-password.ts";
 import type { Source } from "#shared/databases/desired-state.ts";
 import { extraLoginsOf, loginOf, NO_EXTRA_LOGINS, REPLICATION_USER } from "#shared/databases/logins.ts";
@@ -151,7 +151,9 @@ export class ReplicaSetCreator {
     const required = { ...options, ...(tls !== undefined && TLS_PROBE_OPTION) };
     const settings =
       source &&
-      (await readSourceSettings(source).catch((error: unknown) => refuse(source, errorMessage(error))));
+      (await importDriverOf(engine)
+        .readSourceSettings(source)
+        .catch((error: unknown) => refuse(source, errorMessage(error))));
     // Of a backup's or a source's options, only those that every replica accepts are used. A later step reports the rest.
     const saved = new Map(Object.entries({ ...spec.saved_cfg, ...(settings && carriedOptions(settings)) }));
     for (const { uuid, peer } of saved.size + Object.keys(required).length === 0 ? [] : nodes) {
@@ -172,11 +174,12 @@ export class ReplicaSetCreator {
   /** Rejects with `change_refused` if the new replicas could not follow the source, or would get other data than the rest. */
   async #checkSource(
     source: Source,
-    { nodes }: JoinTaskParams,
+    { nodes, engine }: JoinTaskParams,
     cfg: Readonly<Record<string, unknown>>,
     signal: AbortSignal,
   ): Promise<void> {
     const { registry, engines } = this.#deps;
+    const { probeSource } = importDriverOf(engine);
     const facts = await probeSource(source).catch((error: unknown) => refuse(source, errorMessage(error)));
     for (const node of nodes) {
       let reason: string | null = null;

@@ -6,7 +6,7 @@ import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { EngineKind } from "#shared/model/engine-kinds.ts";
+import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
@@ -29,14 +29,13 @@ import { decrypt, readKeys } from "#agent/lib/backup-store/encryption.ts";
 import { fetchBackup, fetchManifest } from "#agent/lib/backup-store/download.ts";
 import { memoryBytesToLoad, verifyDump } from "#agent/databases/backups/verify-dump.ts";
 import type { BackupSource } from "#agent/lib/backup-store/store-interface.ts";
-import { DRIVERS } from "#agent/databases/engines/supported-engines.ts";
+import { DRIVERS, importDriverOf } from "#agent/databases/engines/supported-engines.ts";
 import type { DataFiles } from "#agent/databases/engines/data-files.ts";
 import type { DatabaseLoop } from "#agent/databases/ha/database-loop.ts";
 import type { PeerDatabases } from "#agent/databases/ha/peer-status.ts";
 import { RESTORE_REASON, type Reinitializer } from "#agent/databases/data/replica-reinitializer.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import type { DumpTransfer } from "#agent/databases/backups/dump-transfer.ts";
-import { describeDump } from "#agent/databases/engines/redis/rdb-header.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import { DATABASE_BACKUPS } from "#agent/databases/backups/peer-transfer.ts";
 
@@ -147,8 +146,11 @@ async function stageBackup(task: HostTask, replicaset: string, parts: Parts): Pr
       : await fetchDump(location, signal, cfg, parts);
   const [file = ""] = files;
   const staged = new WorkloadPath(directory);
+  const { imports } = DRIVERS[kind];
   const format =
-    kind === "redis" ? (await describeDump(staged.below(file)))?.format : backup && releaseOfBackup(backup);
+    imports === null
+      ? backup && releaseOfBackup(backup)
+      : (await imports.describeDump(staged.below(file)))?.format;
   await requireReadable(format ?? null, parts);
   const scratch = join(directory, "..", VERIFY_DIRECTORY);
   await verifyDump({ engine: kind, directory, files, memoryBytes, cfg }, { scratch, signal });
@@ -183,8 +185,7 @@ async function requireReadable(format: EngineRelease | null, parts: Parts): Prom
     const status = await neighbours.statusOf(node);
     const release = releaseAfterRestart(status?.report ?? null, status?.installed);
     check("it", format, node, release);
-    // A Redis sends the data to its replicas in its own format.
-    if (kind === "redis") check(`data restored on ${hostOf(uuid)}`, own, node, release);
+    if (ENGINES[kind].replicatesInOwnFormat) check(`data restored on ${hostOf(uuid)}`, own, node, release);
   }
 }
 
@@ -219,7 +220,7 @@ async function fetchDump(
   cfg: RegisteredNode["cfg"],
   { kind, dumps, reinitializer }: Parts,
 ): Promise<Fetched> {
-  if (kind !== "redis") throw new Error(`an RDB file is for Redis, but this database runs ${kind}`);
+  const { describeDump } = importDriverOf(kind);
   const directory = await reinitializer.staged.begin();
   const path = new WorkloadPath(directory).below(IMPORTED_FILE);
   await using file = await open(path.text, "wx", 0o600);

@@ -1,5 +1,5 @@
 import { nodeLocationsOf, priorityOf } from "#shared/databases/ha/set-replicas.ts";
-import type { EngineKind } from "#shared/model/engine-kinds.ts";
+import { EngineKind, ENGINES } from "#shared/model/engine-kinds.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
@@ -32,7 +32,7 @@ export interface AdvertisedSet {
 export function advertisedSets(
   state: Readonly<RegistryState>,
   isAlive: (peer: MemberId) => boolean,
-  engines: readonly EngineKind[] = ["redis"],
+  engines: readonly EngineKind[] = EngineKind.enum.filter((engine) => ENGINES[engine].servesRedisTools),
 ): readonly AdvertisedSet[] {
   const { replicaSets = [], nodes = [] } = appliedConfiguration(state) ?? {};
   const locations = nodeLocationsOf(state);

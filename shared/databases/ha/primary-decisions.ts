@@ -12,6 +12,7 @@ import {
 } from "./replica-set-view.ts";
 import { grantAfterRestore, electPrimary } from "./election.ts";
 import { STABLE_MS, STALL_MS } from "./timing.ts";
+import { ENGINES } from "#shared/model/engine-kinds.ts";
 
 /** How long an unresponsive primary may still accept writes after its release: its lease plus clock drift. */
 export const RELEASE_MS_MAX = ENGINE_LEASE_MS + 100;
@@ -104,10 +105,13 @@ function drain(view: SetView, master: Primary, node: string): PrimaryStep {
   return release(master, best.node, master.version, "its host is out of service");
 }
 
-/** The live Redis replicas, whose versions limit the choice of a successor. */
+/** The live replicas whose versions limit the choice of a successor. */
 function followersOf(view: SetView, primary: string) {
   return view.replicas
-    .filter((replica) => replica.engine === "redis" && replica.node !== primary && isUp(view, replica))
+    .filter(
+      (replica) =>
+        ENGINES[replica.engine].replicatesInOwnFormat && replica.node !== primary && isUp(view, replica),
+    )
     .map(({ node }) => ({ node, report: view.reportOf(node) }));
 }
 

@@ -105,10 +105,9 @@ export function olderThan(
   );
 }
 
-/** A Tarantool keeps its schema until all replicas are upgraded, so only a newer Redis is an obstacle. */
 function whyTooNew(candidate: Candidate, { others = [] }: PlannedChange): string | null {
   const { engine, report } = candidate;
-  const older = engine === "redis" ? olderThan(candidate, others)?.report : null;
+  const older = ENGINES[engine].replicatesInOwnFormat ? olderThan(candidate, others)?.report : null;
   if (!older || report === null) return null;
   return `runs ${releaseName(engine, report)}, whose data a replica with ${releaseName(engine, older)} cannot load; install the same version on all hosts of the database, and run \`muster databases upgrade\``;
 }

@@ -46,12 +46,13 @@ export function setReplicasOf(
       const engine = set.nodes
         .map(({ uuid }) => locations.get(uuid)?.engine)
         .find((one) => one !== undefined);
-      const serving = engine === undefined ? [] : set.nodes.filter(({ off }) => !off);
+      if (engine === undefined) return [set.uuid, []];
+      const serving = set.nodes.filter(({ off }) => !off);
       const replicas = serving.map(({ uuid }): SetReplica => {
         const location = locations.get(uuid);
         return {
           node: uuid,
-          engine: location?.engine ?? engine ?? "tarantool",
+          engine: location?.engine ?? engine,
           zone: known.get(uuid)?.zoneId ?? 0,
           peer: location?.peer ?? null,
           inService: location?.inService ?? false,

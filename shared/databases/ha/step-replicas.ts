@@ -1,4 +1,4 @@
-import { canRead } from "#shared/databases/data-formats.ts";
+import { canFollow } from "#shared/databases/data-formats.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
 import { shareHistory } from "#shared/model/replication-positions.ts";
@@ -79,13 +79,13 @@ export function announceReplicas(now: Step, record: Primary, tenure: Tenure, own
 }
 
 /**
- * Whether a failover has left a Redis primary with a ready replica that could not load its data. The former primary
+ * Whether a failover has left a primary with a ready replica that could not load its data. The former primary
  * does not count: a rolling upgrade ends with a switchover from the last old replica.
  */
 export function hasOlderReplica({ state, engine }: Step, record: Primary, own: EngineReport): boolean {
   return (record.readiness?.ready ?? []).some((node) => {
     const report = state.peers[node]?.report ?? null;
-    return engine === "redis" && node !== record.former && report !== null && !canRead(engine, report, own);
+    return node !== record.former && report !== null && !canFollow(engine, report, own);
   });
 }
 

@@ -6,12 +6,13 @@ import { isLoading } from "./readiness.ts";
 import type { Observation, State, Step } from "./step-types.ts";
 import { LAG_MS } from "./timing.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
+import { ENGINES } from "#shared/model/engine-kinds.ts";
 
 // A full sync from a Redis with a newer data format empties the replica. So a replica connects to such a primary only
 // for a partial sync, which lets it catch up and take the role over.
 
 export function syncPermissionOf({ state, engine, local, nowMs }: Step, upstream: string): SyncPermission {
-  if (engine !== "redis" || upstream === local.uuid) return "granted";
+  if (!ENGINES[engine].replicatesInOwnFormat || upstream === local.uuid) return "granted";
   const { report: own, config } = state;
   const { report: theirs = null, askedMs = -Infinity } = state.peers[upstream] ?? {};
   if (own === null || theirs === null || nowMs - askedMs > LAG_MS) return "unchanged";
@@ -23,7 +24,8 @@ export function syncPermissionOf({ state, engine, local, nowMs }: Step, upstream
 export function watchUpstream({ state, engine, local, assignment, start }: Step): void {
   const node = local.follows?.master ?? "";
   const { report: own, reportMs, peers } = state;
-  if (engine !== "redis" || own === null || assignment?.others.includes(node) !== true) return;
+  if (!ENGINES[engine].replicatesInOwnFormat || own === null || assignment?.others.includes(node) !== true)
+    return;
   const { report: theirs = null, askedMs = -Infinity } = peers[node] ?? {};
   const isSettled =
     isLinked(own, node) && own.isSyncPaused !== true && theirs !== null && canRead(engine, own, theirs);

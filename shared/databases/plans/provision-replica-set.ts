@@ -4,7 +4,7 @@ import { liveReportOf, whyUnschedulable, type ClusterView } from "#shared/instan
 import { failedPlan, type InstancePlan } from "#shared/instances/job-steps.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
+import { DEFAULT_ENGINE, ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import { REPLICA_SET_NODES_MAX } from "#shared/registry/limits.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
@@ -193,7 +193,7 @@ export function deleteDatabaseSteps(view: ClusterView, { set, places }: PlacedSe
   const [first] = hasNoHost(set, places)
     ? [...view.registry.members.keys()]
         .filter((peer) => liveReportOf(view, peer) !== null)
-        .map((peer) => ({ peer, engine: "redis" as const }))
+        .map((peer) => ({ peer, engine: DEFAULT_ENGINE }))
     : nodes;
   const name = set.name ?? set.uuid;
   if (first === undefined)
@@ -224,7 +224,8 @@ function hasFinalBackupFailed(registry: Readonly<RegistryState>, { uuid }: Repli
 
 /** Returns why a database cannot use TLS, or null. */
 export function whyNoTls({ cluster }: Readonly<RegistryState>, engine: EngineKind): string | null {
-  if (engine !== "redis") return `the open-source edition of ${engine} has no TLS`;
+  const { tlsObstacle } = ENGINES[engine];
+  if (tlsObstacle !== null) return tlsObstacle;
   return cluster?.authority === undefined
     ? "TLS needs the cluster's CA, which exists once an agent serves https"
     : null;

@@ -7,7 +7,7 @@ import type { Member } from "#shared/registry/records/member.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { parseMemorySize } from "#shared/model/memory-size.ts";
-import { replicaBufferBytesFor } from "#shared/databases/redis-buffers.ts";
+import { ENGINE_LOGIC } from "#shared/databases/engines/engine-logic.ts";
 import { compareRanks } from "#shared/databases/ha/replica-set-view.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
@@ -93,7 +93,7 @@ export function memoryShortage(view: ClusterView, peer: MemberId, more: number, 
 }
 
 /**
- * Warns if a host has no memory left for Redis's replica buffer, which is outside the limit. That refuses no host,
+ * Warns if a host has no memory left for a primary's replica buffer, which is outside the limit. That refuses no host,
  * because the buffer fills only while a replica syncs or lags.
  */
 export function bufferWarning(
@@ -101,7 +101,8 @@ export function bufferWarning(
   peer: MemberId,
   { name, engine, from, to }: Growth,
 ): string | null {
-  const buffers = engine === "redis" ? replicaBufferBytesFor(to) - replicaBufferBytesFor(from) : 0;
+  const { replicaBufferBytes } = ENGINE_LOGIC[engine];
+  const buffers = replicaBufferBytes(to) - replicaBufferBytes(from);
   const shortage = buffers > 0 ? memoryShortage(view, peer, to - from, buffers) : null;
   if (shortage === null) return null;
   return warningLine(

@@ -35,7 +35,7 @@ import {
   LoginRoles,
   type ExtraLogins,
 } from "#shared/databases/logins.ts";
-import { DATABASES_OPTION, startOptionsIn } from "#shared/databases/redis-start-options.ts";
+import { ENGINE_LOGIC } from "#shared/databases/engines/engine-logic.ts";
 import { PLAN_MS_MAX } from "#shared/instances/job-steps.ts";
 import { isManaged } from "#shared/registry/queries/managed-replica-sets.ts";
 import { sourceStep } from "./follow-source.ts";
@@ -157,7 +157,7 @@ export function changeSteps(view: ClusterView, { set, places }: PlacedSet, reque
     whyUnsafe(set, requested, { engine, cfg: databaseSpec(registry, set.uuid, places).options }) ??
     whyUnsupported(registry, set, requested, engine) ??
     whyNoSharding(registry, engine, requested) ??
-    whyAllMustRespond(requested, away);
+    whyAllMustRespond(requested, engine, away);
   if (obstacle !== null) return refused(what, obstacle);
   const warnings: string[] = [];
   for (const { node, place } of reachable) {
@@ -176,7 +176,7 @@ export function changeSteps(view: ClusterView, { set, places }: PlacedSet, reque
     ...(requested.promise === "safe" && !ENGINES[engine].hasQuorum && { promise: "safe" }),
     ...((change.tls ?? "off") !== "off" && { tls: change.tls }),
   };
-  const needsRestart = engine === "redis" && startOptionsIn(options).length > 0;
+  const needsRestart = ENGINE_LOGIC[engine].restartOptionsIn(options).length > 0;
   const restart = { what: "upgrade_database", replicaset, reconfigure: true };
   const placed = reachable.map(({ uuid, place }) => ({ uuid, peer: place.peer }));
   // A cut-over gives the replicas a primary, and `safe` mode may need new append-only files.
@@ -232,13 +232,18 @@ function whyUnsupported(
 }
 
 /** Returns why a change cannot be left to the replicas on unresponsive hosts for later, or null. */
-function whyAllMustRespond({ options, cutover }: SetChange, away: readonly string[]): string | null {
+function whyAllMustRespond(
+  { options, cutover }: SetChange,
+  engine: EngineKind,
+  away: readonly string[],
+): string | null {
   if (away.length === 0) return null;
   const cause = `no response from ${formatNameList(away)}`;
   if (cutover?.force === false) return `${cause}; repeat with --force to cut over without that replica`;
-  return startOptionsIn(options).includes(DATABASES_OPTION)
-    ? `${cause}, and all replicas must restart together for the option ${DATABASES_OPTION}`
-    : null;
+  const option = ENGINE_LOGIC[engine].restartOptionsIn(options).find((one) => one.needsAllReplicas);
+  return option === undefined
+    ? null
+    : `${cause}, and all replicas must restart together for the option ${option.name}`;
 }
 
 function hostsStep(work: string, tasks: { peer: MemberId; params: Record<string, unknown> }[]): StepSpec {

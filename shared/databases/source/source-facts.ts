@@ -1,5 +1,5 @@
 import { whyTooLarge, whyUnreadable } from "#shared/databases/backup-policy.ts";
-import { DATABASES_OPTION, logicalDatabasesOf } from "#shared/databases/redis-start-options.ts";
+import { DATABASES_OPTION, logicalDatabasesOf } from "#shared/databases/engines/redis/start-options.ts";
 import type { EngineRelease, Position } from "#shared/model/engine-status.ts";
 
 type Cfg = Readonly<Record<string, unknown>>;

@@ -23,7 +23,7 @@ import {
   type Section,
   type Values,
 } from "#shared/manifest/section.ts";
-import { ENGINES } from "#shared/model/engine-kinds.ts";
+import { DEFAULT_ENGINE, ENGINES } from "#shared/model/engine-kinds.ts";
 import { isManaged } from "#shared/registry/queries/managed-replica-sets.ts";
 import { usersOfDatabases } from "#shared/registry/queries/workload-references.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
@@ -39,7 +39,7 @@ type DatabaseSpec = NonNullable<Manifest["databases"]>[string];
 const MIB = 2 ** 20;
 
 function describe(state: State, set: ReplicaSet) {
-  const { engine = "redis", memory, options } = databaseSpec(state, set.uuid);
+  const { engine = DEFAULT_ENGINE, memory, options } = databaseSpec(state, set.uuid);
   // Before that rules level, the role cannot be chosen.
   const role = state.level < SINCE.shardingRoles ? "none" : shardingRoleOf(state, set);
   return {
@@ -71,7 +71,7 @@ function managedSets({ replicaSets }: State) {
 
 function desiredOf({ state }: Draft, name: string, spec: DatabaseSpec, before: Database | null): Database {
   const path = ["databases", name];
-  const engine = spec.engine ?? before?.engine ?? "redis";
+  const engine = spec.engine ?? before?.engine ?? DEFAULT_ENGINE;
   const options = unmask(
     [...path, "options"],
     spec.options ?? {},

@@ -1,5 +1,5 @@
 import { byText } from "#shared/lib/canonical-json.ts";
-import { ENGINES } from "#shared/model/engine-kinds.ts";
+import { traitsOf } from "#shared/model/engine-kinds.ts";
 import type { ShardingRole } from "#shared/model/sharding.ts";
 import type { Configuration } from "#shared/registry/records/database-config.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
@@ -11,12 +11,12 @@ import { isManaged } from "./managed-replica-sets.ts";
 
 type State = Readonly<RegistryState>;
 
-/** Whether a replica set's engine has vshard. Nodes that no host declares count as Tarantool. */
+/** Whether a replica set's engine has vshard. Nodes that no host declares are assumed to have it. */
 export function supportsSharding(
   { nodes }: { readonly nodes: readonly { readonly uuid: string }[] },
   engines: ReturnType<typeof enginesByUuid>,
 ): boolean {
-  return nodes.every(({ uuid }) => ENGINES[engines.get(uuid) ?? "tarantool"].shards);
+  return nodes.every(({ uuid }) => traitsOf(engines.get(uuid))?.shards !== false);
 }
 
 /** A replica set's role while sharding is on. By default, one that was assembled by hand is a shard. */

@@ -1,6 +1,6 @@
 import { isAofComplete } from "#agent/databases/engines/redis/save-to-disk.ts";
 import { parseInfo } from "#agent/databases/engines/redis/parse-info.ts";
-import { replicaBufferBytesFor } from "#shared/databases/redis-buffers.ts";
+import { replicaBufferBytesFor } from "#shared/databases/engines/redis/buffers.ts";
 import { DURABLE_REDIS_OPTIONS } from "#shared/model/durability-options.ts";
 import { UnmanagedRedis } from "#test/integration/engines/unmanaged-redis-fixture.ts";
 import { askRedis, type Endpoint } from "./datasets.ts";

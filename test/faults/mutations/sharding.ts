@@ -13,7 +13,7 @@ export const SHARDING: MutationGroup = {
       edits: [
         {
           file: "shared/registry/queries/sharding.ts",
-          find: 'ENGINES[engines.get(uuid) ?? "tarantool"].shards',
+          find: "traitsOf(engines.get(uuid))?.shards !== false",
           put: "true",
         },
       ],

@@ -10,6 +10,7 @@ import { listActions, toAction, type Action } from "./database-action-view.ts";
 import { storageSettingsOf } from "./database-persistence.ts";
 import { FIXED_BDB_FIELDS, type BdbSettings, type BdbView } from "./database-response-schemas.ts";
 import { RedisApiError } from "./errors.ts";
+import { traitsOf } from "#shared/model/engine-kinds.ts";
 
 /** A Redis Enterprise database (BDB): any Redis replica set, or one that is being created. */
 export interface Bdb {
@@ -31,8 +32,8 @@ export function listBdbs({ registry }: Queries): readonly Bdb[] {
   const found: Bdb[] = [];
   for (const set of registry.replicaSets.values()) {
     const { uid } = set;
-    const isRedis = set.nodes.some(({ uuid }) => locations.get(uuid)?.engine === "redis");
-    if (uid === undefined || !isRedis) continue;
+    const isListed = set.nodes.some(({ uuid }) => traitsOf(locations.get(uuid)?.engine)?.servesRedisTools);
+    if (uid === undefined || !isListed) continue;
     const racks = set.nodes.map(({ uuid }) => registry.members.get(locations.get(uuid)?.peer ?? "")?.rack_id);
     const isIsolated = registry.cluster?.rackAware === true && new Set(racks).size === racks.length;
     const own = actions.filter(({ replicaset }) => replicaset === set.uuid);

@@ -15,6 +15,7 @@ import { READ_NODES, WRITE, defineRoutes } from "./route-access.ts";
 import { factsOf, HOST_FIELDS, toHostFields } from "./host-facts.ts";
 import { livenessOf, NODE_STATUS } from "./member-liveness.ts";
 import { omitUnset } from "./bootstrap-request.ts";
+import { ENGINES } from "#shared/model/engine-kinds.ts";
 
 /** Redis Enterprise's default for `max_listeners` and `max_redis_servers`. */
 const SERVERS_DEFAULT = 100;
@@ -142,7 +143,7 @@ function checkRack(field: string, rack: string | undefined): void {
 function toNode(queries: Queries, member: Member): Static<typeof NodeView> {
   const host = toHostFields(factsOf(queries, member.peer));
   const shards = (member.engines ?? []).filter(
-    ({ uuid, engine }) => engine === "redis" && setOfNode(queries.registry, uuid) !== undefined,
+    ({ uuid, engine }) => ENGINES[engine].servesRedisTools && setOfNode(queries.registry, uuid) !== undefined,
   );
   return {
     uid: member.uid,

@@ -76,7 +76,7 @@ import { validateOptions, setOptions } from "./apply-options.ts";
 import type { ClusterTls } from "./cluster-tls.ts";
 import { evictUnauthenticated } from "./evict-unauthenticated.ts";
 import { planStartOptions, type StartOptionPlan } from "./start-options.ts";
-import { DATABASES_OPTION } from "#shared/databases/redis-start-options.ts";
+import { DATABASES_OPTION } from "#shared/databases/engines/redis/start-options.ts";
 import { adaptRulesToVersion, usersOf } from "./acl-user-definitions.ts";
 import { withSizedDefaults } from "./sized-defaults.ts";
 import { SyncMonitor } from "./sync-monitor.ts";

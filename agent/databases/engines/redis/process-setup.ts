@@ -15,12 +15,18 @@ import { runEngine } from "#agent/databases/engines/run-sandboxed.ts";
 import { isLoopback } from "./address.ts";
 import { redisFiles, removeUnfinishedFiles } from "./data-files.ts";
 import { redisPrograms } from "./binary-names.ts";
-import { logicalDatabasesOf } from "#shared/databases/redis-start-options.ts";
+import { logicalDatabasesOf } from "#shared/databases/engines/redis/start-options.ts";
+import { describeDump } from "./rdb-header.ts";
+import { probeQuietSource } from "./source-final-position.ts";
+import { probeSource, readSourceSettings } from "./source-probe.ts";
 
 const LOAD_FILE = fileURLToPath(new URL("./load.sh", import.meta.url));
 
 export const REDIS: EngineDriver = {
-  parseVersion: (text) => /\bv=(\S+)/.exec(text)?.[1] ?? null,
+  parseRelease: (text) => {
+    const [, version] = /\bv=(\S+)/.exec(text) ?? [];
+    return version === undefined ? null : { version, product: text.startsWith("Redis") ? "redis" : "valkey" };
+  },
   load: loadRedis,
   uuidOf: async () => null,
   host: hostRedis,
@@ -31,6 +37,7 @@ export const REDIS: EngineDriver = {
     if (fitsInMemory) await runEngine(["sh", LOAD_FILE, server, client, file, databases], { cwd, signal });
   },
   rewriteIdentity: async () => {},
+  imports: { describeDump, probeSource, probeQuietSource, readSourceSettings },
 };
 
 /** Imports the driver lazily, because the Redis client takes 26 MB of memory. */

@@ -1,5 +1,5 @@
 import { parseMemorySize } from "#shared/model/memory-size.ts";
-import { backlogBytesFor, replicaBufferBytesFor } from "#shared/databases/redis-buffers.ts";
+import { backlogBytesFor, replicaBufferBytesFor } from "#shared/databases/engines/redis/buffers.ts";
 import { APPEND_ONLY, type Options } from "./options.ts";
 import { isLoading, numberOf, type Info } from "./parse-info.ts";
 

@@ -2,7 +2,7 @@ import { rethrowIfUnreachable, type Position } from "#agent/databases/engines/en
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Source } from "#shared/databases/desired-state.ts";
 import { POLL_MS, STABLE_MS } from "#shared/databases/ha/timing.ts";
-import { DATABASES_OPTION } from "#shared/databases/redis-start-options.ts";
+import { DATABASES_OPTION } from "#shared/databases/engines/redis/start-options.ts";
 import { planReconnection } from "#shared/databases/source/reconnection.ts";
 import { FORMAT_CHECK_OPTION, type SourceFacts } from "#shared/databases/source/source-facts.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";

@@ -3,7 +3,7 @@ import {
   DATABASES_OPTION,
   START_OPTIONS,
   whyInvalidStartOption,
-} from "#shared/databases/redis-start-options.ts";
+} from "#shared/databases/engines/redis/start-options.ts";
 import type { RedisContext } from "./driver-context-type.ts";
 import type { Options } from "./options.ts";
 

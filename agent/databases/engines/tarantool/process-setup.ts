@@ -23,7 +23,11 @@ import { uuidOfTarantool } from "./instance-uuid.ts";
 import { isIntact, repairWal } from "./wal-repair.ts";
 
 export const TARANTOOL: EngineDriver = {
-  parseVersion: (text) => /^Tarantool (\S+)/.exec(text)?.[1] ?? null,
+  parseRelease: (text) => {
+    const [, version] = /^Tarantool (\S+)/.exec(text) ?? [];
+    return version === undefined ? null : { version, product: "tarantool" };
+  },
+  imports: null,
   load: async () => {},
   uuidOf: uuidOfTarantool,
   host: hostTarantool,

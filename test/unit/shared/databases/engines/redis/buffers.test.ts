@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { backlogBytesFor, replicaBufferBytesFor } from "#shared/databases/redis-buffers.ts";
+import { backlogBytesFor, replicaBufferBytesFor } from "#shared/databases/engines/redis/buffers.ts";
 
 const MIB = 2 ** 20;
 const bytes = (mebibytes: number | null) => mebibytes && mebibytes * MIB;
