@@ -155,4 +155,6 @@ export const SINCE = {
   formerQuorum: 6,
   /** The registry records a primary's `isRestarting`. */
   restartNotice: 6,
+  /** A change of a database or of sharding publishes no other staged change. */
+  databaseChanges: 6,
 } as const;

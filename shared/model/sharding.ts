@@ -1,5 +1,8 @@
 import { Type, type Static } from "typebox";
 
+/** vshard's default bucket count. */
+export const BUCKETS_DEFAULT = 3000;
+
 /** What a replica set does in the sharded cluster: store buckets, route requests on all its replicas, or neither. */
 export const ShardingRole = Type.Enum(["shard", "router", "none"]);
 export type ShardingRole = Static<typeof ShardingRole>;

@@ -3,6 +3,7 @@ import type { Static } from "typebox";
 import { auditRules } from "#shared/registry/reducers/audit.ts";
 import { authorityRules } from "#shared/registry/reducers/certificate-authority.ts";
 import { clusterRules } from "#shared/registry/reducers/cluster.ts";
+import { databaseChangeRules } from "#shared/registry/reducers/database-change.ts";
 import { configurationRules } from "#shared/registry/reducers/database-config.ts";
 import { pendingNodeRemovalRules } from "#shared/registry/reducers/pending-group-node-removal.ts";
 import { scalingGroupActionRules } from "#shared/registry/reducers/scaling-group-actions.ts";
@@ -39,6 +40,7 @@ import { imageRules } from "#shared/registry/reducers/image.ts";
 import { secretRules } from "#shared/registry/reducers/secret.ts";
 import { siteCertificateRules } from "#shared/registry/reducers/site-certificate.ts";
 import { shardingRules } from "#shared/registry/reducers/sharding.ts";
+import { shardingChangeRules } from "#shared/registry/reducers/sharding-change.ts";
 import { scalingGroupRules } from "#shared/registry/reducers/scaling-group.ts";
 import { scalingGroupStepRules } from "#shared/registry/reducers/scaling-group-step.ts";
 import type { RegistryState } from "./state.ts";
@@ -69,6 +71,8 @@ export const RULES = {
   ...routerRules,
   ...shardingRules,
   ...configurationRules,
+  ...databaseChangeRules,
+  ...shardingChangeRules,
   ...primaryRules,
   ...serviceClusterRules,
   ...instanceRules,

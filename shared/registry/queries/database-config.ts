@@ -63,6 +63,13 @@ export const EMPTY_CONFIGURATION: Configuration = {
   shardings: [],
 };
 
+/** Returns the applied version's content, from which the next version can be built. */
+export function appliedContent(state: Readonly<RegistryState>): Configuration {
+  const { zones, weights, nodes, replicaSets, routers, shardings } =
+    appliedConfiguration(state) ?? EMPTY_CONFIGURATION;
+  return { zones, weights, nodes, replicaSets, routers, shardings };
+}
+
 /**
  * Returns the applied configuration with the primaries chosen by later failovers and switchovers, which update only the
  * staged configuration.

@@ -18,3 +18,7 @@ export function setOfNode(
   for (const set of replicaSets.values()) if (set.nodes.some(({ uuid }) => uuid === node)) return set;
   return undefined;
 }
+
+export function hasNode(set: Pick<ReplicaSet, "nodes"> | undefined, node: string): boolean {
+  return set?.nodes.some(({ uuid }) => uuid === node) === true;
+}

@@ -12,3 +12,6 @@ export type Zone = Readonly<Static<typeof Zone>>;
 /** Distances between zones, by their ids. */
 export const Weights = Type.Record(Type.String(), Type.Record(Type.String(), Type.Number({ minimum: 0 })));
 export type Weights = Readonly<Record<string, Readonly<Record<string, number>>>>;
+
+/** The zone that muster creates for its replicas if there is none. */
+export const DEFAULT_ZONE = "default";

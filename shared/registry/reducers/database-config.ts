@@ -11,6 +11,7 @@ import {
 import { validateConfiguration } from "#shared/registry/queries/validate-database-config.ts";
 import {
   appliedConfiguration,
+  appliedContent,
   changesBetween,
   effectiveConfiguration,
   CONFIG_LIST_KEYS,
@@ -32,6 +33,7 @@ import type { ConfigVersion, Configuration } from "#shared/registry/records/data
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { done, refuse, recordSet, recordDeleted, type Refused, type Touched } from "./result-types.ts";
+import { Uri } from "./database-node.ts";
 import { ruleSince } from "./define-command.ts";
 import { newSince } from "./level-gated-fields.ts";
 import { withUids } from "./replica-set-uids.ts";
@@ -47,7 +49,7 @@ const applyConfig = ruleSince(2, {}, (state, _command, { at }) => {
   return checkApplicable(state, staged) ?? addVersion(state, { createdAt: at, ...staged });
 });
 
-function checkApplicable(state: RegistryState, desired: Configuration): Refused | null {
+export function checkApplicable(state: RegistryState, desired: Configuration): Refused | null {
   const applied = appliedConfiguration(state);
   const error = validateConfiguration(desired, {
     buckets: applied?.buckets,
@@ -98,8 +100,6 @@ const applySet = ruleSince(3, { uuid: Uuid }, (state, { uuid }, { at }) => {
   return refused ?? addVersion(state, { createdAt: at, ...content }, others);
 });
 
-const Uri = Type.String({ minLength: 1, maxLength: 512 });
-
 /**
  * Changes the URIs of replicas whose host has another address, both staged and applied. A URI other than `from` stays. So
  * do all other staged changes, and every primary.
@@ -119,11 +119,10 @@ const moveNodes = ruleSince(
       state.nodes.set(uuid, moved(node));
       return recordSet("nodes", uuid);
     });
-    const applied = appliedConfiguration(state);
-    if (applied === null || applied.nodes.every((node) => moved(node) === node)) return done(staged);
-    const { zones, weights, nodes, replicaSets, routers, shardings } = applied;
-    const content = { zones, weights, nodes: nodes.map(moved), replicaSets, routers, shardings };
-    return done([...staged, ...addVersion(state, { createdAt: at, ...content }, replicaSets).touched]);
+    const applied = appliedContent(state);
+    if (applied.nodes.every((node) => moved(node) === node)) return done(staged);
+    const content = { createdAt: at, ...applied, nodes: applied.nodes.map(moved) };
+    return done([...staged, ...addVersion(state, content, applied.replicaSets).touched]);
   },
 );
 
@@ -173,7 +172,7 @@ const cleanConfig = ruleSince(
 );
 
 /** Adds a database configuration version, which carries the replica sets in `unaffectedSets` over unchanged. */
-function addVersion(
+export function addVersion(
   state: RegistryState,
   content: Omit<ConfigVersion, "version">,
   unaffectedSets: readonly ReplicaSet[] = [],

@@ -13,9 +13,9 @@ import { newSince } from "./level-gated-fields.ts";
 type Cfg = RegisteredNode["cfg"];
 
 /** Engine options, such as Tarantool's `box.cfg`. The encoded size is limited to `NODE_CFG_BYTES_MAX`. */
-const NodeCfg = Type.Record(Type.String(), Type.Unknown());
+export const NodeCfg = Type.Record(Type.String(), Type.Unknown());
 const Login = Type.String({ maxLength: LOGIN_CHARS_MAX });
-const Uri = Type.String({ minLength: 1, maxLength: 512 });
+export const Uri = Type.String({ minLength: 1, maxLength: 512 });
 
 /** Replaces `user` or `repl_user` with a login encrypted by the agent that received the request. */
 const encryptedLogin = () => newSince(2, Type.Optional(EncryptedLogin));
@@ -103,13 +103,13 @@ const unregisterNode = rule({ uuid: Uuid }, (state, { uuid }) => {
   return done(state.routers.delete(uuid) ? [gone, recordDeleted("routers", uuid)] : [gone]);
 });
 
-const CFG_TOO_LARGE = refuse("too_large", { what: "cfg", limit_bytes: NODE_CFG_BYTES_MAX });
+export const CFG_TOO_LARGE = refuse("too_large", { what: "cfg", limit_bytes: NODE_CFG_BYTES_MAX });
 
 /**
  * Returns `cfg` after a canonical JSON round trip, or null if too large. Agents thus serve the same bytes whether they
  * applied the command or loaded a snapshot (key order, -0, out-of-range numbers).
  */
-function canonicalCfg(cfg: Cfg): Cfg | null {
+export function canonicalCfg(cfg: Cfg): Cfg | null {
   const text = canonicalJson(cfg);
   // A UTF-16 code unit takes at most three UTF-8 bytes, so most strings need no exact count.
   const mayBeTooLarge = text.length * 3 > NODE_CFG_BYTES_MAX;

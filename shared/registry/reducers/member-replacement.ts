@@ -71,7 +71,9 @@ function renameNode(
 }
 
 /** Encrypted logins are bound to their original node, so its UUID is stored with them when they move. */
-function movedLogins(node: RegisteredNode): Partial<Pick<RegisteredNode, LoginField>> {
+export function movedLogins(node: Pick<RegisteredNode, "uuid" | LoginField>): {
+  [F in LoginField]?: EncryptedLogin;
+} {
   const moved: { [F in LoginField]?: EncryptedLogin } = {};
   for (const field of LOGIN_FIELDS) {
     const login = node[field];

@@ -48,9 +48,7 @@ const Source = newSince(
   4,
   Type.Optional(Type.Union([Type.String({ minLength: 1, maxLength: 512 }), Type.Null()])),
 );
-const SetFields = {
-  uuid: Uuid,
-  nodes: Nodes,
+export const SetSettings = {
   promise: DurabilityMode,
   name: Name,
   copies: ReplicaCount,
@@ -69,6 +67,8 @@ const SetFields = {
     Type.Optional(Type.Union([BackupInterval, Type.Null()])),
   ),
 };
+export type SetSettings = Static<Type.TObject<typeof SetSettings>>;
+const SetFields = { uuid: Uuid, nodes: Nodes, ...SetSettings };
 type SetFields = Static<Type.TObject<typeof SetFields>>;
 
 const createSet = ruleSince(2, SetFields, (state, command) => {
@@ -80,7 +80,7 @@ const createSet = ruleSince(2, SetFields, (state, command) => {
 });
 
 /** Ends the replica set's exemption at once, without staging: see `keepsDirectWrites`. */
-const DirectWrites = newSince(SINCE.directWrites, Type.Optional(Type.Literal(false)));
+export const DirectWrites = newSince(SINCE.directWrites, Type.Optional(Type.Literal(false)));
 
 /** Updates a replica set, replacing its whole node list. */
 const updateSet = ruleSince(2, { ...SetFields, direct_writes: DirectWrites }, (state, command) => {
@@ -91,7 +91,7 @@ const updateSet = ruleSince(2, { ...SetFields, direct_writes: DirectWrites }, (s
   return done([...outcome.touched, ...endDirectWrites(state, uuid)]);
 });
 
-function endDirectWrites(state: RegistryState, uuid: string): Touched[] {
+export function endDirectWrites(state: RegistryState, uuid: string): Touched[] {
   if (state.cluster === null || !keepsDirectWrites(state, uuid)) return [];
   const { directWriteSets = [] } = state.cluster;
   state.cluster = { ...state.cluster, directWriteSets: directWriteSets.filter((one) => one !== uuid) };
@@ -156,7 +156,6 @@ const addNode = ruleSince(2, { uuid: Uuid, node: NodeName, ...Role }, (state, co
  * errors about the primary.
  */
 function put(state: RegistryState, { uuid, nodes, ...given }: SetFields): Outcome<EmptyResult> {
-  const { promise: durability, name, copies: replicas, port, read_port: requestedReadPort } = given;
   if (nodes.length === 0) return refuse("replicaset_empty", {});
   if (nodes.length > REPLICA_SET_NODES_MAX) {
     return refuse("limit_reached", { what: "nodes in a replica set", limit: REPLICA_SET_NODES_MAX });
@@ -173,47 +172,61 @@ function put(state: RegistryState, { uuid, nodes, ...given }: SetFields): Outcom
   if (primary === undefined || primaries.length > 1) return invalidSet("exactly one node must be the master");
   if (primary.off === true) return invalidSet("the master cannot be off");
   const before = state.replicaSets.get(uuid);
-  const newName = name ?? before?.name;
-  const newReplicaCount = replicas ?? before?.copies;
-  const newPort = port ?? before?.port;
-  const others = [...state.replicaSets.values()].filter((one) => one.uuid !== uuid);
-  if (name !== undefined && others.some((one) => one.name === newName))
-    return refuse("bad_request", { field: "name", rule: "is that of another replica set" });
-  const readPort = requestedReadPort === undefined ? before?.readPort : (requestedReadPort ?? undefined);
-  const taken = others.flatMap((one) => [one.port, one.readPort]);
-  if (port !== undefined && taken.includes(port))
-    return refuse("bad_request", { field: "port", rule: "is that of another replica set" });
-  if (typeof requestedReadPort === "number" && [...taken, newPort].includes(requestedReadPort))
-    return refuse("bad_request", { field: "read_port", rule: "is that of a replica set" });
-  if (
-    given.uid !== undefined &&
-    (given.uid >= state.nextSetUid || others.some((one) => one.uid === given.uid))
-  )
-    return refuse("bad_request", { field: "uid", rule: "was not reserved for it" });
-  if ((given.sharding ?? "none") !== "none" && !supportsSharding({ nodes }, enginesByUuid(state)))
-    return refuse("bad_request", { field: "sharding", rule: "needs Tarantool" });
+  const replicas = nodes.map((node) => ({ uuid: node.uuid, off: node.off ?? false }));
+  const changed = withSettings({ ...before, uuid, master: primary.uuid, nodes: replicas }, given);
+  const refused = checkSettings(state, changed, given, [...state.replicaSets.values()]);
+  if (refused !== null) return refused;
   const uid = before?.uid ?? given.uid ?? nextUid(state);
-  const { tls = before?.tls ?? "off", source = before?.source ?? null } = given;
-  const { private_port: isPortPrivate = before?.isPortPrivate === true && newPort === before.port } = given;
-  const { backup_interval_h: backupIntervalH = before?.backupIntervalH ?? null } = given;
-  const changed: ReplicaSet = {
+  state.replicaSets.set(uuid, { ...changed, ...(uid !== undefined && { uid }) });
+  return done([recordSet("replicaSets", uuid)]);
+}
+
+/** Returns a replica set with the given settings, except for `uid`, which never changes. */
+export function withSettings(before: ReplicaSet, given: SetSettings): ReplicaSet {
+  const { uuid, uid, master, nodes } = before;
+  const { promise: durability = before.promise, copies: replicas = before.copies } = given;
+  const { name = before.name, port = before.port, read_port: readPort = before.readPort ?? null } = given;
+  const { tls = before.tls ?? "off", source = before.source ?? null } = given;
+  const { private_port: isPortPrivate = before.isPortPrivate === true && port === before.port } = given;
+  const { backup_interval_h: backupIntervalH = before.backupIntervalH ?? null } = given;
+  return {
     uuid,
     ...(uid === undefined ? {} : { uid }),
-    master: primary.uuid,
-    nodes: nodes.map((node) => ({ uuid: node.uuid, off: node.off ?? false })),
-    ...((durability ?? before?.promise) === "safe" ? { promise: "safe" } : {}),
-    ...(newName === undefined ? {} : { name: newName }),
-    ...(newReplicaCount === undefined ? {} : { copies: newReplicaCount }),
-    ...(newPort === undefined ? {} : { port: newPort }),
-    ...(isPortPrivate && newPort !== undefined && { isPortPrivate }),
-    ...(readPort === undefined ? {} : { readPort }),
+    master,
+    nodes,
+    ...(durability === "safe" ? { promise: "safe" } : {}),
+    ...(name === undefined ? {} : { name }),
+    ...(replicas === undefined ? {} : { copies: replicas }),
+    ...(port === undefined ? {} : { port }),
+    ...(isPortPrivate && port !== undefined && { isPortPrivate }),
+    ...(readPort === null ? {} : { readPort }),
     ...(tls === "off" ? {} : { tls }),
     ...(source === null ? {} : { source }),
     ...shardingFieldsIn({ ...before, ...given }),
     ...(backupIntervalH === null ? {} : { backupIntervalH }),
   };
-  state.replicaSets.set(uuid, changed);
-  return done([recordSet("replicaSets", uuid)]);
+}
+
+/** Refuses given settings that another of `sets` uses, or that the changed set's engine lacks. */
+export function checkSettings(
+  state: RegistryState,
+  changed: ReplicaSet,
+  { name, port, read_port: readPort, uid, sharding = "none" }: SetSettings,
+  sets: readonly ReplicaSet[],
+): Refused | null {
+  const others = sets.filter((one) => one.uuid !== changed.uuid);
+  if (name !== undefined && others.some((one) => one.name === name))
+    return refuse("bad_request", { field: "name", rule: "is that of another replica set" });
+  const taken = others.flatMap((one) => [one.port, one.readPort]);
+  if (port !== undefined && taken.includes(port))
+    return refuse("bad_request", { field: "port", rule: "is that of another replica set" });
+  if (typeof readPort === "number" && [...taken, changed.port].includes(readPort))
+    return refuse("bad_request", { field: "read_port", rule: "is that of a replica set" });
+  if (uid !== undefined && (uid >= state.nextSetUid || others.some((one) => one.uid === uid)))
+    return refuse("bad_request", { field: "uid", rule: "was not reserved for it" });
+  if (sharding !== "none" && !supportsSharding(changed, enginesByUuid(state)))
+    return refuse("bad_request", { field: "sharding", rule: "needs Tarantool" });
+  return null;
 }
 
 /** Resolves a node name to its UUID. An unknown name is returned unchanged, for the error message. */
@@ -221,7 +234,7 @@ function uuidOf(state: RegistryState, node: string): string {
   return state.nodes.has(node) ? node : (findNodeByName(state, node)?.uuid ?? node);
 }
 
-function invalidSet(rule: string): Refused {
+export function invalidSet(rule: string): Refused {
   return refuse("bad_request", { field: "replicaset", rule });
 }
 

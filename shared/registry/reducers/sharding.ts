@@ -1,7 +1,12 @@
-import { Type } from "typebox";
+import { Type, type Static } from "typebox";
 
 import { canonicalJson } from "#shared/lib/canonical-json.ts";
-import { RebalancerOptions, rebalancerOptionsIn, ShardWeight } from "#shared/model/sharding.ts";
+import {
+  BUCKETS_DEFAULT,
+  RebalancerOptions,
+  rebalancerOptionsIn,
+  ShardWeight,
+} from "#shared/model/sharding.ts";
 import { APPLICATION_CHARS_MAX, BUCKETS_MAX, NODES_MAX } from "#shared/registry/limits.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { shardsOf } from "#shared/registry/queries/sharding.ts";
@@ -15,45 +20,62 @@ import { newSince } from "./level-gated-fields.ts";
 import { done, recordSet, refuse, type Touched } from "./result-types.ts";
 
 /** Key of the single sharding record. */
-const SHARDING = "default";
-/** vshard's default bucket count. */
-const BUCKETS_DEFAULT = 3000;
+export const SHARDING = "default";
 
 const Weights = Type.Array(Type.Object({ uuid: Uuid, weight: ShardWeight }), { maxItems: NODES_MAX });
+
+export const ShardingSettings = {
+  bucket_count: Type.Optional(Type.Integer({ minimum: 1, maximum: BUCKETS_MAX })),
+  /** Confirms that data sharded with a different bucket count has been deleted. */
+  force: Type.Optional(Type.Boolean()),
+  rebalancer: newSince(SINCE.shardingRoles, Type.Optional(RebalancerOptions)),
+  /** An empty text removes the application. */
+  application: newSince(
+    SINCE.shardingRoles,
+    Type.Optional(Type.String({ maxLength: APPLICATION_CHARS_MAX })),
+  ),
+};
+
+/** Null resets a rebalancer option. */
+type ShardingChange = Omit<Static<Type.TObject<typeof ShardingSettings>>, "rebalancer"> & {
+  readonly rebalancer?: Readonly<Record<string, unknown>>;
+};
+
+export function shardingAfter(
+  state: RegistryState,
+  existing: Sharding | undefined,
+  change: ShardingChange,
+): Sharding {
+  const { force = false, application = existing?.application ?? "" } = change;
+  const appliedBuckets = appliedConfiguration(state)?.buckets;
+  const bucketCount = change.bucket_count ?? existing?.bucketCount ?? appliedBuckets ?? BUCKETS_DEFAULT;
+  const replaces =
+    (force && appliedBuckets !== bucketCount ? appliedBuckets : undefined) ??
+    (existing?.bucketCount === bucketCount ? existing.replaces : undefined);
+  const options = Object.entries({ ...existing?.rebalancer, ...change.rebalancer });
+  const rebalancer = rebalancerOptionsIn(Object.fromEntries(options.filter(([, value]) => value !== null)));
+  return {
+    name: SHARDING,
+    bucketCount,
+    ...(replaces !== undefined && { replaces }),
+    ...(Object.keys(rebalancer).length > 0 && { rebalancer }),
+    ...(application !== "" && { application }),
+  };
+}
 
 /** Stages sharding. An absent field keeps its value. */
 const setSharding = ruleSince(
   2,
   {
-    bucket_count: Type.Optional(Type.Integer({ minimum: 1, maximum: BUCKETS_MAX })),
-    /** Confirms that data sharded with a different bucket count has been deleted. */
-    force: Type.Optional(Type.Boolean()),
-    rebalancer: newSince(SINCE.shardingRoles, Type.Optional(RebalancerOptions)),
-    /** An empty text removes the application. */
-    application: newSince(
-      SINCE.shardingRoles,
-      Type.Optional(Type.String({ maxLength: APPLICATION_CHARS_MAX })),
-    ),
+    ...ShardingSettings,
     weights: newSince(SINCE.shardingRoles, Type.Optional(Weights)),
   },
   (state, command) => {
     const existing = state.shardings.get(SHARDING);
-    const { force = false, weights = [], application = existing?.application ?? "" } = command;
+    const { weights = [] } = command;
     const unknown = weights.find(({ uuid }) => !state.replicaSets.has(uuid));
     if (unknown !== undefined) return refuse("replicaset_not_found", { replicaset: unknown.uuid });
-    const appliedBuckets = appliedConfiguration(state)?.buckets;
-    const bucketCount = command.bucket_count ?? existing?.bucketCount ?? appliedBuckets ?? BUCKETS_DEFAULT;
-    const replaces =
-      (force && appliedBuckets !== bucketCount ? appliedBuckets : undefined) ??
-      (existing?.bucketCount === bucketCount ? existing.replaces : undefined);
-    const rebalancer = { ...existing?.rebalancer, ...rebalancerOptionsIn(command.rebalancer ?? {}) };
-    const sharding: Sharding = {
-      name: SHARDING,
-      bucketCount,
-      ...(replaces !== undefined && { replaces }),
-      ...(Object.keys(rebalancer).length > 0 && { rebalancer }),
-      ...(application !== "" && { application }),
-    };
+    const sharding = shardingAfter(state, existing, command);
     const touched = weights.map(({ uuid, weight }) => {
       const set = state.replicaSets.get(uuid);
       if (set !== undefined) state.replicaSets.set(uuid, { ...set, weight });

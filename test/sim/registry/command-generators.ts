@@ -235,6 +235,60 @@ export function randomConfigCommand(prng: Prng): Command {
   ])();
 }
 
+/** Returns the commands that take the cluster of `clusterSetupCommands` to rules level 6. */
+export function upgradeCommands(): readonly Command[] {
+  return [
+    ...[1, 2, 3, 4, 5].map((n): Command => ({
+      type: "member.update",
+      peer: `peer-${n}`,
+      software_version: "0.6.0",
+    })),
+    ...[4, 5, 6].map((to): Command => ({ type: "level.raise", to })),
+  ];
+}
+
+/** Generates one of muster's own changes of a database or of sharding, which publish nothing else. */
+export function randomDatabaseChange(prng: Prng, state: Readonly<RegistryState>): Command {
+  const uuid = `set-${prng.below(3)}`;
+  const { nodes: applied = [], replicaSets = [] } = appliedConfiguration(state) ?? {};
+  const set = replicaSets.find((one) => one.uuid === uuid);
+  const own = set?.nodes.map((node) => node.uuid) ?? [];
+  const all = [1, 2, 3, 4, 5, 6].map((n) => `uuid-${n}`);
+  const replicas = all
+    .filter((node) => prng.chance(own.includes(node) ? 0.7 : 0.15))
+    .map((node) => {
+      const isNew = !state.nodes.has(node) && !applied.some((one) => one.uuid === node);
+      return { uuid: node, ...(prng.chance(isNew ? 0.9 : 0.03) && { uri: `u:${node.slice(-1)}` }) };
+    });
+  const logins = own.map((node) => ({ uuid: node, user: { sealed: `1.key0.login${prng.below(3)}` } }));
+  // New replicas get the login of an existing one, as from the host's task.
+  const scale = (listed: typeof replicas): Command => {
+    const model = listed.find((one) => own.includes(one.uuid))?.uuid ?? set?.master;
+    const { user } = applied.find((one) => one.uuid === model) ?? {};
+    const added = user === undefined ? [] : listed.filter(({ uri }) => uri !== undefined);
+    const login = { user: { sealed: `1.key1.${plaintextLogin(user ?? "")}` } };
+    return {
+      type: "database.change",
+      uuid,
+      replicas: listed,
+      logins: added.map((one) => ({ uuid: one.uuid, ...login })),
+    };
+  };
+  return prng.pick<() => Command>([
+    () => scale(replicas),
+    () => scale(replicas.toReversed()),
+    () => ({ type: "database.change", uuid, logins }),
+    () => ({ type: "database.change", uuid, name: prng.pick(["shop", "cache"]) }),
+    () => ({ type: "database.change", uuid, promise: prng.pick(["fast", "safe"]) }),
+    () => ({ type: "database.promote", uuid, node: prng.pick([...own, "uuid-1"]) }),
+    () => ({
+      type: "sharding.change",
+      ...(prng.chance(0.5) && { bucket_count: 1 + prng.below(2) }),
+      ...(prng.chance(0.3) && { force: true }),
+    }),
+  ])();
+}
+
 /** Generates a command about a replica set's primary, usually with an applied set, its current term and its nodes. */
 export function randomPrimaryCommand(prng: Prng, state: Readonly<RegistryState>): Command {
   const sets = appliedConfiguration(state)?.replicaSets ?? [];

@@ -171,6 +171,51 @@ type InstanceCommand = Exclude<
   { readonly type: "instance.create" | ScalingGroupType }
 >;
 
+type NodeModel = RegistryOracle["nodes"][number];
+type DatabaseEdit = Omit<CommandOf<"database.change">, "type">;
+
+const NOTHING_APPLIED: ConfigSnapshot = {
+  zones: [],
+  distances: [],
+  rows: [],
+  nodes: [],
+  sets: [],
+  routers: [],
+  buckets: null,
+};
+
+const uuidsIn = (set: ReplicaGroup | null | undefined): string[] => set?.parts.map(({ uuid }) => uuid) ?? [];
+const isOffIn = (set: ReplicaGroup, node: string): boolean =>
+  set.parts.some(({ uuid, off }) => uuid === node && off);
+
+/** Returns a set with an edit's fields and these nodes. Its primary is `promoted`, or else the first that is enabled. */
+function edited(
+  set: ReplicaGroup,
+  { name, promise: durability }: DatabaseEdit,
+  nodes: readonly string[],
+  promoted: string | null,
+  preferred: readonly (string | null | undefined)[],
+): ReplicaGroup {
+  const enabled = [...preferred, ...nodes].filter(
+    (node) => nodes.includes(node ?? "") && !isOffIn(set, node ?? ""),
+  );
+  const master = promoted ?? enabled[0] ?? nodes[0] ?? "";
+  const parts = nodes.map((uuid) => ({ uuid, off: uuid !== master && isOffIn(set, uuid) }));
+  return {
+    ...set,
+    master,
+    parts,
+    name: name ?? set.name,
+    safe: durability === undefined ? set.safe : durability === "safe",
+  };
+}
+
+/** Gives a node the login that an edit has for the node `of`. */
+function withLogin(node: NodeModel, { logins = [] }: DatabaseEdit, of: string): NodeModel {
+  const { user } = logins.find(({ uuid }) => uuid === of) ?? {};
+  return user === undefined ? node : { ...node, login: plaintextLogin(user) };
+}
+
 const HOUR_MS = 3_600_000;
 const VERSIONS_KEPT = 16;
 
@@ -224,7 +269,11 @@ export class RegistryOracle {
   filled: number | null = null;
   /** Former bucket count whose data was deleted to allow a new count. */
   emptied: number | null = null;
-  applied: readonly { readonly version: number; readonly frozen: ConfigSnapshot }[] = [];
+  applied: readonly {
+    readonly version: number;
+    readonly frozen: ConfigSnapshot;
+    readonly emptied?: number | null;
+  }[] = [];
   chairs: readonly PrimaryRecord[] = [];
   teams: readonly ServiceClusterModel[] = [];
   guests: readonly InstanceModel[] = [];
@@ -268,6 +317,7 @@ export class RegistryOracle {
   expect(command: Command): Expected {
     if (this.level < 2 && LEVEL_2_COMMANDS.test(command.type)) return reject("bad_request");
     if (this.level < 3 && LEVEL_3_COMMANDS.test(command.type)) return reject("bad_request");
+    if (this.level < 6 && LEVEL_6_COMMANDS.test(command.type)) return reject("bad_request");
     if (this.level < 3 && "role" in command && command.role === "operator") return reject("bad_request");
     if (isForScalingGroup(command))
       throw new Error(`${command.type} is drawn by the tests of scaling groups`);
@@ -650,17 +700,21 @@ export class RegistryOracle {
         this.buckets = requested;
         return accept();
       }
-      case "config.apply": {
-        const serving = new Set([
-          ...this.sets.flatMap(({ parts }) => parts.map(({ uuid }) => uuid)),
-          ...this.routers,
-        ]);
-        const places = this.nodes.filter(({ uuid }) => serving.has(uuid)).map(({ uri }) => uri);
-        if (new Set(places).size < places.length) return reject("cfg_error");
-        const { buckets, filled, emptied } = this;
-        if (![null, filled].includes(buckets) && ![null, emptied].includes(filled))
-          return reject("cfg_error");
-        return this.#addConfigVersion();
+      case "config.apply":
+        return this.#isApplicable(this, this.emptied) ? this.#addConfigVersion() : reject("cfg_error");
+      case "database.change":
+        return this.#changeDatabase(command, null);
+      case "database.promote":
+        return this.#changeDatabase({ uuid: command.uuid }, command.node);
+      case "sharding.change": {
+        const running = this.applied[0]?.frozen ?? NOTHING_APPLIED;
+        const buckets = command.bucket_count ?? running.buckets ?? this.filled ?? 3000;
+        const kept = buckets === running.buckets ? (this.applied[0]?.emptied ?? null) : null;
+        const emptied = (command.force === true && buckets !== this.filled ? this.filled : null) ?? kept;
+        if (!this.#isApplicable({ ...running, buckets }, emptied)) return reject("cfg_error");
+        if (running.buckets === null || this.buckets !== null)
+          this.expect({ ...command, type: "sharding.set", rebalancer: {} });
+        return this.#addConfigVersion({ ...running, buckets }, emptied, null);
       }
       case "config.restore": {
         const [known] = this.applied.filter(({ version }) => version === command.version);
@@ -1103,15 +1157,145 @@ export class RegistryOracle {
       });
   }
 
-  /** Saves the current configuration as a new version, at the front of `applied`. */
-  #addConfigVersion(): Expected {
+  #isApplicable({ sets, routers, nodes, buckets }: ConfigSnapshot, emptied: number | null): boolean {
+    const serving = new Set([...sets.flatMap(uuidsIn), ...routers]);
+    const places = nodes.filter(({ uuid }) => serving.has(uuid)).map(({ uri }) => uri);
+    const keepsBuckets = [null, this.filled].includes(buckets) || [null, emptied].includes(this.filled);
+    return new Set(places).size === places.length && keepsBuckets;
+  }
+
+  /**
+   * Saves a configuration as a new version, at the front of `applied`. If `requested` is given, the version asks only
+   * that set, if any, for another primary.
+   */
+  #addConfigVersion(of: ConfigSnapshot = this, emptied = this.emptied, requested?: string | null): Expected {
     this.versionIds += 1;
-    const { zones, distances, rows, nodes, sets, routers, buckets } = this;
+    const { zones, distances, rows, nodes, sets, routers, buckets } = of;
     const frozen = { zones: [...zones], distances, rows, nodes: [...nodes], sets, routers, buckets };
     if (sets.length > 0) this.filled = buckets ?? this.filled;
-    this.applied = [{ version: this.versionIds, frozen }, ...this.applied].slice(0, VERSIONS_KEPT);
-    this.chairs = this.chairs.filter(({ set }) => sets.some(({ uuid }) => uuid === set));
+    const [last] = this.applied;
+    const renumber = (version: number): number => (version === last?.version ? this.versionIds : version);
+    this.chairs = this.chairs
+      .filter(({ set }) => sets.some(({ uuid }) => uuid === set))
+      .map((one) => {
+        const isNamed = last?.frozen.sets.some(({ uuid, master }) => uuid === one.set && master === one.sits);
+        if (requested === undefined || requested === one.set || isNamed === true) return one;
+        return { ...one, version: renumber(one.version), over: one.over && renumber(one.over) };
+      });
+    this.applied = [{ version: this.versionIds, frozen, emptied }, ...this.applied].slice(0, VERSIONS_KEPT);
     return accept({ version: this.versionIds });
+  }
+
+  /** Models `database.change` and `database.promote`: one edit of the newest version, which the draft then gets too. */
+  // oxlint-disable-next-line complexity -- the checks are in the order in which rejections take precedence
+  #changeDatabase(edit: DatabaseEdit, promoted: string | null): Expected {
+    const { version = 0, frozen = NOTHING_APPLIED, emptied = null } = this.applied[0] ?? {};
+    const { uuid } = edit;
+    const [running, staged] = [frozen.sets, this.sets].map((sets) => sets.find((set) => set.uuid === uuid));
+    const before = running ?? staged;
+    const listed: Readonly<DatabaseEdit["replicas"]> = edit.replicas ?? before?.parts;
+    if (listed === undefined) return reject("replicaset_not_found");
+    const [had, names] = [uuidsIn(before), listed.map((one) => one.uuid)];
+    if (promoted !== null && !names.includes(promoted)) return reject("node_not_in_replicaset");
+    const zone = frozen.zones.toSorted((a, b) => a.id - b.id).find(({ id }) => this.hasZone(id)) ??
+      frozen.zones[0] ??
+      this.zones.toSorted((a, b) => a.id - b.id)[0] ?? { id: this.zoneIds + 1, name: "default" };
+    const recordOf = (node: string): NodeModel | undefined =>
+      (uuidsIn(running).includes(node) ? frozen.nodes : [...this.nodes, ...frozen.nodes]).find(
+        (one) => one.uuid === node,
+      );
+    const nodes: NodeModel[] = [];
+    for (const { uuid: node, uri } of listed) {
+      const [known, host] = [recordOf(node), this.#hostWith(node)];
+      if (uri === undefined && known === undefined) return reject("node_not_registered");
+      if (uri !== undefined && host === undefined) return reject("node_not_discovered");
+      if (uri !== undefined && known !== undefined) return reject("node_already_registered");
+      const fresh = {
+        uuid: node,
+        zone: zone.id,
+        uri: uri ?? "",
+        called: agentOf(host?.name ?? ""),
+        login: null,
+      };
+      nodes.push(withLogin(known ?? fresh, edit, node));
+    }
+    const others = [frozen.sets, this.sets].map((sets) => sets.filter((set) => set.uuid !== uuid));
+    const [runningElsewhere = [], stagedElsewhere = []] = others.map((sets) => sets.flatMap(uuidsIn));
+    if (
+      names.some(
+        (node) => runningElsewhere.includes(node) || (!had.includes(node) && stagedElsewhere.includes(node)),
+      )
+    )
+      return reject("node_in_use");
+    if (names.length > 0 && others.flat().some(({ name }) => name === edit.name))
+      return reject("bad_request");
+    const { sits = null, version: followed = 0 } = this.chairs.find(({ set }) => set === uuid) ?? {};
+    const preferred = version > followed ? [before?.master, sits] : [sits, before?.master];
+    const base = before ?? { uuid, master: "", parts: [], safe: false, name: null, number: this.setIds + 1 };
+    const after = names.length === 0 ? null : edited(base, edit, names, promoted, preferred);
+    const isLeft = (node: string): boolean => had.includes(node) && !names.includes(node);
+    const isDropped = (node: string): boolean => running !== undefined && isLeft(node);
+    const zones = [zone, ...this.zones].filter(({ id }) => nodes.some((node) => node.zone === id));
+    const next = {
+      ...frozen,
+      zones: [...frozen.zones, ...zones].filter(
+        (one, i, all) => all.findIndex(({ id }) => id === one.id) === i,
+      ),
+      nodes: [
+        ...frozen.nodes.filter((node) => !isDropped(node.uuid) && !names.includes(node.uuid)),
+        ...nodes,
+      ],
+      sets: [...(others[0] ?? []), ...(after === null ? [] : [after])],
+      routers: frozen.routers.filter((node) => !isDropped(node)),
+    };
+    const isPublished = running !== undefined || after !== null;
+    if (isPublished && !this.#isApplicable(next, emptied)) return reject("cfg_error");
+
+    if (after?.number === this.setIds + 1) this.setIds += 1;
+    let drafted = before === undefined ? after : null;
+    if (staged !== undefined && after !== null) {
+      const merged = [
+        ...uuidsIn(staged).filter((node) => !isLeft(node)),
+        ...names.filter((node) => !had.includes(node)),
+      ];
+      const order = uuidsIn(staged).join() === had.join() ? names : [...new Set(merged)];
+      const hasEnabled = order.some((node) => node === promoted || !isOffIn(staged, node));
+      drafted = hasEnabled
+        ? edited(staged, edit, order, order.includes(promoted ?? "") ? promoted : null, [
+            staged.master,
+            after.master,
+          ])
+        : edited(staged, edit, [...new Set([...order, after.master])], after.master, []);
+      if (stagedElsewhere.includes(drafted.master)) drafted = null;
+    }
+    const model = names.find((node) => had.includes(node)) ?? before?.master ?? "";
+    const stagedModel = this.nodes.find((one) => one.uuid === model && !stagedElsewhere.includes(model));
+    const isStaged = stagedModel !== undefined && stagedModel.login !== recordOf(model)?.login;
+    if (
+      this.zones.length === 0 &&
+      nodes.some(({ uuid: node }) => uuidsIn(drafted).includes(node) || !had.includes(node))
+    )
+      this.zones = [zone];
+    if (this.hasZone(this.zoneIds + 1)) this.zoneIds += 1;
+    const registered = nodes
+      .filter((node) => !this.nodes.some((one) => one.uuid === node.uuid))
+      .filter((node) => uuidsIn(drafted).includes(node.uuid) || !had.includes(node.uuid))
+      .map((node) => (isStaged && stagedModel.login !== null ? { ...node, login: stagedModel.login } : node))
+      .map((node) =>
+        this.hasZone(node.zone) ? node : { ...node, zone: Math.min(...this.zones.map(({ id }) => id)) },
+      );
+    this.nodes = this.nodes
+      .filter((node) => !isLeft(node.uuid) || stagedElsewhere.includes(node.uuid))
+      .map((node) => {
+        if (stagedElsewhere.includes(node.uuid)) return node;
+        if (names.includes(node.uuid)) return withLogin(node, edit, node.uuid);
+        return uuidsIn(drafted).includes(node.uuid) ? withLogin(node, edit, model) : node;
+      })
+      .concat(registered);
+    this.routers = this.routers.filter((node) => this.nodes.some((one) => one.uuid === node));
+    this.sets = [...(others[1] ?? []), ...(drafted === null ? [] : [drafted])];
+    if (isPublished) this.#addConfigVersion(next, emptied, promoted === null ? null : uuid);
+    return accept();
   }
 
   /** Models `member.add`. The checks are in the order in which rejections take precedence. */
@@ -1822,6 +2006,9 @@ const LEVEL_2_COMMANDS =
 /** Commands introduced in rules level 3. */
 const LEVEL_3_COMMANDS =
   /^(?:authority\.set|master\.(?:synced|writes|restore)|replicaset\.reserve_uid|user\.revoke|login_token\.issue|instance\.(?:migrate|migrated|stays|mirror|behind|caught_up|trust))$/;
+
+/** Commands introduced in rules level 6. */
+const LEVEL_6_COMMANDS = /^(?:database\.|sharding\.change$)/;
 
 /** Returns whether the grant chain leads to the user `name` with no grant older than `since`. */
 function tracesBackTo(trail: GrantChain, name: string, since: number): boolean {

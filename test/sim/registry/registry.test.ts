@@ -11,14 +11,16 @@ import { applyEntry, type Applied, type LogEntry } from "#shared/registry/apply-
 import { emptyState } from "#shared/registry/empty-state.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import type { CommandResult, RegistryState } from "#shared/registry/state.ts";
-import { makeCluster, makeMember } from "#test/support/registry-log.ts";
+import { makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";
 import { oncePerSeed, selectSeeds } from "#test/sim/seeds.ts";
 
 import {
   clusterSetupCommands,
   randomCommand,
   randomConfigCommand,
+  randomDatabaseChange,
   randomHostingCommand,
+  upgradeCommands,
   randomPrimaryCommand,
   randomAccessCommand,
   randomLoginEncryption,
@@ -156,6 +158,37 @@ const simulateReplicas = oncePerSeed((seed) => {
 
 test.each(seeds)("registry replicas stay equal and match the oracle (SIM_SEED=%i)", (seed) =>
   simulateReplicas(seed),
+);
+
+const simulateDatabaseChanges = oncePerSeed((seed) => {
+  const prng = new Prng(seed);
+  const [log, oracle] = [new RegistryLog(), new RegistryOracle()];
+  const script = [...clusterSetupCommands(), ...upgradeCommands()];
+  let restarting = emptyState();
+  for (let step = 1; step <= 300; step += 1) {
+    const generate = prng.pick([
+      randomDatabaseChange,
+      randomDatabaseChange,
+      randomConfigCommand,
+      randomPrimaryCommand,
+    ]);
+    const command = script[step - 1] ?? generate(prng, log.state);
+    const applied = log.apply(command, { by: oracle.by });
+    if (prng.chance(0.05)) restarting = decodeState(encodeState(restarting));
+    expect(log.entries.slice(-1).map((entry) => applyEntry(restarting, entry))).toEqual([applied]);
+    oracle.passes(step);
+    oracle.index = log.state.index;
+    const expected = oracle.expect(command);
+    expect(outcomeOf(applied.result), JSON.stringify(command)).toEqual(expected);
+    expect(factsOf(log.state), JSON.stringify(command)).toEqual(oracle.facts());
+    expect(invariantViolations(log.state)).toEqual([]);
+    count(`${command.type} ${"refused" in expected ? expected.refused : "done"}`);
+  }
+  expect(encodeState(restarting)).toBe(encodeState(log.state));
+});
+
+test.each(seeds)("changes of databases amid staged ones match the oracle (SIM_SEED=%i)", (seed) =>
+  simulateDatabaseChanges(seed),
 );
 
 /** A client request, which may have an idempotency key and be retried on several agents. */
@@ -300,6 +333,7 @@ test.skipIf(seeds.length < 100)(
     for (const seed of seeds) {
       await simulateReplicas(seed);
       await simulateDuplicates(seed);
+      await simulateDatabaseChanges(seed);
     }
     const rare = [
       "expired",
@@ -375,6 +409,15 @@ test.skipIf(seeds.length < 100)(
       "config.restore done",
       "config.restore not_found",
       "config.clean done",
+      "database.change done",
+      "database.change node_in_use",
+      "database.change bad_request",
+      "database.change node_not_discovered",
+      "database.change replicaset_not_found",
+      "database.promote done",
+      "database.promote node_not_in_replicaset",
+      "sharding.change done",
+      "sharding.change cfg_error",
       "master.grant done",
       "master.grant change_refused",
       "master.grant node_not_in_replicaset",
