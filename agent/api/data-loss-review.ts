@@ -8,6 +8,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import { forecast, type HostReports, type Intent } from "#shared/planner/data-loss-forecast.ts";
 import { runTimeSliced } from "#shared/lib/time-slicing.ts";
+import { nodeOf } from "#shared/registry/queries/databases.ts";
 
 const BARRIER_MS_MAX = 10_000;
 /** The origins of a setting that take precedence over the registry. */
@@ -100,7 +101,7 @@ export async function fetchHostReports(
 }
 
 function isInGrace({ queries, clock }: Deps, uuid: string, login: string): boolean {
-  const node = queries.registry.nodes.get(uuid);
+  const node = nodeOf(queries.registry, uuid);
   const previous = node === undefined ? [] : extraLoginsOf(queries.logins.open(node)).previous;
   return previous.some(({ name, untilMs }) => name === login && untilMs > clock.now());
 }

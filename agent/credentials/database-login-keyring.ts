@@ -6,7 +6,12 @@ import { AppError, isKind } from "#shared/errors/app-error.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { digestOfRequest, scopedKey } from "#shared/registry/idempotency-keys.ts";
 import { membersBlockingLevel } from "#shared/registry/queries/rules-level-blockers.ts";
-import { inClearText, loginKeyOf } from "#shared/registry/queries/database-login-encryption.ts";
+import {
+  inClearText,
+  loginHolders,
+  loginKeyOf,
+  type LoginHolder,
+} from "#shared/registry/queries/database-login-encryption.ts";
 import {
   LOGIN_FIELDS,
   type DecryptedNode,
@@ -132,26 +137,31 @@ export class LoginEncryption implements Logins {
     const { registry, files } = this.#deps;
     const inUse = loginKeyOf(registry.state);
     let missing = inUse === null || files.keys.has(inUse.id) ? null : inUse.id;
-    const unreadable: string[] = [];
-    for (const node of registry.state.nodes.values()) {
+    const unreadable = new Map<string, string>();
+    for (const node of loginHolders(registry.state)) {
       const missingId = keyIdsOf(node).find((id) => !files.keys.has(id));
       if (missingId === undefined) continue;
       missing = missingId;
-      unreadable.push(nameOf(node));
+      unreadable.set(node.uuid, nameOf(node));
     }
     const reason = missing === null ? null : this.#whyMissing(missing);
-    return { encrypted: inUse !== null, reason, unreadable: unreadable.toSorted(), ...this.#lost() };
+    return {
+      encrypted: inUse !== null,
+      reason,
+      unreadable: [...unreadable.values()].toSorted(),
+      ...this.#lost(),
+    };
   }
 
   #lost(): Pick<LoginsStatus, "lost"> {
     const { registry, exchange } = this.#deps;
-    const nodes = [...registry.state.nodes.values()]
+    const nodes = loginHolders(registry.state)
       .filter((node) => keyIdsOf(node).some((id) => exchange.isLost(id)))
       .map(({ uuid }) => uuid);
     const secrets = [...registry.state.secrets.values()]
       .map(({ name, ciphertext }) => ({ name, keyId: keyIdOf(ciphertext) }))
       .filter(({ keyId }) => exchange.isLost(keyId));
-    return nodes.length + secrets.length === 0 ? {} : { lost: { nodes, secrets } };
+    return nodes.length + secrets.length === 0 ? {} : { lost: { nodes: [...new Set(nodes)], secrets } };
   }
 
   /**
@@ -202,7 +212,7 @@ export class LoginEncryption implements Logins {
   }
 }
 
-function nameOf({ hostname, name }: RegisteredNode): string {
+function nameOf({ hostname, name }: LoginHolder): string {
   return `${hostname}:${name}`;
 }
 

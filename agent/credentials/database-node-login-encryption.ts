@@ -1,7 +1,10 @@
 import type { ReencryptedLogins } from "#agent/ports/database-logins.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
-import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
-import { loginKeyOf } from "#shared/registry/queries/database-login-encryption.ts";
+import {
+  loginHolders,
+  loginKeyOf,
+  type LoginHolder,
+} from "#shared/registry/queries/database-login-encryption.ts";
 import {
   LOGIN_FIELDS,
   type LoginField,
@@ -93,15 +96,13 @@ export function requiredKeyIds(state: Readonly<RegistryState>): Set<string> {
   const needed = new Set<string>();
   const inUse = loginKeyOf(state);
   if (inUse !== null) needed.add(inUse.id);
-  for (const nodes of [state.nodes.values(), appliedConfiguration(state)?.nodes ?? []]) {
-    for (const node of nodes) for (const id of keyIdsOf(node)) needed.add(id);
-  }
+  for (const node of loginHolders(state)) for (const id of keyIdsOf(node)) needed.add(id);
   for (const { ciphertext } of [...state.secrets.values(), ...acmeKeysOf(state)])
     needed.add(keyIdOf(ciphertext));
   return needed;
 }
 
-export function keyIdsOf(node: RegisteredNode): string[] {
+export function keyIdsOf(node: LoginHolder): string[] {
   return LOGIN_FIELDS.flatMap((field) => {
     const login = node[field];
     return typeof login === "object" ? [keyIdOf(login.sealed)] : [];

@@ -15,8 +15,9 @@ import { deliveryOf, gotAnother, type Delivery, type SecretValue } from "./drive
 import type { Provisions } from "./drivers/driver-interface.ts";
 import { listeningOf } from "#shared/instances/listen-addresses.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
-import { isDatabaseName, targetsOf } from "#shared/registry/queries/workload-references.ts";
+import { targetsOf } from "#shared/registry/queries/workload-references.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
+import { databaseNamed, isDatabaseName } from "#shared/registry/queries/databases.ts";
 
 const DELIVERED_MAX = 1024;
 const BALANCER_START_MS_MAX = 15_000;
@@ -166,10 +167,12 @@ export class EnvironmentResolver {
   #versionOf({ kind, name }: Reference): number {
     const { state } = this.#deps.registry;
     if (kind === "secret") return versionOf(state, "secrets", name);
-    const set = state.replicaSets.values().find((one) => one.name === name);
-    if (set === undefined) return Infinity;
-    const ofNodes = set.nodes.map(({ uuid }) => versionOf(state, "nodes", uuid));
-    return Math.max(versionOf(state, "replicaSets", set.uuid), ...ofNodes);
+    const database = databaseNamed(state, name);
+    if (database === undefined) return Infinity;
+    const ofNodes = database.replicas.map(({ uuid }) => versionOf(state, "nodes", uuid));
+    const versions = [versionOf(state, "replicaSets", database.id), ...ofNodes];
+    // A record whose deletion is staged has no version.
+    return versions.includes(0) ? Infinity : Math.max(...versions);
   }
 
   #secretValuesIn(env: Environment): readonly string[] {

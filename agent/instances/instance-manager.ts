@@ -356,7 +356,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       new Debouncer({ clock }, followGroups, { everyMs: INSTANCE_SCAN_MS }),
     );
     this.#stack.use(registry.watch([SCALING_GROUPS_TOPIC, GROUP_NODES_TOPIC], () => groupChanges.schedule()));
-    this.#stack.use(registry.watch(["secrets", "nodes"], () => this.#wakeAll()));
+    this.#stack.use(registry.watch(["secrets", "configVersions"], () => this.#wakeAll()));
     this.#stack.use(
       registry.watch(["cluster"], () => {
         if (this.#offersImages) this.#changes.schedule();

@@ -1,13 +1,12 @@
 import { DEFAULT_ENGINE, ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { Source } from "./desired-state.ts";
 import { DEFAULT_USER } from "./proxy-user-variants.ts";
-import { engineOfCfg } from "./database-spec.ts";
 import { wasRecovered } from "#shared/registry/queries/awaited-data.ts";
+import { databaseNamed } from "#shared/registry/queries/databases.ts";
 
 interface Login {
   readonly user: string | null;
@@ -41,13 +40,16 @@ export function proxyAccessOf(
   name: string,
   { address, openLogins }: { readonly address: string; readonly openLogins: DecryptLogins },
 ): ProxyAccess | null {
-  const { port, tls, nodes = [] } = [...registry.replicaSets.values()].find((one) => one.name === name) ?? {};
-  const locations = nodeLocationsOf(registry);
-  const [node] = nodes.flatMap(({ uuid }) => registry.nodes.get(uuid) ?? []);
+  const database = databaseNamed(registry, name);
   // After a recovery, a workload may be started without a database that no host runs yet.
-  const assumed = wasRecovered(registry) ? (engineOfCfg(node?.cfg ?? {}) ?? DEFAULT_ENGINE) : undefined;
-  const [engine = assumed] = nodes.flatMap(({ uuid }) => locations.get(uuid)?.engine ?? []);
-  if (port === undefined || engine === undefined || node === undefined) return null;
+  if (database === undefined || !(database.isHosted || wasRecovered(registry))) return null;
+  const {
+    engine = DEFAULT_ENGINE,
+    port,
+    tls,
+    replicas: [node],
+  } = database;
+  if (port === null || node === undefined) return null;
   const [user = null, password = null] = openLogins(node).user?.split(/:(.*)/s) ?? [];
   // The proxy is on the caller's own host, so TLS is used only where it is required.
   const isSecure = tls === "required";

@@ -1,6 +1,7 @@
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { isNodeClaimed } from "#shared/registry/queries/database-claims.ts";
 
 /** An agent's local state for a database that the cluster provisioned. */
 interface ProvisionedNode {
@@ -19,7 +20,7 @@ export function whyObsolete(
   state: Readonly<RegistryState>,
   { uuid, applied, follows }: ProvisionedNode,
 ): "unused" | "replaced" | "deleted" | null {
-  if (state.nodes.has(uuid)) return null;
+  if (isNodeClaimed(state, uuid)) return null;
   const isUsedByJob = liveJobs(state).some(({ ops }) =>
     ops.some(({ steps }) => JSON.stringify(steps).includes(uuid)),
   );

@@ -24,6 +24,7 @@ import {
 } from "#shared/registry/queries/host-load.ts";
 import type { HostGroup } from "#shared/registry/records/host-group.ts";
 import { wholeVcpusOf } from "#shared/model/vcpus.ts";
+import { nodeOf } from "#shared/registry/queries/databases.ts";
 
 // Decides whether one host can take one instance.
 
@@ -233,6 +234,6 @@ function policyViolations(
 
 /** Returns a host's failure domain: its registered zone, else its rack, else null. */
 export function zoneOf({ registry }: ClusterView, { uuid, rack_id }: Member): string | null {
-  const zone = registry.nodes.get(uuid)?.zoneId;
+  const zone = nodeOf(registry, uuid)?.zoneId;
   return zone === undefined ? (rack_id?.toLowerCase() ?? null) : `zone ${zone}`;
 }

@@ -8,8 +8,8 @@ import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import { ADDRESS_PORTS } from "#shared/registry/records/address.ts";
 import { invalid, type Draft } from "./draft.ts";
 import { clustersNamed } from "#shared/registry/queries/scaling-groups.ts";
-import { isDatabaseName } from "#shared/registry/queries/workload-references.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
+import { isDatabaseName } from "#shared/registry/queries/databases.ts";
 
 type Listed = Pick<Draft, "listedGroups" | "listedInstances" | "newDatabases">;
 const NONE: Listed = { listedGroups: new Map(), listedInstances: new Map(), newDatabases: new Set() };

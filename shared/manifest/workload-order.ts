@@ -8,7 +8,6 @@ import type { Steps } from "#shared/lib/time-slicing.ts";
 import { isSet } from "#shared/model/instance-fields.ts";
 import { addressTargetOf } from "#shared/registry/queries/addresses.ts";
 import {
-  isDatabaseName,
   possibleAddressesOf,
   usersOfAddresses,
   usersOfNames,
@@ -18,6 +17,7 @@ import { invalid, type Draft } from "./draft.ts";
 import { planInstance } from "./sections/instances.ts";
 import { planGroup } from "./sections/scaling-groups.ts";
 import { ambiguousName } from "./address-targets.ts";
+import { isDatabaseName } from "#shared/registry/queries/databases.ts";
 
 // Orders a manifest's instances and scaling groups. A target comes before the users of its address, and a workload with
 // `before_release` before the others with its image. Otherwise they keep the order of the file.

@@ -4,6 +4,7 @@ import { databasesIn, secretsIn } from "#shared/model/instance-environment.ts";
 import { findImageVersion } from "#shared/registry/queries/images.ts";
 import { invalid } from "./draft.ts";
 import type { InstanceSpec } from "#shared/contract/manifest-fields.ts";
+import { isDatabaseName } from "#shared/registry/queries/databases.ts";
 
 /** Throws unless every secret and database that the variables and files name exists, or is about to be created. */
 export function requireReferences(
@@ -24,8 +25,7 @@ export function requireReferences(
     if (secret !== undefined && !registry.secrets.has(secret))
       throw invalid(at, `the secret ${secret} does not exist; run \`muster secrets set ${secret}\``);
     if (database === undefined || newDatabases.has(database)) continue;
-    if (!registry.replicaSets.values().some(({ name, port }) => name === database && port !== undefined))
-      throw invalid(at, `the database ${database} does not exist`);
+    if (!isDatabaseName(registry, database)) throw invalid(at, `the database ${database} does not exist`);
   }
 }
 

@@ -17,6 +17,7 @@ import type { Job } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import type { Steps } from "#shared/lib/time-slicing.ts";
+import { databaseOf } from "#shared/registry/queries/databases.ts";
 
 // What a drain moves off a host, and by which job.
 
@@ -94,11 +95,11 @@ function movableInstance(view: ClusterView, instance: Instance, from: MemberId):
  */
 function primariesOn(view: ClusterView, peer: MemberId): readonly Movable[] {
   return [...view.registry.masters.values()].flatMap(({ replicaset, host, node, former, next }) => {
-    const set = view.registry.replicaSets.get(replicaset);
+    const database = databaseOf(view.registry, replicaset);
     const primary = node ?? (next === null ? null : former);
-    if (host !== peer || primary === null || set === undefined || set.source !== undefined) return [];
-    const { name = replicaset } = set;
-    const to = set.nodes.map(({ uuid }) => uuid).filter((uuid) => uuid !== primary);
+    if (host !== peer || primary === null || database === undefined || database.source !== null) return [];
+    const { name } = database;
+    const to = database.replicas.map(({ uuid }) => uuid).filter((uuid) => uuid !== primary);
     const move = (): OperationPlan => ({
       name: "SWITCH_DATABASE",
       params: { name, replicaset },

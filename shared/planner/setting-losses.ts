@@ -11,6 +11,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { sitesOf } from "#shared/registry/queries/sites.ts";
 import { backupIntervalOf } from "#shared/registry/queries/backup-intervals.ts";
 import { IMAGE_RETENTION_SETTING, UNUSED_VERSIONS_KEPT } from "#shared/registry/queries/image-retention.ts";
+import { hasDatabases } from "#shared/registry/queries/databases.ts";
 
 type State = Readonly<RegistryState>;
 /** Whether a host's own file, environment or flags override a setting. False if that is unknown. */
@@ -29,7 +30,6 @@ interface Rule {
   readonly lossOf: (change: Change, state: State) => Loss | false;
 }
 
-const hasDatabases = ({ replicaSets }: State): boolean => replicaSets.size > 0;
 const hasBackups = (state: State): boolean =>
   hasDatabases(state) || state.instances.values().some((one) => backupIntervalOf(state, one));
 const hasBalancers = (state: State): boolean =>

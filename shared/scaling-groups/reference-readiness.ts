@@ -7,6 +7,7 @@ import { routesTo } from "./address-balancers.ts";
 import { acceptsRequests, backendOf, type Backend } from "./balancer-backends.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { standaloneHealthOf } from "./health-check.ts";
+import { databaseNamed } from "#shared/registry/queries/databases.ts";
 
 // What a job waits for before it starts a workload that uses an address or a database.
 
@@ -51,8 +52,8 @@ export function unreadinessOf(
 
 /** `address` is that of the asking host's database proxy. */
 export function databaseReadiness({ registry }: ClusterView, name: string, address: string): Readiness {
-  const set = registry.replicaSets.values().find((one) => one.name === name);
-  if (set?.port === undefined) return { why: "it does not exist", isFinal: true };
-  const hasPrimary = (registry.masters.get(set.uuid)?.node ?? null) !== null;
-  return hasPrimary ? { backends: [{ address, port: set.port }] } : { why: "it has no primary" };
+  const { id = "", port = null } = databaseNamed(registry, name) ?? {};
+  if (port === null) return { why: "it does not exist", isFinal: true };
+  const hasPrimary = (registry.masters.get(id)?.node ?? null) !== null;
+  return hasPrimary ? { backends: [{ address, port }] } : { why: "it has no primary" };
 }

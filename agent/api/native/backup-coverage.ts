@@ -28,6 +28,7 @@ import { requireInstance } from "./instances.ts";
 import { JOB_NOTE } from "./jobs.ts";
 import type { NativeDeps } from "./native-deps.ts";
 import { defineRoutes, READ_CLUSTER, WRITE } from "./route-access.ts";
+import { databaseOf } from "#shared/registry/queries/databases.ts";
 
 const BARRIER_MS_MAX = 10_000;
 
@@ -69,10 +70,9 @@ async function restoreSpecOf(
 }
 
 function requireLost(queries: Queries, uuid: string): void {
-  const { instances, replicaSets } = queries.registry;
-  const found = instances.get(uuid) ?? replicaSets.get(uuid);
+  const found = queries.registry.instances.get(uuid) ?? databaseOf(queries.registry, uuid);
   if (found === undefined) throw new AppError("not_found", { what: `the database or instance ${uuid}` });
-  const what = `restore ${found.name ?? uuid}`;
+  const what = `restore ${found.name}`;
   const job = restoreJobsOf(queries)(uuid);
   if (job !== null) throw new AppError("change_refused", { what, reason: `job ${job} is restoring it` });
   if (!lostUuidsOf(queries).has(uuid))

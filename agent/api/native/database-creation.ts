@@ -16,12 +16,14 @@ import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts"
 
 import { warningsOf } from "./backup-lookup.ts";
 import { requireBackup, uploadedDump } from "./database-list-and-backups.ts";
-import { findSet, jobStarter } from "./database-lookup.ts";
+import { jobStarter } from "./database-lookup.ts";
 import { requireShardingLevel, withStoredNames } from "./database-replica-sets.ts";
 import { JOB_NOTE } from "./jobs.ts";
 import { defineRoutes, WRITE } from "./route-access.ts";
 import { shardingFieldsIn } from "#shared/model/sharding.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
+import { databaseOf } from "#shared/registry/queries/databases.ts";
+import { isClaimed } from "#shared/registry/queries/database-claims.ts";
 
 const MIB = 2 ** 20;
 
@@ -87,7 +89,8 @@ function setSpecOf(queries: Queries, body: Body, backup: FoundBackup | null): Se
   );
   if (engine === undefined) throw invalid("engine", `must be one of ${EngineKind.enum.join(", ")}`);
   if (desired !== engine) requireFork(queries, engine, desired);
-  if (findSet(queries, name) !== undefined) throw invalid("name", "is already used by another replica set");
+  if (isClaimed(registry, name) || databaseOf(registry, name) !== undefined)
+    throw invalid("name", "is already used by another replica set");
   const alive = membersByUid(registry).filter(({ peer }) => membership.isAlive(peer)).length;
   const defaultCount =
     saved === undefined ? Math.min(REPLICAS_DEFAULT, registry.members.size) : Math.min(saved.copies, alive);

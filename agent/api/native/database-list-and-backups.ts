@@ -39,6 +39,7 @@ import {
 import { isSyncing } from "#shared/databases/ha/readiness.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 import { DEFAULT_ENGINE } from "#shared/model/engine-kinds.ts";
+import { databaseOf, databaseOfReplica } from "#shared/registry/queries/databases.ts";
 
 /** Route config for reads that include live data reported by hosts, which is not in the registry. */
 const READ_LIVE: FastifyContextConfig = {
@@ -254,9 +255,8 @@ export function requireBackup(queries: Queries, text: string): Promise<Chosen<Da
 }
 
 function setOf(registry: Queries["registry"], text: string) {
-  const sets = appliedConfiguration(registry)?.replicaSets ?? [];
-  const withNode = sets.find(({ nodes }) => nodes.some(({ uuid }) => uuid === text));
-  return withNode ?? sets.find(({ uuid }) => uuid === text) ?? sets.find(({ name }) => name === text);
+  const found = [databaseOfReplica(registry, text), databaseOf(registry, text)];
+  return found.find((database) => database?.isApplied)?.record;
 }
 
 /** Resolves a replica set's name or UUID to its primary, or to another node if that has no host. Other input is returned unchanged. */

@@ -4,22 +4,25 @@ import { writeContext } from "#agent/api/http/caller-context.ts";
 import type { Jobs, Queries } from "#agent/api/ports.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { JobSpec } from "#shared/jobs/job-spec.ts";
-import { findNodeByName } from "#shared/registry/queries/database-nodes.ts";
-import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { requireRulesLevelFor } from "#shared/registry/rules-level-requirements.ts";
+import {
+  databaseOf,
+  databaseOfReplica,
+  databaseOfReplicaNamed,
+  type Database,
+} from "#shared/registry/queries/databases.ts";
 
-export function findSet({ registry }: Queries, text: string): ReplicaSet | undefined {
-  const sets = [...registry.replicaSets.values()];
-  return sets.find(({ uuid }) => uuid === text) ?? sets.find(({ name }) => name === text);
-}
-
-/** Also finds a replica set by one of its nodes, since a set may be unnamed. */
-export function requireSet(queries: Queries, text: string): ReplicaSet {
-  const { registry } = queries;
-  const found = findSet(queries, text) ?? setOfNode(registry, findNodeByName(registry, text)?.uuid ?? text);
+/** Also finds a database by one of its replicas, since a replica set may be unnamed. */
+export function requireDatabase({ registry }: Queries, text: string): Database {
+  const found =
+    databaseOf(registry, text) ?? databaseOfReplica(registry, text) ?? databaseOfReplicaNamed(registry, text);
   if (found === undefined) throw new AppError("not_found", { what: `the database ${text}` });
   return found;
+}
+
+export function requireSet(queries: Queries, text: string): ReplicaSet {
+  return requireDatabase(queries, text).record;
 }
 
 /** Returns the function that submits a database's job. It fails while any host's version is too old to run one. */

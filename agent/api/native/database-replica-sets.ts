@@ -3,7 +3,6 @@ import type { Type } from "typebox";
 
 import { described, Flag } from "#agent/api/openapi/operation.ts";
 import type { DatabaseChange } from "#shared/contract/databases.ts";
-import { databaseSpec } from "#shared/databases/database-spec.ts";
 import { databaseJobSpec, orderStep } from "#shared/databases/plans/plan-dispatch.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { restoreMaskedSecrets } from "#shared/lib/mask-secrets.ts";
@@ -14,7 +13,7 @@ import { databaseView } from "./database-view.ts";
 import { backupJobOnBestNode } from "./database-list-and-backups.ts";
 import { READ_CLUSTER, WRITE, defineRoutes, OPERATE } from "./route-access.ts";
 import { JOB_NOTE } from "./jobs.ts";
-import { jobStarter, requireSet } from "./database-lookup.ts";
+import { jobStarter, requireDatabase } from "./database-lookup.ts";
 import type { Queries } from "#agent/api/ports.ts";
 
 const MIB = 2 ** 20;
@@ -34,7 +33,7 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
     .describe("scaleDatabase", "Change the number of replicas")
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
-      const { uuid: replicaset, name = replicaset } = requireSet(queries, request.params.set);
+      const { id: replicaset, name } = requireDatabase(queries, request.params.set);
       const { copies: count } = withStoredNames(request.body);
       if (count === undefined) throw new AppError("bad_request", { field: "replicas", rule: "is required" });
       const uuids = Array.from({ length: count }, () => crypto.randomUUID());
@@ -48,7 +47,7 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
       `Promotes the replica on the host \`to\`, or by default the best candidate. With \`force\`, the replica is promoted even if it is behind, and the writes it has not received are lost. ${JOB_NOTE}`,
     )
     .handle(async (request, reply) => {
-      const { uuid: replicaset, name = replicaset } = requireSet(queries, request.params.set);
+      const { id: replicaset, name } = requireDatabase(queries, request.params.set);
       const order = { what: "switch_database", replicaset, ...request.body } as const;
       return startJob(request, reply, databaseJobSpec(order, name));
     });
@@ -57,7 +56,7 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
     .describe("upgradeDatabase", "Restart the replicas one at a time with the installed engine binary")
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
-      const { uuid: replicaset, name = replicaset } = requireSet(queries, request.params.set);
+      const { id: replicaset, name } = requireDatabase(queries, request.params.set);
       const order = { what: "upgrade_database", replicaset, ...request.body } as const;
       return startJob(request, reply, databaseJobSpec(order, name));
     });
@@ -66,7 +65,7 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
     .describe("changeDatabase", "Reconfigure a running database")
     .about(`Set an option to null to restore its default. ${JOB_NOTE}`)
     .handle(async (request, reply) => {
-      const { uuid: replicaset, name = replicaset } = requireSet(queries, request.params.set);
+      const { id: replicaset, name, options } = requireDatabase(queries, request.params.set);
       const { copies: count, memory_mb: memory, ...changes } = withStoredNames(request.body);
       if (changes.tls !== undefined)
         requireRulesLevel(queries.registry, SINCE.databaseAccess, "TLS for databases");
@@ -75,10 +74,7 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
       if (changes.backup_interval_h !== undefined)
         requireRulesLevel(queries.registry, SINCE.databaseBackupInterval, "a database's own backup interval");
       requireShardingLevel(queries, changes);
-      changes.options &&= restoreMaskedSecrets(
-        changes.options,
-        databaseSpec(queries.registry, replicaset).options,
-      );
+      changes.options &&= restoreMaskedSecrets(changes.options, options);
       if (Object.keys(request.body).length === 0)
         throw new AppError("bad_request", {
           field: "body",
@@ -99,7 +95,7 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
     .about(`Fails while that Redis gets writes, unless \`force\` is set. It is never changed. ${JOB_NOTE}`)
     .handle(async (request, reply) => {
       requireRulesLevel(queries.registry, SINCE.databaseAccess, "a cut-over");
-      const { uuid: replicaset, name = replicaset } = requireSet(queries, request.params.set);
+      const { id: replicaset, name } = requireDatabase(queries, request.params.set);
       const cutover = { force: request.body?.force === true };
       return startJob(
         request,
@@ -113,10 +109,10 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
     .with({ query: { backup: described(Flag, "Whether to back up the database first. Default: true.") } })
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
-      const { uuid: replicaset, name = replicaset, master } = requireSet(queries, request.params.set);
+      const { id: replicaset, name, lastPrimary } = requireDatabase(queries, request.params.set);
       const takesBackup = request.query.backup !== false;
       const backup = takesBackup
-        ? (await backupJobOnBestNode(queries, master)).ops.flatMap(({ steps }) => steps)
+        ? (await backupJobOnBestNode(queries, lastPrimary)).ops.flatMap(({ steps }) => steps)
         : [];
       const spec = databaseJobSpec({ what: "delete_database", replicaset }, name, { before: backup });
       return startJob(request, reply, spec);
@@ -125,8 +121,11 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
   route("GET /databases/sets/:set", READ_SET)
     .describe("getDatabase", "Get the status and connection details of a database")
     .handle(async (request) => {
-      const set = requireSet(queries, request.params.set);
-      const view = await databaseView(queries, set, { principal: request.principal, nowMs: clock.now() });
+      const database = requireDatabase(queries, request.params.set);
+      const view = await databaseView(queries, database, {
+        principal: request.principal,
+        nowMs: clock.now(),
+      });
       if (view.password !== null) app.accessAudit.secretRead(request);
       return view;
     });

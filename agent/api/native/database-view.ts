@@ -7,7 +7,6 @@ import { nodeLocationsOf, priorityOf } from "#shared/databases/ha/set-replicas.t
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import { traitsOf, ENGINES } from "#shared/model/engine-kinds.ts";
 import { isStreaming, type EngineReport, type EngineStatus } from "#shared/model/engine-status.ts";
-import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { membersByUid, withHostNames } from "#shared/registry/queries/members.ts";
 import type { DecryptedNode, RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
@@ -16,26 +15,20 @@ import { extraLoginsOf, loginOf } from "#shared/databases/logins.ts";
 import { syncStatusOf } from "#shared/databases/sync-status.ts";
 import { keepsDirectWrites } from "#shared/registry/queries/direct-writes.ts";
 import { shardsOf, weightOf } from "#shared/registry/queries/sharding.ts";
+import { hostnameOfNode, type Database } from "#shared/registry/queries/databases.ts";
 
 type NodeView = DatabaseAccess["nodes"][number];
 
 /** Builds a database's status and connection details, querying its hosts for live data. */
 export async function databaseView(
   queries: Queries,
-  set: ReplicaSet,
+  database: Database,
   { principal, nowMs }: { readonly principal: Principal | null; readonly nowMs: number },
 ): Promise<DatabaseAccess> {
   const { registry, membership, logins, engines, databaseBackups } = queries;
-  const { uuid, name = uuid, port = null, promise: durability = "fast", copies: replicas = null } = set;
-  // Prefer the applied configuration: staged node changes may never be applied.
-  const applied = new Map(appliedConfiguration(registry)?.nodes.map((node) => [node.uuid, node]));
-  const running = appliedConfiguration(registry)?.replicaSets.find((one) => one.uuid === uuid) ?? set;
-  const known = set.nodes.flatMap(({ uuid: node, off }) => {
-    const found = applied.get(node) ?? registry.nodes.get(node);
-    return found === undefined ? [] : [{ node: found, off }];
-  });
+  const { id: uuid, name, port, durability, replicas: known, tls, record: set } = database;
   const locations = nodeLocationsOf(registry);
-  const peers = new Set(known.flatMap(({ node }) => locations.get(node.uuid)?.peer ?? []));
+  const peers = new Set(known.flatMap((node) => locations.get(node.uuid)?.peer ?? []));
   const alive = [...peers].filter((peer) => membership.isAlive(peer));
   // A database that has lost all its hosts may still have backups in this host's store.
   const listing = databaseBackups?.of(peers.size === 0 ? [queries.agent.peer] : alive);
@@ -44,20 +37,21 @@ export async function databaseView(
     statuses?.get(locations.get(node.uuid)?.peer ?? "")?.find((one) => one.uuid === node.uuid) ?? null;
 
   // The registry may be stale, so a replica's own word counts for more.
-  const writable = known.find(({ node, off }) => !off && statusOf(node)?.report?.takesWrites === true);
-  const primaryUuid = writable?.node.uuid ?? registry.masters.get(uuid)?.node ?? null;
-  const engine = known.flatMap(({ node }) => locations.get(node.uuid)?.engine ?? [])[0] ?? null;
-  const primary = known.find(({ node }) => node.uuid === primaryUuid)?.node;
+  const writable = known.find((node) => !node.off && statusOf(node)?.report?.takesWrites === true);
+  const primaryUuid = writable?.uuid ?? registry.masters.get(uuid)?.node ?? null;
+  const engine = database.isHosted ? (database.engine ?? null) : null;
+  const primary = known.find((node) => node.uuid === primaryUuid);
   const primaryReport = primary === undefined ? null : (statusOf(primary)?.report ?? null);
-  const refusal = primaryReport && whyNotWritable(registry, running, primaryReport);
+  const refusal = primaryReport && whyNotWritable(registry, set, primaryReport);
   const lagOf = (report: EngineReport | null): number | null => {
     if (engine === null || primaryReport === null || report === null) return null;
     const { progress } = ENGINES[engine].comparator;
     return Math.max(0, progress(primaryReport.position) - progress(report.position));
   };
   const nodes = known
-    .toSorted((a, b) => Number(b.node.uuid === primaryUuid) - Number(a.node.uuid === primaryUuid))
-    .map(({ node, off }): NodeView => {
+    .toSorted((a, b) => Number(b.uuid === primaryUuid) - Number(a.uuid === primaryUuid))
+    .map((node): NodeView => {
+      const { off } = node;
       const status = statusOf(node);
       const report = status?.report ?? null;
       const isPrimary = node.uuid === primaryUuid;
@@ -85,29 +79,27 @@ export async function databaseView(
         warning: report?.warning ?? null,
       };
     });
-  const candidates = known
-    .filter(({ node, off }) => !off && priorityOf(node.cfg) > 0)
-    .map(({ node }) => node.uuid);
+  const candidates = known.filter((node) => !node.off && priorityOf(node.cfg) > 0).map((node) => node.uuid);
   const lags = nodes.flatMap(({ uuid: node, state, lag }) =>
     state === "follows" && lag !== null && candidates.includes(node) ? [lag] : [],
   );
-  const backups = mergeBackupStatuses(known.flatMap(({ node }) => statusOf(node)?.backup ?? []));
+  const backups = mergeBackupStatuses(known.flatMap((node) => statusOf(node)?.backup ?? []));
   // Hosts refresh their backup status only periodically, and never if automatic backups are off.
   const newest = found.find(({ replicaset }) => replicaset === uuid)?.at ?? null;
   const backupMs = Math.max(newest ?? 0, backups?.newestMs ?? 0) || null;
   const [first] = known;
-  const stored = first?.node.user;
+  const stored = first?.user;
   const user = (typeof stored === "string" ? stored.split(":", 1)[0] : stored?.name) ?? null;
   // A database that has lost its replicas and its key must still be found, to be restored or deleted.
-  const isLost = peers.size === 0 && logins.status().lost?.nodes.includes(first?.node.uuid ?? "") === true;
+  const isLost = peers.size === 0 && logins.status().lost?.nodes.includes(first?.uuid ?? "") === true;
   const all =
-    first === undefined || isLost ? [] : loginViews(first.node, logins, principal?.role === "admin", nowMs);
+    first === undefined || isLost ? [] : loginViews(first, logins, principal?.role === "admin", nowMs);
   const password = all[0]?.password ?? null;
   const views = membersByUid(registry).map((member) => ({
     member,
     report: membership.view(member.peer).report,
   }));
-  const hasOwnTls = known.some(({ node }) => statusOf(node)?.report?.tls === true);
+  const hasOwnTls = known.some((node) => statusOf(node)?.report?.tls === true);
   const addresses = nodes.flatMap(({ address }, i) => {
     if (port !== null) return [`${address.slice(0, address.lastIndexOf(":"))}:${port}`];
     return i === 0 ? [address] : [];
@@ -117,11 +109,11 @@ export async function databaseView(
     replicaset: uuid,
     engine,
     promise: durability,
-    copies: replicas,
+    copies: database.isManaged ? database.replicaCount : null,
     nodes,
     writes: writesOf(nodes, refusal, queries.status().quorum),
-    no_failover: failoverGapOf(registry, running, queries.status().config.voters.length)?.reason ?? null,
-    ...shardingView(registry, running),
+    no_failover: failoverGapOf(registry, set, queries.status().config.voters.length)?.reason ?? null,
+    ...shardingView(registry, set),
     unit: engine === null ? null : ENGINES[engine].unit,
     at_risk:
       durability === "safe" && engine !== null && supportsWriteQuorum(engine, set) && !hasOwnTls
@@ -131,7 +123,7 @@ export async function databaseView(
           : Math.min(...lags),
     history: (registry.masters.get(uuid)?.history ?? []).map(({ at, node, event, reason }) => ({
       at_ms: at,
-      host: registry.nodes.get(node)?.hostname ?? node,
+      host: hostnameOfNode(registry, node),
       event,
       reason,
     })),
@@ -140,8 +132,8 @@ export async function databaseView(
         ? null
         : { newest_ms: backupMs, error: backups?.error ?? null, late: backups?.isAlarm ?? false },
     port,
-    ...(set.isPortPrivate && { private_port: true }),
-    read_port: set.readPort ?? null,
+    ...(database.isPortPrivate && { private_port: true }),
+    read_port: database.readPort,
     closed: views.flatMap(({ member, report }) =>
       (report?.closedPorts ?? []).flatMap((closed) =>
         closed.port === port ? [{ host: member.name, reason: closed.reason }] : [],
@@ -150,9 +142,9 @@ export async function databaseView(
     user,
     password,
     logins: all,
-    tls: set.tls ?? "off",
+    tls,
     keeps_direct_writes: durability === "safe" && keepsDirectWrites(registry, uuid),
-    source: set.source ?? null,
+    source: database.source,
     urls:
       engine === null
         ? []
@@ -160,7 +152,7 @@ export async function databaseView(
             connectionUrlOf(engine, address, {
               user,
               password,
-              isSecure: hasOwnTls || set.tls !== undefined,
+              isSecure: hasOwnTls || tls !== "off",
             }),
           ),
     sentinels: traitsOf(engine)?.servesRedisTools

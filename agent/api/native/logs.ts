@@ -4,13 +4,13 @@ import type { Queries } from "#agent/api/ports.ts";
 import type { WorkloadLogQuery } from "#agent/ports/issues-and-diagnostics.ts";
 import type { LogQuery } from "#shared/contract/issues-and-diagnostics.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { resolveInstance, assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
 import { defineRoutes, READ_LOGS } from "./route-access.ts";
 import { findMember } from "./name-lookup.ts";
+import { databaseOf } from "#shared/registry/queries/databases.ts";
 
 const LINES_DEFAULT = 50;
 
@@ -78,9 +78,7 @@ function matchingInstances({ registry }: Queries, name: string): LogSource[] {
 
 /** Returns a named replica set's nodes, or else nodes with that name. Live hosts sort first, led by the primary. */
 function matchingDatabaseNodes({ registry, membership }: Queries, text: string): LogSource[] {
-  const set = appliedConfiguration(registry)?.replicaSets.find(
-    ({ name, uuid }) => name === text || uuid === text,
-  );
+  const set = databaseOf(registry, text)?.record;
   const primary = registry.masters.get(set?.uuid ?? "")?.node;
   const rankOf = ({ uuid, member }: LogSource): number =>
     membership.isAlive(member.peer) ? Number(uuid !== primary) : 2;

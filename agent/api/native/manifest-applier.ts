@@ -27,6 +27,7 @@ import { sitesOf } from "#shared/registry/queries/sites.ts";
 import { pulledImageName } from "#shared/model/images.ts";
 import { findImageVersion, versionsOfImage } from "#shared/registry/queries/images.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
+import { allDatabases } from "#shared/registry/queries/databases.ts";
 
 const BARRIER_MS_MAX = 10_000;
 /** How often a submission is repeated because another job took its ID. */
@@ -81,7 +82,11 @@ async function plan(deps: Deps, { by }: WriteContext, input: Input): Promise<Dra
   await requireManifestSupport(deps);
   const checked = checkDocument(Manifest, input.manifest);
   if ("problems" in checked) throw invalid(checked.problems[0]?.path ?? [], checked.problems[0]?.rule ?? "");
-  const reports = await fetchHostReports(deps, checked.value.databases ? registry.state.nodes.keys() : []);
+  const replicas = checked.value.databases ? allDatabases(registry.state).flatMap((one) => one.replicas) : [];
+  const reports = await fetchHostReports(
+    deps,
+    replicas.map(({ uuid }) => uuid),
+  );
   const clusterView = { registry: registry.state, membership: queries.membership };
   if (input.isIndependent !== true) requireNoOtherApply(deps, Infinity);
   const steps = planManifest({ clusterView, at: clock.now(), random: new Prng(0) }, checked.value, {

@@ -3,6 +3,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { areEquivalentNames } from "#shared/lib/name-matching.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { recordAt } from "#shared/registry/tables.ts";
+import { databaseOf } from "#shared/registry/queries/databases.ts";
 
 /**
  * Finds a member by name, peer id, UUID, uid, and finally current OS hostname, which may have changed since it joined.
@@ -54,7 +55,7 @@ export function recordName(
   registry: Queries["registry"],
   { topic, id }: { readonly topic: string; readonly id: string },
 ): string | null {
-  if (topic === "masters") return registry.replicaSets.get(id)?.name ?? null;
+  if (topic === "masters") return databaseOf(registry, id)?.record.name ?? null;
   if (topic === "jobs") {
     const job = registry.jobs.get(Number(id));
     return job === undefined ? null : `${id} ${job.ops[0]?.name ?? ""}`;

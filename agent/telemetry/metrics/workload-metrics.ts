@@ -9,6 +9,7 @@ import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts"
 import { BucketCounts, RoutedBuckets } from "#shared/model/sharding.ts";
 import { knownAlertCode } from "#shared/model/vshard-alert-codes.ts";
 import { serviceClusters } from "#shared/services/service-cluster-views.ts";
+import { databaseOfReplica } from "#shared/registry/queries/databases.ts";
 
 interface Deps {
   readonly registry: Pick<Registry, "state">;
@@ -139,10 +140,8 @@ function byState(
 
 function databaseMetrics({ registry, databases }: Deps): readonly Metric[] {
   const labelsOf = (node: string) => {
-    const set = registry.state.replicaSets
-      .values()
-      .find(({ nodes }) => nodes.some(({ uuid }) => uuid === node));
-    return { database: set?.name ?? set?.uuid ?? "", replicaset: set?.uuid ?? "", node };
+    const { name = "", id = "" } = databaseOfReplica(registry.state, node) ?? {};
+    return { database: name, replicaset: id, node };
   };
   // All metrics of a scrape are collected together and share one database query.
   let pendingQuery: Promise<readonly (readonly [ReturnType<typeof labelsOf>, EngineStatus])[]> | null = null;

@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { freePorts, NODE_PORTS, portOf } from "#shared/databases/plans/port-allocation.ts";
+import { freePorts, NODE_PORTS } from "#shared/databases/plans/port-allocation.ts";
 import { privatePortsOf } from "#shared/databases/proxy/private-ports.ts";
 import { balancerOf } from "#shared/scaling-groups/health-check.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
@@ -10,6 +10,8 @@ import { canonicalAddress, familyOf, scopeOf } from "#shared/lib/ip-address.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import { instancesOn } from "#shared/registry/queries/host-load.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { databases } from "#shared/registry/queries/databases.ts";
+import { claimedNodePorts } from "#shared/registry/queries/database-claims.ts";
 
 // Which TCP ports of a host the setting `workload_ports_from` guards, and whom it admits to them.
 
@@ -76,6 +78,7 @@ export function guardedPortsOf(
   { self, hasPrivatePorts }: Pick<AdmissionContext, "self" | "hasPrivatePorts">,
 ): ReadonlySet<number> {
   const replicas = new Set(replicaPortsOf(registry));
+  const sets = databases(registry).map(({ record }) => record);
   const ports = new Set([
     ...portsIn([INSTANCE_PORTS.first, INSTANCE_PORTS.last]),
     ...replicas,
@@ -84,17 +87,17 @@ export function guardedPortsOf(
   const published = [
     ...instancesOn(registry, self).instances.map((one) => requestedPortOf(one)),
     ...registry.scalingGroups.values().map((group) => balancerOf(registry, group)?.port),
-    ...registry.replicaSets.values().flatMap(({ port, readPort }) => [port, readPort]),
+    ...sets.flatMap(({ port, readPort }) => [port, readPort]),
   ];
   for (const port of published) ports.delete(port ?? 0);
-  if (hasPrivatePorts) for (const port of privatePortsOf(registry.replicaSets.values())) ports.add(port);
+  if (hasPrivatePorts) for (const port of privatePortsOf(sets)) ports.add(port);
   return ports;
 }
 
-export function replicaPortsOf({ nodes }: State): number[] {
-  return [...nodes.values()]
-    .map(portOf)
-    .filter((port) => port >= NODE_PORTS.first && port <= NODE_PORTS.last);
+export function replicaPortsOf(registry: State): number[] {
+  return [...claimedNodePorts(registry)].filter(
+    (port) => port >= NODE_PORTS.first && port <= NODE_PORTS.last,
+  );
 }
 
 /** Whether a socket that listens on this address can be reached at one of a host's public addresses. */

@@ -1,5 +1,4 @@
 import type { Manifest } from "#shared/contract/manifest.ts";
-import { databaseSpec } from "#shared/databases/database-spec.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { backupJobSpec, lockOf } from "#shared/databases/plans/backup-restore-reinitialize.ts";
 import { orderStep } from "#shared/databases/plans/plan-dispatch.ts";
@@ -24,52 +23,55 @@ import {
   type Values,
 } from "#shared/manifest/section.ts";
 import { DEFAULT_ENGINE, ENGINES } from "#shared/model/engine-kinds.ts";
-import { isManaged } from "#shared/registry/queries/managed-replica-sets.ts";
 import { usersOfDatabases } from "#shared/registry/queries/workload-references.ts";
-import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { shardingFieldsIn } from "#shared/model/sharding.ts";
 import { shardingRoleOf } from "#shared/registry/queries/sharding.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
+import {
+  allDatabases,
+  databaseNamed,
+  databases,
+  isShadowed,
+  type Database,
+} from "#shared/registry/queries/databases.ts";
+import { isClaimed } from "#shared/registry/queries/database-claims.ts";
+import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 
 type State = Readonly<RegistryState>;
 type DatabaseSpec = NonNullable<Manifest["databases"]>[string];
 
 const MIB = 2 ** 20;
 
-function describe(state: State, set: ReplicaSet) {
-  const { engine = DEFAULT_ENGINE, memory, options } = databaseSpec(state, set.uuid);
+function fieldsOf(state: State, database: Database) {
+  const { engine = DEFAULT_ENGINE, memory, tls, record } = database;
   // Before that rules level, the role cannot be chosen.
-  const role = state.level < SINCE.shardingRoles ? "none" : shardingRoleOf(state, set);
+  const role = state.level < SINCE.shardingRoles ? "none" : shardingRoleOf(state, record);
   return {
     engine,
-    replicas: set.copies ?? set.nodes.length,
-    durability: set.promise ?? ("fast" as const),
+    replicas: database.replicaCount,
+    durability: database.durability,
     memory: memory === null ? null : formatSize(Math.ceil(memory / MIB)),
     // A manifest that names a port publishes it.
-    port: set.isPortPrivate ? null : (set.port ?? null),
-    read_port: set.readPort ?? null,
-    tls: set.tls ?? null,
+    port: database.isPortPrivate ? null : database.port,
+    read_port: database.readPort,
+    tls: tls === "off" ? null : tls,
     sharding: role === "none" ? null : role,
-    weight: set.weight ?? null,
-    backup_interval_h: set.backupIntervalH ?? null,
-    options,
+    weight: record.weight ?? null,
+    backup_interval_h: database.backupIntervalH,
+    options: database.options,
   };
 }
-type Database = ReturnType<typeof describe>;
+type Fields = ReturnType<typeof fieldsOf>;
 
-const masked = (one: Database): Database => ({ ...one, options: withoutSecrets(one.options) });
+const masked = (one: Fields): Fields => ({ ...one, options: withoutSecrets(one.options) });
 const locksOf = (uuid: string, name: string) => [lockOf(uuid), lockOf(name.toLowerCase())];
 const bytesOf = (memory: string | null): number | null => (memory === null ? null : mibOf(memory) * MIB);
 
-function managedSets({ replicaSets }: State) {
-  return [...replicaSets.values()].flatMap((set) =>
-    isManaged(set) && set.name !== undefined ? [{ set, name: set.name }] : [],
-  );
-}
+const isDescribable = ({ isManaged, record }: Database): boolean => isManaged && record.name !== undefined;
 
-function desiredOf({ state }: Draft, name: string, spec: DatabaseSpec, before: Database | null): Database {
+function desiredOf({ state }: Draft, name: string, spec: DatabaseSpec, before: Fields | null): Fields {
   const path = ["databases", name];
   const engine = spec.engine ?? before?.engine ?? DEFAULT_ENGINE;
   const options = unmask(
@@ -100,6 +102,11 @@ function desiredOf({ state }: Draft, name: string, spec: DatabaseSpec, before: D
 
 function planCreation(draft: Draft, name: string, spec: DatabaseSpec): void {
   const { newUuid } = draft.options;
+  if (isClaimed(draft.state, name))
+    throw invalid(
+      ["databases", name],
+      "a staged change gives another database this name; see `muster topology diff`",
+    );
   const desired = desiredOf(draft, name, spec, null);
   const { engine, replicas, durability, memory, port, read_port, tls, backup_interval_h, options } = desired;
   const replicaset = newUuid();
@@ -143,19 +150,19 @@ function planCreation(draft: Draft, name: string, spec: DatabaseSpec): void {
   });
 }
 
-function planChange(draft: Draft, set: ReplicaSet, name: string, spec: DatabaseSpec): void {
+function planChange(draft: Draft, database: Database, spec: DatabaseSpec): void {
+  const { id: replicaset, name } = database;
   const path = ["databases", name];
-  const { uuid: replicaset } = set;
-  if (!isManaged(set))
+  if (!database.isManaged)
     throw invalid(path, "this replica set was assembled by hand, so a manifest cannot describe it");
-  const before = describe(draft.state, set);
+  const before = fieldsOf(draft.state, database);
   const desired = desiredOf(draft, name, spec, before);
   requireUnchanged([...path, "engine"], before.engine, desired.engine);
-  const node = draft.state.nodes.get(set.master);
+  const node = database.replicas[0];
   const logins = planLogins(draft, { name, engine: before.engine, node }, spec.logins);
   const fields = [...diff(before, desired, masked), ...logins.fields];
   if (fields.length === 0) return;
-  const differs = (field: keyof Database): boolean => !isSame(before[field], desired[field]);
+  const differs = (field: keyof Fields): boolean => !isSame(before[field], desired[field]);
   const options = Object.keys({ ...before.options, ...desired.options })
     .filter((option) => !isSame(before.options[option], desired.options[option]))
     .map((option) => [option, desired.options[option] ?? null] as const);
@@ -190,9 +197,9 @@ function planChange(draft: Draft, set: ReplicaSet, name: string, spec: DatabaseS
   });
 }
 
-function requireDistinctPorts(databases: Readonly<Record<string, DatabaseSpec>>): void {
+function requireDistinctPorts(listed: Readonly<Record<string, DatabaseSpec>>): void {
   const owners = new Map<number, string>();
-  for (const [name, spec] of Object.entries(databases))
+  for (const [name, spec] of Object.entries(listed))
     for (const field of ["port", "read_port"] as const) {
       const port = spec[field];
       if (port === undefined) continue;
@@ -202,15 +209,17 @@ function requireDistinctPorts(databases: Readonly<Record<string, DatabaseSpec>>)
     }
 }
 
-function exportLogins({ view, openLogins, hasNewFields, notes }: ExportContext, set: ReplicaSet): Values {
-  const node = view.registry.nodes.get(set.master);
+function exportLogins(
+  { openLogins, hasNewFields, notes }: ExportContext,
+  { name, replicas: [node] }: Database,
+): Values {
   try {
     const roles = node?.extraLogins === undefined ? {} : rolesOf(openLogins(node));
     if (hasNewFields || Object.keys(roles).length === 0) return roles;
   } catch (error) {
     if (!isKind(error, "logins_unavailable")) throw error;
   }
-  notes.push(`The further logins of ${set.name} are omitted.`);
+  notes.push(`The further logins of ${name} are omitted.`);
   return {};
 }
 
@@ -222,43 +231,45 @@ export const databasesSection: Section = {
       showsSecrets,
       notes,
     } = context;
-    const managed = managedSets(registry);
-    if (managed.length < registry.replicaSets.size)
-      notes.push("Replica sets that were assembled by hand are omitted.");
-    if (registry.shardings.size > 0) notes.push("The settings of `muster sharding set` are omitted.");
+    const all = databases(registry);
+    if (!all.every(isDescribable)) notes.push("Replica sets that were assembled by hand are omitted.");
+    if (appliedConfiguration(registry)?.shardings.length)
+      notes.push("The settings of `muster sharding set` are omitted.");
     return sortedMap(
-      managed.map(({ set, name }) => {
-        const database = describe(registry, set);
-        const logins = exportLogins(context, set);
-        return [name, compact({ ...(showsSecrets ? database : masked(database)), logins })];
+      all.filter(isDescribable).flatMap((database) => {
+        const { id, name } = database;
+        if (isShadowed(registry, database)) {
+          notes.push(`The database ${id} is omitted, because a newer one is also named ${name}.`);
+          return [];
+        }
+        const fields = fieldsOf(registry, database);
+        const logins = exportLogins(context, database);
+        return [[name, compact({ ...(showsSecrets ? fields : masked(fields)), logins })] as const];
       }),
     );
   },
-  *apply(draft, { databases = {} }) {
-    requireDistinctPorts(databases);
+  *apply(draft, { databases: listed = {} }) {
+    requireDistinctPorts(listed);
     // Databases with fixed ports come first, so that no other is given one of those.
-    const all = Object.entries(databases).toSorted(
-      ([, a], [, b]) => Number("port" in b) - Number("port" in a),
-    );
+    const all = Object.entries(listed).toSorted(([, a], [, b]) => Number("port" in b) - Number("port" in a));
     for (const [name, spec] of all) {
-      const set = draft.state.replicaSets.values().find((one) => one.name === name);
-      yield set === undefined ? planCreation(draft, name, spec) : planChange(draft, set, name, spec);
+      const database = databaseNamed(draft.state, name);
+      yield database === undefined ? planCreation(draft, name, spec) : planChange(draft, database, spec);
     }
   },
-  *prune(draft, { databases = {} }) {
+  *prune(draft, { databases: listed = {} }) {
     const { state } = draft;
-    for (const { set, name } of managedSets(state)) {
-      if (Object.hasOwn(databases, name)) continue;
+    for (const { id, name, lastPrimary: node } of allDatabases(state).filter(isDescribable)) {
+      if (Object.hasOwn(listed, name)) continue;
       const users = usersOfDatabases(state).get(name);
       if (users !== undefined)
         throw invalid(["databases"], `cannot delete ${name}: it is used by ${formatNameList(users)}`);
-      const node = state.masters.get(set.uuid)?.node ?? set.master;
       const backup = backupJobSpec(nodeLocationsOf(state).get(node)?.peer ?? "", node).ops.flatMap(
         (op) => op.steps,
       );
       // The UUID still finds the backup after another database has taken the name.
       draft.notes.push(
-        `To get database ${name} back from its final backup, run \`muster databases create ${name} --from ${set.uuid}\`, or give it another name there.`,
+        `To get database ${name} back from its final backup, run \`muster databases create ${name} --from ${id}\`, or give it another name there.`,
       );
       yield draft.add({
         action: "delete",
@@ -266,8 +277,8 @@ export const databasesSection: Section = {
         name,
         fields: [],
         path: ["databases"],
-        steps: [...backup, orderStep({ what: "delete_database", replicaset: set.uuid })],
-        locks: locksOf(set.uuid, name),
+        steps: [...backup, orderStep({ what: "delete_database", replicaset: id })],
+        locks: locksOf(id, name),
       });
     }
   },

@@ -9,6 +9,7 @@ import { nodesOfCluster } from "./scaling-groups.ts";
 import { diskOwnerOf, hasLocalDisks } from "./instances.ts";
 import { shardingRoleOf, shardsOf } from "./sharding.ts";
 import { targetsOf } from "./workload-references.ts";
+import { databaseNamed } from "./databases.ts";
 
 // After a recovery, an instance waits until its disks, its databases, and the data of the workloads that it uses are back.
 
@@ -58,8 +59,15 @@ const graphs = new WeakMap<object, { readonly key: string; readonly graph: DataG
 
 /** Thousands of instances ask about the same few workloads, so the results last until the registry changes. */
 function graphOf(state: State): DataGraph {
-  const { instances, members, masters, replicaSets, [GROUP_NODES_TOPIC]: groupNodes } = state.topicVersions;
-  const key = [instances, members, masters, replicaSets, groupNodes].join();
+  const {
+    instances,
+    members,
+    masters,
+    configVersions,
+    replicaSets,
+    [GROUP_NODES_TOPIC]: groupNodes,
+  } = state.topicVersions;
+  const key = [instances, members, masters, configVersions, replicaSets, groupNodes].join();
   const known = graphs.get(state);
   if (known?.key === key) return known.graph;
   const graph = new DataGraph(state);
@@ -116,7 +124,7 @@ class DataGraph {
     const state = this.#state;
     const known = this.#databases.get(name);
     if (known !== undefined) return known;
-    const set = state.replicaSets.values().find((one) => one.name === name);
+    const set = databaseNamed(state, name)?.record;
     const shards = set === undefined || shardingRoleOf(state, set) === "none" ? [] : shardsOf(state);
     const missing = (set === undefined ? [] : [set, ...shards])
       .filter((one) => !isBack(state, one))

@@ -1,7 +1,7 @@
 import type { Configuration } from "#shared/registry/records/database-config.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { appliedConfiguration, EMPTY_CONFIGURATION } from "./database-config.ts";
+import { appliedConfiguration, EMPTY_CONFIGURATION, indexOfVersion } from "./database-config.ts";
 
 // A name or a port is taken if an applied database or the orchestrator's draft uses it, because either may be what runs next.
 
@@ -16,7 +16,7 @@ function bothSides(state: State): Pick<Configuration, "replicaSets" | "nodes"> {
 }
 
 /** Maps each taken name and proxy port to the UUIDs of the replica sets that use it. */
-export function databaseClaims(state: State): ReadonlyMap<string | number, ReadonlySet<string>> {
+function databaseClaims(state: State): ReadonlyMap<string | number, ReadonlySet<string>> {
   const claims = new Map<string | number, Set<string>>();
   for (const { uuid, name, port, readPort } of bothSides(state).replicaSets)
     for (const claim of [name, port, readPort])
@@ -34,7 +34,17 @@ export function claimedPorts(state: State): Set<number> {
   const proxies = databaseClaims(state)
     .keys()
     .filter((claim) => typeof claim === "number");
-  return new Set([...proxies, ...bothSides(state).nodes.map(portOfNode)]);
+  return new Set([...proxies, ...claimedNodePorts(state)]);
+}
+
+export function claimedNodePorts(state: State): Set<number> {
+  return new Set(bothSides(state).nodes.map(portOfNode));
+}
+
+/** Whether a node is registered, or is a replica of an applied database. */
+export function isNodeClaimed(state: State, uuid: string): boolean {
+  const applied = appliedConfiguration(state) ?? EMPTY_CONFIGURATION;
+  return state.nodes.has(uuid) || indexOfVersion(applied).setOfNode.has(uuid);
 }
 
 export function portOfNode({ uri }: Pick<RegisteredNode, "uri">): number {

@@ -1,10 +1,12 @@
 import {
   LOGIN_FIELDS,
+  type LoginField,
   type DecryptedNode,
   type RegisteredNode,
 } from "#shared/registry/records/database-node.ts";
 import type { LoginKey } from "#shared/registry/records/database-login-encryption-key.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { appliedConfiguration } from "./database-config.ts";
 
 /** Returns the active login encryption key; null before the first. */
 export function loginKeyOf({ loginKeys }: Pick<RegistryState, "loginKeys">): LoginKey | null {
@@ -16,6 +18,13 @@ export function loginKeyOf({ loginKeys }: Pick<RegistryState, "loginKeys">): Log
 export function isKeyExposed({ tombstones }: Pick<RegistryState, "tombstones">, { asOf }: LoginKey): boolean {
   for (const removedAt of tombstones.values()) if (removedAt > asOf) return true;
   return false;
+}
+
+export type LoginHolder = Pick<RegisteredNode, "uuid" | "hostname" | "name" | LoginField>;
+
+/** Returns the logins that a host must be able to decrypt. A node appears twice if it is both applied and staged. */
+export function loginHolders(state: Readonly<RegistryState>): LoginHolder[] {
+  return [...(appliedConfiguration(state)?.nodes ?? []), ...state.nodes.values()];
 }
 
 export function holdsClearLogins({ nodes, configVersions }: Readonly<RegistryState>): boolean {

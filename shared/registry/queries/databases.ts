@@ -31,6 +31,8 @@ export interface Database {
   readonly isApplied: boolean;
   /** Whether muster placed the replicas. Otherwise the replica set was assembled by hand. */
   readonly isManaged: boolean;
+  /** Whether any host has a replica. None does after all its hosts were removed or replaced. */
+  readonly isHosted: boolean;
   /** Undefined if no host runs the database, and it has no memory limit to infer it from. */
   readonly engine: EngineKind | undefined;
   /** Each replica's memory limit in bytes; null for the engine's default. The first replica stands for all. */
@@ -67,15 +69,37 @@ export function unappliedDatabases(state: State): Database[] {
   return unappliedSets(state).map((set) => toDatabase(state, set));
 }
 
+/** Returns the applied databases, then those that are not applied yet. */
+export function allDatabases(state: State): Database[] {
+  return [...databases(state), ...unappliedDatabases(state)];
+}
+
 /** Finds a database by UUID or name. A replica set that is not applied yet is found only if no applied one matches. */
 export function databaseOf(state: State, nameOrId: string): Database | undefined {
-  const { sets, setByName } = appliedIndex(state);
   const set =
-    sets.get(nameOrId) ??
-    setByName.get(nameOrId) ??
-    state.replicaSets.get(nameOrId) ??
-    unappliedSets(state).find(({ name }) => name === nameOrId);
+    appliedIndex(state).sets.get(nameOrId) ?? setNamed(state, nameOrId) ?? state.replicaSets.get(nameOrId);
   return set && toDatabase(state, set);
+}
+
+/** Finds the database that a name means in a manifest or a workload's reference, where a UUID means none. */
+export function databaseNamed(state: State, name: string): Database | undefined {
+  const set = setNamed(state, name);
+  return set && toDatabase(state, set);
+}
+
+/** Whether a name means a database that workloads can refer to, which takes a proxy port. */
+export function isDatabaseName(state: State, name: string): boolean {
+  return setNamed(state, name)?.port !== undefined;
+}
+
+/** Whether a newer database has the same name, so that only its UUID finds this one. */
+export function isShadowed(state: State, { id, record: { name } }: Database): boolean {
+  return name !== undefined && setNamed(state, name)?.uuid !== id;
+}
+
+/** Whether there is any database, applied or not. */
+export function hasDatabases(state: State): boolean {
+  return appliedIndex(state).sets.size + state.replicaSets.size > 0;
 }
 
 /** Finds the database that a node is a replica of, preferring an applied one. */
@@ -92,6 +116,16 @@ export function nodeOf(state: State, uuid: string): RegisteredNode | undefined {
   return node && withCurrentHostname(state, node);
 }
 
+/** Finds the database with the replica `HOSTNAME:NAME`, preferring a replica that a host has over a departed host's. */
+export function databaseOfReplicaNamed(state: State, text: string): Database | undefined {
+  const matches = allDatabases(state).flatMap((database) =>
+    database.replicas.flatMap(({ uuid, hostname, name }) =>
+      `${hostname}:${name}` === text ? { uuid, database } : [],
+    ),
+  );
+  return (matches.find(({ uuid }) => hostsOf(state, uuid).length > 0) ?? matches[0])?.database;
+}
+
 /** Names a node's host for a message; the UUID if the node is unknown. */
 export function hostnameOfNode(state: State, uuid: string): string {
   return nodeOf(state, uuid)?.hostname ?? uuid;
@@ -100,6 +134,15 @@ export function hostnameOfNode(state: State, uuid: string): string {
 /** Infers a node's engine from the name of its memory limit, since only its host records the engine. */
 export function engineOfOptions(options: Options): EngineKind | undefined {
   return EngineKind.enum.find((engine) => ENGINES[engine].memory.option in options);
+}
+
+const stagedByName = defineIndex(({ name }: ReplicaSet) => [name]);
+
+function setNamed(state: State, name: string): ReplicaSet | undefined {
+  const { sets, setByName } = appliedIndex(state);
+  return (
+    setByName.get(name) ?? [...stagedByName(state.replicaSets).get(name)].find(({ uuid }) => !sets.has(uuid))
+  );
 }
 
 function unappliedSets(state: State): ReplicaSet[] {
@@ -117,8 +160,8 @@ function toDatabase(state: State, set: ReplicaSet): Database {
     return node === undefined ? [] : [{ ...withCurrentHostname(state, node), off }];
   });
   const cfg = replicas[0]?.cfg ?? {};
-  const engine =
-    set.nodes.flatMap(({ uuid }) => declaredEngine(state, uuid) ?? [])[0] ?? engineOfOptions(cfg);
+  const [declared] = set.nodes.flatMap(({ uuid }) => declaredEngine(state, uuid) ?? []);
+  const engine = declared ?? engineOfOptions(cfg);
   const { node, former } = state.masters.get(id) ?? {};
   return {
     id,
@@ -127,6 +170,7 @@ function toDatabase(state: State, set: ReplicaSet): Database {
     name,
     isApplied,
     isManaged: isManaged(set),
+    isHosted: declared !== undefined,
     engine,
     ...splitMemory(cfg, engine),
     durability: set.promise ?? "fast",

@@ -5,6 +5,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { SCALING_GROUPS_TOPIC, type Topic } from "#shared/registry/tables.ts";
 import { incarnationTagOf, isOwnBackup, ownTagOf, tagOfId, UNFINISHED_MS_MAX } from "./backup-ids.ts";
 import { deletableBackups, retentionTimeOf, type Retention } from "./backup-retention.ts";
+import { hasDatabases } from "./databases.ts";
 
 // When the registry is backed up, and which of its backups and image files the backup store keeps.
 
@@ -52,9 +53,11 @@ export function isRegistryBackupDue(
 }
 
 /** Whether the cluster has anything that its hosts' loss would destroy. */
-export function hasData({ replicaSets, images, secrets, instances }: State): boolean {
+export function hasData(state: State): boolean {
+  const { images, secrets, instances } = state;
   return (
-    replicaSets.size + images.size + secrets.size > 0 ||
+    hasDatabases(state) ||
+    images.size + secrets.size > 0 ||
     instances.values().some(({ disks }) => disks.length > 0)
   );
 }

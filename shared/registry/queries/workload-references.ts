@@ -3,10 +3,9 @@ import { isRecord } from "#shared/lib/json.ts";
 import { addressesIn, databasesIn, secretsIn, type Environment } from "#shared/model/instance-environment.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { withSecretFiles, type ContainerFiles } from "#shared/model/container-mounts.ts";
-import { defineIndex } from "#shared/lib/indexed-map.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { sitesOf } from "./sites.ts";
+import { isDatabaseName } from "./databases.ts";
 
 // Which instances and scaling groups need an image, a secret, a database or an address. Reducers use these functions: they are
 // rules of level 4.
@@ -26,14 +25,8 @@ export interface Targets {
   readonly databases: readonly string[];
 }
 
-const setsByName = defineIndex(({ name, port }: ReplicaSet) => [port === undefined ? undefined : name]);
-
-/** Whether a name in `uses` means a database. Otherwise it means a scaling group or an instance. */
-export function isDatabaseName({ replicaSets }: Pick<RegistryState, "replicaSets">, name: string): boolean {
-  return setsByName(replicaSets).has(name);
-}
-
-export function targetsOf(state: Pick<RegistryState, "replicaSets">, { env, uses = [] }: User): Targets {
+/** A name in `uses` that means no database means a scaling group or an instance. */
+export function targetsOf(state: Readonly<RegistryState>, { env, uses = [] }: User): Targets {
   return {
     addresses: [...addressesIn(env), ...uses.filter((name) => !isDatabaseName(state, name))],
     databases: [...databasesIn(env), ...uses.filter((name) => isDatabaseName(state, name))],

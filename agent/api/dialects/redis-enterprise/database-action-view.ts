@@ -7,6 +7,7 @@ import { hasEnded, type Job } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 import { BdbSettings } from "./database-response-schemas.ts";
+import { databaseOf } from "#shared/registry/queries/databases.ts";
 
 // Presents database jobs as Redis Enterprise actions.
 
@@ -60,13 +61,13 @@ export function listActions({ jobs }: Pick<RegistryState, "jobs">): readonly Act
 }
 
 export function toAction(
-  { replicaSets }: Pick<RegistryState, "replicaSets">,
+  registry: Readonly<RegistryState>,
   { job, name, replicaset, desired }: Action,
 ): Static<typeof ActionView> {
   const { id, status, ops, turn, receivedAt, endedAt } = job;
   const left = ops.reduce((sum, { steps }) => sum + steps.length, 0);
   const done = Math.max(0, turn - 1);
-  const uid = replicaSets.get(replicaset)?.uid ?? desired?.uid;
+  const uid = databaseOf(registry, replicaset)?.uid ?? desired?.uid;
   const error = ops.find((op) => op.error !== null)?.error ?? null;
   const progress = status === "success" ? 100 : Math.floor((100 * done) / Math.max(1, done + left));
   return {

@@ -74,7 +74,7 @@ export const bdbTransferRoutes = defineRoutes("Databases", (route, { queries, jo
 function primaryOf({ registry }: Queries, bdb: Bdb): { readonly peer: string; readonly node: string } {
   requireRulesLevel(registry, SINCE.databaseAccess, "importing and exporting RDB files");
   requireIdle(bdb);
-  const node = registry.masters.get(bdb.replicaset)?.node ?? bdb.set?.master ?? "";
+  const node = bdb.database?.lastPrimary ?? "";
   const peer = nodeLocationsOf(registry).get(node)?.peer;
   if (peer !== undefined) return { peer, node };
   throw new NotAcceptable("bdb_not_active", {

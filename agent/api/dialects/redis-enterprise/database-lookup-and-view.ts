@@ -1,5 +1,4 @@
 import type { Queries } from "#agent/api/ports.ts";
-import { databaseSpec, type DatabaseSpec } from "#shared/databases/database-spec.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { liveReportOf } from "#shared/instances/cluster-view.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
@@ -11,12 +10,14 @@ import { storageSettingsOf } from "./database-persistence.ts";
 import { FIXED_BDB_FIELDS, type BdbSettings, type BdbView } from "./database-response-schemas.ts";
 import { RedisApiError } from "./errors.ts";
 import { traitsOf } from "#shared/model/engine-kinds.ts";
+import { allDatabases, type Database } from "#shared/registry/queries/databases.ts";
 
 /** A Redis Enterprise database (BDB): any Redis replica set, or one that is being created. */
 export interface Bdb {
   /** Replica set UUID. */
   readonly replicaset: string;
-  /** The database's replica set; null if it does not exist, or not yet. */
+  /** Null if the database does not exist, or not yet. */
+  readonly database: Database | null;
   readonly set: ReplicaSet | null;
   /** The action (job) running on the database, if any. */
   readonly action: Action | null;
@@ -30,19 +31,27 @@ export function listBdbs({ registry }: Queries): readonly Bdb[] {
   const locations = nodeLocationsOf(registry);
   const actions = listActions(registry);
   const found: Bdb[] = [];
-  for (const set of registry.replicaSets.values()) {
-    const { uid } = set;
-    const isListed = set.nodes.some(({ uuid }) => traitsOf(locations.get(uuid)?.engine)?.servesRedisTools);
-    if (uid === undefined || !isListed) continue;
-    const racks = set.nodes.map(({ uuid }) => registry.members.get(locations.get(uuid)?.peer ?? "")?.rack_id);
+  const all = allDatabases(registry);
+  for (const database of all) {
+    const { id, uid, replicas } = database;
+    if (uid === null || !database.isHosted || !traitsOf(database.engine)?.servesRedisTools) continue;
+    const racks = replicas.map(({ uuid }) => registry.members.get(locations.get(uuid)?.peer ?? "")?.rack_id);
     const isIsolated = registry.cluster?.rackAware === true && new Set(racks).size === racks.length;
-    const own = actions.filter(({ replicaset }) => replicaset === set.uuid);
+    const own = actions.filter(({ replicaset }) => replicaset === id);
     const action = own.find(({ job }) => !hasEnded(job)) ?? null;
-    const settings = settingsOf(set, uid, { spec: databaseSpec(registry, set.uuid, locations), isIsolated });
-    found.push({ replicaset: set.uuid, set, action, history: own, settings, status: statusOf(action) });
+    const settings = settingsOf(database, uid, isIsolated);
+    found.push({
+      replicaset: id,
+      database,
+      set: database.record,
+      action,
+      history: own,
+      settings,
+      status: statusOf(action),
+    });
   }
   const names = new Set(found.map(({ settings }) => settings.name));
-  const seen = new Set(registry.replicaSets.keys());
+  const seen = new Set(all.map(({ id }) => id));
   // A database without a replica set is listed by its latest action: per name, only the newest failed creation.
   for (const action of actions.toReversed()) {
     const { desired: settings, replicaset, job, name } = action;
@@ -53,7 +62,7 @@ export function listBdbs({ registry }: Queries): readonly Bdb[] {
     if (settings === null || !(isLive || (hasFailed && !names.has(settings.name)))) continue;
     names.add(settings.name);
     const status = isLive ? statusOf(action) : "creation-failed";
-    found.push({ replicaset, set: null, action: isLive ? action : null, settings, status });
+    found.push({ replicaset, database: null, set: null, action: isLive ? action : null, settings, status });
   }
   return found.toSorted((a, b) => a.settings.uid - b.settings.uid);
 }
@@ -102,37 +111,33 @@ function statusOf(action: Action | null): BdbView["status"] {
   return action.name === "SMDeleteBDB" ? "delete-pending" : "active-change-pending";
 }
 
-function settingsOf(
-  set: ReplicaSet,
-  uid: number,
-  { spec, isIsolated }: { readonly spec: DatabaseSpec; readonly isIsolated: boolean },
-): BdbSettings {
-  const nodeCount = set.nodes.length;
+function settingsOf(database: Database, uid: number, isIsolated: boolean): BdbSettings {
+  const nodeCount = database.replicas.length;
   return {
     uid,
-    name: set.name ?? set.uuid,
-    memory_size: nodeCount * (spec.memory ?? 0),
-    port: set.port ?? 0,
+    name: database.name,
+    memory_size: nodeCount * (database.memory ?? 0),
+    port: database.port ?? 0,
     replication: nodeCount > 1,
     rack_aware: isIsolated && nodeCount > 1,
-    ...storageSettingsOf(spec.options, set.promise),
-    tls_mode: set.tls === "required" ? "enabled" : "disabled",
+    ...storageSettingsOf(database.options, database.record.promise),
+    tls_mode: database.tls === "required" ? "enabled" : "disabled",
   };
 }
 
 /** The endpoint lists every healthy host, as each proxies to the primary; without a proxy port, the primary. */
-function endpointOf(queries: Queries, { set, settings }: Bdb): BdbView["endpoints"][number] {
+function endpointOf(queries: Queries, { database, settings }: Bdb): BdbView["endpoints"][number] {
   const { registry, membership } = queries;
   const { uid, port } = settings;
-  if (set !== null && set.port === undefined) {
-    const primary = registry.masters.get(set.uuid)?.node ?? set.master;
-    const [, host, own] = /^\[?(.*?)\]?:(\d+)$/.exec(registry.nodes.get(primary)?.uri ?? "") ?? [];
+  if (database?.port === null) {
+    const primary = database.replicas.find(({ uuid }) => uuid === database.lastPrimary);
+    const [, host, own] = /^\[?(.*?)\]?:(\d+)$/.exec(primary?.uri ?? "") ?? [];
     return endpoint(uid, host === undefined ? [] : [host], Number(own ?? 0));
   }
   const addresses = membersByUid(registry).flatMap(({ peer, addr, external_addrs: outer }) => {
     const isClosed = membership.view(peer).report?.closedPorts?.some((one) => one.port === port) ?? false;
     const isOpen = liveReportOf({ registry, membership }, peer) !== null && !isClosed;
-    return isOpen ? (outer.length > 0 && set?.isPortPrivate !== true ? outer : [addr]) : [];
+    return isOpen ? (outer.length > 0 && database?.isPortPrivate !== true ? outer : [addr]) : [];
   });
   return endpoint(uid, addresses, port);
 }

@@ -11,6 +11,7 @@ import { SINCE } from "#shared/lib/rules-levels.ts";
 
 import { toRedisOptions, STORAGE_REQUEST_FIELDS } from "./database-persistence.ts";
 import { type NotAcceptableCode, RedisApiError, NotAcceptable } from "./errors.ts";
+import { isClaimed } from "#shared/registry/queries/database-claims.ts";
 
 /** `replication` means a primary and one replica. The cluster decides failover, so no third node is needed. */
 const REPLICATED_NODE_COUNT = 2;
@@ -197,9 +198,7 @@ export function requireName(state: Readonly<RegistryState>, name: string, own = 
   const isBeingCreated = liveJobs(state).some(
     ({ ops: [op] }) => op?.name === "CREATE_DATABASE" && op.params["name"] === name,
   );
-  const taken =
-    isBeingCreated || [...state.replicaSets.values()].some((set) => set.name === name && set.uuid !== own);
-  if (taken)
+  if (isBeingCreated || isClaimed(state, name, own))
     throw new RedisApiError("db_name_exists", "bad_request", {
       field: "name",
       rule: "is already used by another database",

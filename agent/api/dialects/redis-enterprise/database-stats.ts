@@ -51,8 +51,8 @@ export const bdbStatsRoutes = defineRoutes("Databases", (route, { queries, clock
   ): Promise<ReadonlyMap<number, Static<typeof PartialStats>>> => {
     const { registry, engines } = queries;
     const locations = nodeLocationsOf(registry);
-    const primaries = bdbs.flatMap(({ set, settings }) => {
-      const node = set === null ? null : (registry.masters.get(set.uuid)?.node ?? set.master);
+    const primaries = bdbs.flatMap(({ database, settings }) => {
+      const node = database?.lastPrimary ?? null;
       const peer = locations.get(node ?? "")?.peer;
       return peer === undefined ? [] : [{ uid: settings.uid, node, peer }];
     });
@@ -73,7 +73,7 @@ export const bdbStatsRoutes = defineRoutes("Databases", (route, { queries, clock
   const oneOf = async (uid: string, metrics?: string) => {
     const bdb = requireBdb(queries, uid);
     const what = `the database ${bdb.settings.name}`;
-    if (bdb.set === null)
+    if (bdb.database === null)
       throw new NotAcceptable("bdb_not_active", { field: "uid", rule: `${what} is not active` });
     const stats = (await statsOf([bdb], metrics)).get(bdb.settings.uid);
     if (stats === undefined) throw unavailable("bdb_unavailable", what, "is not responding");

@@ -21,6 +21,7 @@ import { READ, READ_BDBS, WRITE, defineRoutes } from "./route-access.ts";
 import { hasKnownLeader } from "./member-liveness.ts";
 import { retryAfterJoin } from "./retry-after-join.ts";
 import { DryRunQuery, hasDryRunFlag, DRY_RUN_NOTE } from "./cluster.ts";
+import type { Database } from "#shared/registry/queries/databases.ts";
 
 export const BdbPath = Type.Object({ uid: Type.String({ maxLength: 16 }) });
 const Fields = Type.Object({ fields: Type.Optional(Type.String({ maxLength: 4096 })) });
@@ -93,7 +94,7 @@ export const bdbRoutes = defineRoutes("Databases", (route, deps) => {
     .handle(async (request) => {
       const bdb = requireBdb(queries, request.params.uid);
       requireIdle(bdb);
-      const { replicaset, set, settings } = bdb;
+      const { replicaset, database, settings } = bdb;
       const { name } = settings;
       // A failed creation left no replica set, so a no-op job just removes it from the list.
       const steps = [{ do: "answer", result: {} } as const];
@@ -103,7 +104,9 @@ export const bdbRoutes = defineRoutes("Databases", (route, deps) => {
       };
       const order = { what: "delete_database", replicaset } as const;
       const spec =
-        set === null ? noOpDeletion : databaseJobSpec(order, name, { before: lastBackup(queries, set) });
+        database === null
+          ? noOpDeletion
+          : databaseJobSpec(order, name, { before: lastBackup(queries, database) });
       const ops = spec.ops.map((op) => ({ ...op, params: { ...op.params, database: settings } }));
       await jobs.submit({ ...spec, ops }, writeContext(request));
       return {};
@@ -170,7 +173,7 @@ function validateCreation(queries: Queries, body: BdbBody): SetSpec {
 
 function pendingBdb(set: SetSpec, body: BdbBody): Bdb {
   const settings = settingsOf(set, body);
-  return { replicaset: set.replicaset, set: null, action: null, settings, status: "pending" };
+  return { replicaset: set.replicaset, database: null, set: null, action: null, settings, status: "pending" };
 }
 
 function settingsOf(
@@ -199,9 +202,10 @@ export function requireIdle({ action, settings }: Bdb): void {
 }
 
 /** Callers expect a database deletion to succeed, so if its final backup fails, the planner keeps the files. */
-function lastBackup({ registry }: Queries, { master, nodes }: NonNullable<Bdb["set"]>): readonly StepSpec[] {
+function lastBackup({ registry }: Queries, { lastPrimary, replicas }: Database): readonly StepSpec[] {
   const locations = nodeLocationsOf(registry);
-  const node = [master, ...nodes.map(({ uuid }) => uuid)].find((uuid) => locations.has(uuid)) ?? master;
+  const node =
+    [lastPrimary, ...replicas.map(({ uuid }) => uuid)].find((uuid) => locations.has(uuid)) ?? lastPrimary;
   const peer = locations.get(node)?.peer;
   if (peer === undefined) return [];
   const steps = backupJobSpec(peer, node).ops.flatMap((op) => op.steps);

@@ -7,7 +7,6 @@ import { rackRule } from "#shared/cluster/bootstrap/validate-request.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { HOST_ADDRESSES_MAX } from "#shared/lib/limits.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
-import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
 import { NotAcceptable } from "./errors.ts";
@@ -16,6 +15,7 @@ import { factsOf, HOST_FIELDS, toHostFields } from "./host-facts.ts";
 import { livenessOf, NODE_STATUS } from "./member-liveness.ts";
 import { omitUnset } from "./bootstrap-request.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
+import { databaseOfReplica } from "#shared/registry/queries/databases.ts";
 
 /** Redis Enterprise's default for `max_listeners` and `max_redis_servers`. */
 const SERVERS_DEFAULT = 100;
@@ -143,7 +143,8 @@ function checkRack(field: string, rack: string | undefined): void {
 function toNode(queries: Queries, member: Member): Static<typeof NodeView> {
   const host = toHostFields(factsOf(queries, member.peer));
   const shards = (member.engines ?? []).filter(
-    ({ uuid, engine }) => ENGINES[engine].servesRedisTools && setOfNode(queries.registry, uuid) !== undefined,
+    ({ uuid, engine }) =>
+      ENGINES[engine].servesRedisTools && databaseOfReplica(queries.registry, uuid) !== undefined,
   );
   return {
     uid: member.uid,

@@ -48,7 +48,7 @@ export const READ_USER = shows({
 });
 /** Running actions and reachable endpoints are not part of a database's records. */
 export const READ_BDBS = shows({
-  topics: ["replicaSets", "nodes", "masters", "members", "jobs"],
+  topics: ["replicaSets", "nodes", "configVersions", "masters", "members", "jobs"],
   hasLiveData: true,
 });
 export const READ_ACTIONS = shows({ topics: ["jobs"], hasLiveData: true });
