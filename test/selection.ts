@@ -11,8 +11,8 @@ const SDK_CONTRACTS = ["contract/senlin/openstacksdk"];
 /** Tests that need only Node, but take too long for `npm test`: sweeps, simulations, large data, and many child processes. */
 const SLOW = [
   "contract/cluster/*",
-  "contract/native/{dashboard-live-stream,events,ganeti-parity,issue-remedies,manifest}",
-  "contract/orchestrator/{cli-staged-changes,command-line,random-sequences,sharding}",
+  "contract/native/{dashboard-live-stream,database-names,events,ganeti-parity,issue-remedies,manifest}",
+  "contract/orchestrator/{cli-staged-changes,command-line,draft-isolation,random-sequences,sharding}",
   "contract/server/{blocking-reads,certificate,certificate-chain,data-loss-checks,listeners,openapi}",
   "contract/server/planted-passwords",
   "{sim,tidy}/**/*",

@@ -87,6 +87,7 @@ export function openIssues(
   const issues = new IssueList({
     ...known,
     secretExpiry,
+    openLogins: logins.open,
     split: () => split.current,
     leased: () => leased.current,
     refresh: () => hostIssues.refresh(),

@@ -17,6 +17,7 @@ import { uncoveredDataIssues } from "./uncovered-data.ts";
 import { workloadIssues } from "./workloads.ts";
 import { heldWorkloadIssues } from "./held-workloads.ts";
 import { isRehearsal } from "#shared/registry/queries/rehearsal.ts";
+import { sharedNameIssues, stagedTopologyIssues } from "./staged-topology.ts";
 
 const RULES = [
   clusterIssues,
@@ -26,6 +27,8 @@ const RULES = [
   lostDataIssues,
   heldWorkloadIssues,
   databaseIssues,
+  sharedNameIssues,
+  stagedTopologyIssues,
   shardingIssues,
   workloadIssues,
   siteCertificateIssues,

@@ -10,6 +10,7 @@ import type { HostIssue } from "#shared/model/host-issues.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { SettingsReport } from "#shared/model/settings.ts";
 import type { BackupStoreReport } from "#shared/model/backup-places.ts";
+import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
 
 /** All issue kinds and their severities, in display order: causes come before their effects. */
 export const ISSUE_KINDS = {
@@ -50,6 +51,7 @@ export const ISSUE_KINDS = {
   database_adrift: "warning",
   database_faulty: "warning",
   database_port_closed: "warning",
+  database_name_shared: "warning",
   database_direct_writes: "warning",
   database_no_failover: "warning",
   database_not_backed_up: "warning",
@@ -88,6 +90,7 @@ export const ISSUE_KINDS = {
   backups_stay_on_hosts: "warning",
   backups_lack_login_keys: "warning",
   backups_lack_older_disks: "warning",
+  topology_staged: "warning",
   elastic_inherited_behavior: "warning",
   images_never_expire: "warning",
   leftovers_take_space: "warning",
@@ -101,6 +104,7 @@ export const ADVISORY_KINDS: ReadonlySet<string> = new Set<IssueKind>([
   "backups_stay_on_hosts",
   "backups_lack_login_keys",
   "backups_lack_older_disks",
+  "topology_staged",
   "elastic_inherited_behavior",
   "images_never_expire",
   "leftovers_take_space",
@@ -166,6 +170,7 @@ export interface IssueContext {
   /** The primaries on silent hosts, by replica set. Known only without a quorum. */
   readonly leased?: ReadonlyMap<string, LeasedPrimary> | undefined;
   readonly secretExpiry?: SecretExpiry | undefined;
+  readonly openLogins?: DecryptLogins | undefined;
   readonly split: { readonly incarnation: number; readonly peer: MemberId } | null;
 }
 

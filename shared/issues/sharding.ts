@@ -8,6 +8,7 @@ import type { ConfigVersion } from "#shared/registry/records/database-config.ts"
 
 import { hostIssuesAt, type DetectedIssue, type IssueContext } from "./rule-types.ts";
 import { ROUTER_PREFIX, STUCK_S } from "./sharding-detection.ts";
+import { isShardingStaged } from "#shared/registry/queries/staged-changes.ts";
 
 const SHOW_SHARDS = "muster sharding status";
 const SET_APPLICATION = {
@@ -43,9 +44,9 @@ function unappliedSharding({ registry }: IssueContext, applied: ConfigVersion): 
       since: null,
       summary: `Sharding is off, but databases have a role in it: ${formatNameList(names)}`,
       meaning: UNUSED,
-      ...(registry.shardings.size === 0
-        ? SET_APPLICATION
-        : { remedy: "Sharding is staged. Apply the topology:", command: "muster topology apply" }),
+      ...(isShardingStaged(registry)
+        ? { remedy: "Sharding is staged. Apply the topology:", command: "muster topology apply" }
+        : SET_APPLICATION),
     },
   ];
 }

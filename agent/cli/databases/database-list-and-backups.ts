@@ -15,7 +15,7 @@ import {
 } from "#agent/cli/command/connection-options.ts";
 import { runJob } from "#agent/cli/command/jobs.ts";
 import { downloadImageFile } from "#agent/cli/images/image-files.ts";
-import { findRegistered, listNodes, NODE_HELP } from "#agent/cli/orchestrator/database-nodes.ts";
+import { findNode, NODE_HELP } from "#agent/cli/orchestrator/database-nodes.ts";
 import {
   formatOverdueBackup,
   tableWithNotes,
@@ -149,13 +149,11 @@ async function findReplica(
   text: string,
 ): Promise<{ readonly uuid: string; readonly name: string }> {
   const { databases } = await listDatabases(target);
-  const nodes = (await listNodes(target)).map((node) => {
-    const called = databases.find(({ uuid }) => uuid === node.uuid)?.called;
-    const usesCurrentName =
-      text.split(":").at(-1) === called || databases.some((one) => one.called === node.name);
-    return called && usesCurrentName ? { ...node, name: called } : node;
+  const replicas = databases.map(({ uuid, host, name, called }) => {
+    const usesCurrentName = text.split(":").at(-1) === called || databases.some((one) => one.called === name);
+    return { uuid, hostname: host, name: called && usesCurrentName ? called : name };
   });
-  const { uuid, name } = findRegistered(nodes, text);
+  const { uuid, name } = findNode(replicas, text);
   return { uuid, name };
 }
 

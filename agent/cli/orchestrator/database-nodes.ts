@@ -37,6 +37,8 @@ export interface Node {
   readonly warning: string | null;
 }
 
+type NodeNames = Pick<Node, "uuid" | "hostname" | "name">;
+
 /** Node properties that are set at registration and can be changed later. */
 interface Registration {
   readonly zone?: string;
@@ -171,17 +173,17 @@ export async function listNodes(target: Target): Promise<readonly Node[]> {
  * Finds a node by uuid, HOSTNAME:NAME, name or hostname, in that order, first case-sensitively and then ignoring case.
  * Throws `CliError` if none or several match.
  */
-export function findNode(nodes: readonly Node[], text: string): Node {
+export function findNode<N extends NodeNames>(nodes: readonly N[], text: string): N {
   const nameGetters = [
-    ({ uuid }: Node) => uuid,
-    ({ hostname, name }: Node) => `${hostname}:${name}`,
-    ({ name }: Node) => name,
-    ({ hostname }: Node) => hostname,
+    ({ uuid }: N) => uuid,
+    ({ hostname, name }: N) => `${hostname}:${name}`,
+    ({ name }: N) => name,
+    ({ hostname }: N) => hostname,
   ];
   const lower = text.toLowerCase();
-  const caseInsensitive = nameGetters.map((nameOf) => (node: Node) => nameOf(node).toLowerCase() === lower);
+  const caseInsensitive = nameGetters.map((nameOf) => (node: N) => nameOf(node).toLowerCase() === lower);
   for (const matches of [
-    ...nameGetters.map((nameOf) => (node: Node) => nameOf(node) === text),
+    ...nameGetters.map((nameOf) => (node: N) => nameOf(node) === text),
     ...caseInsensitive,
   ]) {
     const [found, ...more] = nodes.filter(matches);

@@ -1,6 +1,6 @@
 import { Argument, type Command } from "commander";
 
-import { CliError, parserOf, type Target } from "#agent/cli/client/api-client.ts";
+import { callApi, CliError, parserOf, type Target } from "#agent/cli/client/api-client.ts";
 import {
   readModifyWrite,
   callOrchestrator,
@@ -199,18 +199,24 @@ async function memberOf(
 async function findSet({ target, sets, nodes }: Topology, text: string): Promise<string> {
   if (Object.hasOwn(sets, text)) return text;
   const { cluster } = await callOrchestrator(target, "GET", "replicaset/status", parserOf(ReplicaSetStatus));
-  const primary = cluster.storages.find(({ replicaset_name }) => replicaset_name === text);
-  const named = primary && setContaining(sets, primary.uuid);
+  const names = new Map(cluster.storages.map((one) => [setContaining(sets, one.uuid), one.replicaset_name]));
+  const named = names.keys().find((set) => names.get(set) === text);
   const lower = text.toLowerCase();
-  const set = nodes.some((node) => namesFor(node).some((name) => name.toLowerCase() === lower))
-    ? setContaining(sets, findNode(nodes, text).uuid)
-    : undefined;
-  if (named !== undefined && set !== undefined && named !== set)
+  const matching = nodes.filter((node) => namesFor(node).some((name) => name.toLowerCase() === lower));
+  // All replicas of a managed database have its name, and keep it when the database is renamed.
+  const [first, ...others] = new Set(matching.flatMap(({ uuid }) => setContaining(sets, uuid) ?? []));
+  const unnamed = [first, ...others].find((set) => set !== undefined && names.get(set) === undefined);
+  if (named !== undefined && unnamed !== undefined)
     throw new CliError(
-      `${text} names both replica set ${named} and a node of replica set ${set}; use a UUID`,
+      `${text} names both replica set ${named} and a node of replica set ${unnamed}; use a UUID`,
     );
-  const found = named ?? set;
+  const found = named ?? (others.length === 0 ? first : setContaining(sets, findNode(nodes, text).uuid));
   if (found !== undefined) return found;
+  // The running database has its former name until a staged renaming is applied.
+  const { databases } = await callApi(target, "GET /databases");
+  const running = databases.find(({ called }) => called === text)?.replicaset ?? null;
+  if (running !== null && Object.hasOwn(sets, running)) return running;
+  if (running !== null) throw new CliError(`the deletion of ${text} is staged; see \`muster topology diff\``);
   throw new CliError(
     `${text} is neither a replica set nor a node in one; run \`muster replicasets\` to list them`,
   );

@@ -18,6 +18,7 @@ interface Deps {
   readonly split: () => IssueContext["split"];
   readonly leased?: () => IssueContext["leased"];
   readonly secretExpiry?: IssueContext["secretExpiry"];
+  readonly openLogins?: IssueContext["openLogins"];
   /** Refreshes this host's own issues without waiting for the next poll. */
   readonly refresh?: () => void;
 }
@@ -37,14 +38,15 @@ export class IssueList implements Issues {
   }
 
   list(): readonly Issue[] {
-    const { self, registry, membership, clock, split, leased, refresh, secretExpiry } = this.#deps;
+    const { self, registry, membership, clock, split, leased, refresh, secretExpiry, openLogins } =
+      this.#deps;
     refresh?.();
     if (clock.monotonicMs() - this.#lastMs > PREVIOUS_LIST_TTL_MS) this.#last = [];
     this.#lastMs = clock.monotonicMs();
     const known = { self, membership, registry: registry.state, consensus: registry.status() };
     const uptimeMs = this.#lastMs - this.#startedMs;
     const issues = issuesOf(
-      { ...known, uptimeMs, now: clock.now(), split: split(), leased: leased?.(), secretExpiry },
+      { ...known, uptimeMs, now: clock.now(), split: split(), leased: leased?.(), secretExpiry, openLogins },
       this.#last,
     );
     this.#last = withRecentOutages(issues, this.#recent, this.#lastMs);

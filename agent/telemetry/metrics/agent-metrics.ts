@@ -14,6 +14,7 @@ import { membersByUid } from "#shared/registry/queries/members.ts";
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import { membersBlockingLevel, nextLevelOf } from "#shared/registry/queries/rules-level-blockers.ts";
+import { registrationCounts } from "#shared/registry/queries/staged-changes.ts";
 
 /** Request latency buckets. Most reads take under 1 ms, most writes under 10 ms. */
 const SECONDS_BUCKETS = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10];
@@ -226,8 +227,8 @@ export class AgentMetrics implements Metrics {
     );
     gauge("level", "Level of the rules that all members go by.", () => registry.state.level);
     this.#heldBack();
-    gauge("zones", "Zones.", () => registry.state.zones.size);
-    gauge("nodes", "Registered nodes.", () => registry.state.nodes.size);
+    gauge("zones", "Zones.", () => registrationCounts(registry.state).zones);
+    gauge("nodes", "Registered nodes.", () => registrationCounts(registry.state).nodes);
   }
 
   #heldBack(): void {

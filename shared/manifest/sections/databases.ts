@@ -37,7 +37,7 @@ import {
   type Database,
 } from "#shared/registry/queries/databases.ts";
 import { isClaimed } from "#shared/registry/queries/database-claims.ts";
-import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
+import { formatStagedChanges, stagedChanges } from "#shared/registry/queries/staged-changes.ts";
 
 type State = Readonly<RegistryState>;
 type DatabaseSpec = NonNullable<Manifest["databases"]>[string];
@@ -209,6 +209,14 @@ function requireDistinctPorts(listed: Readonly<Record<string, DatabaseSpec>>): v
     }
 }
 
+function stagedNotes({ state, options }: Draft): string[] {
+  const changes = stagedChanges(state, options.openLogins);
+  if (changes.length === 0) return [];
+  return [
+    `The manifest is compared with the running databases. Their staged changes are not applied yet: ${formatStagedChanges(changes)}. See \`muster topology diff\`.`,
+  ];
+}
+
 function exportLogins(
   { openLogins, hasNewFields, notes }: ExportContext,
   { name, replicas: [node] }: Database,
@@ -233,8 +241,6 @@ export const databasesSection: Section = {
     } = context;
     const all = databases(registry);
     if (!all.every(isDescribable)) notes.push("Replica sets that were assembled by hand are omitted.");
-    if (appliedConfiguration(registry)?.shardings.length)
-      notes.push("The settings of `muster sharding set` are omitted.");
     return sortedMap(
       all.filter(isDescribable).flatMap((database) => {
         const { id, name } = database;
@@ -248,7 +254,9 @@ export const databasesSection: Section = {
       }),
     );
   },
-  *apply(draft, { databases: listed = {} }) {
+  *apply(draft, { databases: listed }) {
+    if (listed === undefined) return;
+    draft.notes.push(...stagedNotes(draft));
     requireDistinctPorts(listed);
     // Databases with fixed ports come first, so that no other is given one of those.
     const all = Object.entries(listed).toSorted(([, a], [, b]) => Number("port" in b) - Number("port" in a));

@@ -167,7 +167,7 @@ function changesOfList(what: ListName, from: Configuration, to: Configuration): 
 }
 
 /** Names the fields in which two configuration records differ, listing engine options (`cfg`) individually. */
-function differingFields(a: Fields, b: Fields): string[] {
+export function differingFields(a: Fields, b: Fields): string[] {
   const names = [...new Set([...Object.keys(a), ...Object.keys(b)])].toSorted(byText);
   return names.flatMap((name) => {
     if (canonicalJson(a[name]) === canonicalJson(b[name])) return [];

@@ -149,6 +149,7 @@ describe("force is needed", () => {
 
 test("an export keeps roles and weights", async () => {
   await stage("a", { weight: 2 });
+  await submit({ type: "config.apply" });
   const { databases } = (await call("GET /muster/v1/manifest")).json().manifest;
   expect(databases.a).toMatchObject({ sharding: "shard", weight: 2 });
   expect(databases.c).not.toHaveProperty("sharding");

@@ -481,6 +481,7 @@ describe("a database", () => {
     expect(await call("DELETE", "/v1/bdbs/1")).toMatchObject(busy);
     const [uuid = ""] = api.registry.state.replicaSets.keys();
     await submitOk({ type: "replicaset.delete", uuid });
+    await submitOk({ type: "config.apply_set", uuid });
     expect((await call("GET", "/v1/bdbs/1")).json).toMatchObject({ status: "delete-pending" });
     // The database is deleted even if its final backup fails.
     const outcome = { ok: false as const, error: NO_FREE_PORT };

@@ -9,6 +9,11 @@ import { Command } from "commander";
 import { vi } from "vitest";
 
 import type { FakeApi } from "#test/support/fakes/fake-api.ts";
+import { musterCommand } from "#agent/cli/root-command.ts";
+
+export function addAllCommands(program: Command): void {
+  for (const command of musterCommand().commands) program.addCommand(command);
+}
 
 /** Runs `muster` commands in-process as the administrator, against the API over HTTP. */
 export class CliRunner implements AsyncDisposable {

@@ -28,6 +28,7 @@ import { READ_STAGED, READ_VERSIONS, WRITE, defineRoutes } from "./route-access.
 import { VersionPath } from "./body-schemas.ts";
 import { ok, nodeViewerFor, toWireConfiguration, warningsOf, ConfigurationView } from "./response-views.ts";
 import { enveloped, withLogins } from "./operation-docs.ts";
+import { databaseOf } from "#shared/registry/queries/databases.ts";
 
 const VERSIONS: Target = { topic: "configVersions", id: "" };
 
@@ -130,6 +131,8 @@ function scopeOf(
   { current, target }: Readonly<Record<"current" | "target", Configuration>>,
 ) {
   const included = names.map((text) => {
+    const running = databaseOf(registry, text);
+    if (running?.isApplied === true) return running.id;
     const set = current.replicaSets.find(({ uuid, name }) => uuid === text || name === text);
     if (set === undefined) throw new AppError("not_found", { what: `the database ${text}` });
     return set.uuid;

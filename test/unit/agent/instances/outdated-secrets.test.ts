@@ -37,7 +37,7 @@ const setSecret = (name: string, value: string, key?: string) =>
 function setPassword(password: string): void {
   log.state.index += 1;
   log.state.nodes.set("n", { uuid: "n", user: `shop:${password}` } as unknown as RegisteredNode);
-  updateRecordVersions(log.state, [recordSet("nodes", "n")]);
+  updateRecordVersions(log.state, [recordSet("nodes", "n"), recordSet("replicaSets", "s")]);
 }
 
 beforeEach(() => {

@@ -10,10 +10,10 @@ import type { HostAddress } from "#shared/model/host-facts.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
-import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { makeFacts } from "#test/support/host-facts-builder.ts";
 import { clusterViewOf, makeInstanceSpec, withHosts } from "#test/support/instances/instance-builders.ts";
 import type { RegistryLog } from "#test/support/registry-log.ts";
+import { withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
 
 const CONTEXT: AdmissionContext = {
   self: "peer-1",
@@ -86,17 +86,15 @@ describe("the guarded ports", () => {
   });
 
   test("include a private proxy port, unless the host's settings publish it", () => {
-    const log = withHosts(1, { level: 6 });
-    log.state.replicaSets.set("set", { port: 10_000, isPortPrivate: true } as ReplicaSet);
+    const log = withReplicaSet(["a"], { level: 6, set: { port: 10_000, private_port: true } });
     expect(admission(log).ports[0]).toEqual([10_000, 10_000]);
     expect(admission(log, { hasPrivatePorts: false }).ports).toEqual([[15_000, 20_099]]);
   });
 
   test("exclude what is published on this host", () => {
-    const log = withHosts(2, { level: 6 });
+    const log = withReplicaSet(["a"], { level: 6, set: { port: 16_000, read_port: 16_001 } });
     addInstance(log, 1, { host: "peer-1", params: { port: "15001" } });
     addInstance(log, 2, { host: "peer-2", params: { port: "15002" } });
-    log.state.replicaSets.set("set", { port: 16_000, readPort: 16_001 } as ReplicaSet);
     expect(admission(log, { ownPorts: [9443, 20_099] }).ports).toEqual([
       [15_000, 15_000],
       [15_002, 15_999],
