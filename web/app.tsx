@@ -1,6 +1,8 @@
 import type { ComponentChildren } from "preact";
 import { useEffect, useErrorBoundary, useRef } from "preact/hooks";
 
+import type { LiveSnapshot } from "#shared/contract/dashboard.ts";
+
 import { detectAppStage, logOut, appStage } from "./data/api-client.ts";
 import { followLive, disconnectedSince, liveSnapshot } from "./data/live-state.ts";
 import { linkTo, currentRoute } from "./data/hash-route.ts";
@@ -14,7 +16,7 @@ import { Backups } from "./pages/backups.tsx";
 import { Configuration } from "./pages/database-config-versions.tsx";
 import { Database } from "./pages/database.tsx";
 import { Databases } from "./pages/databases.tsx";
-import { ScalingGroup } from "#web/pages/scaling-group.tsx";
+import { ScalingGroup } from "./pages/scaling-group.tsx";
 import { FirstRun } from "./pages/first-run.tsx";
 import { Host } from "./pages/host.tsx";
 import { Instance } from "./pages/instance.tsx";
@@ -31,6 +33,8 @@ import { Icon, type IconName } from "./components/icon.tsx";
 interface Section {
   readonly name: string;
   readonly icon: IconName;
+  /** Whether the navigation lists the section. Its pages open regardless. */
+  readonly isListed?: (snapshot: LiveSnapshot) => boolean;
   /** A dashboard section's pages by first route segment, main page first. Each receives the second segment. */
   readonly pages: Readonly<Record<string, (name: string) => ComponentChildren>>;
 }
@@ -55,7 +59,12 @@ const SECTIONS: readonly Section[] = [
     },
   },
   { name: "Services", icon: "service", pages: { services: () => <Services /> } },
-  { name: "Topology", icon: "topology", pages: { configuration: () => <Configuration /> } },
+  {
+    name: "Topology",
+    icon: "topology",
+    isListed: (snapshot) => snapshot.has_topology,
+    pages: { configuration: () => <Configuration /> },
+  },
   { name: "Jobs", icon: "job", pages: { jobs: (id) => (id ? <Job id={id} /> : <Jobs />) } },
   { name: "Backups", icon: "backup", pages: { backups: () => <Backups /> } },
   { name: "Settings", icon: "configuration", pages: { settings: () => <Settings /> } },
@@ -116,7 +125,7 @@ function Dashboard() {
           </span>
         </a>
         <nav aria-label="Pages">
-          {SECTIONS.map((one) => (
+          {SECTIONS.filter((one) => one === section || (one.isListed?.(snapshot) ?? true)).map((one) => (
             <a
               key={one.name}
               href={linkTo(Object.keys(one.pages)[0] ?? "")}

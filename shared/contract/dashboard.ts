@@ -52,6 +52,8 @@ export const LiveSnapshot = Type.Object({
   quorum: Type.Boolean(),
   voters: Type.Array(Type.String()),
   hosts: Type.Array(LiveHost),
+  /** Whether there are replica sets assembled by hand, sharding or staged changes. */
+  has_topology: Type.Boolean(),
   issues: IssueList.properties.issues,
   more: IssueList.properties.more,
 });

@@ -84,6 +84,8 @@ export const RecentEvents = Type.Object({
       id: Type.String(),
       /** The changed registry record's current name; null if it is unnamed or deleted. */
       name: Nullable(Type.String()),
+      /** Set if the record is a node, replica set or topology version that changed only as part of a managed database. */
+      database: Type.Optional(Type.Object({ name: Type.String(), op: Type.String() })),
     }),
   ),
 });

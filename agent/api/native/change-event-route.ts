@@ -6,6 +6,7 @@ import { described, returnsText, Text } from "#agent/api/openapi/operation.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { EVENT_STREAMS_MAX } from "#shared/lib/limits.ts";
 import { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
+import { databaseChangedBy, storesDatabases } from "#shared/registry/queries/database-events.ts";
 
 import { EVENT_STREAM_HEADERS, EventStream } from "./event-stream.ts";
 import { ChangeFeed } from "./change-feed.ts";
@@ -62,9 +63,14 @@ export const eventRoutes = defineRoutes("Diagnostics", (route, { registry, clock
     )
     .handle(async ({ query }) => {
       const { after = 0, limit = RECENT } = query;
-      const all = feed
-        .recent(after, limit)
-        .flatMap(({ changes, ...when }) => changes.map((change) => ({ ...when, ...change })));
+      const all = feed.recent(after, limit).flatMap(({ changes, ...when }) => {
+        const database = databaseChangedBy(registry.state, changes);
+        return changes.map((change) => ({
+          ...when,
+          ...change,
+          ...(database !== null && storesDatabases(change.topic) && { database }),
+        }));
+      });
       const events = all
         .slice(-limit)
         .map((event) => ({ ...event, name: recordName(registry.state, event) }));

@@ -7,6 +7,9 @@ import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { examplesOf } from "./help-examples.ts";
 
+/** The commands that stage changes through the orchestrator's API. Few users need them, so the help only names them. */
+const HAND_ASSEMBLED = "Replica sets assembled by hand";
+
 /** The top-level commands by task, in the order of `muster --help` and of the manual page. */
 export const COMMAND_GROUPS: Readonly<Record<string, readonly string[]>> = {
   "Daily work": ["status", "watch", "databases", "instances", "scaling-groups", "logs", "events", "jobs"],
@@ -25,16 +28,9 @@ export const COMMAND_GROUPS: Readonly<Record<string, readonly string[]>> = {
     "groups",
   ],
   Setup: ["up", "create", "join", "token", "bootstrap", "agent", "dev", "completion"],
-  Administration: ["cluster", "users", "audit", "ca", "networks", "services", "tags"],
+  Administration: ["cluster", "users", "audit", "ca", "networks", "services", "sharding", "tags"],
   "Diagnosis and recovery": ["doctor", "debug", "backup", "recover"],
-  "Orchestrator (replica sets assembled by hand)": [
-    "nodes",
-    "replicasets",
-    "zones",
-    "routers",
-    "sharding",
-    "topology",
-  ],
+  [HAND_ASSEMBLED]: ["nodes", "replicasets", "zones", "routers", "topology"],
 };
 
 /** Omits legacy aliases, which Commander would print beside each name. */
@@ -57,11 +53,13 @@ function rootHelp(program: Command, help: Help): string {
     [`${title}:`, ...rows.map(([term, text]) => help.formatItem(term, width, text, help))].join("\n");
   const nameWidth = Math.max(...program.commands.map((command) => command.name().length));
   const groups = Object.entries(COMMAND_GROUPS).map(([title, names]) =>
-    section(
-      title,
-      names.map((name) => [name, subcommand(program, name).description()]),
-      nameWidth,
-    ),
+    title === HAND_ASSEMBLED
+      ? `${title}: ${names.join(", ")}`
+      : section(
+          title,
+          names.map((name) => [name, subcommand(program, name).description()]),
+          nameWidth,
+        ),
   );
   const flags = help.visibleOptions(program).map((option) => [option.flags, option.description] as const);
   return [

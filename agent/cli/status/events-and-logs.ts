@@ -58,8 +58,8 @@ export function eventAndLogCommands(program: Command): void {
     await repeat(await targetOf(options), options, async (target) => {
       const { index, events } = await callApi(target, "GET /events/recent", { query });
       query = { limit: EVENT_QUEUE_MAX, after: index };
-      for (const event of events) {
-        const line = options.json === true ? JSON.stringify(event) : eventText(event);
+      const lines = options.json === true ? events.map((event) => JSON.stringify(event)) : eventLines(events);
+      for (const line of lines) {
         if (line !== last) printLine(line);
         last = line;
       }
@@ -147,6 +147,17 @@ async function repeat(
       [hasMore, lastError] = [false, error.message];
     }
   }
+}
+
+/** A change of a managed database is one line, however many records store it. */
+function eventLines(events: RecentEvents["events"]): string[] {
+  return [...Map.groupBy(events, ({ index }) => index).values()].flatMap((ofEntry) => [
+    ...new Set(
+      ofEntry.map((event) =>
+        eventText(event.database ? { ...event, ...event.database, topic: "databases" } : event),
+      ),
+    ),
+  ]);
 }
 
 function eventText({ at_ms, topic, op, id, name }: RecentEvents["events"][number]): string {

@@ -314,8 +314,10 @@ describe.skipIf(CHROMIUM === null)("in a running cluster", () => {
   test("a version can be applied and rolled back, and user-supplied markup is escaped", async () => {
     const zones = async () => (await agents[0].get("/api/v1/zone")).text;
     const before = (await agents[0].get("/api/v1/version")).json.data.version as number;
-    await go("Topology");
+    // Managed databases alone need no topology.
+    expect(await page.getByRole("link", { name: "Topology" }).count()).toBe(0);
     expect((await agents[1].post("/api/v1/zone", { name: MARKUP })).json.status).toBe(true);
+    await go("Topology");
     await waitForText(page, `Zone ${MARKUP}`);
     await auditPage(page, "configuration");
     await press(page, "Apply");

@@ -19,6 +19,7 @@ function pictureOf(letters: string, more: Partial<LiveSnapshot> = {}): LiveSnaps
     quorum: true,
     voters,
     hosts,
+    has_topology: false,
     issues: [],
     more: 0,
     ...more,

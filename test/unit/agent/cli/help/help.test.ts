@@ -19,7 +19,7 @@ test("every top-level command is in exactly one group", () => {
 test("the main help starts with the daily commands and lists the common flags", () => {
   const { output } = parse("muster --help");
   expect(output).toMatch(
-    /\n\nDaily work:\n {2}status .*\n\nOrchestrator.*\n\nCommon options:.* --insecure /s,
+    /\n\nDaily work:\n {2}status .*\n\nReplica sets assembled by hand: nodes, [^\n]*\n\nCommon options:.* --insecure /s,
   );
   expect(output.split("\n").filter((line) => line.length > 80)).toEqual([]);
 });
