@@ -22,7 +22,7 @@ import {
 } from "./manifest-fields.ts";
 import { ScalingName, ScalingGroupSpec } from "./scaling-groups.ts";
 import { CLUSTER_SETTINGS } from "./native-api.ts";
-import { ShardingRole, ShardWeight } from "#shared/model/sharding.ts";
+import { RebalancerOptions, ShardingRole, ShardWeight } from "#shared/model/sharding.ts";
 import { BackupInterval } from "#shared/model/instance-backups.ts";
 import { DEFAULT_ENGINE, EngineKind } from "#shared/model/engine-kinds.ts";
 
@@ -121,6 +121,41 @@ const DatabaseSpec = fields({
   ),
 });
 
+const REBALANCER = Type.Required(RebalancerOptions).properties;
+const ShardingSpec = fields({
+  application: Type.Union(
+    [
+      Type.String({ minLength: 1, maxLength: 4096 }),
+      Type.Object(
+        { text: Type.String({ maxLength: limits.APPLICATION_CHARS_MAX }) },
+        { additionalProperties: false },
+      ),
+    ],
+    { description: "the path of a local Lua file, or a map with its text, of at most 128 KiB" },
+  ),
+  buckets: Type.Integer({
+    minimum: 1,
+    maximum: limits.BUCKETS_MAX,
+    description: "Default: 3000 at first, else unchanged. Cannot be changed while there are shards.",
+  }),
+  rebalancer: fields({
+    mode: about(REBALANCER.rebalancer_mode, "`off` starts no further moves. Default: auto."),
+    max_sending: about(REBALANCER.rebalancer_max_sending, "Buckets that a shard sends at once. Default: 1."),
+    max_receiving: about(
+      REBALANCER.rebalancer_max_receiving,
+      "Buckets that a shard receives at once. Default: 100.",
+    ),
+    disbalance_threshold: about(
+      REBALANCER.rebalancer_disbalance_threshold,
+      "The imbalance, in percent, above which buckets move. Default: 1.",
+    ),
+    send_timeout_s: about(
+      REBALANCER.rebalancer_bucket_send_timeout,
+      "The time limit for moving one bucket. Default: none.",
+    ),
+  }),
+});
+
 const UserSpec = fields({
   role: about(UserRole, "Default: viewer. A new user has no password until one is set."),
 });
@@ -146,6 +181,7 @@ export const Manifest = fields({
     limits.IMAGE_VERSIONS_MAX,
   ),
   databases: byName(named(limits.SET_NAME), DatabaseSpec, `at most 63 ${WORD}`, limits.NODES_MAX),
+  sharding: about(ShardingSpec, "Turns on vshard for the databases that have a role in it. Since 0.6.0."),
   instances: byName(InstanceName, InstanceSpec, INSTANCE_NAME_RULE, limits.INSTANCES_MAX),
   scaling_groups: byName(ScalingName, ScalingGroupSpec, "one line of text", limits.SCALING_GROUPS_MAX),
   users: byName(named(`^.{1,${limits.USER_NAME_CHARS_MAX}}$`), UserSpec, "a user name", limits.USERS_MAX),

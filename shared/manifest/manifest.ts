@@ -25,6 +25,7 @@ import { imagesSection } from "./sections/images.ts";
 import { instancesSection } from "./sections/instances.ts";
 import { networksSection } from "./sections/networks.ts";
 import { scalingGroupsSection } from "./sections/scaling-groups.ts";
+import { applyDatabasesAndSharding, shardingSection } from "./sections/sharding.ts";
 import { usersSection } from "./sections/users.ts";
 import { applyWorkloads, requireTargetsStay } from "./workload-order.ts";
 import { waitStep } from "#shared/scaling-groups/reconciler/group-orders.ts";
@@ -50,7 +51,8 @@ const SECTIONS: readonly Section[] = [
   settingsSection,
   networksSection,
   imagesSection,
-  databasesSection,
+  { ...databasesSection, apply: applyDatabasesAndSharding },
+  shardingSection,
   instancesSection,
   { ...scalingGroupsSection, apply: applyWorkloads },
   usersSection,
@@ -122,16 +124,21 @@ export function exportManifest(
   view: ClusterView,
   {
     namesOrigin,
+    namesSharding = false,
     ...options
-  }: Pick<ExportContext, "showsSecrets" | "openLogins"> & { readonly namesOrigin: boolean },
+  }: Pick<ExportContext, "showsSecrets" | "openLogins"> & {
+    readonly namesOrigin: boolean;
+    readonly namesSharding?: boolean;
+  },
 ): { readonly manifest: Values; readonly notes: string[] } {
   const notes: string[] = [];
   const { cluster, level } = view.registry;
   const hasNewFields = namesOrigin && level >= SINCE.exportedFrom;
+  const hasSharding = namesSharding && level >= SINCE.databaseChanges;
   const manifest = compact({
     exported_from: hasNewFields && cluster !== null ? { name: cluster.name, id: cluster.id } : null,
     ...Object.fromEntries(
-      SECTIONS.map((one) => [one.key, one.export({ ...options, view, hasNewFields, notes })]),
+      SECTIONS.map((one) => [one.key, one.export({ ...options, view, hasNewFields, hasSharding, notes })]),
     ),
   });
   const secrets = [...view.registry.secrets.keys()].toSorted(byText);

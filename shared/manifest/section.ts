@@ -19,6 +19,8 @@ export interface ExportContext {
   readonly showsSecrets: boolean;
   /** Whether the client and all hosts accept the fields that 0.5.0 has added. */
   readonly hasNewFields: boolean;
+  /** Whether they accept the section `sharding`. */
+  readonly hasSharding: boolean;
   readonly openLogins: DecryptLogins;
   readonly notes: string[];
 }

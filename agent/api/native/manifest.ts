@@ -16,6 +16,7 @@ export const manifestRoutes = defineRoutes("Manifest", (route, deps, app) => {
       return exportManifest(deps.queries, {
         showsSecrets,
         namesOrigin,
+        namesSharding: request.query.with_sharding ?? false,
         openLogins: deps.queries.logins.open,
       });
     });

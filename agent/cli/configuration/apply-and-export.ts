@@ -25,7 +25,7 @@ import type { NativeEndpoint } from "#shared/contract/native-routes.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { withFileContents } from "./container-files.ts";
+import { withFileContents } from "./local-files.ts";
 import type { MergedManifest } from "./manifest-merge.ts";
 
 /** Planning thousands of objects yields to the agent's other work. */
@@ -182,7 +182,7 @@ function formatChange({ action, kind, name, fields }: ManifestChange): readonly 
 async function exportCluster(options: ExportOptions): Promise<void> {
   const target = await targetOf(options);
   const { manifest, notes } = await callApi(target, "GET /manifest", {
-    query: { with_origin: true, with_secrets: options.withSecrets },
+    query: { with_origin: true, with_sharding: true, with_secrets: options.withSecrets },
   });
   const stored = Object.values((manifest as Manifest).images ?? {})
     .flatMap((image) => [...IMAGE_FILE_FIELDS.map((field) => image[field]), ...(image.blobs ?? [])])

@@ -30,7 +30,7 @@ export function drainCommand(sharding: Command): void {
       wholeNumber(1, 86_400),
       STALL_TIMEOUT_S,
     )
-    .option("--force", "drain even if that also applies a staged change of the shard that loses data")
+    .option("--force", "drain even if a cluster below rules level 6 would also apply a staged loss of data")
     .action(async (name: string, options: ForceOptions & { readonly stallTimeout: number }) => {
       const target = await targetOf(options);
       await requireShardingRoles(target);

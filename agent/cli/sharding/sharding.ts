@@ -12,7 +12,6 @@ import {
   clientCommand,
   defaultCommand,
 } from "#agent/cli/command/connection-options.ts";
-import { readText } from "#agent/cli/command/read-text-file.ts";
 import { requireShardingRoles } from "#agent/cli/databases/database-client.ts";
 import { findRegistered, listNodes } from "#agent/cli/orchestrator/database-nodes.ts";
 import { listZones } from "#agent/cli/orchestrator/zones.ts";
@@ -20,10 +19,10 @@ import { table } from "#agent/cli/output/format-table.ts";
 import { ShardingConfig, type Zone } from "#shared/contract/tarantool-orchestrator.ts";
 
 import { drainCommand } from "./drain-shard.ts";
+import { readApplication } from "./read-application.ts";
 import { fetchShardingStatus, formatShardingStatus, NOT_SHARDED } from "./sharding-status.ts";
 
 const BUCKETS_MAX = 1_000_000;
-const APPLICATION_BYTES_MAX = 128 * 1024;
 
 interface SetOptions {
   readonly buckets?: number;
@@ -80,7 +79,7 @@ export function shardingCommands(program: Command): void {
     ),
   );
 
-  clientCommand(sharding, "set", "enable sharding, or change its settings")
+  clientCommand(sharding, "set", "stage the settings that a manifest's section `sharding` applies at once")
     .option(
       "--buckets <n>",
       "number of buckets (default: the current number, initially 3000)",
@@ -109,8 +108,7 @@ export function shardingCommands(program: Command): void {
       const target = await targetOf(options);
       const { buckets: bucket_count, force } = options;
       const settings = {
-        application:
-          options.application === undefined ? undefined : await readApplication(options.application),
+        application: options.application === undefined ? undefined : await applicationOf(options.application),
         rebalancer_max_sending: options.maxSending,
         rebalancer_max_receiving: options.maxReceiving,
         rebalancer_disbalance_threshold: options.disbalanceThreshold,
@@ -131,9 +129,9 @@ export function shardingCommands(program: Command): void {
   drainCommand(sharding);
 }
 
-async function readApplication(file: string | false): Promise<string> {
+async function applicationOf(file: string | false): Promise<string> {
   if (file === false) return "";
-  const source = await readText(file, APPLICATION_BYTES_MAX, "; pass the application's Lua source");
+  const source = await readApplication(file);
   if (source.trim() === "")
     throw new CliError("the application is empty; to remove it, use --no-application");
   return source;

@@ -50,6 +50,9 @@ const ExportQuery = Type.Object({
         "Add `exported_from` and databases' `logins`, which the command line of 0.4.0 refuses. Since 0.5.0.",
     }),
   ),
+  with_sharding: Type.Optional(
+    Type.Boolean({ description: "Add `sharding`, which the command line of 0.5.0 refuses. Since 0.6.0." }),
+  ),
 });
 const JobParams = Type.Object({ id: Type.String({ pattern: "^[1-9][0-9]{0,15}$" }) });
 

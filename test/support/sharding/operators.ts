@@ -38,7 +38,7 @@ export function manualOperator({ run, members, application }: ShardingHosts): Op
     async setUp() {
       await run(`cat >shop.lua <<'END'\n${application}\nEND`);
       await run(savingManifest("SHARDING", "shard1") + printed("SHARDING", "muster apply"));
-      await run("muster sharding set --disbalance-threshold 0; muster topology apply");
+      await run("sed 's/max_sending/disbalance_threshold: 0, &/' cluster.yaml | muster apply -f -");
       const { user, password, port } = await show("items");
       return `${user}:${password}@${members[0]?.address}:${port}`;
     },

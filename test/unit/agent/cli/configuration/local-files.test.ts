@@ -4,7 +4,7 @@ import { join } from "node:path";
 
 import { expect, test } from "vitest";
 
-import { withFileContents } from "#agent/cli/configuration/container-files.ts";
+import { withFileContents } from "#agent/cli/configuration/local-files.ts";
 import { readManifests } from "#agent/cli/configuration/manifest-merge.ts";
 import { MASK } from "#shared/lib/mask-secrets.ts";
 

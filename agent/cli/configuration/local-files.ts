@@ -3,6 +3,8 @@ import { resolve } from "node:path";
 
 import { CliError } from "#agent/cli/client/api-client.ts";
 import { readBytes } from "#agent/cli/command/read-text-file.ts";
+import { readApplication } from "#agent/cli/sharding/read-application.ts";
+import type { DocumentPath } from "#shared/contract/check-document.ts";
 import type { InstanceSpec } from "#shared/contract/manifest-fields.ts";
 import type { Manifest } from "#shared/contract/manifest.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
@@ -11,18 +13,23 @@ import { MASK } from "#shared/lib/mask-secrets.ts";
 
 import type { MergedManifest } from "./manifest-merge.ts";
 
-/** Replaces the local paths in each `files` field with the files' contents. Rejects with `CliError`. */
+/** Replaces the local paths of containers' files and of the sharded application with their contents. Rejects with `CliError`. */
 export async function withFileContents({ manifest, locate, directoryOf }: MergedManifest): Promise<Manifest> {
   const copy = structuredClone(manifest);
+  const load = <T>(path: DocumentPath, file: string, read: (file: string) => Promise<T>): Promise<T> =>
+    read(resolve(directoryOf(path), file)).catch((error: unknown) => {
+      throw new CliError(locate({ path, rule: errorMessage(error) }));
+    });
   for (const section of ["instances", "scaling_groups"] as const)
     for (const [name, { files = {} }] of Object.entries<Pick<InstanceSpec, "files">>(copy[section] ?? {}))
-      for (const [mount, source] of Object.entries(files)) {
-        if (typeof source !== "string") continue;
-        const path = [section, name, "files", mount];
-        files[mount] = await contentOf(resolve(directoryOf(path), source)).catch((error: unknown) => {
-          throw new CliError(locate({ path, rule: errorMessage(error) }));
-        });
-      }
+      for (const [mount, source] of Object.entries(files))
+        if (typeof source === "string")
+          files[mount] = await load([section, name, "files", mount], source, contentOf);
+  const { sharding } = copy;
+  if (typeof sharding?.application === "string")
+    sharding.application = {
+      text: await load(["sharding", "application"], sharding.application, readApplication),
+    };
   return copy;
 }
 
