@@ -11,7 +11,7 @@ import {
 } from "#shared/scaling-groups/health-check.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { HostInstances, InstanceHealth, InstanceReport } from "#shared/model/instance-reports.ts";
-import { failureWithin, runHealthCheck } from "./backend-probes.ts";
+import { failureWithin, runHealthCheck } from "./run-health-check.ts";
 import type { TcpTarget } from "./checks/tcp.ts";
 import { Debouncer } from "#agent/lib/clock/debounce.ts";
 import { INSTANCE_SCAN_MS } from "#shared/lib/limits.ts";

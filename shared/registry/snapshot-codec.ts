@@ -25,7 +25,7 @@ import {
   type TableName,
   type Topic,
 } from "./tables.ts";
-import { formatOf, upgradeSnapshot } from "./snapshot-upgrades.ts";
+import { formatOf, upgradeSnapshot } from "#shared/registry/legacy/snapshot-upgrades.ts";
 
 // A snapshot is one JSON object with each scalar and record on its own line. It can thus be written and read
 // incrementally at any size, and any version can read its format number.

@@ -2,8 +2,8 @@ import { Type } from "typebox";
 
 import { lazyValidator } from "#shared/lib/lazy-validator.ts";
 import type { Database } from "./leveldb.ts";
-import { chainEntries } from "./migrate-to-format-2.ts";
-import { removeWriteCountFile } from "./migrate-to-format-3.ts";
+import { chainEntries } from "#agent/cluster/store/legacy/migrate-to-format-2.ts";
+import { removeWriteCountFile } from "#agent/cluster/store/legacy/migrate-to-format-3.ts";
 import { KEYS } from "./key-layout.ts";
 import { decodeJsonRecord, encodeRecord } from "./checksummed-record.ts";
 import type { Log } from "#agent/ports/log.ts";

@@ -3,7 +3,7 @@ import { createServer, type AddressInfo, type Socket } from "node:net";
 
 import { expect, test } from "vitest";
 
-import { runHealthCheck } from "#agent/services/backend-probes.ts";
+import { runHealthCheck } from "#agent/services/run-health-check.ts";
 
 const CONNECT = { everyS: 2, timeoutS: 30, fall: 3, isTls: false, http: null, id: 1, isContinuous: false };
 const REFUSED = "the container refuses connections at its container_port";

@@ -4,7 +4,7 @@ import type { AddressInfo } from "node:net";
 
 import { expect, test } from "vitest";
 
-import { runHealthCheck } from "#agent/services/backend-probes.ts";
+import { runHealthCheck } from "#agent/services/run-health-check.ts";
 import { balancerOf, healthCheckOf, type HealthCheck } from "#shared/scaling-groups/health-check.ts";
 import { GroupWorld } from "#test/sim/groups/group-world.ts";
 

@@ -1,8 +1,8 @@
 import { open, rm } from "node:fs/promises";
 
-import { readBatchCount, lostWritesError } from "./journaled-writer.ts";
-import type { Database } from "./leveldb.ts";
-import { decodeRecord } from "./checksummed-record.ts";
+import { readBatchCount, lostWritesError } from "#agent/cluster/store/journaled-writer.ts";
+import type { Database } from "#agent/cluster/store/leveldb.ts";
+import { decodeRecord } from "#agent/cluster/store/checksummed-record.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
 
 const MARK_BYTES = 24;

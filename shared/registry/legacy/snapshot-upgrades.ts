@@ -1,7 +1,7 @@
 import { isSameRack } from "#shared/registry/queries/racks.ts";
 import { POLICY_DEFAULT, SETTINGS_DEFAULT } from "#shared/registry/records/cluster.ts";
-import { versionKey } from "./state.ts";
-import { TOPICS, type Topic } from "./tables.ts";
+import { versionKey } from "#shared/registry/state.ts";
+import { TOPICS, type Topic } from "#shared/registry/tables.ts";
 
 /**
  * Converts a snapshot in format 1 or 2 to a supported format; returns other values unchanged. The result is validated

@@ -1,8 +1,8 @@
-import type { Database, BatchOperation } from "./leveldb.ts";
-import { CHAIN_START, indexOf } from "./log-entry-record.ts";
-import { KEYS, prefixRange } from "./key-layout.ts";
-import { anchorStep } from "./raft-log-store.ts";
-import { hashOf, decodeRecord, encodeRecord } from "./checksummed-record.ts";
+import type { Database, BatchOperation } from "#agent/cluster/store/leveldb.ts";
+import { CHAIN_START, indexOf } from "#agent/cluster/store/log-entry-record.ts";
+import { KEYS, prefixRange } from "#agent/cluster/store/key-layout.ts";
+import { anchorStep } from "#agent/cluster/store/raft-log-store.ts";
+import { hashOf, decodeRecord, encodeRecord } from "#agent/cluster/store/checksummed-record.ts";
 
 /** Matches a format 1 entry, `INDEX TERM KIND DATA`. Format 2 has a hash before the kind, so it never matches. */
 const ENTRY_1 = /^(\d{1,16} \d{1,16}) ((?:noop|command|config) )/;
