@@ -7,7 +7,6 @@ import { databaseJobSpec, type DatabaseOrder } from "#shared/databases/plans/pla
 import { scaleSteps } from "#shared/databases/plans/provision-replica-set.ts";
 import { findLostReplicas } from "#shared/databases/plans/lost-replicas.ts";
 import { lockOf } from "#shared/databases/plans/backup-restore-reinitialize.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { jobCommand } from "#shared/jobs/job-spec.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import { ReplacementPace } from "./replacement-pace.ts";
@@ -37,9 +36,9 @@ export class ReplicaReplacementController implements Controller {
 
   run({ state, nowMs }: Pick<ControllerView, "state" | "nowMs">): void {
     const { membership, clock, log } = this.#deps;
-    for (const { set, lost } of findLostReplicas(state, clock.now())) {
+    for (const { database, lost } of findLostReplicas(state, clock.now())) {
       if (!this.#pace.hasRoom({ state, nowMs })) return;
-      const { uuid: replicaset, name = replicaset, copies: count = set.nodes.length } = set;
+      const { id: replicaset, name, replicaCount: count } = database;
       const isLocked = liveJobs(state).some(({ locks }) =>
         locks.some(({ object }) => object === lockOf(replicaset).object),
       );
@@ -47,12 +46,7 @@ export class ReplicaReplacementController implements Controller {
       const isFirst = !this.#retryAtMs.has(replicaset);
       this.#retryAtMs.set(replicaset, nowMs + PLAN_RETRY_MS);
       const uuids = Array.from({ length: count }, () => crypto.randomUUID());
-      const clusterView = { registry: state, membership };
-      const [first] = scaleSteps(
-        clusterView,
-        { set, places: nodeLocationsOf(state) },
-        { count, uuids, lost },
-      ).steps;
+      const [first] = scaleSteps({ registry: state, membership }, database, { count, uuids, lost }).steps;
       if (first?.do === "fail") {
         if (isFirst)
           log.warn(

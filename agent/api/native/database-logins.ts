@@ -2,13 +2,12 @@ import type { FastifyReply, FastifyRequest } from "fastify";
 
 import { writeContext } from "#agent/api/http/caller-context.ts";
 import { randomPassword } from "#agent/lib/random-password.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { extraLoginsAfter, loginOf, type LoginChange } from "#shared/databases/logins.ts";
 import { databaseJobSpec } from "#shared/databases/plans/plan-dispatch.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
-import { jobStarter, requireSet } from "./database-lookup.ts";
+import { jobStarter, requireDatabase } from "./database-lookup.ts";
 import { JOB_NOTE } from "./jobs.ts";
 import { defineRoutes, WRITE } from "./route-access.ts";
 import { isUriSafe, URI_LOGIN_RULE } from "#shared/databases/sharding/vshard-login.ts";
@@ -31,13 +30,19 @@ export const databaseLoginRoutes = defineRoutes("Databases", (route, deps) => {
   ) => {
     const { registry, logins } = queries;
     requireRulesLevel(registry, SINCE.databaseAccess, "changes to a database's logins");
-    const { uuid: replicaset, name = replicaset, master } = requireSet(queries, request.params.set);
-    const node = registry.nodes.get(master);
+    const {
+      id: replicaset,
+      name,
+      engine,
+      replicas,
+      lastPrimary,
+    } = requireDatabase(queries, request.params.set);
+    const node = replicas.find(({ uuid }) => uuid === lastPrimary);
     const refused = (reason: string) =>
       new AppError("change_refused", { what: `change the logins of ${name}`, reason });
     if (node?.user === undefined)
       throw refused("it has no login yet; see `muster databases change --new-password`");
-    const traits = traitsOf(nodeLocationsOf(registry).get(master)?.engine);
+    const traits = traitsOf(engine);
     if (traits?.hasFurtherLogins !== true && (change.action === "add" || change.grace_ms))
       throw refused("further logins and a grace period need Redis");
     const opened = logins.open(node);

@@ -9,6 +9,7 @@ import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
 import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import { canRead } from "#shared/databases/data-formats.ts";
+import { hostnameOfNode } from "#shared/registry/queries/databases.ts";
 
 /** How long a replica may show no progress, as while its primary finishes a snapshot for another one. */
 const STALLED_MS_MAX = 300_000;
@@ -77,7 +78,7 @@ async function awaitReady(
   stalledMsMax = STALLED_MS_MAX,
 ): Promise<string | null> {
   const { registry, clock, neighbours } = parts;
-  const replica = `replica on ${registry.state.nodes.get(node)?.hostname ?? node}`;
+  const replica = `replica on ${hostnameOfNode(registry.state, node)}`;
   const startedMs = clock.monotonicMs();
   const logged = new Set<string>();
   const check = readinessCheck(node, parts);

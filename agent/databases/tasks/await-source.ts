@@ -17,6 +17,7 @@ import { isAtOrAfter, splitPosition } from "#shared/model/replication-positions.
 import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
+import { hostnameOfNode } from "#shared/registry/queries/databases.ts";
 
 const POLL_MS = 200;
 /** How long a replica may be kept from syncing in all. Awaiting, transferring and loading a snapshot do not count. */
@@ -51,7 +52,7 @@ export async function awaitSource({ params, signal, appendLog }: HostTask, parts
     return null;
   } catch (error) {
     signal.throwIfAborted();
-    const reason = `${errorMessage(error)} (seen from ${registry.state.nodes.get(node)?.hostname ?? node})`;
+    const reason = `${errorMessage(error)} (seen from ${hostnameOfNode(registry.state, node)})`;
     throw new AppError(
       "change_refused",
       until === "final"

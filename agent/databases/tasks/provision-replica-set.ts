@@ -4,14 +4,10 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { EngineOptionsValidator, EngineReports } from "#agent/ports/database-engines.ts";
 import type { HostTask, TaskHandler } from "#agent/ports/jobs.ts";
 import { JOIN_TASK, JoinTaskParams } from "#shared/databases/plans/provisioning-tasks.ts";
-import { isJoined } from "#shared/databases/plans/task-timeouts.ts";
+import { hasNodes, isApplied, isJoined } from "#shared/databases/plans/task-timeouts.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
-import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
-import { zonesById } from "#shared/registry/queries/zones.ts";
-import type { SetCommand } from "#shared/registry/reducers/replica-set-transaction.ts";
-import { changeSetHandler, decryptLogin, encryptExtraLogins } from "./update-replica-set.ts";
-import { commitSet, type TransactionDeps } from "./replica-set-transaction.ts";
+import { changeSetHandler, decryptLogin } from "./update-replica-set.ts";
 import { waitForRegistry } from "./wait-for-registry.ts";
 import { importDriverOf } from "#agent/databases/engines/supported-engines.ts";
 import { randomPassword } from "#agent/lib/random-password.ts";
@@ -26,13 +22,23 @@ import type { EngineReport } from "#shared/model/engine-status.ts";
 import { cfgAfter } from "#shared/databases/plans/update-replica-set.ts";
 import { shardingFieldsIn } from "#shared/model/sharding.ts";
 import { isRehearsal } from "#shared/registry/queries/rehearsal.ts";
+import { baseOfChanges } from "#shared/databases/plans/legacy/staged-changes.ts";
+import { databaseOf, nodeOf, type Database } from "#shared/registry/queries/databases.ts";
+import type { SetSettings } from "#shared/registry/reducers/replica-set.ts";
+import { commitChange, type ClearPatch, type CommitDeps } from "./commit-change.ts";
 
-const DEFAULT_ZONE = "default";
 const POLL_MS = 100;
 
-interface Deps extends TransactionDeps {
+interface Deps extends CommitDeps {
   readonly engines: EngineReports & EngineOptionsValidator;
   readonly clock: Pick<Clock, "sleep" | "now">;
+}
+
+interface NewReplicas {
+  readonly database: Database | undefined;
+  readonly fresh: JoinTaskParams["nodes"];
+  readonly resetsLogins: boolean;
+  readonly signal: AbortSignal;
 }
 
 /** Creates, resizes or deletes a replica set. Logins are generated here, so that no job record holds them. */
@@ -49,95 +55,70 @@ export class ReplicaSetCreator {
   async #join(task: HostTask): Promise<unknown> {
     const { params, signal } = task;
     const spec = Value.Parse(JoinTaskParams, params);
-    const { replicaset, name, promise: durability, port, uid, nodes, tls, source } = spec;
-    const { state } = this.#deps.registry;
-    const before = state.replicaSets.get(replicaset);
-    const fresh = nodes.filter(({ uuid }) => !state.nodes.has(uuid));
+    const { replicaset, name, nodes } = spec;
+    const { registry, logins } = this.#deps;
+    const base = baseOfChanges(registry.state);
+    const database = databaseOf(base, replicaset);
+    const fresh = nodes.filter(({ uuid }) => nodeOf(base, uuid) === undefined);
     // Only a set that keeps none of its replicas can do without its logins.
-    const isKeyLost = this.#deps.logins.status().lost?.nodes.includes(before?.master ?? "") === true;
+    const isKeyLost = logins.status().lost?.nodes.includes(database?.record.master ?? "") === true;
     const resetsLogins = isKeyLost && fresh.length === nodes.length;
-    const commands = fresh.length > 0 ? await this.#registrations(spec, { resetsLogins, signal }) : [];
-    // A set whose replicas the operator manages does not get an automatic replica count.
-    const managesReplicaCount = before === undefined || before.copies !== undefined;
-    const all = {
-      uuid: replicaset,
-      promise: durability,
-      ...(managesReplicaCount && nodes.length > 0 ? { copies: nodes.length } : {}),
-      ...(before?.name === name || before === undefined ? { name } : {}),
-      ...(port === null ? {} : { port }),
-      ...(spec.private_port && { private_port: true }),
-      ...(uid === undefined ? {} : { uid }),
-      ...(tls === undefined ? {} : { tls }),
-      ...(source === undefined ? {} : { source: source.address }),
-      ...shardingFieldsIn(spec),
-    };
-    // The primary recorded in the registry keeps its role if it stays in the set.
-    const primary = nodes.some(({ uuid }) => uuid === before?.master) ? before?.master : nodes[0]?.uuid;
-    const replicas = nodes.map(({ uuid }) => ({
-      uuid,
-      master: uuid === primary,
-      off: before?.nodes.some((one) => one.uuid === uuid && one.off) ?? false,
-    }));
-    const isSame = before?.nodes.map(({ uuid }) => uuid).join() === nodes.map(({ uuid }) => uuid).join();
-    if (nodes.length === 0) {
-      if (before !== undefined) commands.push({ type: "replicaset.delete", uuid: replicaset });
-    } else if (before === undefined) commands.push({ type: "replicaset.create", ...all, nodes: replicas });
-    else if (!isSame) commands.push({ type: "replicaset.update", ...all, nodes: replicas });
-    const applied = appliedConfiguration(this.#deps.registry.state)?.replicaSets ?? [];
-    const former = applied.find(({ uuid }) => uuid === replicaset)?.nodes.map(({ uuid }) => uuid) ?? [];
-    if (former.join() !== nodes.map(({ uuid }) => uuid).join())
-      commands.push({ type: "config.apply_set", uuid: replicaset });
-    const left = new Set([...former, ...(before?.nodes.map(({ uuid }) => uuid) ?? [])]);
-    for (const { uuid } of nodes) left.delete(uuid);
-    for (const uuid of left) if (state.nodes.has(uuid)) commands.push({ type: "node.unregister", uuid });
-    await commitSet(this.#deps, task, commands);
+    const isStored =
+      database !== undefined && hasNodes(database.record, spec) && isApplied(registry.state, spec);
+    if (!isStored)
+      await commitChange(this.#deps, task, {
+        uuid: replicaset,
+        ...settingsOf(spec, database),
+        replicas: nodes.map((node) => ({
+          uuid: node.uuid,
+          ...(fresh.includes(node) && {
+            uri: `${hostInUrl(base.members.get(node.peer)?.addr ?? "")}:${node.port}`,
+          }),
+        })),
+        ...(fresh.length > 0 && (await this.#newReplicas(spec, { database, fresh, resetsLogins, signal }))),
+      });
     if (nodes.length === 0) return null;
     if (resetsLogins)
       task.appendLog(`No host has the key of the former logins, so ${name} gets a new password.`);
     // Wait until the replica set is ready, because the caller will use it next.
-    const { registry } = this.#deps;
     await waitForRegistry(registry, { topics: ["masters"], signal }, () =>
       isJoined(registry.state, { replicaset, nodes }),
     );
     return null;
   }
 
-  /** Returns commands that register the new nodes, with the logins and options of the existing ones. */
-  async #registrations(
+  /** Returns the logins of new replicas, which are those of the existing ones, and a new database's options. */
+  async #newReplicas(
     spec: JoinTaskParams,
-    { resetsLogins, signal }: { readonly resetsLogins: boolean; readonly signal: AbortSignal },
-  ): Promise<SetCommand[]> {
+    { database, fresh, resetsLogins, signal }: NewReplicas,
+  ): Promise<Pick<ClearPatch, "options" | "logins">> {
     const { replicaset, name, nodes } = spec;
     const { registry, logins } = this.#deps;
-    const { state } = registry;
-    const zone = await this.#ensureZone(signal);
-    const [staying] = nodes.flatMap(({ uuid }) => state.nodes.get(uuid) ?? []);
-    const model = staying ?? state.nodes.get(state.replicaSets.get(replicaset)?.master ?? "");
+    const base = baseOfChanges(registry.state);
+    const [model = nodeOf(base, database?.record.master ?? "")] = nodes.flatMap(
+      ({ uuid }) => nodeOf(base, uuid) ?? [],
+    );
     const first = model === undefined || resetsLogins ? undefined : logins.open(model);
     const given = spec.user && decryptLogin(logins, nodes[0]?.uuid ?? "", spec.user);
     const user = first === undefined ? (given ?? `${name}:${randomPassword()}`) : first.user;
-    const repl_user = first === undefined ? `${REPLICATION_USER}:${randomPassword()}` : first.replUser;
+    const replUser = first === undefined ? `${REPLICATION_USER}:${randomPassword()}` : first.replUser;
     const inherited = first?.extraLogins === undefined ? null : extraLoginsOf(first);
-    const address = spec.source?.address ?? state.replicaSets.get(replicaset)?.source;
+    const address = spec.source?.address ?? database?.source ?? null;
     const login = loginOf(spec.source?.login && decryptLogin(logins, replicaset, spec.source.login));
-    const source = address === undefined ? null : { address, login: login ?? inherited?.source ?? null };
-    if (source !== null && isRehearsal(state)) refuse(source, "this cluster is a rehearsal");
+    const source = address === null ? null : { address, login: login ?? inherited?.source ?? null };
+    if (source !== null && isRehearsal(base)) refuse(source, "this cluster is a rehearsal");
     const cfg = model?.cfg ?? (await this.#initialOptions(spec, source, signal));
-    if (source !== null) await this.#checkSource(source, spec, cfg, signal);
+    if (source !== null) await this.#checkSource(source, spec, cfg, { fresh, signal });
     const extra = login === null ? inherited : { ...NO_EXTRA_LOGINS, source: login };
-    const commands = nodes
-      .filter(({ uuid }) => !state.nodes.has(uuid))
-      .map(async ({ uuid, peer, port }): Promise<SetCommand> => ({
-        type: "node.register",
-        uuid,
-        zone_id: zone,
-        uri: `${hostInUrl(state.members.get(peer)?.addr ?? "")}:${port}`,
-        cfg,
-        ...(user === undefined ? {} : { user }),
-        ...(repl_user === undefined ? {} : { repl_user }),
-        ...(extra !== null && (await encryptExtraLogins(logins, uuid, extra, signal))),
-      }));
-    return Promise.all(commands);
+    const shared = {
+      ...(user !== undefined && { user }),
+      ...(replUser !== undefined && { replUser }),
+      ...(extra !== null && { extraLogins: JSON.stringify(extra) }),
+    };
+    return {
+      ...(database === undefined && { options: cfg }),
+      logins: fresh.map(({ uuid }) => ({ uuid, ...shared })),
+    };
   }
 
   /** Returns a new set's engine options. Rejects with `cfg_error` if a replica would refuse the operator's. */
@@ -176,14 +157,14 @@ export class ReplicaSetCreator {
     source: Source,
     { nodes, engine }: JoinTaskParams,
     cfg: Readonly<Record<string, unknown>>,
-    signal: AbortSignal,
+    { fresh, signal }: Pick<NewReplicas, "fresh" | "signal">,
   ): Promise<void> {
     const { registry, engines } = this.#deps;
     const { probeSource } = importDriverOf(engine);
     const facts = await probeSource(source).catch((error: unknown) => refuse(source, errorMessage(error)));
     for (const node of nodes) {
       let reason: string | null = null;
-      if (registry.state.nodes.has(node.uuid)) {
+      if (!fresh.includes(node)) {
         const report = (await engines.of(node.peer).catch(() => [])).find(
           ({ uuid }) => uuid === node.uuid,
         )?.report;
@@ -207,19 +188,26 @@ export class ReplicaSetCreator {
       if (report) return report;
     }
   }
+}
 
-  async #ensureZone(signal: AbortSignal): Promise<number> {
-    const { registry } = this.#deps;
-    if (registry.state.zones.size === 0) {
-      const { result } = await registry.submit(
-        { type: "zone.create", name: DEFAULT_ZONE },
-        { by: "agent", signal },
-      );
-      // Another database's job may have created the zone meanwhile.
-      if (!result.ok && result.refusal.kind !== "zone_exists") throw AppError.of(result.refusal);
-    }
-    return zonesById(registry.state)[0]?.id ?? 0;
-  }
+/** Returns the settings of a new database, or the replica count of one that is scaled. */
+function settingsOf(spec: JoinTaskParams, database: Database | undefined): SetSettings {
+  const { name, promise: durability, port, uid, nodes, tls, source } = spec;
+  const count = nodes.length > 0 && { copies: nodes.length };
+  // A set whose replicas the operator manages does not get an automatic replica count.
+  if (database !== undefined)
+    return { ...(database.isManaged && database.replicaCount !== nodes.length && count) };
+  return {
+    name,
+    promise: durability,
+    ...count,
+    ...(port === null ? {} : { port }),
+    ...(spec.private_port && { private_port: true }),
+    ...(uid === undefined ? {} : { uid }),
+    ...(tls === undefined ? {} : { tls }),
+    ...(source === undefined ? {} : { source: source.address }),
+    ...shardingFieldsIn(spec),
+  };
 }
 
 function refuse({ address }: Source, reason: string): never {

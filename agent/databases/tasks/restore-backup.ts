@@ -38,6 +38,7 @@ import { errorMessage } from "#shared/lib/error-message.ts";
 import type { DumpTransfer } from "#agent/databases/backups/dump-transfer.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import { DATABASE_BACKUPS } from "#agent/databases/backups/peer-transfer.ts";
+import { hostnameOfNode } from "#shared/registry/queries/databases.ts";
 
 const POLL_INTERVAL_MS = 500;
 const VERIFY_DIRECTORY = "open";
@@ -166,7 +167,7 @@ async function stageBackup(task: HostTask, replicaset: string, parts: Parts): Pr
 /** Rejects unless every responding replica can read the restored data. */
 async function requireReadable(format: EngineRelease | null, parts: Parts): Promise<void> {
   const { uuid, kind, registry, neighbours, report, installed } = parts;
-  const hostOf = (node: string): string => registry.state.nodes.get(node)?.hostname ?? node;
+  const hostOf = (node: string): string => hostnameOfNode(registry.state, node);
   const check = (
     subject: string,
     written: EngineRelease | null,

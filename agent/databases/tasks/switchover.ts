@@ -13,6 +13,7 @@ import type { EngineReport } from "#shared/model/engine-status.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import { waitForRegistry } from "./wait-for-registry.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
+import { hostnameOfNode } from "#shared/registry/queries/databases.ts";
 
 interface Parts {
   readonly registry: Pick<Registry, "state" | "submit" | "watch">;
@@ -39,7 +40,7 @@ export async function switchOver(
 ): Promise<{ readonly host: string }> {
   const { registry } = parts;
   const primary = (): Primary | undefined => registry.state.masters.get(replicaset);
-  const nameOf = (uuid: string): string => registry.state.nodes.get(uuid)?.hostname ?? uuid;
+  const nameOf = (uuid: string): string => hostnameOfNode(registry.state, uuid);
   const refused = (reason: string): AppError =>
     new AppError("change_refused", { what: "switch over", reason });
   let next: string | null = null;
@@ -107,7 +108,7 @@ async function findCandidate(
     if (clock.monotonicMs() < deadlineMs) continue;
     const reasons = choices.map(
       ({ node: uuid, obstacle }) =>
-        `the replica on ${registry.state.nodes.get(uuid)?.hostname ?? uuid} ${obstacle?.reason}`,
+        `the replica on ${hostnameOfNode(registry.state, uuid)} ${obstacle?.reason}`,
     );
     throw new Error(reasons.join("; "));
   }

@@ -13,6 +13,7 @@ import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import { awaitOthers, readinessCheck, requireReady, type ReadinessParts } from "./await-ready.ts";
 import type { Reinitializer } from "#agent/databases/data/replica-reinitializer.ts";
 import { awaitReport, switchOver } from "./switchover.ts";
+import { hostnameOfNode } from "#shared/registry/queries/databases.ts";
 
 interface Parts extends ReadinessParts {
   readonly registry: Pick<Registry, "state" | "submit" | "watch">;
@@ -55,7 +56,7 @@ async function upgradeReplica(
 ): Promise<{ readonly restarted: boolean; readonly version: string | null }> {
   const { signal, appendLog } = task;
   const { registry, report, reinitializer, installed } = parts;
-  const host = registry.state.nodes.get(node)?.hostname ?? node;
+  const host = hostnameOfNode(registry.state, node);
   const before = await report();
   const version = await installed();
   const isNewest = before !== null && (version === null || before.version === version);

@@ -1,7 +1,7 @@
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import type { ConfigVersion } from "#shared/registry/records/database-config.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
-import { portOf } from "#shared/databases/plans/port-allocation.ts";
+import { portOfNode } from "#shared/registry/queries/database-claims.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 
 // In `safe` mode a write is acknowledged once a quorum of the set has it. Any group that omits fewer than a quorum of
@@ -58,5 +58,7 @@ export function intersectsEveryQuorum(responses: number, size: number, quorum: n
 /** Whether the port of a Redis replica set waits for replicas. A port that is also a node's own port is not proxied. */
 export function confirmsAtPort({ nodes }: ConfigVersion, set: ReplicaSet): boolean {
   if (set.promise !== "safe" || set.port === undefined) return false;
-  return set.nodes.filter(({ off }) => !off).length > 1 && !nodes.some((node) => portOf(node) === set.port);
+  return (
+    set.nodes.filter(({ off }) => !off).length > 1 && !nodes.some((node) => portOfNode(node) === set.port)
+  );
 }

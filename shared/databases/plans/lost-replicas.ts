@@ -1,12 +1,14 @@
 import type { EpochMs } from "#shared/lib/time.ts";
-import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
+import { appliedContent } from "#shared/registry/queries/database-config.ts";
 import { COPY_AFTER_MS_DEFAULT } from "#shared/registry/records/cluster.ts";
-import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
+import type { Database } from "#shared/registry/queries/databases.ts";
+import { isManaged } from "#shared/registry/queries/managed-replica-sets.ts";
+import { databaseToChange } from "./legacy/staged-changes.ts";
 
 interface LostReplicas {
-  readonly set: ReplicaSet;
+  readonly database: Database;
   /** Uuids of the replica set's nodes whose hosts failed long ago or left. */
   readonly lost: readonly string[];
 }
@@ -16,21 +18,19 @@ interface LostReplicas {
  * where an operator must decide which node has the newest data.
  */
 export function findLostReplicas(state: Readonly<RegistryState>, now: EpochMs): readonly LostReplicas[] {
-  const managedSets = [...state.replicaSets.values()].filter(
-    ({ copies: replicas }) => replicas !== undefined,
-  );
+  const managedSets = appliedContent(state).replicaSets.filter(isManaged);
   if (managedSets.length === 0) return [];
   const afterMs = state.cluster?.settings.copyAfterMs ?? COPY_AFTER_MS_DEFAULT;
   const locations = nodeLocationsOf(state);
-  const applied = new Set(appliedConfiguration(state)?.replicaSets.map(({ uuid }) => uuid));
   const isLost = (node: string): boolean => {
     const member = state.members.get(locations.get(node)?.peer ?? "");
     return member === undefined || (member.failedAt !== null && now - member.failedAt >= afterMs);
   };
-  return managedSets.flatMap((set) => {
-    const lost = set.nodes.flatMap(({ uuid }) => (isLost(uuid) ? [uuid] : []));
-    const primary = state.masters.get(set.uuid)?.node ?? null;
+  return managedSets.flatMap(({ uuid: id, nodes }) => {
+    const database = nodes.some(({ uuid }) => isLost(uuid)) ? databaseToChange(state, id) : undefined;
+    const lost = database?.replicas.map(({ uuid }) => uuid).filter(isLost) ?? [];
+    const primary = state.masters.get(id)?.node ?? null;
     const hasPrimary = primary !== null && !lost.includes(primary);
-    return lost.length > 0 && hasPrimary && applied.has(set.uuid) ? [{ set, lost }] : [];
+    return database !== undefined && lost.length > 0 && hasPrimary ? [{ database, lost }] : [];
   });
 }

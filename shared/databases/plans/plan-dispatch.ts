@@ -12,7 +12,6 @@ import {
   refused,
   scaleSteps,
   SetSpec,
-  type PlacedSet,
   type Plan,
 } from "./provision-replica-set.ts";
 import { lockOf, restoreStep, RestoreSpec } from "./backup-restore-reinitialize.ts";
@@ -20,6 +19,8 @@ import { NewReplicas, restoreLostSteps } from "./restore-lost-database.ts";
 import { hasNoHost, nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { switchoverSteps, SwitchoverRequest } from "./switchover.ts";
 import { upgradeSteps, UpgradeSpec } from "./upgrade-engine.ts";
+import { databaseOf, type Database } from "#shared/registry/queries/databases.ts";
+import { databaseToChange, planOnBase } from "./legacy/staged-changes.ts";
 
 /** Schemas of the orders (job steps that the leader plans) that act on a whole replica set, by name. */
 export const DATABASE_ORDERS = {
@@ -87,42 +88,40 @@ export function databaseSteps(view: ClusterView, order: DatabaseOrder): Plan {
     return createDatabaseSteps(view, order.set, restore);
   }
   const { registry } = view;
-  const set = registry.replicaSets.get(order.replicaset);
-  if (set === undefined)
+  const database = databaseOf(registry, order.replicaset);
+  if (database === undefined)
     return failedPlan({ kind: "replicaset_not_found", facts: { replicaset: order.replicaset } });
-  const placed = { set, places: nodeLocationsOf(registry) };
-  if (set.source !== undefined && order.what === "switch_database")
-    return refused(
-      `switch over the database ${set.name ?? set.uuid}`,
-      "it has no primary before its cut-over",
-    );
+  const changing = (plan: (base: Database) => Plan): Plan => planOnBase(registry, database, plan);
   switch (order.what) {
     case "scale_database":
-      return scaleSteps(view, placed, order);
+      return changing((base) => scaleSteps(view, base, order));
     case "change_database": {
       const { what: _what, ...change } = order;
-      return changeSteps(view, placed, change);
+      return changing((base) => changeSteps(view, base, change));
     }
     case "switch_database":
-      return switchoverSteps(view, placed, order);
+      return database.source === null
+        ? switchoverSteps(view, database, order)
+        : refused(`switch over the database ${database.name}`, "it has no primary before its cut-over");
     case "upgrade_database":
-      return upgradeSteps(view, placed, order);
-    case "restore_database":
-      return order.replicas !== undefined && hasNoHost(set, placed.places)
-        ? restoreLostSteps(view, placed, order, order.replicas)
-        : restoreSteps(view, placed, order);
+      return upgradeSteps(view, database, order);
+    case "restore_database": {
+      const { replicas } = order;
+      return replicas !== undefined && hasNoHost(database.record, nodeLocationsOf(registry))
+        ? changing((base) => restoreLostSteps(view, base, order, replicas))
+        : restoreSteps(view, database, order);
+    }
     case "delete_database":
-      return deleteDatabaseSteps(view, placed);
+      return deleteDatabaseSteps(view, databaseToChange(registry, database.id) ?? database);
   }
 }
 
 function restoreSteps(
   { registry }: ClusterView,
-  { set, places }: PlacedSet,
+  { lastPrimary: node }: Database,
   { backup, from, dump, authenticated }: Static<typeof RestoreSpec>,
 ): Plan {
-  const node = registry.masters.get(set.uuid)?.node ?? set.master;
-  const location = places.get(node);
+  const location = nodeLocationsOf(registry).get(node);
   const steps =
     location === undefined
       ? []

@@ -1,8 +1,8 @@
 import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.ts";
-import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 import { HOST_TASK, JOIN_TASK, unfinishedTasks, type JoinTaskParams } from "./provisioning-tasks.ts";
+import { claimedPorts } from "#shared/registry/queries/database-claims.ts";
 
 /**
  * Port ranges for replica sets (as in Redis Enterprise) and for their nodes. They are separate because the proxy binds
@@ -12,10 +12,7 @@ export const SET_PORTS = { first: 10_000, last: 19_999 };
 export const NODE_PORTS = { first: 20_000, last: 29_999 };
 
 export function usedPorts(registry: Readonly<RegistryState>): ReadonlySet<number> {
-  const used = new Set<number>();
-  for (const node of registry.nodes.values()) used.add(portOf(node));
-  for (const { port, readPort } of registry.replicaSets.values())
-    for (const one of [port, readPort]) if (one !== undefined) used.add(one);
+  const used = claimedPorts(registry);
   // Include the ports of databases that are still being created.
   for (const { params } of unfinishedTasks(registry, [HOST_TASK, JOIN_TASK])) {
     // Between its start and its registration, a replica's port is only in the task that forms the set.
@@ -45,8 +42,4 @@ export function portFor(view: ClusterView, range: PortRange): number | null {
 
 export function* freePorts(used: ReadonlySet<number>, { first, last }: PortRange): Generator<number> {
   for (let port = first; port <= last; port += 1) if (!used.has(port)) yield port;
-}
-
-export function portOf({ uri }: Pick<RegisteredNode, "uri">): number {
-  return Number(uri.slice(uri.lastIndexOf(":") + 1));
 }

@@ -9,10 +9,8 @@ import { REPLICA_SET_NODES_MAX } from "#shared/registry/limits.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
-import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { databaseSpec } from "#shared/databases/database-spec.ts";
-import { hasNoHost, type NodeLocation } from "#shared/databases/ha/set-replicas.ts";
+import { nodeLocationsOf, type NodeLocation } from "#shared/databases/ha/set-replicas.ts";
 import { majorityOf } from "#shared/databases/ha/write-quorum.ts";
 import { optionsThatVoidSafe } from "#shared/model/durability-options.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
@@ -25,10 +23,12 @@ import {
   JoinTaskParams,
   type HostedDatabase,
 } from "./provisioning-tasks.ts";
-import { NODE_PORTS, portFor, portOf, SET_PORTS, usedPorts } from "./port-allocation.ts";
+import { NODE_PORTS, portFor, SET_PORTS, usedPorts } from "./port-allocation.ts";
 import { byFewestPrimaries, hostsFor, replicaNameOn } from "./replica-placement.ts";
 import { COPY_MS_MAX } from "./backup-restore-reinitialize.ts";
 import { oldestFirst } from "./engine-versions.ts";
+import { portOfNode } from "#shared/registry/queries/database-claims.ts";
+import type { Database, Replica } from "#shared/registry/queries/databases.ts";
 
 // Plans the creation, scaling and deletion of a named replica set.
 
@@ -110,15 +110,20 @@ export function createDatabaseSteps(
   };
 }
 
-export interface PlacedSet {
-  readonly set: ReplicaSet;
-  readonly places: ReadonlyMap<string, NodeLocation>;
+export interface PlacedReplica extends Replica {
+  /** Undefined if no host has the replica. */
+  readonly place: NodeLocation | undefined;
+}
+
+export function placedReplicasOf({ registry }: ClusterView, { replicas }: Database): PlacedReplica[] {
+  const places = nodeLocationsOf(registry);
+  return replicas.map((replica) => ({ ...replica, place: places.get(replica.uuid) }));
 }
 
 /** Plans scaling to `count` replicas. The primary stays; those that are lost, out of service or not ready go first. */
 export function scaleSteps(
   view: ClusterView,
-  { set, places }: PlacedSet,
+  database: Database,
   {
     count,
     uuids,
@@ -126,19 +131,13 @@ export function scaleSteps(
   }: { readonly count: number; readonly uuids: readonly string[]; readonly lost?: readonly string[] },
 ): Plan {
   const { registry } = view;
-  const { uuid: replicaset } = set;
-  const durability = set.promise ?? ("fast" as const);
-  const nodes = set.nodes.flatMap(({ uuid }) => {
-    const node = registry.nodes.get(uuid);
-    return node === undefined ? [] : [{ uuid, node, place: places.get(uuid) }];
-  });
-  const [first] = nodes;
-  const name = set.name ?? first?.node.name ?? replicaset;
+  const { id: replicaset, durability, memory, port, lastPrimary: primary } = database;
+  const nodes = placedReplicasOf(view, database);
+  const name = database.record.name ?? nodes[0]?.name ?? replicaset;
   const engine = nodes.flatMap(({ place }) => place?.engine ?? [])[0];
   const what = `scale the database ${name}`;
   if (engine === undefined) return refused(what, "no host runs the database");
-  const primary = registry.masters.get(replicaset)?.node ?? set.master;
-  const rankOf = ({ uuid, place }: (typeof nodes)[number]): number => {
+  const rankOf = ({ uuid, place }: PlacedReplica): number => {
     if (uuid === primary) return 0;
     const host = registry.members.get(place?.peer ?? "");
     if (host === undefined || whyUnschedulable(view, host) !== null) return 3;
@@ -149,12 +148,11 @@ export function scaleSteps(
     .toSorted((a, b) => rankOf(a) - rankOf(b))
     .slice(0, count);
   const gone = nodes.filter((one) => !retained.includes(one));
-  const ports = new Set(nodes.map(({ node }) => portOf(node)));
+  const ports = new Set(nodes.map(portOfNode));
   const [same = 0] = ports;
   const own = ports.size === 1 ? same : portFor(view, NODE_PORTS);
   if (own === null) return refused(what, "no port is free");
-  const { memory } = databaseSpec(registry, replicaset, places);
-  const spec = { replicaset, name, engine, promise: durability, memory, port: set.port ?? null };
+  const spec = { replicaset, name, engine, promise: durability, memory, port };
   const found = hostsFor(view, {
     ...spec,
     count: count - retained.length,
@@ -170,7 +168,7 @@ export function scaleSteps(
     steps: [
       ...(added.length === 0 ? [] : [hostStep(registry, { name, engine }, added)]),
       joinStep({ ...spec, nodes: [...stay, ...added] }, at.peer),
-      ...(set.source === undefined || added.length === 0 ? [] : [sourceStep(added, "synced")]),
+      ...(database.source === null || added.length === 0 ? [] : [sourceStep(added, "synced")]),
       ...(left.length === 0
         ? []
         : [dropStep(left.map(({ uuid, place }) => ({ uuid, peer: place?.peer ?? "" })))]),
@@ -179,28 +177,28 @@ export function scaleSteps(
     log: [
       ...found.hosts.map((host) => `adding a replica of ${name} on ${host.name}`),
       ...found.warnings,
-      ...gone.map(({ node }) => `removing the replica of ${name} from ${node.hostname}`),
+      ...gone.map(({ hostname }) => `removing the replica of ${name} from ${hostname}`),
     ],
   };
 }
 
-export function deleteDatabaseSteps(view: ClusterView, { set, places }: PlacedSet): Plan {
-  const nodes = set.nodes.flatMap(({ uuid }) => {
-    const place = places.get(uuid);
-    return place === undefined || liveReportOf(view, place.peer) === null ? [] : [{ uuid, ...place }];
-  });
+export function deleteDatabaseSteps(view: ClusterView, database: Database): Plan {
+  const { id: replicaset, name } = database;
+  const replicas = placedReplicasOf(view, database);
+  const nodes = replicas.flatMap(({ uuid, place }) =>
+    place === undefined || liveReportOf(view, place.peer) === null ? [] : [{ uuid, ...place }],
+  );
   // Any host can unregister a set that has no replica left, whatever its engine was.
-  const [first] = hasNoHost(set, places)
+  const [first] = replicas.every(({ place }) => place === undefined)
     ? [...view.registry.members.keys()]
         .filter((peer) => liveReportOf(view, peer) !== null)
         .map((peer) => ({ peer, engine: DEFAULT_ENGINE }))
     : nodes;
-  const name = set.name ?? set.uuid;
   if (first === undefined)
     return refused(`delete the database ${name}`, "none of the database's hosts is responding");
-  const of = { replicaset: set.uuid, name, engine: first.engine, promise: "fast" } as const;
+  const of = { replicaset, name, engine: first.engine, promise: "fast" } as const;
   const none = { ...of, memory: null, port: null, nodes: [] };
-  const keeps = hasFinalBackupFailed(view.registry, set);
+  const keeps = hasFinalBackupFailed(view.registry, replicaset);
   return {
     steps: [
       joinStep(none, first.peer),
@@ -214,7 +212,7 @@ export function deleteDatabaseSteps(view: ClusterView, { set, places }: PlacedSe
  * Detects a failed final backup, after which the Redis Enterprise API still deletes the database. That step is lenient,
  * and its result is `[null]` on failure.
  */
-function hasFinalBackupFailed(registry: Readonly<RegistryState>, { uuid }: ReplicaSet): boolean {
+function hasFinalBackupFailed(registry: Readonly<RegistryState>, uuid: string): boolean {
   return liveJobs(registry)
     .flatMap(({ ops }) => ops)
     .some(

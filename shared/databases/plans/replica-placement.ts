@@ -10,9 +10,9 @@ import { parseMemorySize } from "#shared/model/memory-size.ts";
 import { ENGINE_LOGIC } from "#shared/databases/engines/engine-logic.ts";
 import { compareRanks } from "#shared/databases/ha/replica-set-view.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
-import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
 import { versionCheck } from "./engine-versions.ts";
 import { HOST_TASK, JOIN_TASK, unfinishedTasks, type JoinTaskParams } from "./provisioning-tasks.ts";
+import { databaseOf, databaseOfReplica, databases, nodeOf } from "#shared/registry/queries/databases.ts";
 
 /** Memory needed relative to data size, allowing for copies made while the engine forks or writes. */
 const MEMORY_FACTOR = 1.5;
@@ -77,7 +77,10 @@ function whyHostIneligible(
     return `does not have ${engine} (install ${ENGINES[engine].package})`;
   const namesake = host.engines?.find((one) => one.name === name);
   // The replica of a renamed database keeps its former name on its host, which must not block that name.
-  if (namesake !== undefined && (setOfNode(view.registry, namesake.uuid)?.name ?? name) === name)
+  if (
+    namesake !== undefined &&
+    (databaseOfReplica(view.registry, namesake.uuid)?.record.name ?? name) === name
+  )
     return `already has a database named ${name}`;
   const shortage = memory === null ? null : memoryShortage(view, host.peer, memory);
   return shortage === null ? null : `has too little memory: ${shortage}`;
@@ -114,12 +117,14 @@ export function bufferWarning(
 function whyOverbooked(view: ClusterView, peer: MemberId, more: number): string | null {
   const { registry } = view;
   const limits = (registry.members.get(peer)?.engines ?? []).map(({ uuid, engine }) => {
-    const node = registry.nodes.get(uuid);
+    const node = nodeOf(registry, uuid);
     return node === undefined ? 0 : (memoryOf(node.cfg, engine) ?? 0);
   });
   const pending = unfinishedTasks(registry, [JOIN_TASK]).map(({ params }) => {
     const { memory, nodes } = params as JoinTaskParams;
-    return nodes.some((node) => node.peer === peer && !registry.nodes.has(node.uuid)) ? (memory ?? 0) : 0;
+    return nodes.some((node) => node.peer === peer && nodeOf(registry, node.uuid) === undefined)
+      ? (memory ?? 0)
+      : 0;
   });
   const reserved = [...limits, ...pending].reduce((sum, bytes) => sum + bytes, 0);
   const total = liveReportOf(view, peer)?.facts.static.memory_total ?? Infinity;
@@ -148,11 +153,9 @@ export function byFewestPrimaries(
   hosts: readonly Member[],
 ): readonly Member[] {
   const locations = nodeLocationsOf(registry);
-  const existing = [...registry.replicaSets.values()].map(
-    ({ uuid, master }) => locations.get(registry.masters.get(uuid)?.node ?? master)?.peer,
-  );
+  const existing = databases(registry).map(({ lastPrimary }) => locations.get(lastPrimary)?.peer);
   const pending = unfinishedTasks(registry, [JOIN_TASK])
-    .filter(({ params }) => !registry.replicaSets.has(String(params["replicaset"])))
+    .filter(({ params }) => databaseOf(registry, String(params["replicaset"]))?.isApplied !== true)
     .map(({ peer }) => peer);
   const countOf = ({ peer }: Member): number =>
     [...existing, ...pending].filter((one) => one === peer).length;

@@ -1,15 +1,15 @@
 import { Type, type Static } from "typebox";
 
-import { engineOfCfg } from "#shared/databases/database-spec.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { EngineKind } from "#shared/model/engine-kinds.ts";
 import { REPLICA_SET_NODES_MAX } from "#shared/registry/limits.ts";
 import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { restoreStep, type RestoreSpec } from "./backup-restore-reinitialize.ts";
 import { oldestFirst } from "./engine-versions.ts";
-import { portOf } from "./port-allocation.ts";
-import { hostStep, joinStep, refused, type PlacedSet, type Plan } from "./provision-replica-set.ts";
+import { hostStep, joinStep, refused, type Plan } from "./provision-replica-set.ts";
 import { byFewestPrimaries, hostsFor, memoryOf } from "./replica-placement.ts";
+import { portOfNode } from "#shared/registry/queries/database-claims.ts";
+import { engineOfOptions, type Database } from "#shared/registry/queries/databases.ts";
 
 /** The replicas to create for a set that has none left. Only a replica's host records its engine. */
 export const NewReplicas = Type.Object({
@@ -23,16 +23,16 @@ export const NewReplicas = Type.Object({
  */
 export function restoreLostSteps(
   view: ClusterView,
-  { set }: PlacedSet,
+  { record: set, replicas, lastPrimary }: Database,
   { backup, from, dump, authenticated }: Static<typeof RestoreSpec>,
   { engine, uuids }: Static<typeof NewReplicas>,
 ): Plan {
   const { registry } = view;
-  const former = registry.nodes.get(set.master);
+  const former = replicas.find(({ uuid }) => uuid === lastPrimary);
   const what = `restore ${backup}`;
   if (former === undefined) return refused(what, "the database's nodes are not registered");
   if (set.source !== undefined) return refused(what, `the database follows ${set.source}`);
-  const other = engineOfCfg(former.cfg) ?? engine;
+  const other = engineOfOptions(former.cfg) ?? engine;
   if (other !== engine) return refused(what, `it is from ${engine}, but this database runs ${other}`);
   const { uuid: replicaset, name = former.name, promise: durability = "fast" as const, port = null } = set;
   const spec = { replicaset, name, engine, promise: durability, port, memory: memoryOf(former.cfg, engine) };
@@ -45,7 +45,7 @@ export function restoreLostSteps(
     (a, b) => Number(b.peer === from) - Number(a.peer === from),
   );
   const hosts = oldestFirst(view, engine, preferred);
-  const nodes = hosts.map(({ peer }, i) => ({ uuid: uuids[i] ?? "", peer, port: portOf(former) }));
+  const nodes = hosts.map(({ peer }, i) => ({ uuid: uuids[i] ?? "", peer, port: portOfNode(former) }));
   const { uuid: node = "", peer = "" } = nodes[0] ?? {};
   const shortage = `Only ${hosts.length} of its ${uuids.length} replicas fit. Add hosts, then run \`muster databases scale ${name} ${uuids.length}\`.`;
   return {

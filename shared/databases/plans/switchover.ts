@@ -3,10 +3,11 @@ import { Type, type Static } from "typebox";
 import { liveReportOf, whyUnschedulable, type ClusterView } from "#shared/instances/cluster-view.ts";
 import { REPLICA_SET_NODES_MAX } from "#shared/registry/limits.ts";
 import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
-import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import { rank, whyExcluded } from "#shared/databases/ha/promotion-candidates.ts";
-import { refused, type PlacedSet, type Plan } from "./provision-replica-set.ts";
-import { appliedSetReplicas, priorityOf, type NodeLocation } from "#shared/databases/ha/set-replicas.ts";
+import { placedReplicasOf, refused, type PlacedReplica, type Plan } from "./provision-replica-set.ts";
+import { appliedSetReplicas, priorityOf } from "#shared/databases/ha/set-replicas.ts";
+import type { Database } from "#shared/registry/queries/databases.ts";
+import { promotionCommands, publicationWarnings, publishesDraft } from "./legacy/staged-changes.ts";
 
 // Plans a switchover: a requested change of primary, as opposed to a failover.
 
@@ -33,44 +34,26 @@ export const SwitchoverRequest = Type.Object({
 /** Switchover timeout, which covers the target catching up. */
 const SWITCH_MS_MAX = 120_000;
 
-interface PlacedReplica {
-  readonly uuid: string;
-  readonly off: boolean;
-  readonly node: RegisteredNode;
-  readonly place: NodeLocation | undefined;
-}
-
-export function placedReplicasOf(
-  { registry }: ClusterView,
-  { set, places }: PlacedSet,
-): readonly PlacedReplica[] {
-  return set.nodes.flatMap(({ uuid, off }) => {
-    const node = registry.nodes.get(uuid);
-    return node === undefined ? [] : [{ uuid, off, node, place: places.get(uuid) }];
-  });
-}
-
 export function switchoverSteps(
   view: ClusterView,
-  placed: PlacedSet,
+  database: Database,
   { to, force }: Static<typeof SwitchoverRequest>,
 ): Plan {
-  const { set } = placed;
-  const name = set.name ?? set.uuid;
+  const { id, name } = database;
   const what = `switch over ${name}`;
-  const replicas = placedReplicasOf(view, placed);
-  const writer = view.registry.masters.get(set.uuid)?.node ?? null;
+  const replicas = placedReplicasOf(view, database);
+  const writer = view.registry.masters.get(id)?.node ?? null;
   const primary = replicas.find(({ uuid }) => uuid === writer);
-  const host = primary?.node.hostname ?? "";
+  const host = primary?.hostname ?? "";
   const named = to === undefined ? null : replicas.filter((replica) => matchesName(replica, to));
   if (named?.length === 0)
     return refused(
       what,
-      `${to} has no replica; choose one of ${replicas.map(({ node }) => node.hostname).join(", ")}`,
+      `${to} has no replica; choose one of ${replicas.map(({ hostname }) => hostname).join(", ")}`,
     );
   if (primary === undefined) {
     const [chosen] = named ?? [];
-    if (chosen !== undefined && force === true) return forcedPromotionSteps(view, set.uuid, chosen);
+    if (chosen !== undefined && force === true) return forcedPromotionSteps(view, database, chosen);
     return refused(
       what,
       `the database has no primary; to promote a replica and lose any writes it lacks, run \`muster databases switchover ${name} --to HOST --force\``,
@@ -87,20 +70,20 @@ export function switchoverSteps(
   if (eligible.length === 0)
     return refused(
       what,
-      candidates.map(({ replica, reason }) => `the replica on ${replica.node.hostname} ${reason}`).join("; "),
+      candidates.map(({ replica, reason }) => `the replica on ${replica.hostname} ${reason}`).join("; "),
     );
   const peer = primary.place?.peer ?? "";
   if (liveReportOf(view, peer) === null)
     return refused(what, `the primary's host ${host} is not responding; ${failoverHint(view)}`);
   // Rank the switchover candidates. The primary's agent reranks by status reports; older ones keep this order.
-  const applied = appliedSetReplicas(view.registry, set.uuid);
+  const applied = appliedSetReplicas(view.registry, id);
   const order = rank(
     applied.replicas.map((replica) => ({ ...replica, report: null })),
     applied,
     primary.uuid,
   ).map(({ node }) => node);
   const best = eligible.map(({ uuid }) => uuid).toSorted((a, b) => order.indexOf(a) - order.indexOf(b));
-  return { steps: [switchoverStep(peer, { replicaset: set.uuid, node: primary.uuid, to: best })], log: [] };
+  return { steps: [switchoverStep(peer, { replicaset: id, node: primary.uuid, to: best })], log: [] };
 }
 
 export function switchoverStep(peer: string, params: SwitchoverParams): Plan["steps"][number] {
@@ -125,16 +108,15 @@ export function isPromotable(view: ClusterView, replica: PlacedReplica): boolean
 /** Plans the promotion of an operator-chosen replica. The leader grants it once no other node can write. */
 function forcedPromotionSteps(
   view: ClusterView,
-  replicaset: string,
-  { uuid, node, place }: PlacedReplica,
+  database: Database,
+  { uuid, hostname: host, place }: PlacedReplica,
 ): Plan {
-  const { hostname: host } = node;
   if (liveReportOf(view, place?.peer ?? "") === null)
     return refused(`promote the replica on ${host}`, "the host is not responding");
-  const commands = [
-    { type: "replicaset.set_master", uuid: replicaset, node: uuid } as const,
-    { type: "config.apply_set", uuid: replicaset } as const,
-  ];
+  const { id: replicaset } = database;
+  const commands = publishesDraft(view.registry)
+    ? promotionCommands(replicaset, uuid)
+    : [{ type: "database.promote", uuid: replicaset, node: uuid } as const];
   const condition = { topic: "masters", id: replicaset, is: { field: "node", in: [uuid] } };
   return {
     steps: [
@@ -142,19 +124,22 @@ function forcedPromotionSteps(
       { do: "until", conditions: [condition], timeout_ms: SWITCH_MS_MAX },
       { do: "answer", result: { host } },
     ],
-    log: [`promoting the replica on ${host} with its current data`],
+    log: [
+      `promoting the replica on ${host} with its current data`,
+      ...publicationWarnings(view.registry, database),
+    ],
   };
 }
 
 /** Returns why a replica cannot be promoted, phrased to follow its name, or null if it can. */
-function whyNotPromotable(view: ClusterView, { off, node, place }: PlacedReplica): string | null {
+function whyNotPromotable(view: ClusterView, { off, cfg, place }: PlacedReplica): string | null {
   if (off) return "is disabled";
   const host = view.registry.members.get(place?.peer ?? "");
   if (place === undefined || host === undefined) return "has not been detected on any host of the cluster";
-  return whyUnschedulable(view, host) ?? whyExcluded({ ...place, priority: priorityOf(node.cfg) });
+  return whyUnschedulable(view, host) ?? whyExcluded({ ...place, priority: priorityOf(cfg) });
 }
 
-function matchesName({ uuid, node: { hostname, name } }: PlacedReplica, text: string): boolean {
+function matchesName({ uuid, hostname, name }: PlacedReplica, text: string): boolean {
   const desired = text.toLowerCase();
   return [uuid, hostname, name, `${hostname}:${name}`].some((one) => one.toLowerCase() === desired);
 }

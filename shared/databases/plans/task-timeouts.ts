@@ -9,6 +9,10 @@ import { CHANGE_TASK, FOLLOW_TASK, VALIDATE_TASK, type SetChange } from "./updat
 import { HOST_TASK, JOIN_TASK, type JoinTaskParams } from "./provisioning-tasks.ts";
 import { RESTORE_TASK } from "./backup-restore-reinitialize.ts";
 import { SWITCHOVER_TASK } from "./switchover.ts";
+import { canonicalJson } from "#shared/lib/canonical-json.ts";
+import { databaseOf } from "#shared/registry/queries/databases.ts";
+import { hasNode } from "#shared/registry/queries/replica-sets.ts";
+import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 
 // A timeout ends a task, but not what the task has already committed to the registry. A job must not report a bare timeout for a change that takes
 // effect.
@@ -48,7 +52,7 @@ export function overdueOutcome(
     case JOIN_TASK: {
       const set = params as JoinTaskParams;
       if (isJoined(state, set)) return { ok: true, result: null };
-      return primary?.begun === true && hasNodes(state, set)
+      return primary?.begun === true && isApplied(state, set)
         ? unconfirmed("the database was created, and its primary is starting")
         : null;
     }
@@ -77,26 +81,39 @@ export function overdueOutcome(
 
 /** Whether the set has the requested members and, unless it is being deleted or follows a source, has had a primary. */
 export function isJoined(state: State, set: SetNodes): boolean {
-  const needsPrimary = set.nodes.length > 0 && state.replicaSets.get(set.replicaset)?.source === undefined;
-  return hasNodes(state, set) && (!needsPrimary || state.masters.get(set.replicaset)?.writer !== undefined);
+  const needsPrimary = set.nodes.length > 0 && (databaseOf(state, set.replicaset)?.source ?? null) === null;
+  return isApplied(state, set) && (!needsPrimary || state.masters.get(set.replicaset)?.writer !== undefined);
 }
 
 /**
- * Detects the change task's commit, which writes the set and a configuration version in one log entry. The job's lock
- * rules out another job having done so since the step began.
+ * Detects the change task's commit: a version since the step began, in the log entry that wrote the drafted set or, if
+ * the draft has deleted the set, one that changes it. The job's lock rules out another job having done so.
  */
 function isCommitted(state: State, job: number, { replicaset }: SetChange): boolean {
-  const index = versionOf(state, "replicaSets", replicaset);
-  const isApplied = state.configVersions
-    .keys()
-    .some((key) => versionOf(state, "configVersions", String(key)) === index);
-  return isApplied && index > versionOf(state, "jobs", String(job));
+  const drafted = versionOf(state, "replicaSets", replicaset);
+  const contentIn = (version: number): string => {
+    const { replicaSets = [], nodes = [] } = state.configVersions.get(version) ?? {};
+    const set = replicaSets.find(({ uuid }) => uuid === replicaset);
+    return canonicalJson(set && [set, nodes.filter(({ uuid }) => hasNode(set, uuid))]);
+  };
+  return state.configVersions.keys().some((version) => {
+    const index = versionOf(state, "configVersions", String(version));
+    if (index <= versionOf(state, "jobs", String(job))) return false;
+    if (drafted > 0) return index === drafted;
+    return databaseOf(state, replicaset) !== undefined && contentIn(version) !== contentIn(version - 1);
+  });
 }
 
-function hasNodes(state: State, { replicaset, nodes }: SetNodes): boolean {
-  const applied =
-    appliedConfiguration(state)?.replicaSets.find(({ uuid }) => uuid === replicaset)?.nodes ?? [];
-  return applied.map(({ uuid }) => uuid).join() === nodes.map(({ uuid }) => uuid).join();
+/** Whether the applied version has exactly these replicas of the set. */
+export function isApplied(state: State, requested: SetNodes): boolean {
+  return hasNodes(
+    appliedConfiguration(state)?.replicaSets.find(({ uuid }) => uuid === requested.replicaset),
+    requested,
+  );
+}
+
+export function hasNodes(set: ReplicaSet | undefined, { nodes }: SetNodes): boolean {
+  return (set?.nodes ?? []).map(({ uuid }) => uuid).join() === nodes.map(({ uuid }) => uuid).join();
 }
 
 function takesWrites({ writer, term }: Primary): boolean {

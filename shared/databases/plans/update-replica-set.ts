@@ -1,12 +1,10 @@
 import { Type, type Static } from "typebox";
 
-import { databaseSpec } from "#shared/databases/database-spec.ts";
 import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import { SET_NAME } from "#shared/registry/limits.ts";
-import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import {
   EncryptedLogin,
@@ -16,12 +14,12 @@ import {
 import { bufferWarning, memoryOf, memoryShortage } from "./replica-placement.ts";
 import { portFor, SET_PORTS, usedPorts } from "./port-allocation.ts";
 import {
+  placedReplicasOf,
   readySteps,
   refused,
   whyNoSharding,
   whyNoTls,
   whyOptionsUnsafe,
-  type PlacedSet,
   type Plan,
 } from "./provision-replica-set.ts";
 import { supportsWriteQuorum } from "#shared/databases/ha/write-quorum.ts";
@@ -42,6 +40,10 @@ import { sourceStep } from "./follow-source.ts";
 import { EngineOptions } from "./provisioning-tasks.ts";
 import { ShardingFields } from "#shared/model/sharding.ts";
 import { BackupInterval } from "#shared/model/instance-backups.ts";
+import { isClaimed } from "#shared/registry/queries/database-claims.ts";
+import type { Database } from "#shared/registry/queries/databases.ts";
+import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
+import { withOptions } from "#shared/registry/reducers/database-patch.ts";
 
 // Plans changes to an existing database, applied to all of its replicas at once.
 
@@ -78,24 +80,23 @@ export type SetChange = Readonly<Static<typeof SetChange>>;
 
 type Cfg = RegisteredNode["cfg"];
 
-export function cfgAfter(cfg: Cfg, { memory, options }: SetChange, engine: EngineKind): Cfg {
-  const limit = memory === undefined ? {} : { [ENGINES[engine].memory.option]: memory };
-  const changes = { ...options, ...limit };
-  // Redis option names are case-insensitive.
-  const named = new Set(Object.keys(changes).map((name) => name.toLowerCase()));
-  const unchanged = Object.entries(cfg).filter(([name]) => !named.has(name.toLowerCase()));
-  return Object.fromEntries([...unchanged, ...Object.entries(changes).filter(([, value]) => value !== null)]);
+/** Returns the engine options that a change sets, including the memory limit. Null resets one. */
+export function optionsIn({ memory, options }: SetChange, engine: EngineKind): Cfg {
+  return { ...options, ...(memory !== undefined && { [ENGINES[engine].memory.option]: memory }) };
 }
 
-/** Returns the command that stages a new password for a replica. The user name defaults to the set's name. */
-export function loginCommands(
-  { uuid, user, replUser }: Pick<DecryptedNode, "uuid" | "user" | "replUser">,
+export function cfgAfter(cfg: Cfg, change: SetChange, engine: EngineKind): Cfg {
+  return withOptions(cfg, optionsIn(change, engine));
+}
+
+/** Returns a replica's logins with a new password for the application. The user name defaults to the database's. */
+export function loginsWithPassword(
+  { user, replUser }: Pick<DecryptedNode, "user" | "replUser">,
   { name, password }: { readonly name: string; readonly password: string },
-): CommandOf<"node.update"> {
+): Pick<DecryptedNode, "user" | "replUser"> {
   const [login = name] = user === undefined || user === "" ? [] : user.split(":", 1);
-  const isSame = replUser?.split(":", 1)[0] === login;
   const text = `${login}:${password}`;
-  return { type: "node.update", uuid, user: text, ...(isSame ? { repl_user: text } : {}) };
+  return { user: text, ...(replUser?.split(":", 1)[0] === login && { replUser: text }) };
 }
 
 /** Returns a node's extra logins after a change. `password` is the decrypted one of `change.login`. */
@@ -118,28 +119,18 @@ export function extraLoginsAfterChange(
 const CHANGE_MS_MAX = 120_000;
 
 /** Plans a change to all replicas. Nothing changes if any replica would reject it. */
-export function changeSteps(view: ClusterView, { set, places }: PlacedSet, requested: SetChange): Plan {
+export function changeSteps(view: ClusterView, database: Database, requested: SetChange): Plan {
   const { registry } = view;
-  const replicas = set.nodes.flatMap(({ uuid }) => {
-    const [node, place] = [registry.nodes.get(uuid), places.get(uuid)];
-    return node === undefined || place === undefined ? [] : [{ uuid, node, place }];
-  });
+  const { name, record: set } = database;
+  const replicas = placedReplicasOf(view, database).flatMap(({ place, ...replica }) =>
+    place === undefined ? [] : [{ ...replica, place }],
+  );
   const [first] = replicas;
-  const name = set.name ?? set.uuid;
   const what = `change the database ${name}`;
   if (first === undefined) return refused(what, "no host runs the database");
   const { engine } = first.place;
-  const others = [...registry.replicaSets.values()].filter((one) => one !== set);
-  if (others.some((one) => one.name === requested.name && requested.name !== undefined))
-    return refused(what, `a database named ${requested.name} already exists; choose another name`);
-  const users = (requested.name ?? name) === name ? undefined : usersOfDatabases(registry).get(name);
-  if (users !== undefined) return refused(what, `its name is in the variables of ${formatNameList(users)}`);
-  const used = usedPorts(registry);
-  if (requested.port !== undefined && requested.port !== set.port && used.has(requested.port))
-    return refused(what, `port ${requested.port} is in use; choose another port`);
-  const { read_port: reads = null } = requested;
-  if (reads !== null && reads !== set.readPort && (used.has(reads) || reads === requested.port))
-    return refused(what, `port ${reads} is in use; choose another read port`);
+  const conflict = whyTaken(registry, database, requested);
+  if (conflict !== null) return refused(what, conflict);
   // A set that is named for the first time gets a proxy port, like other named databases.
   const isAdopted = requested.name !== undefined && set.port === undefined;
   const port = requested.port ?? (isAdopted ? portFor(view, SET_PORTS) : null);
@@ -152,19 +143,19 @@ export function changeSteps(view: ClusterView, { set, places }: PlacedSet, reque
   const unreachable = replicas.filter((replica) => !reachable.includes(replica));
   const [at] = reachable;
   if (at === undefined) return refused(what, "none of the database's hosts is responding");
-  const away = unreachable.map(({ node }) => node.hostname);
+  const away = unreachable.map(({ hostname }) => hostname);
   const obstacle =
-    whyUnsafe(set, requested, { engine, cfg: databaseSpec(registry, set.uuid, places).options }) ??
+    whyUnsafe(set, requested, { engine, cfg: database.options }) ??
     whyUnsupported(registry, set, requested, engine) ??
     whyNoSharding(registry, engine, requested) ??
     whyAllMustRespond(requested, engine, away);
   if (obstacle !== null) return refused(what, obstacle);
   const warnings: string[] = [];
-  for (const { node, place } of reachable) {
-    const [from, to] = [memoryOf(node.cfg, engine), requested.memory];
+  for (const { cfg, hostname, place } of reachable) {
+    const [from, to] = [memoryOf(cfg, engine), requested.memory];
     if (from === null || typeof to !== "number" || to <= from) continue;
     const shortage = memoryShortage(view, place.peer, to - from);
-    if (shortage !== null) return refused(what, `${node.hostname} has too little free memory: ${shortage}`);
+    if (shortage !== null) return refused(what, `${hostname} has too little free memory: ${shortage}`);
     const warning = bufferWarning(view, place.peer, { name, engine, from, to });
     if (warning !== null) warnings.push(warning);
   }
@@ -207,9 +198,29 @@ export function changeSteps(view: ClusterView, { set, places }: PlacedSet, reque
   };
 }
 
+/** Returns why a database cannot get a requested name or port, or null. One that is staged for the database itself is free. */
+function whyTaken(
+  registry: ClusterView["registry"],
+  database: Database,
+  { name, port, read_port: readPort = null }: SetChange,
+): string | null {
+  if (name !== undefined && isClaimed(registry, name, database.id))
+    return `a database named ${name} already exists; choose another name`;
+  const users =
+    (name ?? database.name) === database.name ? undefined : usersOfDatabases(registry).get(database.name);
+  if (users !== undefined) return `its name is in the variables of ${formatNameList(users)}`;
+  const isInUse = (one: number): boolean =>
+    isClaimed(registry, one) ? isClaimed(registry, one, database.id) : usedPorts(registry).has(one);
+  if (port !== undefined && (port === database.readPort || isInUse(port)))
+    return `port ${port} is in use; choose another port`;
+  if (readPort !== null && ([port, database.port].includes(readPort) || isInUse(readPort)))
+    return `port ${readPort} is in use; choose another read port`;
+  return null;
+}
+
 /** Returns why a change's options would break `safe` mode, or null. Options that a safe set already has pass. */
 function whyUnsafe(
-  set: PlacedSet["set"],
+  set: ReplicaSet,
   change: SetChange,
   { engine, cfg }: { readonly engine: EngineKind; readonly cfg: Cfg },
 ): string | null {
@@ -220,7 +231,7 @@ function whyUnsafe(
 
 function whyUnsupported(
   registry: ClusterView["registry"],
-  set: PlacedSet["set"],
+  set: ReplicaSet,
   { tls = "off", cutover }: SetChange,
   engine: EngineKind,
 ): string | null {

@@ -5,9 +5,10 @@ import { PLAN_MS_MAX } from "#shared/instances/job-steps.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import { REPLICA_SET_NODES_MAX } from "#shared/registry/limits.ts";
 import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
-import { refused, type PlacedSet, type Plan } from "./provision-replica-set.ts";
+import { placedReplicasOf, refused, type PlacedReplica, type Plan } from "./provision-replica-set.ts";
 import { majorityOf } from "#shared/databases/ha/write-quorum.ts";
-import { placedReplicasOf, isPromotable } from "./switchover.ts";
+import { isPromotable } from "./switchover.ts";
+import type { Database } from "#shared/registry/queries/databases.ts";
 
 // Plans a rolling restart onto the installed engine version: replicas first, then the primary after a switchover.
 
@@ -45,11 +46,11 @@ const LOAD_MS_MAX = 3_600_000;
 
 export function upgradeSteps(
   view: ClusterView,
-  placed: PlacedSet,
+  database: Database,
   { restart, reconfigure, done = [] }: UpgradeSpec,
 ): Plan {
-  const { uuid: replicaset, name = replicaset } = placed.set;
-  const all = placedReplicasOf(view, placed);
+  const { id: replicaset, name } = database;
+  const all = placedReplicasOf(view, database);
   const writer = view.registry.masters.get(replicaset)?.node ?? null;
   const reachable = all.flatMap((replica) => {
     const peer = replica.place?.peer ?? "";
@@ -65,7 +66,7 @@ export function upgradeSteps(
     .filter(({ uuid }) => uuid !== writer)
     .toSorted((a, b) => Number(isReady(a)) - Number(isReady(b)));
   const next = replicas.length > 0 ? replicas : left;
-  const warning = whyWritesStop(view, placed, reachable);
+  const warning = whyWritesStop(view, database, reachable);
   const steps = next.map(({ uuid: node, peer }): StepSpec => {
     const to = all
       .filter((replica) => replica.uuid !== node && isPromotable(view, replica))
@@ -84,10 +85,10 @@ export function upgradeSteps(
   const unreachable =
     done.length > 0 ? [] : all.filter((replica) => !reachable.some(({ uuid }) => uuid === replica.uuid));
   const log = [
-    ...unreachable.map(({ node }) => `${node.hostname} is not responding; skipping its replica`),
+    ...unreachable.map(({ hostname }) => `${hostname} is not responding; skipping its replica`),
     ...replicas
       .filter((replica) => !replica.off && !isReady(replica))
-      .map(({ node }) => `the replica on ${node.hostname} is not in sync; the others' restarts wait for it`),
+      .map(({ hostname }) => `the replica on ${hostname} is not in sync; the others' restarts wait for it`),
   ];
   if (left.length > next.length) {
     // Plan the rest of the upgrade later, since the primary may have changed by then.
@@ -114,15 +115,14 @@ export function upgradeSteps(
 /** Returns why writes stop while a reachable replica restarts, or null if they continue. */
 function whyWritesStop(
   view: ClusterView,
-  { set }: PlacedSet,
-  reachable: ReturnType<typeof placedReplicasOf>,
+  { name, source, durability, replicas, lastPrimary: primary }: Database,
+  reachable: readonly PlacedReplica[],
 ): string | null {
-  if (set.source !== undefined) return null;
-  const head = `Database ${set.name ?? set.uuid} accepts no writes while`;
-  const primary = view.registry.masters.get(set.uuid)?.node ?? set.master;
+  if (source !== null) return null;
+  const head = `Database ${name} accepts no writes while`;
   const available = reachable.filter(({ off }) => !off).length;
-  const quorum = majorityOf(set.nodes.filter(({ off }) => !off).length);
-  if (set.promise === "safe" && quorum > 1 && available <= quorum)
+  const quorum = majorityOf(replicas.filter(({ off }) => !off).length);
+  if (durability === "safe" && quorum > 1 && available <= quorum)
     return `${head} a replica restarts and loads its data: durability mode safe needs ${quorum} replicas, and ${available} are available. Add a replica first to avoid this.`;
   if (reachable.some((replica) => replica.uuid !== primary && isPromotable(view, replica))) return null;
   return `${head} its primary restarts and loads its data: no replica can take over.`;

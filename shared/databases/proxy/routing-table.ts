@@ -1,4 +1,4 @@
-import { portOf } from "#shared/databases/plans/port-allocation.ts";
+import { portOfNode } from "#shared/registry/queries/database-claims.ts";
 import { confirmsAtPort, readyMajorityOf } from "#shared/databases/ha/write-quorum.ts";
 import { watchedNodeOf } from "#shared/databases/ha/failsafe-delegation.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -110,7 +110,7 @@ export function routesOf(state: Readonly<RegistryState>, context: RoutingContext
       };
     });
   });
-  const own = new Set(nodes.map(portOf));
+  const own = new Set(nodes.map(portOfNode));
   return routes.filter(({ port }) => !own.has(port));
 }
 

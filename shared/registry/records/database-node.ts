@@ -40,5 +40,8 @@ export interface DecryptedNode extends Omit<RegisteredNode, LoginField> {
   readonly extraLogins?: string;
 }
 
+/** Some of a replica's logins, in clear text. */
+export type ReplicaLogins = Pick<DecryptedNode, "uuid" | LoginField>;
+
 export type LoginField = "user" | "replUser" | "extraLogins";
 export const LOGIN_FIELDS: readonly LoginField[] = ["user", "replUser", "extraLogins"];

@@ -8,7 +8,7 @@ import { NodeCfg, Uri } from "./database-node.ts";
 import { DirectWrites, SetSettings } from "./replica-set.ts";
 
 /** The logins of one replica, encrypted for it. */
-const ReplicaLogins = Type.Object({
+const EncryptedLogins = Type.Object({
   uuid: Uuid,
   user: Type.Optional(EncryptedLogin),
   replUser: Type.Optional(EncryptedLogin),
@@ -29,7 +29,7 @@ export const DatabasePatch = Type.Object({
   replicas: Type.Optional(
     Type.Array(Type.Object({ uuid: Uuid, uri: Type.Optional(Uri) }), { maxItems: REPLICA_SET_NODES_MAX }),
   ),
-  logins: Type.Optional(Type.Array(ReplicaLogins, { maxItems: REPLICA_SET_NODES_MAX })),
+  logins: Type.Optional(Type.Array(EncryptedLogins, { maxItems: REPLICA_SET_NODES_MAX })),
 });
 export type DatabasePatch = Readonly<Static<typeof DatabasePatch>>;
 

@@ -1038,7 +1038,7 @@ export class RegistryOracle {
       case "sharding.bootstrapped":
         throw new Error("it is judged in configuration.test.ts");
       case "replicaset.transact":
-        throw new Error("it is checked in set-transaction.test.ts");
+        throw new Error("it is checked in commit-change.test.ts");
       case "settings.change":
         throw new Error("it is checked in test/contract/native/settings.test.ts");
       case "image.add":

@@ -2,9 +2,18 @@ import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import { versionOfLevel } from "#shared/registry/rules-level.ts";
 import { makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";
+import { databaseToChange } from "#shared/databases/plans/legacy/staged-changes.ts";
+import type { Database } from "#shared/registry/queries/databases.ts";
 
 /** The uuid of the test replica set. */
 export const SET = "1d1bc8a5-0c55-4f0e-9a4c-3f5a2c6e7b01";
+
+/** Returns the test replica set as a change starts from it. */
+export function databaseIn({ state }: RegistryLog): Database {
+  const database = databaseToChange(state, SET);
+  if (database === undefined) throw new Error("there is no set");
+  return database;
+}
 
 /**
  * Builds a registry with one replica set applied as version 1. The nth database is on the nth host, and the first is

@@ -11,10 +11,8 @@ import {
   type DatabaseOrder,
 } from "#shared/databases/plans/plan-dispatch.ts";
 import { memoryInUse } from "#shared/databases/data-loss-warnings.ts";
-import { databaseSpec } from "#shared/databases/database-spec.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 
 import { requireBdb, toBdb, type Bdb } from "./database-lookup-and-view.ts";
@@ -54,7 +52,7 @@ export const bdbChangeRoutes = defineRoutes("Databases", (route, { commands, que
       for (const one of orders)
         if (one.what === "change_database") await requireDataFits(queries, bdb, one, settings);
       const login = newLogin(queries, bdb, body);
-      const { replicaset, set } = bdb;
+      const { replicaset, database } = bdb;
       // A new login is applied by a `change_database` order, even if nothing else changes.
       const needsChangeOrder = login !== null && orders[0]?.what !== "change_database";
       const [order, ...after] = needsChangeOrder
@@ -69,7 +67,7 @@ export const bdbChangeRoutes = defineRoutes("Databases", (route, { commands, que
         isAtomic && { user: await queries.logins.encrypt(login, replicaset, context.signal) };
       // Older agents apply only a staged login. A dry run ends at its first write, which has to be the job.
       if (login !== null && !isAtomic && context.review !== "dry_run")
-        for (const { uuid } of set?.nodes ?? [])
+        for (const { uuid } of database?.replicas ?? [])
           await commands.submit({ type: "node.update", uuid, user: login }, unkeyedContext);
       const job = await jobs.submit(
         databaseJobSpec({ ...order, ...encrypted }, bdb.settings.name, { after: after.map(orderStep) }),
@@ -91,23 +89,23 @@ interface Change {
 function planChange(queries: Queries, bdb: Bdb, body: BdbBody): Change {
   rejectUnsupportedFeatures(body);
   const { registry, membership } = queries;
-  const { replicaset, set, settings } = bdb;
+  const { replicaset, database, settings } = bdb;
   if (body.uid !== undefined && body.uid !== settings.uid)
     throw new NotAcceptable("setting_not_supported", {
       field: "uid",
       rule: `cannot be changed from ${settings.uid}`,
     });
-  if (set === null) {
+  if (database === null) {
     const rule = `the database ${settings.name} is not active`;
     throw new NotAcceptable("bdb_not_active", { field: "uid", rule });
   }
   const { name = settings.name, port = settings.port, memory_size = settings.memory_size } = body;
   if (name !== settings.name) requireName(registry, name, replicaset);
   requirePort(registry, port, settings.port);
-  const before = set.nodes.length;
+  const before = database.replicas.length;
   const nodeCount =
     (body.replication ?? settings.replication) === settings.replication ? before : nodeCountOf(body);
-  const { options: cfg, memory: limit } = databaseSpec(registry, replicaset);
+  const { options: cfg, memory: limit } = database;
   const requestedCfg = toRedisOptions(body, cfg);
   const options = Object.fromEntries(
     Object.entries(requestedCfg).filter(([option, value]) => cfg[option] !== value),
@@ -136,7 +134,7 @@ function planChange(queries: Queries, bdb: Bdb, body: BdbBody): Change {
   const enablesRackAwareness = body.rack_aware === true && !settings.rack_aware;
   if (enablesRackAwareness) requireRacks(registry, nodeCount);
   const locations = nodeLocationsOf(registry);
-  const hosts = set.nodes.map(({ uuid }) => locations.get(uuid)?.peer ?? "");
+  const hosts = database.replicas.map(({ uuid }) => locations.get(uuid)?.peer ?? "");
   for (const order of orders) {
     const { steps } = databaseSteps({ registry, membership }, order);
     const [first] = steps;
@@ -158,7 +156,7 @@ function planChange(queries: Queries, bdb: Bdb, body: BdbBody): Change {
       tls_mode,
       replication: nodeCount > 1,
       rack_aware: enablesRackAwareness || (settings.rack_aware && nodeCount > 1),
-      ...storageSettingsOf({ ...cfg, ...options }, set.promise),
+      ...storageSettingsOf({ ...cfg, ...options }, database.record.promise),
     },
   };
 }
@@ -166,11 +164,11 @@ function planChange(queries: Queries, bdb: Bdb, body: BdbBody): Change {
 /** Throws `NotAcceptable` if the data exceeds the new memory limit: Redis would evict keys or reject writes. */
 async function requireDataFits(
   { registry, engines }: Queries,
-  { set, settings: before }: Bdb,
+  { database, settings: before }: Bdb,
   { memory }: SetChange,
   { memory_size, replication }: BdbSettings,
 ): Promise<void> {
-  const node = registry.masters.get(set?.uuid ?? "")?.node ?? set?.master ?? "";
+  const node = database?.lastPrimary ?? "";
   const peer = nodeLocationsOf(registry).get(node)?.peer;
   if (typeof memory !== "number" || peer === undefined) return;
   const engineStatus = (await engines?.of([peer]))?.get(peer)?.find(({ uuid }) => uuid === node);
@@ -184,13 +182,11 @@ async function requireDataFits(
 
 /** Returns the new login, or null if unchanged. Throws `NotAcceptable` if clients use a non-default user. */
 function newLogin(
-  { registry, logins }: Queries,
-  { set }: Bdb,
+  { logins }: Queries,
+  { database }: Bdb,
   { authentication_redis_pass: password }: BdbBody,
 ): string | null {
-  const first = set?.nodes[0]?.uuid;
-  // Compare with the applied configuration: a previously staged login may never have been applied.
-  const node = appliedConfiguration(registry)?.nodes.find(({ uuid }) => uuid === first);
+  const node = database?.isApplied === true ? database.replicas[0] : undefined;
   if (password === undefined || node === undefined) return null;
   const login = `${DEFAULT_USER}:${password}`;
   const { user = "" } = logins.open(node);

@@ -1,9 +1,8 @@
 import { expect, test } from "vitest";
 
-import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { switchoverSteps } from "#shared/databases/plans/switchover.ts";
 import { makeHostView, clusterViewOf } from "#test/support/instances/instance-builders.ts";
-import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
+import { databaseIn, SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
 
 function makeReplicaSet() {
   const log = withReplicaSet(["a", "b", "c"], { level: 3, engine: "redis" });
@@ -17,10 +16,10 @@ function planned(
   to?: string,
   hosts: Parameters<typeof clusterViewOf>[1] = [makeHostView(), makeHostView(), makeHostView()],
 ): unknown {
-  const set = log.state.replicaSets.get(SET);
-  if (set === undefined) throw new Error("there is no set");
-  const known = { set, places: nodeLocationsOf(log.state) };
-  const { steps } = switchoverSteps(clusterViewOf(log, hosts), known, { replicaset: SET, ...(to && { to }) });
+  const { steps } = switchoverSteps(clusterViewOf(log, hosts), databaseIn(log), {
+    replicaset: SET,
+    ...(to && { to }),
+  });
   const [step] = steps;
   if (step?.do === "fail") return (step.error.facts as { reason: string }).reason;
   if (step?.do === "hosts") return step.tasks.map(({ peer, params }) => [peer, params["to"]]);

@@ -3,14 +3,13 @@ import { expect, test } from "vitest";
 import {
   cfgAfter,
   changeSteps,
-  loginCommands,
+  loginsWithPassword,
   type SetChange,
 } from "#shared/databases/plans/update-replica-set.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { makeFacts } from "#test/support/host-facts-builder.ts";
 import type { RegistryLog } from "#test/support/registry-log.ts";
 import { makeHostView, clusterViewOf } from "#test/support/instances/instance-builders.ts";
-import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
+import { databaseIn, SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
 
 const MIB = 2 ** 20;
 
@@ -27,13 +26,7 @@ function planned(
   hosts?: readonly (HostStatus | undefined)[],
 ) {
   const clusterView = clusterViewOf(log, hosts ?? [makeHostView(), makeHostView(), makeHostView()]);
-  const set = log.state.replicaSets.get(SET);
-  if (set === undefined) throw new Error("there is no set");
-  const { steps, log: lines } = changeSteps(
-    clusterView,
-    { set, places: nodeLocationsOf(log.state) },
-    { replicaset: SET, ...change },
-  );
+  const { steps, log: lines } = changeSteps(clusterView, databaseIn(log), { replicaset: SET, ...change });
   const [first] = steps;
   if (first?.do === "fail") return (first.error.facts as { reason: string }).reason;
   return {
@@ -112,15 +105,13 @@ test("a null option restores the engine's default", () => {
 
 test("a password change updates the existing login, and the replication login if identical", () => {
   const spec = { name: "shop", password: "p:w" };
-  expect(loginCommands({ uuid: "a", user: "app:old", replUser: "repl:x" }, spec)).toEqual({
-    type: "node.update",
-    uuid: "a",
+  expect(loginsWithPassword({ user: "app:old", replUser: "repl:x" }, spec)).toEqual({
     user: "app:p:w",
   });
-  expect(loginCommands({ uuid: "a", user: "app:old", replUser: "app:old" }, spec)).toMatchObject({
-    repl_user: "app:p:w",
+  expect(loginsWithPassword({ user: "app:old", replUser: "app:old" }, spec)).toMatchObject({
+    replUser: "app:p:w",
   });
-  expect(loginCommands({ uuid: "a" }, spec)).toMatchObject({ user: "shop:p:w" });
+  expect(loginsWithPassword({}, spec)).toMatchObject({ user: "shop:p:w" });
 });
 
 test("rejects combining safe mode with options that weaken durability, in either order", () => {

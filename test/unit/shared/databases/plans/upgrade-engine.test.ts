@@ -1,6 +1,5 @@
 import { expect, test } from "vitest";
 
-import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import {
   COMPLETE_UPGRADE_TASK,
   UPGRADE_TASK,
@@ -8,7 +7,7 @@ import {
   type UpgradeSpec,
 } from "#shared/databases/plans/upgrade-engine.ts";
 import { makeHostView, clusterViewOf } from "#test/support/instances/instance-builders.ts";
-import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
+import { databaseIn, SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
 
 /** Plans an upgrade and lists its host tasks in order. A deferred step yields the nodes upgraded by then. */
 function planned(
@@ -18,10 +17,7 @@ function planned(
 ) {
   const log = withReplicaSet(["a", "b", "c"], { level: 3, engine: "redis" });
   log.must({ type: "master.grant", replicaset: SET, term: 0, node: writer, position: null, version: 1 });
-  const set = log.state.replicaSets.get(SET);
-  if (set === undefined) throw new Error("there is no set");
-  const known = { set, places: nodeLocationsOf(log.state) };
-  return upgradeSteps(clusterViewOf(log, hosts), known, { replicaset: SET, ...spec }).steps.flatMap(
+  return upgradeSteps(clusterViewOf(log, hosts), databaseIn(log), { replicaset: SET, ...spec }).steps.flatMap(
     (step): (string | readonly string[])[] => {
       if (step.do === "plan") return [(step.order as { done: readonly string[] }).done];
       return step.do === "hosts" ? [`${step.work} ${step.tasks.map(({ peer }) => peer).join(" ")}`] : [];
@@ -55,21 +51,11 @@ test.each([
   (durability, size, up, warns) => {
     const uuids = ["a", "b", "c"].slice(0, size);
     const log = withReplicaSet(uuids, { level: 3, engine: "redis" });
-    const set = {
-      uuid: SET,
-      master: "a",
-      nodes: uuids.map((uuid) => ({ uuid, off: false })),
-      ...(durability === "safe" && { promise: durability }),
-    };
     const clusterView = clusterViewOf(
       log,
       Array.from({ length: up }, () => makeHostView()),
     );
-    const { steps } = upgradeSteps(
-      clusterView,
-      { set, places: nodeLocationsOf(log.state) },
-      { replicaset: SET },
-    );
+    const { steps } = upgradeSteps(clusterView, { ...databaseIn(log), durability }, { replicaset: SET });
     expect(JSON.stringify(steps).includes("accepts no writes")).toBe(warns);
   },
 );
