@@ -227,11 +227,7 @@ const DRAFTS: Readonly<Record<string, (cluster: Cluster) => unknown>> = {
     cluster.log.apply({ type: "node.unregister", uuid: "c" });
   },
   "a further replica": ({ log, drafted }) => {
-    const {
-      cfg,
-      user,
-      extraLogins,
-    } = open(log.state.nodes.get(drafted?.master ?? "") as RegisteredNode);
+    const { cfg, user, extraLogins } = open(log.state.nodes.get(drafted?.master ?? "") as RegisteredNode);
     const logins = {
       ...(typeof user === "string" && { sealed_user: encrypt(user, "spare") }),
       ...(typeof extraLogins === "string" && { extra_logins: encrypt(extraLogins, "spare", "extraLogins") }),
