@@ -1,5 +1,4 @@
--- Tarantool is LuaJIT with these additions. A file that is joined with others before it runs declares their names in a
--- comment: `-- luacheck: globals kept, read globals fiber`.
+-- Tarantool is LuaJIT with these additions.
 local function fields(names)
   local result = {}
   for name in names:gmatch("%S+") do table.insert(result, name) end

@@ -1,4 +1,4 @@
-import { copyFile, cp, mkdir, readdir, rm, writeFile } from "node:fs/promises";
+import { copyFile, cp, mkdir, rm, writeFile } from "node:fs/promises";
 import { basename, dirname, join, relative } from "node:path";
 import { parseArgs } from "node:util";
 
@@ -208,14 +208,10 @@ export async function bundle(
   const prebuilt = PREBUILT[`${arch} ${libc}`];
   if (prebuilt === undefined) throw new Error(`LevelDB has no build for ${arch} with ${libc}`);
   await copyFile(join(ROOT, prebuilds, prebuilt), join(out, ADDON));
-  const programs = (await readdir(join(ROOT, ENGINES, "tarantool"))).filter((name) => name.endsWith(".lua"));
-  for (const name of [
-    ...programs.map((program) => `tarantool/${program}`),
-    "redis/load.sh",
-    "redis/lease-guard.pl",
-  ]) {
+  for (const name of ["tarantool/init.lua", "tarantool/watch.lua", "redis/load.sh", "redis/lease-guard.pl"]) {
     await copyFile(join(ROOT, ENGINES, name), join(out, basename(name)));
   }
+  await cp(join(ROOT, ENGINES, "tarantool/lua"), join(out, "lua"), { recursive: true });
   for (const name of [
     "fence.sh",
     "drivers/launch.sh",

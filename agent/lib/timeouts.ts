@@ -44,10 +44,14 @@ export function startTimer(clock: Pick<Clock, "sleep">, ms: number, onTimeout: (
 export function excludingCpuWait(clock: Clock): Pick<Clock, "sleep"> {
   return {
     async sleep(ms, signal) {
-      const ownMs = (): number => clock.monotonicMs() - (clock.cpuWaitMs?.() ?? 0);
-      const endMs = ownMs() + ms;
-      for (let leftMs = ms; leftMs >= 1; leftMs = Math.min(leftMs - 1, endMs - ownMs()))
+      const endMs = ownTimeMs(clock) + ms;
+      for (let leftMs = ms; leftMs >= 1; leftMs = Math.min(leftMs - 1, endMs - ownTimeMs(clock)))
         await clock.sleep(leftMs, signal);
     },
   };
+}
+
+/** Returns the monotonic time by which `excludingCpuWait` sleeps. */
+export function ownTimeMs(clock: Clock): number {
+  return clock.monotonicMs() - (clock.cpuWaitMs?.() ?? 0);
 }

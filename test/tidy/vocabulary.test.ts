@@ -85,15 +85,13 @@ const PUBLIC_PROPERTIES: ReadonlySet<string> = new Set(
     /\s+/,
   ),
 );
-/** Released names of files in the package. */
-const PACKAGED_FILES: ReadonlySet<string> = new Set(["succession.lua"]);
 
 const RULES = RETIRED.map(([pattern, instead]) => ({ pattern: new RegExp(`^(${pattern})$`, "i"), instead }));
 const ANY_RULE = new RegExp(RETIRED.map(([pattern]) => pattern).join("|"), "i");
 
 /** Returns one message for each retired word in a name or in prose. Quoted text and flags are exempt. */
 function retiredWordsIn(text: string): string[] {
-  if (!ANY_RULE.test(text) || PACKAGED_FILES.has(text)) return [];
+  if (!ANY_RULE.test(text)) return [];
   const words =
     text.replaceAll(/`[^`]*`|"[^"]*"|--\w+|\$\w+/g, " ").match(/[A-Z]+(?![a-z])|[A-Z]?[a-z]+/g) ?? [];
   return words.flatMap((word) =>

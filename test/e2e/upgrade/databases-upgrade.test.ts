@@ -18,6 +18,7 @@ import {
   waitForDetection,
   KINDS,
   killWithWatchdog,
+  pidIn,
   shutDown,
   stageSet,
   type Database,
@@ -29,7 +30,7 @@ import { ReleasedAgent } from "#test/support/fleet/released-agent.ts";
 import { untilClusterHealthy } from "#test/e2e/cluster/cluster-helpers.ts";
 import { expectAgreement, expectNoDivergence } from "./upgrade-helpers.ts";
 
-// Tests a rolling agent upgrade from 0.2.0 while applications write to the hosts' replica sets.
+// Tests a rolling agent upgrade, by default from 0.2.0, while applications write to the hosts' replica sets.
 
 const LONG = { timeout: 60_000, interval: 200 };
 const run = promisify(execFile);
@@ -67,7 +68,7 @@ async function expectNoLostWrites({ kind, members, ledger }: SetUnderLoad): Prom
   }
 }
 
-/** Three hosts, initially on 0.2.0, each with one database per engine under write load. */
+/** Three hosts, initially on a release, each with one database per engine under write load. */
 class Cluster implements AsyncDisposable {
   readonly agents: AgentProcess[] = [];
   readonly databases: Database[] = [];
@@ -77,10 +78,10 @@ class Cluster implements AsyncDisposable {
   readonly #stack = new AsyncDisposableStack();
 
   /** @param first Index of the initial primary's host, per engine. */
-  static async startUnderLoad(first: Readonly<Record<Kind, number>>): Promise<Cluster> {
+  static async startUnderLoad(first: Readonly<Record<Kind, number>>, from = released): Promise<Cluster> {
     const cluster = new Cluster();
     try {
-      await cluster.#start(first);
+      await cluster.#start(first, from);
       return cluster;
     } catch (error) {
       await cluster[Symbol.asyncDispose]();
@@ -92,8 +93,8 @@ class Cluster implements AsyncDisposable {
     return this.#stack.disposeAsync();
   }
 
-  async #start(first: Readonly<Record<Kind, number>>): Promise<void> {
-    const fleet = this.#stack.use(await TestFleet.create({ main: released.main }));
+  async #start(first: Readonly<Record<Kind, number>>, from: ReleasedAgent): Promise<void> {
+    const fleet = this.#stack.use(await TestFleet.create({ main: from.main }));
     this.#stack.defer(async () => {
       await Promise.all(this.agents.map((agent) => agent.stop("SIGKILL")));
       for (const database of this.databases) await killWithWatchdog(database);
@@ -229,6 +230,28 @@ test.each(UPGRADE_ORDERS)(
     expectNoDivergence(agents);
   },
 );
+
+test("databases that 0.5.0 started keep running through an upgrade, and Tarantool stays fenced by its lease", async () => {
+  await using former = await ReleasedAgent.unpack("0.5.0");
+  await using cluster = await Cluster.startUnderLoad({ tarantool: 0, redis: 1 }, former);
+  const { agents, sets, databases } = cluster;
+  const set = sets.find(({ kind }) => kind === "tarantool") as SetUnderLoad;
+  const [primary] = set.members as [Database];
+  const pids = () => Promise.all(databases.map(({ workDir }) => pidIn(workDir)));
+  const before = await pids();
+  for (const main of [MAIN, former.main]) await replace(primary.host, main, cluster);
+  for (const agent of agents) await replace(agent, MAIN, cluster);
+  await untilNewestRules(cluster);
+  expect(await pids()).toEqual(before);
+
+  const last = primaryOf(set);
+  await last.host.stop("SIGKILL");
+  await vi.waitFor(() => expect(primaryOf(set)).not.toBe(last), LONG);
+  await expect(writeKey(last, "late")).rejects.toThrow("read-only");
+  await last.host.start();
+  await untilClusterHealthy(last.host, agents.length);
+  for (const each of sets) await expectNoLostWrites(each);
+});
 
 test("upgrading agents during a switchover loses no writes", async () => {
   await using cluster = await Cluster.startUnderLoad({ tarantool: 0, redis: 0 });

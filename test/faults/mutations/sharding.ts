@@ -62,7 +62,7 @@ export const SHARDING: MutationGroup = {
       name: "a source does not wait for its replicas",
       edits: [
         {
-          file: "agent/databases/engines/tarantool/bucket-moves.lua",
+          file: "agent/databases/engines/tarantool/lua/bucket-moves.lua",
           find: "bucket[2] == 'sending'",
           put: "false",
         },
@@ -72,7 +72,7 @@ export const SHARDING: MutationGroup = {
       name: "a source asks its replicas about a bucket before they have it",
       edits: [
         {
-          file: "agent/databases/engines/tarantool/bucket-moves.lua",
+          file: "agent/databases/engines/tarantool/lua/bucket-moves.lua",
           find: "bucket[2] == 'readonly'",
           put: "false",
         },
@@ -82,7 +82,7 @@ export const SHARDING: MutationGroup = {
       name: "a destination does not wait for its replicas",
       edits: [
         {
-          file: "agent/databases/engines/tarantool/bucket-moves.lua",
+          file: "agent/databases/engines/tarantool/lua/bucket-moves.lua",
           find: "once_durable(receive(...))",
           put: "receive(...)",
         },
@@ -92,7 +92,7 @@ export const SHARDING: MutationGroup = {
       name: "vshard's triggers read an ended transaction",
       edits: [
         {
-          file: "agent/databases/engines/tarantool/bucket-triggers.lua",
+          file: "agent/databases/engines/tarantool/lua/bucket-triggers.lua",
           find: "ffi.C.box_txn_id() == own.id",
           put: "true",
         },

@@ -80,7 +80,7 @@ local as_3 = with(beneath, {
 local load = loadstring
 rawset(_G, 'loadstring', function(code, name)
     local program, err = load(code, name)
-    if program == nil or name ~= '=muster' then return program, err end
+    if program == nil or not tostring(name):startswith('=muster') then return program, err end
     return setfenv(program, setmetatable({box = as_3, _TARANTOOL = '3.1.0-0-gstandin'}, {__index = _G}))
 end)
 rawset(_G, 'is_as_3', true)

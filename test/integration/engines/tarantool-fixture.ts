@@ -6,7 +6,7 @@ import { totalmem, tmpdir } from "node:os";
 import { join } from "node:path";
 
 import type { Login, Peer } from "#agent/databases/engines/engine-interface.ts";
-import { consoleChannel } from "#agent/databases/engines/tarantool/control-channel.ts";
+import { consoleChannel, type ControlChannel } from "#agent/databases/engines/tarantool/control-channel.ts";
 import { AdminConsole } from "#agent/databases/engines/tarantool/admin-console.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { INIT_FILE, TarantoolEngine } from "#agent/databases/engines/tarantool/driver.ts";
@@ -329,19 +329,22 @@ export class TestTarantool implements TestInstance {
   }
 
   /** Returns an independent driver for the same database, simulating a second agent. */
-  openSecondDriver(): TarantoolEngine {
-    return this.#open();
+  openSecondDriver(overrides: Partial<ControlChannel> = {}): TarantoolEngine {
+    return this.#open(overrides);
   }
 
-  #open(): TarantoolEngine {
-    const { adminSocket } = this.process;
+  #open(overrides: Partial<ControlChannel> = {}): TarantoolEngine {
+    const channel = consoleChannel(new SystemClock(), { adminSocket: this.process.adminSocket });
     const { uuid, address } = this.self;
-    return new TarantoolEngine(consoleChannel(new SystemClock(), { adminSocket }), {
-      uuid,
-      listen: address,
-      hostMemoryBytes: totalmem(),
-      isSupervised: true,
-    });
+    return new TarantoolEngine(
+      { ...channel, ...overrides },
+      {
+        uuid,
+        listen: address,
+        hostMemoryBytes: totalmem(),
+        isSupervised: true,
+      },
+    );
   }
 }
 

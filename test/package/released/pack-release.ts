@@ -1,6 +1,6 @@
 import { execFileSync } from "node:child_process";
 import { readdir, readFile, writeFile } from "node:fs/promises";
-import { join } from "node:path";
+import { join, relative } from "node:path";
 import { parseArgs } from "node:util";
 import { brotliCompressSync, constants } from "node:zlib";
 
@@ -14,9 +14,10 @@ async function pack(commit: string): Promise<string> {
   await using bundle = await Bundle.ofCommit(commit);
   const manifest = execFileSync("git", ["show", `${commit}:package.json`], { encoding: "utf8" });
   const { version } = JSON.parse(manifest) as { version: string };
-  const names = (await readdir(bundle.dir, { withFileTypes: true }))
-    .filter((entry) => entry.isFile() && !/\.(map|node)$/.test(entry.name))
-    .map(({ name }) => name);
+  const names = (await readdir(bundle.dir, { recursive: true, withFileTypes: true }))
+    .filter((entry) => entry.isFile())
+    .map(({ parentPath, name }) => relative(bundle.dir, join(parentPath, name)))
+    .filter((name) => !/^example\/|\.(map|node)$/.test(name));
   const files = await Promise.all(
     names.toSorted().map(async (name) => [name, await readFile(join(bundle.dir, name), "utf8")]),
   );

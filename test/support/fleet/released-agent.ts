@@ -1,7 +1,7 @@
-import { copyFile, mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
+import { copyFile, mkdir, mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { createRequire } from "node:module";
 import { tmpdir } from "node:os";
-import { basename, dirname, join } from "node:path";
+import { dirname, join } from "node:path";
 import { brotliDecompressSync } from "node:zlib";
 
 /** Released versions that users upgrade from. */
@@ -21,7 +21,10 @@ export class ReleasedAgent implements AsyncDisposable {
     const dir = await mkdtemp(join(tmpdir(), "muster-released-"));
     const text = brotliDecompressSync(await readFile(packed)).toString("utf8");
     const files = Object.entries(JSON.parse(text) as Record<string, string>);
-    await Promise.all(files.map(([name, content]) => writeFile(join(dir, basename(name)), content)));
+    for (const [name, content] of files) {
+      await mkdir(dirname(join(dir, name)), { recursive: true });
+      await writeFile(join(dir, name), content);
+    }
     await copyFile(levelAddonPath(), join(dir, "classic-level.node"));
     return new ReleasedAgent(dir);
   }

@@ -24,7 +24,7 @@ export interface TarantoolInstance {
   readonly version: string;
 }
 
-/** A Tarantool process's first configuration: the argument of `start` in instance.lua. */
+/** A Tarantool process's first configuration: the argument of `start` in configuration.lua. */
 export interface StartRequest {
   readonly uuid: string;
   /** Tarantool's listen address. The `start` call only tests it; the following `change` call applies it. */
@@ -44,7 +44,7 @@ export interface StartRequest {
   readonly founds: boolean;
 }
 
-/** A reconfiguration of Tarantool: the argument of `change` in instance.lua, with fields in execution order. */
+/** A reconfiguration of Tarantool: the argument of `change` in configuration.lua, with fields in execution order. */
 export interface ChangeRequest {
   readonly seals: boolean;
   readonly options: readonly Option[];

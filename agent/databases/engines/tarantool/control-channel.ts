@@ -1,3 +1,4 @@
+import { createHash } from "node:crypto";
 // oxlint-disable-next-line no-restricted-imports -- reads muster's own Lua files
 import { readFile } from "node:fs/promises";
 import { dirname } from "node:path";
@@ -5,38 +6,21 @@ import { dirname } from "node:path";
 import type { Lease } from "#agent/databases/engines/engine-interface.ts";
 import type { Locate } from "#agent/databases/engines/untrusted-paths.ts";
 import { runTool } from "#agent/lib/run-tool.ts";
+import { ownTimeMs } from "#agent/lib/timeouts.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import { ENGINE_RESPONSE_MS_MAX } from "#shared/lib/limits.ts";
 import { AdminConsole } from "./admin-console.ts";
 import { writeLeaseFile } from "./lease-file.ts";
-
-/** Lua files concatenated in this order; each may use the locals of earlier ones. */
-const PROGRAM_PARTS = [
-  "kept.lua",
-  "versions.lua",
-  "snapshots.lua",
-  "queue.lua",
-  "journal.lua",
-  "room.lua",
-  "promise.lua",
-  "succession.lua",
-  "logins.lua",
-  "clients.lua",
-  "sharding-report.lua",
-  "bucket-moves.lua",
-  "bucket-triggers.lua",
-  "sharding.lua",
-  "instance.lua",
-] as const;
+import { linkModules } from "./lua-modules.ts";
 
 /** How the driver reaches a Tarantool process. */
 export interface ControlChannel {
-  /** Runs an operation of instance.lua. Rejects with `EngineUnreachable` on timeout, though the operation continues. */
+  /** Runs an operation of calls.lua. Rejects with `EngineUnreachable` on timeout, though the operation continues. */
   call(name: string, request: object, timeoutMs: number): Promise<unknown>;
   /** Leaves a lease where Tarantool finds it if it is too busy for a call. */
   storeLease(lease: Lease): Promise<void>;
   /**
-   * Sets or clears the sync attribute of the database's directory (journal.lua). That takes its owner, which an isolated
+   * Sets or clears the sync attribute of the database's directory (wal-sync.lua). That takes its owner, which an isolated
    * Tarantool is not. Never rejects, because Tarantool reports a missing attribute.
    */
   syncNewFiles(shouldSync: boolean): Promise<void>;
@@ -51,18 +35,34 @@ interface Options {
   readonly checkOwnership?: () => Promise<void>;
 }
 
-/** Sends the Lua program with every call. The agent plans each change; the program executes it. */
+/** The response of a Tarantool that has no program, or another version of it. */
+const NOT_LOADED = "not loaded";
+
+/** Lua for `AdminConsole.run`. */
+interface Program {
+  /** Runs an operation of the program that Tarantool has loaded, or responds with `NOT_LOADED`. */
+  readonly call: string;
+  /** Loads the program and runs the operation without yielding between, so that no other version can intervene. */
+  readonly loadAndCall: string;
+}
+
+/** The Lua program, read once for all of the agent's databases. */
+let program: Program | undefined;
+
+/** Sends the Lua program only to a process that lacks it. The agent plans each change; the program executes it. */
 export function consoleChannel(
   clock: Clock,
   { adminSocket, locate, checkOwnership }: Options,
 ): ControlChannel {
   const console = new AdminConsole(clock, adminSocket, locate);
-  let program: Promise<string> | undefined;
   return {
     async call(name, request, timeoutMs) {
-      program ??= readProgram();
+      const { call, loadAndCall } = (program ??= await readProgram());
       await checkOwnership?.();
-      return console.run(await program, [name, request], timeoutMs);
+      const endMs = ownTimeMs(clock) + timeoutMs;
+      const response = await console.run(call, [name, request], timeoutMs);
+      if (response !== NOT_LOADED) return response;
+      return console.run(loadAndCall, [name, request], Math.max(1, Math.round(endMs - ownTimeMs(clock))));
     },
     storeLease: (lease) => writeLeaseFile(dirname(adminSocket), lease),
     async syncNewFiles(shouldSync) {
@@ -72,8 +72,14 @@ export function consoleChannel(
   };
 }
 
-async function readProgram(): Promise<string> {
-  return (await Promise.all(PROGRAM_PARTS.map(readLua))).join("");
+async function readProgram(): Promise<Program> {
+  const modules = await linkModules("calls");
+  const version = createHash("sha256").update(modules).digest("hex").slice(0, 16);
+  const call = `local state = rawget(_G, '_muster')
+local program = state and state.program
+if program and program.version == '${version}' then return program.run(...) end
+return '${btoa(JSON.stringify(NOT_LOADED))}'`;
+  return { call, loadAndCall: `${modules}import('calls').install('${version}')\n${call}` };
 }
 
 export function readLua(name: string): Promise<string> {

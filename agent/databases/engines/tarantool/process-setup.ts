@@ -1,6 +1,5 @@
 import { totalmem } from "node:os";
 import { join } from "node:path";
-import { fileURLToPath } from "node:url";
 
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { EngineSetting } from "#agent/ports/database-engines.ts";
@@ -20,6 +19,7 @@ import { INIT_FILE, TarantoolEngine } from "./driver.ts";
 import { rewriteIdentity } from "./rewrite-data-uuids.ts";
 import { ConsoleOwnership } from "./console-ownership.ts";
 import { uuidOfTarantool } from "./instance-uuid.ts";
+import { luaPath } from "./lua-modules.ts";
 import { isIntact, repairWal } from "./wal-repair.ts";
 
 export const TARANTOOL: EngineDriver = {
@@ -39,8 +39,8 @@ export const TARANTOOL: EngineDriver = {
       if (!(await isIntact(new WorkloadPath(cwd).below(name), signal)))
         throw new Error(`the backup cannot be opened: ${name} is damaged`);
     const args = fitsInMemory
-      ? [pathOf("open.lua"), String(memoryBytes)]
-      : [pathOf("read.lua"), ...snapshots];
+      ? [luaPath("count-records"), String(memoryBytes)]
+      : [luaPath("decode-snapshots"), ...snapshots];
     await runEngine(["tarantool", ...args], { cwd, signal });
   },
   rewriteIdentity: ({ directory: cwd, memoryBytes, signal }, to) =>
@@ -49,10 +49,6 @@ export const TARANTOOL: EngineDriver = {
 
 const SELF_CONFIGURED_REASON =
   "the Tarantool application calls box.cfg itself and would not start with restored data; remove that call so that muster configures Tarantool";
-
-function pathOf(file: string): string {
-  return fileURLToPath(new URL(`./${file}`, import.meta.url));
-}
 
 async function hostTarantool(
   { clock, supervisor }: HostingDeps,

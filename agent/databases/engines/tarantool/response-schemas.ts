@@ -4,7 +4,7 @@ import { lazyValidator } from "#shared/lib/lazy-validator.ts";
 import { ShardingReport } from "#shared/model/sharding.ts";
 import { ShardingOutcome } from "#agent/databases/engines/sharding-interface.ts";
 
-// Schemas of the responses from instance.lua, the code that the agent runs inside Tarantool.
+// Schemas of the responses from calls.lua, the code that the agent runs inside Tarantool.
 
 /** Tarantool's vector clock (`box.info.vclock`): the position for each member that has ever written. */
 export const Vclock = Type.Record(Type.String({ pattern: "^\\d+$" }), Type.Integer({ minimum: 0 }), {

@@ -1,14 +1,13 @@
 // oxlint-disable-next-line no-restricted-imports -- works in a private directory, after its sandbox has ended
-import { open, readdir, readFile, rm, writeFile } from "node:fs/promises";
+import { open, readdir, rm, writeFile } from "node:fs/promises";
 import { join, normalize } from "node:path";
 
 import { Type } from "typebox";
 
 import { lazyValidator } from "#shared/lib/lazy-validator.ts";
 import { DATA_FILE_PATTERN } from "./data-files.ts";
+import { linkModules } from "./lua-modules.ts";
 
-/** Lua files concatenated in this order; each may use the locals of earlier ones. */
-const PARTS = ["kept.lua", "versions.lua", "snapshots.lua", "identity.lua"] as const;
 const PROGRAM = "muster-identity.lua";
 const HEADER_BYTES = 1024;
 const INSTANCE = /^(?:SNAP|XLOG|VYLOG|RUN|INDEX)\n(?:.*\n){1,4}?Instance: (?=[\da-f-]{36}\n)/;
@@ -29,8 +28,7 @@ export async function rewriteIdentity(
   { uuid, replicaset, memoryBytes }: Identity,
   runInDirectory: (command: readonly string[]) => Promise<string>,
 ): Promise<void> {
-  const parts = PARTS.map((name) => readFile(new URL(`./${name}`, import.meta.url), "utf8"));
-  await writeFile(join(directory, PROGRAM), (await Promise.all(parts)).join(""), { mode: 0o600 });
+  await writeFile(join(directory, PROGRAM), await linkModules("rewrite-uuids"), { mode: 0o600 });
   const output = await runInDirectory(["tarantool", PROGRAM, uuid, replicaset, String(memoryBytes)]);
   const result: unknown = JSON.parse(output.split("\n").findLast((line) => line.startsWith("{")) ?? "");
   if (!resultChecker.Check(result)) throw new TypeError("Tarantool responded in an unknown format");

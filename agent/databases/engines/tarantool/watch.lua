@@ -2,8 +2,8 @@
 -- before it checks the time. A child process kills it in that case, unless the lease was renewed. They share the
 -- expiry (ms since boot; 0 while read-only) and the term in memory.
 --
--- Without arguments, this forks. That would keep a running Tarantool's sockets and data alive, so `spawn, SOURCE` starts
--- a new program instead, which runs this source with `watch, PID, DESCRIPTOR`.
+-- Without arguments, this forks. That would keep a running Tarantool's sockets and data alive, so `spawn, SOURCE`
+-- starts a new program instead, which runs this source with `watch, PID, DESCRIPTOR`.
 local mode, argument, descriptor = ...
 local ffi = require('ffi')
 local tarantool = require('tarantool')
@@ -60,10 +60,13 @@ local function watch(instance)
     local late = 0
     while ffi.C.getppid() == instance do
         local left = CHECK_MS
-        if lease[0] > 0 and lease[0] + LATE_MS - uptime_ms() < CHECK_MS then left = last_end() + LATE_MS - uptime_ms() end
+        if lease[0] > 0 and lease[0] + LATE_MS - uptime_ms() < CHECK_MS then
+            left = last_end() + LATE_MS - uptime_ms()
+        end
         late = left <= 0 and late + 1 or 0
         if late > LATE_CHECKS and lease[0] > 0 then
-            io.stderr:write('killing Tarantool: it was busy when its primary lease expired, and another replica may be promoted\n')
+            io.stderr:write('killing Tarantool: it was busy when its primary lease expired, '
+                .. 'and another replica may be promoted\n')
             ffi.C.kill(instance, SIGKILL)
         end
         ffi.C.usleep(math.max(LATE_CHECK_MS, math.min(left, CHECK_MS)) * 1000)

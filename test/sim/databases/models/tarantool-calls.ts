@@ -13,7 +13,7 @@ const DISK_FULL = "Failed to write to disk";
 /** How long queued writes may still wait for replicas when the primary is fenced. */
 const QUEUE_MS = 100;
 
-/** A model of the operations in instance.lua, mostly under their names there. */
+/** A model of the operations in calls.lua, mostly under their names there. */
 export class TarantoolCalls {
   readonly #box: TarantoolProcess;
   readonly #startedMs: number;

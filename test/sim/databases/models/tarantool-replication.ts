@@ -16,7 +16,7 @@ export function connectTo(from: Machine, uri: string): TarantoolProcess | null {
   return process !== null && !process.life.frozen && process.cfg["listen"] !== undefined ? process : null;
 }
 
-/** Replication from one source, with the divergence checks of `succession.lua` if that source is the primary. */
+/** Replication from one source, with the divergence checks of `replication.lua` if that source is the primary. */
 export class Applier {
   readonly uri: string;
   isPrimary: boolean;

@@ -6,7 +6,7 @@ import { WORK_DIR } from "./machine.ts";
 export const WAL_NAME = "00000000000000000000.xlog";
 export const WAL_PATH = `${WORK_DIR}/${WAL_NAME}`;
 
-/** A primary's time in that role. See `succession.lua`. */
+/** A primary's time in that role. See `epochs.lua`. */
 export interface Epoch {
   readonly number: number;
   readonly from: Vclock;

@@ -1,5 +1,11 @@
 -- Reports the buckets and vshard's own view: see `ShardingReport` in shared/model/sharding.ts.
 
+local import = ...
+local fiber = require('fiber')
+local json = require('json')
+local encoding = import('encoding')
+local state = import('state')
+
 local RANGES_MAX, SPACES_MAX, ALERTS_MAX, TEXT_BYTES_MAX = 1500, 500, 16, 512
 -- A count of the buckets yields after so many. One that had to is repeated only after a pause for each batch.
 local SCAN_BATCH, SCAN_PAUSE_S = 5000, 0.2
@@ -15,15 +21,15 @@ local function schema_hook()
 end
 
 local function scan_buckets()
-    local counts, ranges, seen = {active = 0, pinned = 0, sending = 0, receiving = 0, garbage = 0}, list({}), 0
+    local counts, ranges, seen = {active = 0, pinned = 0, sending = 0, receiving = 0, garbage = 0}, encoding.list({}), 0
     for _, bucket in box.space._bucket:pairs() do
         local id, status = bucket:unpack(1, 2)
-        local state, range = COUNTED_AS[status] or 'sending', ranges[#ranges]
-        counts[state] = counts[state] + 1
+        local kind, range = COUNTED_AS[status] or 'sending', ranges[#ranges]
+        counts[kind] = counts[kind] + 1
         if status == 'pinned' then counts.pinned = counts.pinned + 1 end
-        if state == 'active' and range ~= nil and range.last == id - 1 then
+        if kind == 'active' and range ~= nil and range.last == id - 1 then
             range.last = id
-        elseif state == 'active' and #ranges <= RANGES_MAX then
+        elseif kind == 'active' and #ranges <= RANGES_MAX then
             table.insert(ranges, {first = id, last = id})
         end
         seen = seen + 1
@@ -34,7 +40,7 @@ end
 
 -- Returns the latest count of the buckets. A count of one batch is always current.
 local function bucket_report()
-    local scan, started_at = kept.vshard.scan, fiber.clock()
+    local scan, started_at = state.vshard.scan, fiber.clock()
     if box.space._bucket == nil then return nil end
     if started_at >= (scan.due_at or 0) then
         local pause_s = math.floor(box.space._bucket:len() / SCAN_BATCH) * SCAN_PAUSE_S
@@ -55,7 +61,7 @@ local function bucket_report()
 end
 
 local function storage_report(storage)
-    local report, hook, task = {spaces = list({}), hasData = false}, schema_hook(), kept.vshard.tasks.schema
+    local report, hook, task = {spaces = encoding.list({}), hasData = false}, schema_hook(), state.vshard.tasks.schema
     for _, space in pairs(storage.sharded_spaces()) do
         table.insert(report.spaces, space.name:sub(1, TEXT_BYTES_MAX))
         report.hasData = report.hasData or box.space[space.name]:len() > 0
@@ -66,8 +72,8 @@ local function storage_report(storage)
     return report
 end
 
-local function sharding_report()
-    local report, vshard = {buckets = bucket_report(), alerts = list({})}, package.loaded.vshard
+local function read()
+    local report, vshard = {buckets = bucket_report(), alerts = encoding.list({})}, package.loaded.vshard
     local function add_alerts(info)
         for at = 1, math.min(#info.alerts, ALERTS_MAX - #report.alerts) do
             local code, text = unpack(info.alerts[at])
@@ -75,13 +81,13 @@ local function sharding_report()
         end
     end
     -- vshard raises an error while its schema is incomplete.
-    if kept.vshard.storage_cfg ~= nil then
+    if state.vshard.storage_cfg ~= nil then
         pcall(function()
             add_alerts(vshard.storage.info())
             report.storage = storage_report(vshard.storage)
         end)
     end
-    if kept.vshard.applied['vshard.router'] ~= nil then
+    if state.vshard.applied['vshard.router'] ~= nil then
         pcall(function()
             local info = vshard.router.info()
             add_alerts(info)
@@ -93,3 +99,4 @@ local function sharding_report()
     return (report.buckets or report.storage or report.router) and report
 end
 
+return {schema_hook = schema_hook, read = read}

@@ -1,11 +1,19 @@
 -- By default Tarantool leaves flushing the WAL to the kernel, so a power loss could lose 30 s of writes. This code
 -- syncs the WAL every second, using Tarantool's file I/O threads.
 
+local import = ...
+local ffi = require('ffi')
+local fiber = require('fiber')
+local fio = require('fio')
+local log = require('log')
+local node = import('node')
+local state = import('state')
+
 local SYNC_EVERY_S = 1
 
 local function is_left_to_kernel()
-    if is_bare() or box.cfg.wal_mode ~= 'write' then return false end
-    for _, name in ipairs(kept.options) do
+    if node.is_bare() or box.cfg.wal_mode ~= 'write' then return false end
+    for _, name in ipairs(state.options) do
         if name == 'wal_mode' then return false end
     end
     return true
@@ -29,42 +37,42 @@ local function write_through(path, should_sync)
         flags[0] = bit.bxor(tonumber(flags[0]), FLAGS.sync)
         ffi.C.ioctl(file.fh, FLAGS.set, flags)
     end
-    local is_so = has_flag() == should_sync
+    local is_applied = has_flag() == should_sync
     file:close()
-    return is_so
+    return is_applied
 end
 
-local function newest_journals()
+local function newest_files()
     local files = fio.glob(fio.pathjoin(box.cfg.wal_dir, '*.xlog'))
     table.sort(files)
     return {unpack(files, math.max(1, #files - 1))}
 end
 
-local function settle_journal()
+local function update_attributes()
     -- The WAL files' sync attribute (`chattr +S`) may still be set from an earlier Tarantool process.
-    if kept.is_safe == nil or kept.writes_through == false and not kept.is_safe then return end
-    local should_sync = kept.is_safe and is_left_to_kernel()
-    local is_so = write_through(box.cfg.wal_dir, should_sync)
-    for _, path in ipairs(newest_journals()) do is_so = write_through(path, should_sync) and is_so end
-    kept.writes_through = should_sync and is_so
+    if state.is_safe == nil or state.writes_through == false and not state.is_safe then return end
+    local should_sync = state.is_safe and is_left_to_kernel()
+    local is_applied = write_through(box.cfg.wal_dir, should_sync)
+    for _, path in ipairs(newest_files()) do is_applied = write_through(path, should_sync) and is_applied end
+    state.writes_through = should_sync and is_applied
 end
 
 local function writes_through()
-    return box.cfg.wal_mode == 'fsync' or kept.writes_through == true
+    return box.cfg.wal_mode == 'fsync' or state.writes_through == true
 end
 
 local function sync_file(path)
     local file, err = fio.open(path, {'O_RDONLY'})
     if file == nil then return false, err end
-    local ok, wrong = file:fsync()
+    local ok, failure = file:fsync()
     file:close()
-    return ok, wrong
+    return ok, failure
 end
 
 -- Syncs the last two WAL files, in case of a rotation, and the directory if a file is new. `synced` holds each file's
 -- size at its last sync.
-local function sync_journal(synced)
-    for _, path in ipairs(newest_journals()) do
+local function sync_files(synced)
+    for _, path in ipairs(newest_files()) do
         local stat = fio.stat(path)
         if stat ~= nil and stat.size ~= synced[path] then
             local is_new = synced[path] == nil
@@ -76,21 +84,27 @@ local function sync_journal(synced)
     end
 end
 
-local function keep_journal()
-    if kept.syncs_journal then return end
-    kept.syncs_journal = true
+local function start()
+    if state.syncs_journal then return end
+    state.syncs_journal = true
     fiber.create(function()
         fiber.name('muster_journal')
         local synced = {}
         while true do
             fiber.sleep(SYNC_EVERY_S)
-            pcall(settle_journal)
-            local ok, err = pcall(function() return is_left_to_kernel() and sync_journal(synced) or nil end)
-            if err ~= nil and tostring(err) ~= kept.journal_error then
+            pcall(update_attributes)
+            local _, err = pcall(function() return is_left_to_kernel() and sync_files(synced) or nil end)
+            if err ~= nil and tostring(err) ~= state.journal_error then
                 log.error('cannot sync the write-ahead log to disk: %s', err)
             end
-            kept.journal_error = err ~= nil and tostring(err) or nil
+            state.journal_error = err ~= nil and tostring(err) or nil
         end
     end)
 end
 
+return {
+    update_attributes = update_attributes,
+    writes_through = writes_through,
+    sync_files = sync_files,
+    start = start,
+}

@@ -1,5 +1,8 @@
 -- Manages the Tarantool users that muster creates.
 
+local import = ...
+local encoding = import('encoding')
+
 -- The login list is stored in `_schema`, which always exists and is replicated along with the users.
 local RECORD = 'muster_logins'
 
@@ -16,9 +19,9 @@ local GRANTS = {
     repl_user = {{'replication'}},
 }
 
-local function logins()
+local function read()
     local record = box.space._schema:get(RECORD)
-    local result = list({})
+    local result = encoding.list({})
     for _, login in ipairs(record and record[2] or {}) do
         local user = box.space._user.index.name:get(login.name)
         table.insert(result, {
@@ -37,19 +40,19 @@ local function each_grant(change, name, purpose)
 end
 
 -- Users are disabled but never dropped, because dropping a user also drops its spaces.
-local function set_logins(desired)
+local function write(desired)
     local stays, has = {}, {}
     for _, login in ipairs(desired) do
         stays[login.name] = true
         has[login.purpose .. ':' .. login.name] = true
     end
-    for _, login in ipairs(logins()) do
+    for _, login in ipairs(read()) do
         if login.hash ~= '' and not has[login.purpose .. ':' .. login.name] then
             each_grant(box.schema.user.revoke, login.name, login.purpose)
             if not stays[login.name] then box.schema.user.disable(login.name) end
         end
     end
-    local record = list({})
+    local record = encoding.list({})
     for _, login in ipairs(desired) do
         box.schema.user.create(login.name, {if_not_exists = true})
         local user = box.space._user.index.name:get(login.name)
@@ -61,3 +64,4 @@ local function set_logins(desired)
     box.space._schema:replace({RECORD, record})
 end
 
+return {read = read, write = write}

@@ -1,14 +1,20 @@
 -- Detects whether memory or the WAL disk is too full for writes.
 
+local import = ...
+local fio = require('fio')
+local barrier = import('barrier')
+local state = import('state')
+
 -- Payloads that test for free space: one that nearly any tuple reaches, one larger than most. Never committed.
 local SMALL = ('x'):rep(100)
 local LARGE = ('x'):rep(60 * 1024)
 
 local function has_memory_for(sample)
-    local space = box.space[BARRIER]
+    local space = box.space[barrier.SPACE]
     if space == nil then return true end
     box.begin()
-    local ok, err = pcall(space.replace, space, {2, sample})
+    -- `replace` would return the tuple, which then takes memory until Lua collects garbage.
+    local ok, err = pcall(space.upsert, space, {2, sample}, {})
     box.rollback()
     return ok or err.type ~= 'OutOfMemory'
 end
@@ -35,13 +41,14 @@ end
 -- Returns 'memory', 'disk' or nil. The large probes run only while all writes fail, since the remaining space may be
 -- too small for any of them.
 local function what_is_full()
-    local before, now = kept.writes, count_writes()
-    local in_vain = before ~= nil and now.requests > before.requests and now.changes == before.changes
-    local is_suspect = in_vain or kept.full ~= nil
-    kept.full = not has_memory_for(is_suspect and LARGE or SMALL) and 'memory'
+    local before, now = state.writes, count_writes()
+    local all_failed = before ~= nil and now.requests > before.requests and now.changes == before.changes
+    local is_suspect = all_failed or state.full ~= nil
+    state.full = not has_memory_for(is_suspect and LARGE or SMALL) and 'memory'
         or is_suspect and not has_disk_for(LARGE) and 'disk'
         or nil
-    kept.writes = count_writes()
-    return kept.full
+    state.writes = count_writes()
+    return state.full
 end
 
+return {what_is_full = what_is_full}

@@ -1,5 +1,16 @@
 -- Runs the application and configures vshard. The request is a `ShardingRequest` of sharding-interface.ts.
 
+local import = ...
+local fiber = require('fiber')
+local json = require('json')
+local bucket_moves = import('bucket-moves')
+local bucket_triggers = import('bucket-triggers')
+local durability = import('durability')
+local node = import('node')
+local set_uuid = import('set-uuid')
+local sharding_report = import('sharding-report')
+local state = import('state')
+
 -- A failed task is repeated after this time, and a running one is reported after the other.
 local TASK_RETRY_S, TASK_LATE_S = 5, 60
 -- For how long after a change each of the agent's calls wakes the rebalancer.
@@ -7,16 +18,16 @@ local WAKE_S = 60
 
 -- Runs `work` once per `key` in a fiber of its own, so that the application's code cannot hold up a failover.
 local function run_task(name, key, work)
-    local task = kept.vshard.tasks[name]
+    local task = state.vshard.tasks[name]
     local is_same = task ~= nil and task.key == key
     if is_same and fiber.clock() < (task.retry_at or math.huge) then return task end
     if task ~= nil and task.is_running then pcall(task.fiber.cancel, task.fiber) end
     task = {key = key, is_running = true, started_at = fiber.clock(), error = is_same and task.error or nil}
-    kept.vshard.tasks[name] = task
+    state.vshard.tasks[name] = task
     task.fiber = fiber.create(function()
         local ok, err = pcall(work)
         task.is_running, task.is_done = false, ok
-        task.error = not ok and reason(err) or nil
+        task.error = not ok and tostring(err) or nil
         task.retry_at = not ok and fiber.clock() + TASK_RETRY_S or nil
     end)
     return task
@@ -42,7 +53,9 @@ local function run_application(source, roles)
         local ok, err = loadstring(source, '=application')
         if ok then ok, err = pcall(ok, is) end
         -- The application may have added vshard's directory to `package.path`.
-        if not load_vshard() then error('vshard is not installed on this host; copy it to /usr/local/share/tarantool', 0) end
+        if not load_vshard() then
+            error('vshard is not installed on this host; copy it to /usr/local/share/tarantool', 0)
+        end
         if not ok then error(err, 0) end
     end)
 end
@@ -61,47 +74,48 @@ local function without_box_cfg(cfg)
     return cfg
 end
 
--- Calls `apply` unless `target` already has this configuration. Returns the refusal, if any.
-local function apply_once(name, target, cfg, apply)
+-- Calls `configure` unless `target` already has this configuration. Returns the refusal, if any.
+local function apply_once(name, target, cfg, configure)
     local key = tostring(target) .. json.encode(cfg)
-    if kept.vshard.applied[name] == key then return nil end
-    kept.vshard.applied[name] = nil
-    local ok, err = pcall(apply)
-    if not ok then return {option = name, reason = reason(err)} end
-    kept.vshard.applied[name] = key
+    if state.vshard.applied[name] == key then return nil end
+    state.vshard.applied[name] = nil
+    local ok, err = pcall(configure)
+    if not ok then return {option = name, reason = tostring(err)} end
+    state.vshard.applied[name] = key
 end
 
 -- vshard creates its schema in many transactions, and cannot resume after one that lacked a quorum.
-local function may_be_master()
-    return not box.info.ro and (box.space._bucket ~= nil or not kept.is_safe or is_promise_kept() and has_quorum())
+local function may_be_primary()
+    if box.info.ro then return false end
+    return box.space._bucket ~= nil or not state.is_safe or durability.is_safe_applied() and durability.has_quorum()
 end
 
-local function configure_storage(storage, cfg, lagging, is_master)
+local function configure_storage(storage, cfg, lagging, is_primary)
     local uuid = box.info.uuid
-    local replicas = (cfg.sharding[set_uuid()] or {replicas = {}}).replicas
+    local replicas = (cfg.sharding[set_uuid.read()] or {replicas = {}}).replicas
     for _, other in ipairs(lagging) do replicas[other] = nil end
     -- Do not mark a read-only database as `master`, or vshard would make it writable.
-    if not is_master and replicas[uuid] ~= nil then replicas[uuid].master = nil end
-    kept.vshard.replicas = replicas
-    repair_bucket_triggers()
-    guard_moves(storage)
+    if not is_primary and replicas[uuid] ~= nil then replicas[uuid].master = nil end
+    state.vshard.replicas = replicas
+    bucket_triggers.repair()
+    bucket_moves.guard_moves(storage)
     return apply_once('vshard.storage', storage, cfg, function()
-        local outdated = outdated_connections(storage, cfg)
+        local outdated = bucket_moves.outdated_connections(storage, cfg)
         storage.cfg(without_box_cfg(cfg), uuid)
-        kept.vshard.storage_cfg, kept.vshard.wakes_until = cfg, fiber.clock() + WAKE_S
-        guard_moves(storage)
+        state.vshard.storage_cfg, state.vshard.wakes_until = cfg, fiber.clock() + WAKE_S
+        bucket_moves.guard_moves(storage)
         for _, connection in ipairs(outdated) do fiber.new(connection.close, connection) end
     end)
 end
 
 -- No bucket moves while any primary has its rebalancer disabled.
 local function hold_rebalancer(storage, holds)
-    if holds ~= (kept.vshard.holds == true) then
+    if holds ~= (state.vshard.holds == true) then
         storage[holds and 'rebalancer_disable' or 'rebalancer_enable']()
-        kept.vshard.holds, kept.vshard.wakes_until = holds, fiber.clock() + WAKE_S
+        state.vshard.holds, state.vshard.wakes_until = holds, fiber.clock() + WAKE_S
     end
     -- The rebalancer sleeps for an hour if it was disabled, or has used weights that changed during its round.
-    if not holds and fiber.clock() < kept.vshard.wakes_until then storage.rebalancer_wakeup() end
+    if not holds and fiber.clock() < state.vshard.wakes_until then storage.rebalancer_wakeup() end
 end
 
 -- Continues where a former primary or process stopped. Other buckets mean that something else has bootstrapped.
@@ -113,40 +127,42 @@ local function create_buckets(storage, range)
         local ok, err = storage.bucket_force_create(first, range.last - first + 1)
         if not ok then error(err, 0) end
     end
-    await_durable()
+    bucket_moves.await_durable()
 end
 
 local function run_storage(storage, request, result)
-    local own = request.roles.storage.sharding[set_uuid()]
+    local own = request.roles.storage.sharding[set_uuid.read()]
     local replica = own and own.replicas[box.info.uuid]
     -- The data may still be that of another replica set, or of none.
     result.is_starting = replica == nil
     if replica == nil then return end
-    local is_master = replica.master == true and may_be_master()
-    result.refused = configure_storage(storage, request.roles.storage, request.lagging or {}, is_master)
+    local is_primary = replica.master == true and may_be_primary()
+    result.refused = configure_storage(storage, request.roles.storage, request.lagging or {}, is_primary)
     if result.refused ~= nil then return end
     local is_empty = box.space._bucket == nil or box.space._bucket:len() == 0
     hold_rebalancer(storage, request.isBootstrapping == true or is_empty and not request.isReady)
-    if not request.isBootstrapping then kept.vshard.tasks.bootstrap = nil end
-    result.is_master = is_master
-    if not is_master then return end
-    local hook, range = schema_hook(), request.creates
+    if not request.isBootstrapping then state.vshard.tasks.bootstrap = nil end
+    result.is_master = is_primary
+    if not is_primary then return end
+    local hook, range = sharding_report.schema_hook(), request.creates
     local schema = hook and run_task('schema', hook, hook)
-    local bootstrap = range and run_task('bootstrap', json.encode(range), function() create_buckets(storage, range) end)
+    local bootstrap = range
+        and run_task('bootstrap', json.encode(range), function() create_buckets(storage, range) end)
     result.has_created = bootstrap and bootstrap.is_done
-    result.problem = result.problem or task_problem('muster_schema()', schema) or task_problem('creating the buckets', bootstrap)
+    result.problem = result.problem or task_problem('muster_schema()', schema)
+        or task_problem('creating the buckets', bootstrap)
 end
 
-local function apply_sharding(request)
+local function apply(request)
     local roles, result = request.roles, {}
     local has_role = next(roles) ~= nil
-    if has_role and (package.loaded.vshard or request.application) and not is_loaded() then
+    if has_role and (package.loaded.vshard or request.application) and not node.is_loaded() then
         return {unavailable = 'the replica has not loaded its data yet'}
     end
     local application = request.application and run_application(request.application, roles)
     result.problem = task_problem('the application', application)
     -- Serve no request before the application has defined its functions and triggers.
-    if application and not application.is_done and next(kept.vshard.applied) == nil then
+    if application and not application.is_done and next(state.vshard.applied) == nil then
         result.is_starting = true
         return result
     end
@@ -160,10 +176,10 @@ local function apply_sharding(request)
     end
     if roles.storage ~= nil then
         run_storage(vshard.storage, request, result)
-    elseif kept.vshard.storage_cfg ~= nil then
+    elseif state.vshard.storage_cfg ~= nil then
         -- A former shard must not go on rebalancing the others.
-        result.refused = configure_storage(vshard.storage, kept.vshard.storage_cfg, {}, false)
-        if result.refused == nil then kept.vshard.storage_cfg, kept.vshard.applied['vshard.storage'] = nil, nil end
+        result.refused = configure_storage(vshard.storage, state.vshard.storage_cfg, {}, false)
+        if result.refused == nil then state.vshard.storage_cfg, state.vshard.applied['vshard.storage'] = nil, nil end
     end
     local refused = roles.router and apply_once('vshard.router', vshard.router, roles.router, function()
         local _, err = vshard.router.cfg(without_box_cfg(roles.router))
@@ -173,3 +189,4 @@ local function apply_sharding(request)
     return result
 end
 
+return {apply = apply}

@@ -1,9 +1,7 @@
 -- Verifies a backup: loads a copy of the data read-only in a scratch directory and prints the record count.
-local file = io.open((arg[0]:gsub('open%.lua$', 'snapshots.lua')))
-local load_data = loadstring(file:read('*a') .. 'return load_data')()
-file:close()
+local data_loading = dofile((arg[0]:gsub('[^/]*$', 'data-loading.lua', 1)))
 
-load_data({
+data_loading.load_data({
     read_only = true,
     wal_mode = 'none',
     memtx_memory = tonumber(arg[1]),

@@ -2,9 +2,13 @@
 -- transaction. Reading its rows then fails, which crashes the process. vshard's triggers read the changed buckets, so
 -- they get a copy. An asynchronous `_bucket` would not help: its transactions queue behind the synchronous ones.
 
-local function repair_bucket_triggers()
-    if kept.vshard.repairs_triggers or not _TARANTOOL:match('^2%.%d%.') then return end
-    kept.vshard.repairs_triggers = true
+local import = ...
+local ffi = require('ffi')
+local state = import('state')
+
+local function repair()
+    if state.vshard.repairs_triggers or not _TARANTOOL:match('^2%.%d%.') then return end
+    state.vshard.repairs_triggers = true
     pcall(ffi.cdef, 'int64_t box_txn_id();')
     -- Transactions on `_bucket` do not yield, so only one is open at a time.
     local open = {}
@@ -15,7 +19,9 @@ local function repair_bucket_triggers()
     end
 
     local function with_copied_rows(trigger)
-        if type(trigger) ~= 'function' or not debug.getinfo(trigger, 'S').source:find('vshard.storage') then return trigger end
+        if type(trigger) ~= 'function' or not debug.getinfo(trigger, 'S').source:find('vshard.storage') then
+            return trigger
+        end
         local own = transaction()
         own.triggers[trigger] = own.triggers[trigger] or function(own_rows)
             local rows = own.rows
@@ -38,10 +44,12 @@ local function repair_bucket_triggers()
     local function watch_buckets()
         if box.space._bucket == watched then return end
         watched = box.space._bucket
-        if watched ~= nil then watched:on_replace(function(old, new) table.insert(transaction().rows, {old = old, new = new}) end) end
+        if watched == nil then return end
+        watched:on_replace(function(old, new) table.insert(transaction().rows, {old = old, new = new}) end)
     end
     watch_buckets()
     -- vshard records its version right after it has created `_bucket`.
     box.space._schema:on_replace(watch_buckets)
 end
 
+return {repair = repair}

@@ -1,3 +1,7 @@
+-- Starts Tarantool's storage. count-records.lua runs this file directly, so it cannot import others.
+
+local ffi = require('ffi')
+
 -- Makes the first `box.cfg` call. A Tarantool built without telemetry rejects the option that disables it.
 local function start_box(cfg)
     local ok, err = pcall(box.cfg, cfg)
@@ -11,7 +15,6 @@ end
 -- cleared during the load. There is no API for that; the structs below match that version.
 local function load_data(cfg)
     if not _TARANTOOL:match('^2%.6%.0') then return start_box(cfg) end
-    local ffi = require('ffi')
     pcall(ffi.cdef, [[
         struct muster_space_def {
             uint32_t id, uid, exact_field_count;
@@ -83,3 +86,4 @@ local function load_data(cfg)
     for id in pairs(triggers) do box.space[id]:before_replace(nil, before_record) end
 end
 
+return {start_box = start_box, load_data = load_data}
