@@ -152,8 +152,13 @@ async function storedConfigOf(agent: AgentProcess): Promise<object> {
   expect(status).toBe(200);
   const state = JSON.parse(text.slice(text.indexOf("\n"))) as Record<string, unknown>;
   const names = ["zones", "nodes", "users", "tokens", "groups", "configVersions"];
-  // Ignore the change timestamp and the CA, which the newest rules level adds to the cluster record.
-  const { changedAt: _, authority: _new, ...cluster } = state["cluster"] as Record<string, unknown>;
+  // Ignore the change timestamp and what newer rules levels add to the cluster record.
+  const {
+    changedAt: _,
+    authority: _ca,
+    predatesImageRetention: _flag,
+    ...cluster
+  } = state["cluster"] as Record<string, unknown>;
   return { cluster, ...Object.fromEntries(names.map((name) => [name, state[name]])) };
 }
 
