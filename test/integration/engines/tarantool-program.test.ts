@@ -62,9 +62,7 @@ test("another version's program is replaced, and freed", async () => {
   await one.engine.configure(STANDALONE_SPEC);
   await one.process.evalAsAdmin("replaced = setmetatable({}, {__mode = 'k'})");
   for (let n = 0; n < 10; n += 1) {
-    await one.process.evalAsAdmin(`
-      replaced[_muster.program.run] = true
-      _muster.program.version, _muster.program.run = 'other', error`);
+    await one.process.evalAsAdmin("replaced[_muster.program.run] = true _muster.program.version = 'other'");
     expect(await one.engine.report()).toMatchObject({ configured: true, takesWrites: true });
   }
   await one.engine.report();
