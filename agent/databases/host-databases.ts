@@ -44,7 +44,7 @@ import type { MeshDatabaseBackups } from "./backups/peer-transfer.ts";
 import { BackupManager } from "./backup-manager.ts";
 import type { PortProbeRpc } from "#agent/databases/ha/port-probe-rpc.ts";
 import type { FailsafeLeaseRpc } from "#agent/databases/ha/failsafe-lease-rpc.ts";
-import { stopLegacyWatchdogs } from "./engines/watchdog/process.ts";
+import { stopLegacyWatchdogs } from "./engines/watchdog/legacy/watchdog-scripts.ts";
 import { DRIVERS } from "./engines/supported-engines.ts";
 import { Database } from "./local-database-runtime.ts";
 import { InstalledEngines } from "./installed-engines.ts";

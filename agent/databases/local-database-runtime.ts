@@ -28,7 +28,7 @@ import type { PortProbeRpc } from "#agent/databases/ha/port-probe-rpc.ts";
 import { describeBlockedElection } from "#shared/databases/ha/blocked-election-message.ts";
 import { ExitReason } from "./exit-reason.ts";
 import type { LeaseManager } from "#agent/host/supervision/lease-manager.ts";
-import { LegacyIsolator } from "#agent/databases/data/legacy-process-isolation.ts";
+import { LegacyIsolator } from "#agent/databases/legacy/process-isolation.ts";
 import type { LocalStateStore } from "./local-state.ts";
 import { runReinitializeTask } from "#agent/databases/tasks/reinitialize-replica.ts";
 import { Reinitializer } from "#agent/databases/data/replica-reinitializer.ts";
@@ -285,6 +285,7 @@ export class Database implements AsyncDisposable {
           }) ??
           error ??
           describeNewerPrimary(
+            this.kind,
             this.#loop.state,
             this.#localState.current,
             appliedSetOf(this.#registry.state, this.uuid),

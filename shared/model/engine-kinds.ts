@@ -10,6 +10,17 @@ export const DEFAULT_ENGINE: EngineKind = "redis";
 /** The engine of a database that gets a sharding role, if none is named. */
 export const DEFAULT_SHARDING_ENGINE: EngineKind = "tarantool";
 
+/** The protocol between a database and its clients. The proxy needs a read filter for each. */
+export type ClientProtocol = "resp" | "iproto";
+
+/**
+ * `hasQuorum`: whether the engine supports quorum writes itself. Otherwise the proxy provides them, which it can only
+ * in RESP: see `supportsWriteQuorum`.
+ */
+type ProtocolTraits =
+  | { readonly hasQuorum: true; readonly protocol: ClientProtocol }
+  | { readonly hasQuorum: false; readonly protocol: "resp" };
+
 /**
  * What the code outside the drivers may know of an engine. No trait is optional, so that a new engine must state each.
  * Decisions are in shared/databases/engines/engine-logic.ts, and drivers in agent/databases/engines/supported-engines.ts.
@@ -18,8 +29,6 @@ interface EngineKindTraits {
   readonly comparator: PositionComparator;
   /** Unit of the engine's replication positions. */
   readonly unit: "bytes" | "changes";
-  /** Whether the engine supports quorum writes itself. Otherwise the proxy provides them: see `supportsWriteQuorum`. */
-  readonly hasQuorum: boolean;
   /** Whether vshard can shard data across this engine's replica sets. */
   readonly shards: boolean;
   /** Whether the engine stores the replica set's uuid in its data, so that the set must have one. */
@@ -55,11 +64,12 @@ interface EngineKindTraits {
   readonly hasRdbFormat: boolean;
 }
 
-export const ENGINES: Readonly<Record<EngineKind, EngineKindTraits>> = {
+export const ENGINES: Readonly<Record<EngineKind, EngineKindTraits & ProtocolTraits>> = {
   tarantool: {
     comparator: VCLOCK_COMPARATOR,
     unit: "changes",
     hasQuorum: true,
+    protocol: "iproto",
     shards: true,
     storesSetUuid: true,
     memory: { option: "memtx_memory", defaultBytes: 256 * 2 ** 20 },
@@ -80,6 +90,7 @@ export const ENGINES: Readonly<Record<EngineKind, EngineKindTraits>> = {
     comparator: OFFSET_COMPARATOR,
     unit: "bytes",
     hasQuorum: false,
+    protocol: "resp",
     shards: false,
     storesSetUuid: false,
     memory: { option: "maxmemory", defaultBytes: null },
@@ -99,7 +110,7 @@ export const ENGINES: Readonly<Record<EngineKind, EngineKindTraits>> = {
 };
 
 /** Returns the traits of an engine that may be unknown: no host declares the database, or a newer agent names it. */
-export function traitsOf(engine: string | null | undefined): EngineKindTraits | undefined {
+export function traitsOf(engine: string | null | undefined): (typeof ENGINES)[EngineKind] | undefined {
   const kind = EngineKind.enum.find((one) => one === engine);
   return kind && ENGINES[kind];
 }

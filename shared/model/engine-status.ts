@@ -1,9 +1,9 @@
-import { Type, type Static } from "typebox";
+import { Type, type Static, type TObject, type TOptional } from "typebox";
+import type { EngineKind } from "./engine-kinds.ts";
 import { Nullable } from "./nullable.ts";
 import { ShardingReport } from "./sharding.ts";
 
-/** A database's replication position, as an engine-specific string. */
-export type Position = string;
+export type { Position } from "./replication-positions.ts";
 
 const Text = Type.String({ maxLength: 4096 });
 
@@ -43,7 +43,7 @@ export const EngineRelease = Type.Object({
 });
 export type EngineRelease = Readonly<Static<typeof EngineRelease>>;
 
-/** How much of a full sync Redis has received, or how much of that or of its own files it has loaded. */
+/** How much of a full sync a replica has received, or how much of that or of its own files it has loaded. */
 const SyncProgress = Type.Object({
   phase: Type.Enum(["receiving", "loading"]),
   bytes: Type.Number(),
@@ -52,8 +52,8 @@ const SyncProgress = Type.Object({
 });
 export type SyncProgress = Readonly<Static<typeof SyncProgress>>;
 
-/** A database's self-reported status. */
-const EngineReport = Type.Object({
+/** The part of a database's status that the cluster acts on. An engine reports those conditions that it can be in. */
+const CommonReport = Type.Object({
   uuid: Nullable(Text),
   ...EngineRelease.properties,
   /** False until the database has been configured once. */
@@ -72,35 +72,21 @@ const EngineReport = Type.Object({
    * That is when the agent last recorded the position or, without a journal, the last save of the data.
    */
   dataAt: Type.Optional(Type.Number()),
-  /** Upper bound on a replication position that was lost in a restart. Absent if unknown. */
-  atMost: Type.Optional(Text),
-  /** Set if a restart lost the replication position, but no write followed the recorded `position`. */
-  isAll: Type.Optional(Type.Literal(true)),
   /** Set if a restarted database has its position but no new data yet, so unflushed writes may be missing. */
   reloaded: Type.Optional(Type.Literal(true)),
-  /** A counter that rises with each primary whose writes the database has. Absent if not reported. */
-  turn: Type.Optional(Type.Number()),
-  /** Absent for Tarantool, which has `turn`, and for data that an agent before version 0.4.0 has managed. */
-  epoch: Type.Optional(DataEpoch),
-  /** The position in its predecessor's stream at which a Redis primary's term began. */
-  forkedAt: Type.Optional(Text),
-  /** The oldest offset from which a Redis can serve a partial sync. Absent without a backlog. */
-  backlogFrom: Type.Optional(Type.Number()),
-  /** Set while a Redis has yet to write the append-only file that it needs, as after a full sync. */
+  /** Set while the data is not yet in the log that makes it durable, as after a full sync. */
   lacksAof: Type.Optional(Type.Literal(true)),
-  /** Set if a Redis has discarded its data for a full sync that failed. Its append-only file still has the data. */
+  /** Set if a replica has discarded its data for a full sync that failed. A restart loads the data again. */
   isEmptied: Type.Optional(Type.Literal(true)),
   /** Set from shortly before a planned restart until the process has stopped. */
   isRestarting: Type.Optional(Type.Literal(true)),
-  /** Set while a Redis replica may not reconnect. See `SyncPermission`. */
+  /** Set while a replica may not reconnect. See `SyncPermission`. */
   isSyncPaused: Type.Optional(Type.Literal(true)),
   sync: Type.Optional(SyncProgress),
-  /** How often a Redis replica's current full sync has started over. Absent: never. */
+  /** How often a replica's current full sync has started over. Absent: never. */
   syncRestarts: Type.Optional(Type.Integer()),
-  /** The output buffer limit at which a Redis primary dropped a replica that has yet to recover. */
+  /** The output buffer limit at which a primary dropped a replica that has yet to recover. */
   overflowedLimitBytes: Type.Optional(Type.Number()),
-  /** How many bytes Redis has stored after a recent replication offset. */
-  stored: Type.Optional(Type.Object({ after: Type.Number(), bytes: Type.Number() })),
   /** Set if replication stopped because the node has writes that its primary lacks, or cannot apply the primary's. */
   diverged: Type.Optional(Type.Literal(true)),
   /** Set if the node stopped while writes awaited replicas. It cannot accept writes until another node has. */
@@ -111,7 +97,7 @@ const EngineReport = Type.Object({
   refuses: Type.Optional(Text),
   /** Set if the cause of `refuses` is the memory limit. */
   isMemoryFull: Type.Optional(Type.Literal(true)),
-  /** Set if a Tarantool primary has too few replicas for its write quorum. */
+  /** Set if a primary with the trait `hasQuorum` has too few replicas for its write quorum. */
   lacksQuorum: Type.Optional(Type.Literal(true)),
   /**
    * Set while too few hosts can connect to this primary's port, and until it has a successor. Lists the nodes of its
@@ -122,13 +108,13 @@ const EngineReport = Type.Object({
   isBusy: Type.Optional(Type.Literal(true)),
   /** A non-fatal limitation of the database and its cause, for the operator. */
   warning: Type.Optional(Text),
-  /** Why a replica does not connect to the external Redis that it follows. `warning` includes it. */
+  /** Why a replica does not connect to the external server that it follows. `warning` includes it. */
   sourceObstacle: Type.Optional(Text),
-  /** Set if Redis uses TLS with the operator's own files, which the proxy cannot inspect. */
+  /** Set if the database uses TLS with the operator's own files, which the proxy cannot inspect. */
   tls: Type.Optional(Type.Literal(true)),
   /** Options that take effect at the database's next start. Absent: none. */
   pendingOptions: Type.Optional(Type.Array(Text)),
-  /** Redis users that may write although muster does not manage them. Absent: none. */
+  /** Users that may write although muster does not manage them. Absent: none. */
   otherWriters: Type.Optional(Type.Array(Type.String())),
   /** Set if the database acknowledges a write only once enough replicas have it. */
   promise: Type.Optional(Type.Literal("safe")),
@@ -161,7 +147,38 @@ const EngineReport = Type.Object({
   uptimeS: Type.Number(),
   replication: Type.Array(ReplicationLink, { maxItems: 64 }),
 });
-export type EngineReport = Readonly<Static<typeof EngineReport>>;
+export type EngineReport = Readonly<Static<typeof CommonReport>>;
+
+/** The fields that only an engine's own `EngineLogic` interprets. They are sent next to the common ones. */
+const OWN_FIELDS = {
+  redis: {
+    /** Upper bound on a replication position that was lost in a restart. Absent if unknown. */
+    atMost: Type.Optional(Text),
+    /** Set if a restart lost the replication position, but no write followed the recorded `position`. */
+    isAll: Type.Optional(Type.Literal(true)),
+    /** Absent for data that an agent before version 0.4.0 has managed. */
+    epoch: Type.Optional(DataEpoch),
+    /** The position in its predecessor's stream at which a Redis primary's term began. */
+    forkedAt: Type.Optional(Text),
+    /** The oldest offset from which a Redis can serve a partial sync. Absent without a backlog. */
+    backlogFrom: Type.Optional(Type.Number()),
+    /** How many bytes Redis has stored after a recent replication offset. */
+    stored: Type.Optional(Type.Object({ after: Type.Number(), bytes: Type.Number() })),
+  },
+  tarantool: {
+    /** A counter that rises with each primary whose writes the database has. Absent if not reported. */
+    turn: Type.Optional(Type.Number()),
+  },
+} satisfies Record<EngineKind, Readonly<Record<string, TOptional>>>;
+
+/** A report with the fields of its engine. */
+export type ReportOf<Kind extends EngineKind> = EngineReport &
+  Readonly<Static<TObject<(typeof OWN_FIELDS)[Kind]>>>;
+
+/** A report as agents exchange it. Its type hides the engines' own fields. */
+const AnyReport = Type.Unsafe<EngineReport>(
+  Type.Object(Object.assign({}, CommonReport.properties, ...Object.values(OWN_FIELDS))),
+);
 
 /** A copy of a database's data from before it was reinitialized. */
 const RetainedDataCopy = Type.Object({
@@ -181,12 +198,12 @@ export const EngineStatus = Type.Object({
   /** Why the node has not applied the newest configuration version. */
   error: Nullable(Text),
   /** The database's self-reported status. Null while it is unresponsive. */
-  report: Nullable(EngineReport),
+  report: Nullable(AnyReport),
   /** The installed engine version, if it differs from the running one. */
   installed: Type.Optional(Text),
   /**
    * Set if the database runs as the agent's user but could be isolated. See
-   * agent/databases/data/legacy-process-isolation.ts.
+   * agent/databases/legacy/process-isolation.ts.
    */
   beside: Type.Optional(Type.Literal(true)),
   /** Copies of the database's data from before it was reinitialized, newest last. Absent if there are none. */

@@ -1,5 +1,7 @@
 import { tryParseJson } from "#shared/lib/json.ts";
-import type { Position } from "./engine-status.ts";
+
+/** A database's replication position, as an engine-specific string. */
+export type Position = string;
 
 /** Compares one engine's replication positions. An unparsable position counts as no data. */
 export interface PositionComparator {
@@ -20,15 +22,6 @@ export const VCLOCK_COMPARATOR: PositionComparator = {
   progress: (position) => changesByReplica(position).reduce((sum, [, changes]) => sum + changes, 0),
   survivesCrash: true,
 };
-
-/**
- * Allowance for data that a Redis primary has replicated since its last recorded position but does not persist: a PING
- * every 10 s.
- */
-export const UNWRITTEN_BYTES = 1024;
-export const PING_BYTES = 14;
-/** Size of the `SELECT` that an append-only file may have where the replication stream has none. */
-export const SELECT_BYTES = 23;
 
 export function shareHistory({ reaches }: PositionComparator, one: Position, other: Position): boolean {
   return reaches(one, other) || reaches(other, one);
@@ -53,23 +46,6 @@ function changesByReplica(position: Position): [member: string, changes: number]
 export function isAtOrAfter(position: Position, target: Position): boolean {
   const [one, other] = [splitPosition(position), splitPosition(target)];
   return one.history === other.history && one.offset >= other.offset;
-}
-
-/** What a Redis reports of its replication stream. */
-interface RedisStream {
-  readonly position: Position;
-  readonly forkedAt?: Position | null | undefined;
-  readonly backlogFrom?: number | null | undefined;
-}
-
-/** Whether a Redis has all the writes of a replica at this position. */
-export function continuesFrom({ position, forkedAt }: RedisStream, replica: Position): boolean {
-  return isAtOrAfter(position, replica) || (typeof forkedAt === "string" && isAtOrAfter(forkedAt, replica));
-}
-
-/** Whether a Redis's backlog has everything that a replica at this position lacks. */
-export function allowsPartialSync(stream: RedisStream, replica: Position): boolean {
-  return continuesFrom(stream, replica) && splitPosition(replica).offset >= (stream.backlogFrom ?? Infinity);
 }
 
 export function splitPosition(position: Position): { readonly history: string; readonly offset: number } {

@@ -238,7 +238,7 @@ export class Reinitializer implements AsyncDisposable {
     const own = await this.#deps.engine.report().catch(() => null);
     const { engine } = this.#setting;
     if (own !== null && !canFollow(engine, own, report))
-      return describeUnreadable(own, report, appliedSetOf(registry.state, uuid));
+      return describeUnreadable(engine, own, report, appliedSetOf(registry.state, uuid));
     // After a restore, even an empty primary is authoritative.
     const isRestored = (report.generation?.index ?? 0) > (localState.current.generation?.index ?? 0);
     if ((report.history ?? []).length === 0 && !isRestored && (own === null || own.history !== undefined))

@@ -30,7 +30,7 @@ export interface EngineDump extends Pick<EngineReport, "product"> {
  */
 export interface Engine extends AsyncDisposable {
   /** Whether a replica can be promoted without calling `configure` first. */
-  readonly promotesWithoutConfigure?: true;
+  readonly promotesWithoutConfigure: boolean;
   report(): Promise<EngineReport>;
   /**
    * Applies the desired configuration and returns the names of the settings that changed.
@@ -66,11 +66,8 @@ export interface Engine extends AsyncDisposable {
    * with a lease of this term and has not been fenced or restarted since.
    */
   renewLease(lease: Lease): Promise<boolean>;
-  /**
-   * Disconnects a fenced former primary's clients once another node accepts writes. If an engine lacks this method,
-   * `configure` does so.
-   */
-  disconnectWriters?(): Promise<void>;
+  /** Disconnects a fenced former primary's clients once another node accepts writes, unless `configure` has done so. */
+  disconnectWriters(): Promise<void>;
   /**
    * Flushes in-memory data before the process is stopped. Returns false while in progress; call again. A database
    * fenced beforehand has nothing left to write afterwards. Rejects on a disk error.

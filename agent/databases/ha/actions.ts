@@ -175,7 +175,7 @@ export class DatabaseActions implements Executors {
   }
 
   async disconnectWriters() {
-    await this.#deps.engine.disconnectWriters?.();
+    await this.#deps.engine.disconnectWriters();
   }
 
   async configure({ assignment, upstream, fallback, sync }: Params<"configure">) {

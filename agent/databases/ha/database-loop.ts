@@ -141,7 +141,7 @@ export class DatabaseLoop implements AsyncDisposable {
       engine: setting.engine,
       isManaged: setting.managed,
       busyTimeoutMs: deps.busyTimeoutMs(),
-      promotesWithoutConfigure: engine.promotesWithoutConfigure === true,
+      promotesWithoutConfigure: engine.promotesWithoutConfigure,
       registry: registry.state,
       role: this.#role,
       assignment: assignmentOf(registry.state, local.uuid, deps.openLogins),

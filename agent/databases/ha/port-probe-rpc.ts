@@ -1,6 +1,6 @@
 import { Type } from "typebox";
 
-import { splitAddress } from "#agent/databases/engines/redis/address.ts";
+import { splitAddress } from "#agent/databases/engines/address.ts";
 import { probePort } from "#agent/lib/probe-port.ts";
 import { defineRpc } from "#agent/lib/rpc.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";

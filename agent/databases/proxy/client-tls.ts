@@ -2,7 +2,7 @@ import type { Socket } from "node:net";
 import type { SecureContext } from "node:tls";
 
 import type { ProxyConfig, Route } from "#shared/databases/proxy/control-messages.ts";
-import { isTls } from "#shared/databases/proxy/redis-read-only-filter.ts";
+import { isTls } from "#shared/databases/proxy/first-request-detector.ts";
 
 /** Time limit for a client's first byte, and again for its handshake. A TLS client begins at once. */
 const HANDSHAKE_MS_MAX = 10_000;

@@ -1,11 +1,10 @@
 import type { Socket } from "node:net";
 
 import { connectToDatabase } from "#agent/lib/database-socket.ts";
-import { FirstRequest } from "#shared/databases/proxy/first-request-detector.ts";
+import { FirstRequest, isTls } from "#shared/databases/proxy/first-request-detector.ts";
 import { ReplyBuffer } from "#shared/databases/proxy/hold-replies-until-replicated.ts";
 import type { Route } from "#shared/databases/proxy/control-messages.ts";
 import type { RequestFilter } from "#shared/databases/proxy/request-filter-interface.ts";
-import { isTls } from "#shared/databases/proxy/redis-read-only-filter.ts";
 
 import type { PortScheduler } from "./port-scheduler.ts";
 import type { WriteConfirmer } from "./write-confirmer.ts";

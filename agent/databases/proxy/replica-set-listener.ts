@@ -1,10 +1,9 @@
 import { isDeepStrictEqual } from "node:util";
 import { createServer, isIPv6, type Server, type Socket } from "node:net";
 
-import { IprotoFilter } from "#shared/databases/proxy/tarantool-read-only-filter.ts";
+import { READ_FILTERS } from "#shared/databases/engines/read-filters.ts";
 import { implicitLogin, LoginRewriter } from "#shared/databases/proxy/login-rewriter.ts";
 import type { ConfirmationConfig, PortReport, Route } from "#shared/databases/proxy/control-messages.ts";
-import { RespFilter } from "#shared/databases/proxy/redis-read-only-filter.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
 
@@ -240,9 +239,6 @@ function filtering(
 ): Pick<Upstream, "login" | "filter"> {
   if (readOnly === undefined) return { login: null, filter: null };
   const { protocol, login } = readOnly;
-  if (protocol === "iproto") return { login: null, filter: () => new IprotoFilter(login?.name ?? null) };
-  return {
-    login: login && implicitLogin({ login, role: "read" }),
-    filter: () => new RespFilter(login, users()),
-  };
+  const { loginRequest, create } = READ_FILTERS[protocol];
+  return { login: login && loginRequest(login), filter: () => create(login, users()) };
 }

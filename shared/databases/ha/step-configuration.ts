@@ -2,12 +2,13 @@ import { nodeDisplayName } from "#shared/databases/node-display-name.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
 import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
-import { predatesRestore, hasDiverged } from "./data-position.ts";
+import { predatesRestore } from "./data-position.ts";
 import type { Assignment } from "./desired-replication-role.ts";
 import type { Action, Configuration, Event, Failure, Step } from "./step-types.ts";
 import { BACKOFF_MS, POLL_MS, RETRY_MS, RETURN_MS } from "./timing.ts";
 import { isLoading } from "./readiness.ts";
 import { syncPermissionOf } from "./step-sync-permission.ts";
+import { ENGINE_LOGIC } from "#shared/databases/engines/engine-logic.ts";
 
 /** After this many starts without being configured, the configuration is assumed to crash the process. */
 const STARTS_MAX = 3;
@@ -171,12 +172,12 @@ function mayHaveSynced({ local }: Step, { version }: Assignment, record: Primary
 
 /** Whether following a new primary would silently discard writes that may have been acknowledged. */
 function hasWritesToRetain(
-  { state: { report, peers }, registry, local, isManaged }: Step,
+  { state: { report, peers }, registry, local, engine, isManaged }: Step,
   primary: string,
 ): boolean {
   const theirs = peers[primary]?.report ?? null;
   const isAtRisk = isManaged && appliedSetOf(registry, local.uuid)?.promise !== "safe";
-  return isAtRisk && report !== null && theirs !== null && hasDiverged(report, theirs);
+  return isAtRisk && report !== null && theirs !== null && ENGINE_LOGIC[engine].hasDiverged(report, theirs);
 }
 
 /** This replica's part in a restore of its set: to load the backup, or to resync once that has happened. */

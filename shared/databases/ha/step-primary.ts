@@ -1,12 +1,12 @@
 import type { Position } from "#shared/model/engine-status.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
-import { isPositionExact } from "./data-position.ts";
 import { reasonField, type Held, type SetTerm } from "./desired-replication-role.ts";
 import { announceReplicas, hasOlderReplica, recordAnnouncement, recordReplica } from "./step-replicas.ts";
 import { recordPortProbe, watchDataPath } from "./step-data-path.ts";
 import { adaptLeaseLength, announceLease, recordLeaseLength } from "./step-lease-length.ts";
 import type { Event, State, Step, Tenure } from "./step-types.ts";
 import { POLL_MS, PROMOTION_MS, RETRY_MS, STABLE_MS, STARVED_MS_MAX, WRITE_ERROR_MS } from "./timing.ts";
+import { ENGINE_LOGIC } from "#shared/databases/engines/engine-logic.ts";
 
 const NOT_YET = "the new primary does not accept writes yet";
 
@@ -151,7 +151,7 @@ function finalPosition(now: Step, own: Position | null): Position | null {
   }
   if (wasPromoted(now, tenure.held)) return own;
   // The position that a restarted Redis was elected with is only a lower bound.
-  const isExact = silence === null && report !== null && isPositionExact(now.engine, report);
+  const isExact = silence === null && report !== null && ENGINE_LOGIC[now.engine].isPositionExact(report);
   return !tenure.mayHaveWritten && isExact ? tenure.held.position : null;
 }
 

@@ -4,6 +4,7 @@ import type { Login } from "#shared/databases/desired-state.ts";
 import type { WatchedNode } from "#shared/databases/ha/failsafe-renewer.ts";
 import type { ReplicaTrust } from "#shared/databases/tls.ts";
 import { Nullable } from "#shared/model/nullable.ts";
+import type { ClientProtocol } from "#shared/model/engine-kinds.ts";
 
 const Port = Type.Integer({ minimum: 1, maximum: 65_535 });
 
@@ -47,7 +48,7 @@ export interface Route {
   /** All replicas of a `safe` Redis. Absent while older agents may run one without an AOF: WAIT alone decides. */
   readonly peers?: readonly Server[];
   /** Set when a read port targets the primary, so the proxy must block writes. `login` is the registered one. */
-  readonly readOnly?: { readonly protocol: "resp" | "iproto"; readonly login: Login | null };
+  readonly readOnly?: { readonly protocol: ClientProtocol; readonly login: Login | null };
   /** Lets a proxy without an agent follow the primary. Absent before rules level 5. */
   readonly withoutAgent?: {
     /** The replica set's term, even while it has no primary. Absent before 0.6.0. */

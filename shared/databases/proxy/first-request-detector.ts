@@ -1,9 +1,14 @@
 import { CommandReader } from "./redis-command-parser.ts";
-import { uintAt } from "./tarantool-read-only-filter.ts";
+import { uintAt } from "./messagepack.ts";
 import { concat } from "./request-filter-interface.ts";
 
 /** Enough bytes to read the length of a TLS record or a Tarantool packet. */
 const HEAD_BYTES = 9;
+const TLS_HANDSHAKE = 0x16;
+
+export function isTls(firstChunk: Uint8Array | undefined): boolean {
+  return firstChunk?.[0] === TLS_HANDSHAKE;
+}
 
 /** Finds the end of a connection's first request: a Redis command, a Tarantool packet or a TLS record. */
 export class FirstRequest {
@@ -17,7 +22,7 @@ export class FirstRequest {
     this.#head = concat(this.#head, bytes.subarray(0, HEAD_BYTES - this.#head.length));
     const [type = 0, version = 3, , high = 0, low = 0] = this.#head;
     // A TLS handshake record: RFC 8446, 5.1.
-    if (type === 0x16 && version === 3) return this.#bytes >= 5 + high * 256 + low;
+    if (type === TLS_HANDSHAKE && version === 3) return this.#bytes >= 5 + high * 256 + low;
     // A Tarantool packet starts with its length as a MessagePack integer.
     if (type >= 0xcc && type <= 0xcf) {
       const size = uintAt(this.#head, 0);

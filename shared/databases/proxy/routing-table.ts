@@ -5,7 +5,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { furtherLoginsOf, loginOf } from "#shared/databases/logins.ts";
 import { replicaTrustOf } from "#shared/databases/tls.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
-import { EngineKind } from "#shared/model/engine-kinds.ts";
+import { EngineKind, ENGINES } from "#shared/model/engine-kinds.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { fnv1a52 } from "#shared/registry/fnv-hash.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
@@ -46,9 +46,10 @@ export function routesOf(state: Readonly<RegistryState>, context: RoutingContext
   const routesTo = (advertised: AdvertisedSet): Route[] => {
     const { uuid: replicaset, master, takesWrites, epoch: term } = advertised;
     const set = sets.get(replicaset);
-    if (set === undefined) return [];
+    const [engine] = set?.nodes.flatMap(({ uuid }) => locations.get(uuid)?.engine ?? []) ?? [];
+    if (set === undefined || engine === undefined) return [];
     const { port, readPort } = set;
-    const isRedis = locations.get(master.uuid)?.engine === "redis";
+    const { protocol, hasQuorum, hasFurtherLogins } = ENGINES[engine];
     const trust = replicaTrustOf(state, set);
     const targetOf = (node: AdvertisedNode): Endpoint => ({
       host: node.host,
@@ -56,7 +57,7 @@ export function routesOf(state: Readonly<RegistryState>, context: RoutingContext
       ...(trust !== null && { tls: trust }),
     });
     const variants = (): Pick<Route, "users"> => {
-      const node = isRedis ? decrypted(master) : null;
+      const node = hasFurtherLogins ? decrypted(master) : null;
       const { logins = [] } = node === null ? {} : furtherLoginsOf(state.level, set, node);
       return logins.length === 0 ? {} : { users: logins.map(({ name }) => name) };
     };
@@ -64,7 +65,7 @@ export function routesOf(state: Readonly<RegistryState>, context: RoutingContext
     const writes = (): Partial<Route> & Pick<Route, "safe"> => {
       // Until its cut-over, a database can be read at its port. Redis refuses writes as a replica.
       if (set.source !== undefined) return { safe: null, target: reads().target ?? targetOf(master) };
-      if (!isRedis || !confirmsAtPort(applied, set)) return { safe: null };
+      if (hasQuorum || !confirmsAtPort(applied, set)) return { safe: null };
       const replicas = readyMajorityOf(set, state.masters.get(replicaset)) - 1;
       const peers = advertised.replicas.map((node) => ({ ...targetOf(node), login: loginAt(node) }));
       return { safe: { replicas, login: loginAt(master) }, ...(hasPortUsers && { peers }), ...variants() };
@@ -77,7 +78,7 @@ export function routesOf(state: Readonly<RegistryState>, context: RoutingContext
       });
       if (reader !== undefined) return { target: targetOf(reader) };
       if (!hasPortUsers) return { target: primary };
-      const readOnly = { protocol: isRedis ? "resp" : "iproto", login: loginAt(master) } as const;
+      const readOnly = { protocol, login: loginAt(master) };
       return { target: primary, readOnly, ...variants() };
     };
     const common = { replicaset, ...(set.tls !== undefined && { tls: set.tls }) };

@@ -1,5 +1,6 @@
-import { PING_BYTES, splitPosition } from "#shared/model/replication-positions.ts";
+import { splitPosition } from "#shared/model/replication-positions.ts";
 import { whyStale, type SourceFacts } from "./source-facts.ts";
+import { PING_BYTES } from "#shared/databases/engines/redis/replication-stream.ts";
 
 /** What a source's own Sentinels say. */
 export interface SentinelReport {

@@ -1,6 +1,6 @@
 import { backoffMs } from "#shared/lib/backoff.ts";
 import type { EngineRelease, Position } from "#shared/model/engine-status.ts";
-import { allowsPartialSync, continuesFrom } from "#shared/model/replication-positions.ts";
+import { allowsPartialSync, continuesFrom } from "#shared/databases/engines/redis/replication-stream.ts";
 import { whyNotFollowable, type SourceFacts } from "./source-facts.ts";
 
 /** The wait between full syncs, each of which forks the source and transfers all its data. */

@@ -2,6 +2,7 @@ import type { MutationGroup } from "./mutation.ts";
 
 const ELECTION = "shared/databases/ha/election.ts";
 const POSITION = "shared/databases/ha/data-position.ts";
+const REDIS_POSITION = "shared/databases/engines/redis/data-position.ts";
 const BY_DATA = "compareData(b, a)";
 
 /** Election faults that the simulation alone must find. For a survivor, `--seeds 1000` finds a new regression seed. */
@@ -37,7 +38,7 @@ export const FAILOVER: MutationGroup = {
       name: "a safe Redis is elected by checkpoints that are only lower bounds",
       edits: [
         { file: POSITION, find: "!other.isExact || order < 0", put: "order < 0" },
-        { file: POSITION, find: "isSource: one.isSource &&", put: "isSource: false &&" },
+        { file: REDIS_POSITION, find: "isSource: one.isSource &&", put: "isSource: false &&" },
       ],
     },
     {
@@ -59,7 +60,7 @@ export const FAILOVER: MutationGroup = {
     {
       name: "a Redis that has forgotten its position counts as having kept running",
       edits: [
-        { file: POSITION, find: "survivesCrash || progress(position) > 0", put: "true" },
+        { file: REDIS_POSITION, find: "progress(position) > 0", put: "true" },
         {
           file: ELECTION,
           find: BY_DATA,

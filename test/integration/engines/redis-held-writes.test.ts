@@ -3,7 +3,7 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 import { CLOSED, RedisServer, TESTER } from "./redis-server-fixture.ts";
-import { splitAddress } from "#agent/databases/engines/redis/address.ts";
+import { splitAddress } from "#agent/databases/engines/address.ts";
 import { LeaseEnforcer } from "#agent/databases/engines/redis/lease-enforcer.ts";
 
 // Clients such as Celery exit on NOREPLICAS. While the primary changes, their writes wait or their connections close.

@@ -9,8 +9,8 @@ import { promisify } from "node:util";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
 import { FENCE_REPLICA_COUNT, REPLICAS_NEEDED } from "#agent/databases/engines/redis/fence-commands.ts";
-import type { Call, Target } from "#agent/databases/engines/watchdog/messages.ts";
-import type { StoredPrimary } from "#agent/databases/engines/watchdog/redis-leases.ts";
+import type { Call, Target } from "#agent/databases/engines/redis/watchdog-messages.ts";
+import type { StoredPrimary } from "#agent/databases/engines/redis/lease-handler.ts";
 import { identify, isAlive, type ProcessIdentity } from "#agent/host/supervision/process-identity.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import { PipelineConnection } from "#agent/lib/redis-pipeline-connection.ts";

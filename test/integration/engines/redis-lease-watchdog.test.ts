@@ -18,6 +18,7 @@ import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 import { UnmanagedRedis } from "./unmanaged-redis-fixture.ts";
 import { CLOSED, RedisServer, TESTER } from "./redis-server-fixture.ts";
+import type { RedisRequest } from "#agent/databases/engines/redis/watchdog-messages.ts";
 
 const clock = new SystemClock();
 const AT_ONCE = { after: null, timeoutMs: 0 };
@@ -163,7 +164,9 @@ test("a hung watchdog is replaced", async () => {
 });
 
 /** Returns whether the watchdog responds to that agent, rather than exit. */
-async function respondsTo(agent: Pick<WatchdogRequest, "version" | "startTicks">): Promise<boolean> {
+async function respondsTo(
+  agent: Pick<WatchdogRequest<RedisRequest>, "version" | "startTicks">,
+): Promise<boolean> {
   const socket = connect(join(redis.watchdogDirectory, WATCHDOG_SOCKET));
   await once(socket, "connect");
   socket.write(`${JSON.stringify({ type: "confirmQuorum", node: "a", id: 1, ...agent })}\n`);

@@ -2,7 +2,8 @@ import { randomBytes } from "node:crypto";
 
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 
-import type { EngineReport, Login, DesiredEngineState } from "#agent/databases/engines/engine-interface.ts";
+import type { ReportOf } from "#shared/model/engine-status.ts";
+import type { Login, DesiredEngineState } from "#agent/databases/engines/engine-interface.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 import { RedisServer } from "./redis-server-fixture.ts";
@@ -43,7 +44,7 @@ describe("the replication position of a restarted Redis", () => {
     await vi.waitFor(async () => expect(await two.read("first")).toBe("x"), LONG);
   };
 
-  const crash = async (server: RedisServer): Promise<EngineReport> => {
+  const crash = async (server: RedisServer): Promise<ReportOf<"redis">> => {
     await server.kill();
     await server.restart();
     await server.reopen();

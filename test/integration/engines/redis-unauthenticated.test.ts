@@ -3,7 +3,7 @@ import { connect } from "node:net";
 
 import { expect, test } from "vitest";
 
-import { splitAddress } from "#agent/databases/engines/redis/address.ts";
+import { splitAddress } from "#agent/databases/engines/address.ts";
 import { redisStateFile } from "#agent/databases/engines/redis/local-state.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 import { RedisServer, TESTER } from "./redis-server-fixture.ts";

@@ -8,6 +8,7 @@ import { vi } from "vitest";
 import { connectToWatchdog } from "#agent/databases/engines/watchdog/control-socket.ts";
 import type { Request, WatchdogResponse } from "#agent/databases/engines/watchdog/messages.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
+import type { RedisRequest } from "#agent/databases/engines/redis/watchdog-messages.ts";
 
 const SCRIPT = fileURLToPath(import.meta.resolve("#agent/databases/engines/watchdog/watchdog-child.ts"));
 
@@ -24,7 +25,7 @@ export class UnsupervisedWatchdog implements AsyncDisposable {
   }
 
   /** Sends one request as an agent, which then disappears. */
-  async call(request: Request): Promise<WatchdogResponse> {
+  async call(request: Request<RedisRequest>): Promise<WatchdogResponse> {
     const socket = await vi.waitFor(() => connectToWatchdog(this.#directory), { timeout: 30_000 });
     try {
       socket.write(`${JSON.stringify({ ...request, id: 1, version: SOFTWARE_VERSION })}\n`);

@@ -106,6 +106,7 @@ export class FakeInstance {
 
 /** Stateless engine driver for a fake database. */
 export class FakeEngine implements Engine {
+  readonly promotesWithoutConfigure: boolean = false;
   readonly #instance: FakeInstance;
 
   constructor(instance: FakeInstance) {
@@ -188,6 +189,8 @@ export class FakeEngine implements Engine {
   }
 
   async releaseDump(): Promise<void> {}
+
+  async disconnectWriters(): Promise<void> {}
 
   async resetDataState(): Promise<void> {}
 

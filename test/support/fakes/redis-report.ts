@@ -1,4 +1,5 @@
-import type { EngineReport, ReplicationLink } from "#shared/model/engine-status.ts";
+import type { ReplicationLink } from "#shared/model/engine-status.ts";
+import type { ReportOf } from "#shared/model/engine-status.ts";
 
 export function linkTo(uuid: string): ReplicationLink {
   return { uuid, address: `${uuid}:3301`, state: "up", lagS: 0, error: null };
@@ -7,7 +8,7 @@ export function linkTo(uuid: string): ReplicationLink {
 export const FULL_SYNC = { position: "new:0", replication: [{ ...linkTo("a"), state: "down", lagS: null }] };
 
 /** By default, the report of a Redis 7.0 that replicates from `a`. */
-export function redisReport(fields: Partial<EngineReport> = {}): EngineReport {
+export function redisReport(fields: Partial<ReportOf<"redis">> = {}): ReportOf<"redis"> {
   return {
     uuid: "replica",
     version: "7.0.15",

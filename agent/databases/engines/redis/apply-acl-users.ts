@@ -6,7 +6,7 @@ import {
   type DesiredEngineState,
 } from "#agent/databases/engines/engine-interface.ts";
 import { DEFAULT_USER, isOpen } from "#shared/databases/proxy-user-variants.ts";
-import { isLoopback, splitAddress } from "./address.ts";
+import { isLoopback, splitAddress } from "#agent/databases/engines/address.ts";
 import {
   withoutPermission,
   SYNC_PERMISSION,

@@ -2,7 +2,6 @@ import { rethrowIfUnreachable } from "#agent/databases/engines/engine-interface.
 import type { AppendOnlyFile } from "./aof-toggle.ts";
 import {
   APPEND_ONLY,
-  ignoredLegacyOptions,
   planOptions,
   REPLICA_LAG,
   REPLICAS_NEEDED,
@@ -12,6 +11,7 @@ import {
 } from "./options.ts";
 import type { RedisContext } from "./driver-context-type.ts";
 import { fenceOptions, isFenced } from "./read-only-fence.ts";
+import { ignoredLegacyOptions } from "./legacy/path-options.ts";
 
 /** Applies options, and rolls them back if Redis rejects one. */
 export async function setOptions(

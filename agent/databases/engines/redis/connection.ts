@@ -5,7 +5,7 @@ import { EngineUnreachable } from "#agent/databases/engines/engine-interface.ts"
 import { excludingCpuWait, raceTimeout } from "#agent/lib/timeouts.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { withOwnAccess, type Access } from "./connection-credentials.ts";
-import { joinAddress } from "./address.ts";
+import { joinAddress } from "#agent/databases/engines/address.ts";
 import { parseInfo, type Info } from "./parse-info.ts";
 import type { RedisStateFile } from "./local-state.ts";
 import type { Ownership } from "./port-ownership.ts";

@@ -10,7 +10,6 @@ import {
   rethrowIfUnreachable,
   type Engine,
   type EngineDump,
-  type EngineReport,
   type Lease,
   type Peer,
   type Position,
@@ -82,6 +81,7 @@ import { withSizedDefaults } from "./sized-defaults.ts";
 import { SyncMonitor } from "./sync-monitor.ts";
 import { followerOptions, SourceLink } from "./source-link.ts";
 import { isSyncGateClosed, withSyncPermission } from "./sync-gate.ts";
+import type { ReportOf } from "#shared/model/engine-status.ts";
 
 export { ClusterTls } from "./cluster-tls.ts";
 export { readAccess } from "./connection-credentials.ts";
@@ -174,7 +174,7 @@ export class RedisEngine implements Engine {
     this.#leaseConnection = new RedisConnection(deps, target);
   }
 
-  report(): Promise<EngineReport> {
+  report(): Promise<ReportOf<"redis">> {
     return this.#call(async (database) => {
       const { redis, localState } = database;
       const { configured } = await localState.read();

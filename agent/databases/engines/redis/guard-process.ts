@@ -4,7 +4,7 @@ import { connect, type Socket } from "node:net";
 import { Duplex } from "node:stream";
 import { fileURLToPath } from "node:url";
 
-import type { Target } from "#agent/databases/engines/watchdog/messages.ts";
+import type { Target } from "./watchdog-messages.ts";
 import { identify, type ProcessIdentity } from "#agent/host/supervision/process-identity.ts";
 import { childEnvironment } from "#agent/lib/child-environment.ts";
 import { PipelineConnection } from "#agent/lib/redis-pipeline-connection.ts";

@@ -21,8 +21,9 @@ import type { Reply } from "#shared/databases/discovery/resp-decoder.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { ENGINE_CALL_MS, ENGINE_FENCE_MS, ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
-import { WATCHDOG_RETRY_MS, type Target } from "#agent/databases/engines/watchdog/messages.ts";
+import { WATCHDOG_RETRY_MS } from "#agent/databases/engines/watchdog/messages.ts";
 import type { Lease } from "#agent/databases/engines/engine-interface.ts";
+import type { Target } from "./watchdog-messages.ts";
 
 /** A renewal is overdue when less than this is left of the lease. */
 const OVERDUE_MS = 1000;

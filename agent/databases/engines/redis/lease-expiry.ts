@@ -14,8 +14,9 @@ import type { Command } from "./fence-commands.ts";
 import type { RedisStateFile } from "./local-state.ts";
 import { withExtraConnections } from "./raise-maxclients.ts";
 import type { RedisCommands } from "./typed-command-wrappers.ts";
-import { WATCHDOG_RETRY_MS, type Call, type Target } from "#agent/databases/engines/watchdog/messages.ts";
-import { stopLegacyWatchdogs } from "#agent/databases/engines/watchdog/process.ts";
+import { WATCHDOG_RETRY_MS } from "#agent/databases/engines/watchdog/messages.ts";
+import { stopLegacyWatchdogs } from "#agent/databases/engines/watchdog/legacy/watchdog-scripts.ts";
+import type { Call, RedisRequest, Target } from "./watchdog-messages.ts";
 
 /** A watchdog that misses this many renewals in a row is hung. Counted, because a timeout may be the agent's stall. */
 const MISSED_RENEWALS_MAX = 5;
@@ -61,7 +62,7 @@ export class LeaseExpiry implements LeaseWatchdog {
   readonly leaseFile: string;
   readonly #deps: HostingDeps;
   readonly #options: Options;
-  readonly #link: WatchdogLink;
+  readonly #link: WatchdogLink<RedisRequest>;
   /** What a restarted watchdog must be sent first. */
   #standing: Call = { type: "watch" };
   #fence: Pick<Target, "fenceCommands"> = {};

@@ -1,7 +1,7 @@
 // oxlint-disable-next-line no-restricted-imports -- the signal pipes are in a directory of root's
 import { closeSync, constants, openSync } from "node:fs";
 
-import type { Target } from "#agent/databases/engines/watchdog/messages.ts";
+import type { Target } from "./watchdog-messages.ts";
 import { isAlive, type ProcessIdentity } from "#agent/host/supervision/process-identity.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import type { PipelineConnection } from "#agent/lib/redis-pipeline-connection.ts";

@@ -26,14 +26,6 @@ const IMMUTABLE_OPTIONS: Options = {
 /** The options that cluster-tls.ts sets. */
 const CLUSTER_TLS_OPTION = /^tls-(?:(?:cert|key|ca-cert)-file|auth-clients|replication)$/;
 
-/** Redis file path options that older agents let the operator set. */
-const LEGACY_PATH_OPTIONS: readonly string[] = ["dir", "dbfilename"];
-
-/** Returns the `cfg` options that an older agent accepted and that are now ignored instead of rejected. */
-export function ignoredLegacyOptions(desired: Options, former: Options): readonly string[] {
-  return LEGACY_PATH_OPTIONS.filter((name) => Object.hasOwn(desired, name) && Object.hasOwn(former, name));
-}
-
 export interface OptionChange {
   readonly name: string;
   readonly from: string;

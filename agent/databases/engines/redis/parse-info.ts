@@ -5,7 +5,7 @@ import type {
   ReplicationLink,
 } from "#agent/databases/engines/engine-interface.ts";
 import { splitPosition } from "#shared/model/replication-positions.ts";
-import { joinAddress } from "./address.ts";
+import { joinAddress } from "#agent/databases/engines/address.ts";
 import type { EngineRelease } from "#shared/model/engine-status.ts";
 
 /** The replication position that Redis loaded at startup, valid until it receives new data. */

@@ -15,7 +15,7 @@ import {
 import { readOwnPidFile } from "#agent/host/supervision/pid-file.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import { EngineUnreachable } from "#agent/databases/engines/engine-interface.ts";
-import { joinAddress } from "./address.ts";
+import { joinAddress } from "#agent/databases/engines/address.ts";
 import { parseInfo, type Info } from "./parse-info.ts";
 
 /** Verifies that the Redis listening on a port is the expected one. */

@@ -11,14 +11,15 @@ import type {
 } from "#agent/databases/engines/engine-hosting-interface.ts";
 import { syncData } from "#agent/databases/engines/data-files.ts";
 import { isolationOf } from "#agent/databases/engines/process-isolation.ts";
-import { runEngine } from "#agent/databases/engines/run-sandboxed.ts";
-import { isLoopback } from "./address.ts";
+import { lastLinesOf, runEngine } from "#agent/databases/engines/run-sandboxed.ts";
+import { isLoopback } from "#agent/databases/engines/address.ts";
 import { redisFiles, removeUnfinishedFiles } from "./data-files.ts";
 import { redisPrograms } from "./binary-names.ts";
 import { logicalDatabasesOf } from "#shared/databases/engines/redis/start-options.ts";
 import { describeDump } from "./rdb-header.ts";
 import { probeQuietSource } from "./source-final-position.ts";
 import { probeSource, readSourceSettings } from "./source-probe.ts";
+import { explainRdbFailure } from "#shared/databases/engines/redis/rdb-failures.ts";
 
 const LOAD_FILE = fileURLToPath(new URL("./load.sh", import.meta.url));
 
@@ -32,13 +33,19 @@ export const REDIS: EngineDriver = {
   host: hostRedis,
   verifyDump: async ({ directory: cwd, files: [file = ""], cfg = {}, signal }, fitsInMemory) => {
     const { checkDump, server, client } = await redisPrograms();
-    await runEngine([checkDump, file], { cwd, signal });
+    await runEngine([checkDump, file], { cwd, signal }, explainFailure);
     const databases = String(logicalDatabasesOf(cfg));
-    if (fitsInMemory) await runEngine(["sh", LOAD_FILE, server, client, file, databases], { cwd, signal });
+    if (fitsInMemory)
+      await runEngine(["sh", LOAD_FILE, server, client, file, databases], { cwd, signal }, explainFailure);
   },
   rewriteIdentity: async () => {},
   imports: { describeDump, probeSource, probeQuietSource, readSourceSettings },
 };
+
+function explainFailure(output: string): string {
+  // redis-check-rdb ends with statistics, after its error.
+  return explainRdbFailure(output) ?? lastLinesOf(output.replaceAll(/^\[(?:additional )?info\].*/gm, ""));
+}
 
 /** Imports the driver lazily, because the Redis client takes 26 MB of memory. */
 function loadRedis() {

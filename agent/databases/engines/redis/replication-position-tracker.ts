@@ -5,8 +5,7 @@ import type { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { Locate } from "#agent/databases/engines/untrusted-paths.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import { POLL_MS } from "#shared/databases/ha/timing.ts";
-import type { EngineReport } from "#shared/model/engine-status.ts";
-import { splitPosition, SELECT_BYTES, UNWRITTEN_BYTES } from "#shared/model/replication-positions.ts";
+import { splitPosition } from "#shared/model/replication-positions.ts";
 import { isAofComplete } from "./save-to-disk.ts";
 import { positionInDump } from "./rdb-header.ts";
 import {
@@ -20,6 +19,8 @@ import {
 import type { Options } from "./options.ts";
 import { epochAt, forkPointOf, type Epochs } from "./replication-epochs.ts";
 import { readPositions, SLOTS, writePosition, type PositionRecord } from "./replication-position-file.ts";
+import { SELECT_BYTES, UNWRITTEN_BYTES } from "#shared/databases/engines/redis/replication-stream.ts";
+import type { ReportOf } from "#shared/model/engine-status.ts";
 
 export const TRACKED_OPTIONS = [
   "dir",
@@ -41,7 +42,7 @@ export interface Sample {
 }
 
 export interface Tracked extends Pick<
-  EngineReport,
+  ReportOf<"redis">,
   "epoch" | "stored" | "forkedAt" | "lacksAof" | "isEmptied"
 > {
   /** What a restarted Redis has loaded, until it gets new data. */
@@ -238,7 +239,7 @@ function isEmptied({ info, options }: Sample): boolean {
   return isClosed && info.get("master_link_status") === "down" && info.get("async_loading") !== "1";
 }
 
-function epochOf({ epochs, options }: Sample, position: string): EngineReport["epoch"] {
+function epochOf({ epochs, options }: Sample, position: string): ReportOf<"redis">["epoch"] {
   const epoch = epochAt(epochs, position);
   const isSource = epoch?.isOwn === true && syncsEachWrite(options);
   return epoch && { term: epoch.term, isExact: epoch.isExact, ...(isSource && { isSource }) };
@@ -252,14 +253,14 @@ function followedEpoch(
   { epochs: { next }, options }: Sample,
   { position }: Checkpoint,
   added: number,
-): EngineReport["epoch"] {
+): ReportOf<"redis">["epoch"] {
   if (next === undefined || syncsEachWrite(options) || !sameHistory(position, next.from)) return undefined;
   const missing = splitPosition(next.from).offset - splitPosition(position).offset;
   return missing >= 0 && added - SELECT_BYTES > missing ? { term: next.term, isExact: false } : undefined;
 }
 
 /** Distinguishes a lost term from data for which none was ever recorded. */
-function unknownEpoch({ epochs }: Sample): EngineReport["epoch"] {
+function unknownEpoch({ epochs }: Sample): ReportOf<"redis">["epoch"] {
   return epochs.next && { term: 0, isExact: false };
 }
 

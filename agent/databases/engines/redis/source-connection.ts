@@ -7,7 +7,7 @@ import { PipelineConnection } from "#agent/lib/redis-pipeline-connection.ts";
 import type { Source } from "#shared/databases/desired-state.ts";
 import { DEFAULT_USER } from "#shared/databases/proxy-user-variants.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
-import { splitAddress } from "./address.ts";
+import { splitAddress } from "#agent/databases/engines/address.ts";
 
 const LIFETIME_MS_DEFAULT = 10_000;
 const QUOTED_CHARS_MAX = 100;

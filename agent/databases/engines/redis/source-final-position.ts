@@ -4,7 +4,7 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Source } from "#shared/databases/desired-state.ts";
 import { objectionToCutover, type SentinelReport } from "#shared/databases/source/cutover-check.ts";
 import type { SourceFacts } from "#shared/databases/source/source-facts.ts";
-import { joinAddress, splitAddress } from "./address.ts";
+import { joinAddress, splitAddress } from "#agent/databases/engines/address.ts";
 import { connectToSource } from "./source-connection.ts";
 import { probeSource } from "./source-probe.ts";
 

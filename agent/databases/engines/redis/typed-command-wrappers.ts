@@ -1,7 +1,7 @@
 import { ErrorReply } from "redis";
 
 import { CfgRefused } from "#agent/databases/engines/engine-interface.ts";
-import { splitAddress } from "./address.ts";
+import { splitAddress } from "#agent/databases/engines/address.ts";
 import type { Send } from "./connection.ts";
 import { DISCONNECT_CLIENTS, endHold, HOLD_WRITES, pauseWrites } from "./fence-commands.ts";
 import { parseInfo, type Info } from "./parse-info.ts";

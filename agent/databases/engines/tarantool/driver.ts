@@ -20,7 +20,6 @@ import {
   EngineUnreachable,
   type Engine,
   type EngineDump,
-  type EngineReport,
   type Lease,
   type Position,
   type DesiredEngineState,
@@ -35,6 +34,7 @@ import type {
   ShardingOutcome,
   ShardingRequest,
 } from "#agent/databases/engines/sharding-interface.ts";
+import type { ReportOf } from "#shared/model/engine-status.ts";
 
 /** The startup script that `tarantool` runs in the database's directory. */
 export const INIT_FILE = fileURLToPath(new URL("./init.lua", import.meta.url));
@@ -46,13 +46,14 @@ interface Options extends Omit<TarantoolInstance, "version"> {
 
 /** Driver for a Tarantool that was started with `INIT_FILE`. */
 export class TarantoolEngine implements Engine, ShardingDriver {
+  readonly promotesWithoutConfigure = false;
   readonly #options: Options;
   readonly #channel: ControlChannel;
   #queue: Promise<unknown> = Promise.resolve();
   /** The report for the time of the `start` call, in which Tarantool loads or fetches its data and rarely responds. */
-  #starting: EngineReport | null = null;
+  #starting: ReportOf<"tarantool"> | null = null;
   /** The calls of `report` that wait in the queue, maybe behind `start`. */
-  readonly #reporters = new Set<(report: EngineReport) => void>();
+  readonly #reporters = new Set<(report: ReportOf<"tarantool">) => void>();
   /** The sync attribute that this driver last gave the directory. */
   #syncsNewFiles: boolean | null = null;
   /** Whether the application calls `box.cfg` before muster does, in which case its data cannot be replaced. */
@@ -63,7 +64,7 @@ export class TarantoolEngine implements Engine, ShardingDriver {
     this.#channel = channel;
   }
 
-  report(): Promise<EngineReport> {
+  report(): Promise<ReportOf<"tarantool">> {
     if (this.#starting !== null) return Promise.resolve(this.#starting);
     return new Promise((resolve, reject) => {
       this.#reporters.add(resolve);
@@ -150,6 +151,9 @@ export class TarantoolEngine implements Engine, ShardingDriver {
   async releaseDump(): Promise<void> {
     await this.#execute("release_dump", {});
   }
+
+  /** Nothing to do: `configure` disconnects them. */
+  async disconnectWriters(): Promise<void> {}
 
   /** Nothing to reset: the Tarantool driver keeps no state about the data outside the database. */
   async resetDataState(): Promise<void> {}

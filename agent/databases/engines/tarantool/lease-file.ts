@@ -1,10 +1,17 @@
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { Lease } from "#agent/databases/engines/engine-interface.ts";
+import type { LeaseHandler } from "#agent/databases/engines/watchdog/lease-handler-interface.ts";
 
 const LEASE_FILE = "muster.lease";
 /** Fixed length, so that each lease record fully overwrites the previous one. */
 const RECORD_CHARS = 48;
 const READABLE = 0o644;
+
+export const TARANTOOL_LEASES: LeaseHandler<"tarantool"> = {
+  extend: ({ workDir }, lease) => writeLeaseFile(workDir, lease),
+  delegate: async () => {},
+  enforcement: null,
+};
 
 /**
  * Writes the lease expiry to a file. After a long command, Tarantool handles queued client requests before the agent's

@@ -1,6 +1,7 @@
 import { isRunning, shardingChecker, type InstanceState, type RunningState } from "./response-schemas.ts";
 import { formatPosition } from "./vector-clock.ts";
 import type { EngineReport, ReplicationLink } from "#agent/databases/engines/engine-interface.ts";
+import type { ReportOf } from "#shared/model/engine-status.ts";
 
 const EMPTY_REPORT = {
   uuid: null,
@@ -22,7 +23,7 @@ const NO_FSYNC_WARNING =
 const NO_QUORUM_WARNING =
   "the primary refuses writes because too few replicas are available for a write quorum; bring them back, or lower durability with `muster databases change NAME --durability fast`";
 
-export function reportOf(state: InstanceState): EngineReport {
+export function reportOf(state: InstanceState): ReportOf<"tarantool"> {
   const { version, uptime } = state;
   const common = { version, uptimeS: uptime, configured: state.status !== "bare" };
   if (!isRunning(state))

@@ -20,7 +20,7 @@ interface Options {
 }
 
 /** A connection from the agent to its host's lease watchdog, which it reopens for as long as it is not disposed. */
-export class WatchdogLink implements AsyncDisposable {
+export class WatchdogLink<Own extends object = never> implements AsyncDisposable {
   readonly #deps: { readonly clock: Clock; readonly supervisor: Supervisor };
   readonly #options: Options;
   readonly #stop = new AbortController();
@@ -51,11 +51,11 @@ export class WatchdogLink implements AsyncDisposable {
   }
 
   /** Returns the response, or undefined if none arrives in time. Never rejects. */
-  async call(request: Request, timeoutMs: number): Promise<WatchdogResponse | undefined> {
+  async call(request: Request<Own>, timeoutMs: number): Promise<WatchdogResponse | undefined> {
     if (this.#socket === null) return undefined;
     const id = (this.#lastId += 1);
     const response = new Promise<WatchdogResponse>((resolve) => this.#pending.set(id, resolve));
-    const line: WatchdogRequest = { ...request, id, version: SOFTWARE_VERSION, startTicks: START_TICKS };
+    const line: WatchdogRequest<Own> = { ...request, id, version: SOFTWARE_VERSION, startTicks: START_TICKS };
     this.#socket.write(`${JSON.stringify(line)}\n`);
     return raceTimeout(excludingCpuWait(this.#deps.clock), timeoutMs, response).finally(() =>
       this.#pending.delete(id),

@@ -1,8 +1,6 @@
-import type { Access } from "#agent/databases/engines/redis/connection-credentials.ts";
-import type { Command } from "#agent/databases/engines/redis/fence-commands.ts";
-import type { ProcessIdentity } from "#agent/host/supervision/process-identity.ts";
 import type { SocketAddress } from "#agent/ports/listen-address.ts";
 import type { Delegation, FailsafeLeases } from "#shared/databases/ha/failsafe-renewer.ts";
+import type { EngineKind } from "#shared/model/engine-kinds.ts";
 
 // The agent and the lease watchdog exchange lines of JSON. After an upgrade their versions differ, so only add fields.
 
@@ -12,46 +10,15 @@ export const DELEGATIONS_FILE = "delegations";
 /** Delay between attempts to connect, and how long `maxclients` stays raised. */
 export const WATCHDOG_RETRY_MS = 100;
 
-/** How to reach and fence one Redis. */
-export interface Target extends Omit<Access, "renamed"> {
-  readonly host: string;
-  readonly port: number;
-  readonly renamed: Readonly<Record<string, string>>;
-  /** The `run_id` of the process that the agent has verified. Any later process starts fenced. */
-  readonly runId: string | null;
-  /** The leader of the process group, if the agent runs Redis. If omitted, the previous one applies. */
-  readonly process?: ProcessIdentity;
-  /** The directory of the signal pipes of that process's unit. Null if it runs as the agent's user. */
-  readonly signalPipes?: string | null;
-  /** The value of `min-replicas-max-lag` outside a hold. */
-  readonly replicaLag: string;
-  /** Extra commands for the fence. If omitted, the previous ones apply. */
-  readonly fenceCommands?: readonly Command[];
-  /** Whether the proxy has replicas confirm each write, which a replaced primary's replicas stop doing. */
-  readonly confirmsWrites: boolean;
-  /** The term and process of the promotion, and `min-replicas-to-write` without the fence. Null once the agent fences. */
-  readonly promotion?: {
-    readonly term: number;
-    readonly runId: string;
-    readonly replicasNeeded: string;
-  } | null;
+/** What the watchdog needs to pass a lease on to a database of each engine. */
+interface LeaseLocations {
+  readonly redis: { readonly leaseFile: string };
+  readonly tarantool: { readonly workDir: string };
 }
 
-/** Each is a method of `LeaseEnforcer`. */
-export type Call =
-  | { readonly type: "renew"; readonly untilMs: number }
-  | { readonly type: "watch" | "confirm" | "release" | "unpause" | "raiseClientLimit" };
-
-export type RedisRequest = Call & {
-  /** Identifies the database, and keeps its lease's expiry for the next watchdog. */
-  readonly leaseFile: string;
-  readonly target: Target;
-};
-
-/** How the watchdog passes a lease on to a database. */
-export type LeaseRecipient =
-  | { readonly engine: "redis"; readonly leaseFile: string }
-  | { readonly engine: "tarantool"; readonly workDir: string };
+export type LeaseRecipient<Kind extends EngineKind = EngineKind> = {
+  readonly [K in Kind]: { readonly engine: K } & LeaseLocations[K];
+}[Kind];
 
 /** How this host's watchdog talks to those of other hosts. */
 interface WatchdogNetwork {
@@ -71,12 +38,13 @@ export interface DelegateRequest {
   readonly mayResume?: true;
 }
 
-export type Request =
-  | RedisRequest
+/** @typeParam Own The requests that a driver sends to its own `LeaseHandler`. */
+export type Request<Own = never> =
+  | Own
   | DelegateRequest
   | { readonly type: "confirmQuorum"; readonly node: string };
 
-export type WatchdogRequest = Request & {
+export type WatchdogRequest<Own = never> = Request<Own> & {
   readonly id: number;
   /** The agent's version. */
   readonly version: string;
@@ -87,13 +55,13 @@ export type WatchdogRequest = Request & {
 export interface WatchdogResponse {
   /** The request's ID, or `QUORUM_CHECK`. */
   readonly id: number;
-  /** Whether the call succeeded and the watchdog has a connection on which to fence Redis. */
+  /** Whether the call succeeded and the watchdog has a connection on which to fence the database. */
   readonly isReady: boolean;
   /** The response to `delegate`. Absent from a watchdog before 0.5.0, which grants no leases. */
   readonly leases?: FailsafeLeases;
   /** The response to a `delegate` with `mayResume` that has not taken effect yet, as on a slow disk. */
   readonly isPending?: true;
-  /** Why Redis's fence depends on the watchdog. */
+  /** Why the database's fence depends on the watchdog. */
   readonly warning?: string | null;
 }
 

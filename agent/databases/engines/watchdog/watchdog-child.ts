@@ -9,13 +9,13 @@ import { resolve } from "node:path";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import type { Lease } from "#agent/databases/engines/engine-interface.ts";
-import { writeLeaseFile } from "#agent/databases/engines/tarantool/lease-file.ts";
+import { createLeaseHandlers, type HandlerRequest } from "#agent/databases/engines/lease-handlers.ts";
 import { identify } from "#agent/host/supervision/process-identity.ts";
 import { LEASE_NICENESS, prioritizeOwnSession } from "#agent/host/supervision/scheduling-priority.ts";
 import { isOlder } from "#shared/lib/compare-versions.ts";
 import { ENGINE_FENCE_MS, ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
+import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import { isListening } from "./control-socket.ts";
 import { FailsafeServer } from "./failsafe-server.ts";
 import {
@@ -27,12 +27,12 @@ import {
   type WatchdogRequest,
   type WatchdogResponse,
 } from "./messages.ts";
-import { RedisLeases, type StoredPrimary } from "./redis-leases.ts";
+import type { LeaseHandler } from "./lease-handler-interface.ts";
 import { ownerOf, StoredEntries } from "./stored-entries.ts";
 
-// The lease watchdog: one process per host, which outlives the agent. It stops the writes of each Redis whose lease
-// expires, and renews the leases of all databases while their agents cannot. After a restart, it resumes both from the
-// files in its directory. No fence waits for the disk, which may hang.
+// The lease watchdog: one process per host, which outlives the agent. It fences the databases that cannot fence
+// themselves when their leases expire, and renews the leases of all databases while their agents cannot. After a
+// restart, it resumes both from the files in its directory. No fence waits for the disk, which may hang.
 
 type Send = (response: WatchdogResponse) => void;
 
@@ -40,10 +40,16 @@ const PENDING = { isReady: false, isPending: true } as const;
 
 const log = logger("");
 const socketPath = resolve(WATCHDOG_SOCKET);
-const failsafe = new FailsafeServer({ extend: (...args) => void extend(...args).catch(ignore), log });
+const failsafe = new FailsafeServer({
+  extend: (recipient, ...args) =>
+    void handlerOf(recipient)
+      .extend(recipient, ...args)
+      .catch(ignore),
+  log,
+});
 const delegations = new StoredEntries<DelegateRequest>({ log }, DELEGATIONS_FILE);
-const primaries = new StoredEntries<StoredPrimary>({ log }, "primaries");
-const redis = new RedisLeases({ logger, store: (...entry) => void primaries.set(...entry).catch(ignore) });
+const { handlers, call } = createLeaseHandlers(logger);
+const enforcements = Object.values(handlers).flatMap(({ enforcement }) => enforcement ?? []);
 const resumed = Promise.withResolvers<void>();
 let firstAgentVersion: string | undefined;
 
@@ -58,10 +64,12 @@ function logger(prefix: string): (message: string) => void {
   };
 }
 
-function extend(recipient: LeaseRecipient, lease: Lease, isUnattended: boolean): Promise<void> {
-  return recipient.engine === "tarantool"
-    ? writeLeaseFile(recipient.workDir, lease)
-    : redis.extend(recipient.leaseFile, lease, isUnattended);
+function handlerOf<Kind extends EngineKind>({ engine }: LeaseRecipient<Kind>): LeaseHandler<Kind> {
+  return handlers[engine];
+}
+
+async function safeForMs(): Promise<number> {
+  return Math.min(...(await Promise.all(enforcements.map((one) => one.safeForMs()))));
 }
 
 /** Responds only once neither this watchdog nor the next can act on an earlier delegation. */
@@ -69,28 +77,31 @@ async function delegate(request: DelegateRequest, send: Send): Promise<Omit<Watc
   await resumed.promise;
   const leases = failsafe.delegate(request, () => send({ id: QUORUM_CHECK, isReady: true }));
   const { node, recipient, delegation } = request;
-  const followed = recipient.engine === "redis" && redis.delegate(recipient.leaseFile, delegation);
+  const followed = handlerOf(recipient).delegate(recipient, delegation);
   await Promise.all([followed, delegations.set(node, failsafe.resumableOf(node))]);
   return { isReady: true, leases };
 }
 
-async function respond(request: WatchdogRequest, send: Send): Promise<Omit<WatchdogResponse, "id">> {
+async function respond(
+  request: WatchdogRequest<HandlerRequest>,
+  send: Send,
+): Promise<Omit<WatchdogResponse, "id">> {
   if (request.type === "confirmQuorum") {
     failsafe.confirmQuorum(request.node);
     return { isReady: true };
   }
-  if (request.type !== "delegate") return redis.call(request);
+  if (request.type !== "delegate") return call(request);
   if (request.mayResume !== true) return delegate(request, send);
   // Without a response, the agent would kill a watchdog that only waits for the disk.
   return Promise.race([delegate(request, send).catch(() => PENDING), sleep(ENGINE_FENCE_MS / 2, PENDING)]);
 }
 
 async function handle(line: string, send: Send): Promise<void> {
-  const request = JSON.parse(line) as WatchdogRequest;
+  const request = JSON.parse(line) as WatchdogRequest<HandlerRequest>;
   const response = await respond(request, send);
-  if (isOutdated(request) && (await redis.safeForMs()) >= ENGINE_LEASE_MS - 2 * ENGINE_FENCE_MS) {
+  if (isOutdated(request) && (await safeForMs()) >= ENGINE_LEASE_MS - 2 * ENGINE_FENCE_MS) {
     // An older watchdog may know nothing of the guards, which would then fence their primaries.
-    if (isOlder(request.version, SOFTWARE_VERSION)) redis.dismissGuards();
+    if (isOlder(request.version, SOFTWARE_VERSION)) for (const one of enforcements) one.dismissGuards();
     process.exit(0);
   }
   send({ ...response, id: request.id });
@@ -100,7 +111,7 @@ async function handle(line: string, send: Send): Promise<void> {
  * Whether another version has been installed since this process started, so that a restart would run that one. An agent
  * that was there first proves no such thing: exiting for it would repeat until the primaries' leases have expired.
  */
-function isOutdated({ version, startTicks }: WatchdogRequest): boolean {
+function isOutdated({ version, startTicks }: WatchdogRequest<HandlerRequest>): boolean {
   firstAgentVersion ??= version;
   if (version === SOFTWARE_VERSION) return false;
   if (startTicks === undefined) return version !== firstAgentVersion;
@@ -120,13 +131,12 @@ function serve(socket: Socket): void {
 }
 
 async function resume(predecessor: string | null, owner: string): Promise<void> {
-  const [requests, leased] = await Promise.all([
+  const [requests] = await Promise.all([
     delegations.load(predecessor, owner),
-    primaries.load(predecessor, owner),
+    ...enforcements.map((one) => one.load(predecessor, owner)),
   ]);
-  for (const { recipient, delegation } of requests)
-    if (recipient.engine === "redis") void redis.delegate(recipient.leaseFile, delegation);
-  await Promise.all(leased.map((primary) => redis.resume(primary)));
+  for (const { recipient, delegation } of requests) void handlerOf(recipient).delegate(recipient, delegation);
+  await Promise.all(enforcements.map((one) => one.resume()));
   for (const request of requests) failsafe.delegate(request, null);
   resumed.resolve();
 }
@@ -153,9 +163,9 @@ await resume(predecessor, owner);
 
 // Once the directory is removed, no agent can reach or stop this process.
 while ((await ownerOf(socketPath)) === owner) {
-  await Promise.allSettled([delegations.repair(), primaries.repair()]);
+  await Promise.allSettled([delegations, ...enforcements].map((one) => one.repair()));
   await sleep(ENGINE_LEASE_MS);
 }
-for (const one of [failsafe, delegations, primaries]) one.close();
-while ((await redis.safeForMs()) < Infinity) await sleep(ENGINE_FENCE_MS);
+for (const one of [failsafe, delegations, ...enforcements]) one.close();
+while ((await safeForMs()) < Infinity) await sleep(ENGINE_FENCE_MS);
 process.exit(0);

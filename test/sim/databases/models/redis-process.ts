@@ -15,7 +15,7 @@ import { CONFIG_PATH, RedisConfig } from "./redis-config.ts";
 import { RedisPersistence, type Command } from "./redis-persistence.ts";
 import { RedisReplication } from "./redis-replication.ts";
 import type { Lease } from "#agent/databases/engines/engine-interface.ts";
-import type { Target } from "#agent/databases/engines/watchdog/messages.ts";
+import type { Target } from "#agent/databases/engines/redis/watchdog-messages.ts";
 import { ENGINE_FENCE_MS } from "#shared/lib/limits.ts";
 
 /** What the proxy's confirmation of a write adds to the replication stream. It reaches no file. */

@@ -7,7 +7,7 @@ import {
   type DesiredEngineState,
 } from "#agent/databases/engines/engine-interface.ts";
 import type { DatabaseLoop } from "#agent/databases/ha/database-loop.ts";
-import type { EngineReport } from "#shared/model/engine-status.ts";
+import type { EngineReport, ReportOf } from "#shared/model/engine-status.ts";
 import type { Reinitializer } from "#agent/databases/data/replica-reinitializer.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
@@ -442,15 +442,19 @@ test.each([
     await loop[Symbol.asyncDispose]();
     await localState.change({ follows: { replicaset: SET, master: "a" } });
     const report = async () =>
-      ({ position: reinitializations.length === 0 ? position : "new:0" }) as EngineReport;
+      ({
+        position: reinitializations.length === 0 ? position : "new:0",
+        replication: [],
+      }) as unknown as EngineReport;
     loop = startLoop({
       registry,
       clock,
       self: "peer-2",
+      setting: { engine: "redis", managed: true, workDir: "/srv/shop" },
       engine: engineWith(clock, { report, configure: async () => [] }),
       localState,
       reinitializer,
-      reportOf: async () => ({ takesWrites: true, forkedAt: "old:100" }) as EngineReport,
+      reportOf: async () => ({ takesWrites: true, forkedAt: "old:100" }) as ReportOf<"redis">,
     });
     await grant("c");
     await clock.advance(2000);

@@ -1,20 +1,20 @@
 import { expect, test } from "vitest";
 
-import { hasDiverged } from "#shared/databases/ha/data-position.ts";
+import { hasDiverged } from "#shared/databases/engines/redis/data-position.ts";
 import { electPrimary } from "#shared/databases/ha/election.ts";
-import type { EngineReport } from "#shared/model/engine-status.ts";
 import { RETURN_MS } from "#shared/databases/ha/timing.ts";
+import type { ReportOf } from "#shared/model/engine-status.ts";
 
 // Redis `a` was the primary of `b` and `c` in term 5.
 
-type Reports = Record<string, Partial<EngineReport>>;
+type Reports = Record<string, Partial<ReportOf<"redis">>>;
 
 const running = (term: number, offset: number, isExact = true) => ({
   position: `h${term}:${offset}`,
   history: [`h${term}`],
   epoch: { term, isExact },
 });
-const restarted = (offset: number, more: Partial<EngineReport> = {}) => ({
+const restarted = (offset: number, more: Partial<ReportOf<"redis">> = {}) => ({
   ...running(5, offset),
   restored: true as const,
   atMost: `h5:${offset + 1100}`,
@@ -62,7 +62,7 @@ function elected(
     predatesRestore: (node) => node === obsolete,
     quorum,
     failover: true,
-    reportOf: (node) => (reports[node] ?? null) as EngineReport | null,
+    reportOf: (node) => (reports[node] ?? null) as ReportOf<"redis"> | null,
   });
   return step?.type === "master.grant" ? step.node : null;
 }
@@ -143,5 +143,7 @@ test.each([
   ["got many writes", "old:14100", true],
   ["already follows it", "new:900", false],
 ])("divergence from a new primary of a replica that %s", (_what, position, expected) => {
-  expect(hasDiverged({ position } as EngineReport, { forkedAt: "old:100" } as EngineReport)).toBe(expected);
+  expect(hasDiverged({ position } as ReportOf<"redis">, { forkedAt: "old:100" } as ReportOf<"redis">)).toBe(
+    expected,
+  );
 });

@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
 
-import type { EngineReport } from "#shared/model/engine-status.ts";
+import type { EngineReport, ReportOf } from "#shared/model/engine-status.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import { predatesRestore } from "#shared/databases/ha/data-position.ts";
 import { nextStep, releaseMsOf } from "#shared/databases/ha/primary-decisions.ts";
@@ -582,20 +582,23 @@ describe("election when a Redis that stayed up lacks the latest writes", () => {
 });
 
 describe("election after all nodes restarted, as in a power cut", () => {
+  const at = (offset: number, history = "h") => ({ ...reportWith(LINK), position: `${history}:${offset}` });
+  const elects = (node: string, offset = 9) => grant(node, { position: `h:${offset}` });
   /** Builds a case of restarted nodes from each one's last recorded change count and timestamp. */
   const after = (notes: Readonly<Record<string, readonly [changes: number, at: number]>>): Case => ({
     master: FREE,
+    engine: "redis",
     changeCounts: Object.fromEntries(Object.keys(notes).map((node) => [node, 9])),
     reportOf: (node) => {
       const [changes, dataAt = 0] = notes[node] ?? [];
-      return changes === undefined ? null : { ...reportWith(LINK, changes), restored: true, dataAt };
+      return changes === undefined ? null : { ...at(changes), restored: true, dataAt };
     },
   });
   test.each<[string, Case, object | null]>([
     [
       "re-elects the former primary, which has all writes",
       after({ a: [8, 0], b: [9, 900], c: [9, 900] }),
-      grant("a", { position: '{"1":8}' }),
+      elects("a", 8),
     ],
     [
       "elects a replica with more of the primary's writes on disk",
@@ -616,36 +619,34 @@ describe("election after all nodes restarted, as in a power cut", () => {
       },
       grant("c", { position: "h:9" }),
     ],
-    ["skips a former primary with older data", after({ a: [8, 0], b: [9, 60_000], c: [8, 0] }), grant("b")],
+    ["skips a former primary with older data", after({ a: [8, 0], b: [9, 60_000], c: [8, 0] }), elects("b")],
     ["waits for a replica that may have stayed up", after({ a: [8, 0], b: [9, 900] }), query("a", "b", "c")],
     [
       "does not wait for a stale replica",
       { ...after({ a: [8, 0], b: [9, 900] }), master: { ...FREE, synced: ["b"] } },
-      grant("a", { position: '{"1":8}' }),
+      elects("a", 8),
     ],
     [
       "skips a former primary that is behind a running replica",
       {
         master: { ...FREE, synced: [] },
+        engine: "redis",
         changeCounts: { a: 9, b: 9, c: 9 },
         reportOf: (node) =>
-          node === "a"
-            ? { ...reportWith(LINK, 5), restored: true, dataAt: 0, atMost: '{"1":8}' }
-            : reportWith(LINK, node === "b" ? 8 : 9),
+          node === "a" ? { ...at(5), restored: true, dataAt: 0, atMost: "h:8" } : at(node === "b" ? 8 : 9),
       },
-      grant("c"),
+      elects("c"),
     ],
     [
       "skips a former primary that leads only in another history",
       {
         master: { ...FREE, synced: ["c"] },
+        engine: "redis",
         changeCounts: { a: 9, b: 9, c: 9 },
         reportOf: (node) =>
-          node === "a"
-            ? ({ position: '{"2":50}', restored: true, dataAt: 0 } as EngineReport)
-            : reportWith(LINK, node === "b" ? 8 : 9),
+          node === "a" ? { ...at(50, "other"), restored: true, dataAt: 0 } : at(node === "b" ? 8 : 9),
       },
-      grant("c"),
+      elects("c"),
     ],
     [
       "re-elects a former primary that lost its position",
@@ -681,7 +682,7 @@ describe("election after all nodes restarted, as in a power cut", () => {
     [
       "times out waiting for the former primary",
       { ...after({ b: [9, 0], c: [8, 0] }), vacantMs: RETURN_MS },
-      grant("b"),
+      elects("b"),
     ],
   ])("%s", (_what, testCase, step) => expect(decide(testCase)).toEqual(step));
 });
@@ -772,7 +773,7 @@ describe("a replica set with a write quorum", () => {
     vacantMs: REPORT_MS,
     master: { ...FREE, synced: ["b"], among: ["b", "c"], released: false },
   };
-  const from = (reports: Readonly<Record<string, Partial<EngineReport>>>) => ({
+  const from = (reports: Readonly<Record<string, Partial<ReportOf<"tarantool"> & ReportOf<"redis">>>>) => ({
     changeCounts: Object.fromEntries(Object.keys(reports).map((node) => [node, 9])),
     reportOf: (node: string) => {
       const report = reports[node];
@@ -866,7 +867,7 @@ describe("a replica set with a write quorum", () => {
   });
 
   describe("with Redis, whose exact position is unknown after a restart", () => {
-    const restarted = (noted: number, atMost: number, more: Partial<EngineReport> = {}) => ({
+    const restarted = (noted: number, atMost: number, more: Partial<ReportOf<"redis">> = {}) => ({
       position: `h:${noted}`,
       history: ["h"],
       restored: true as const,

@@ -1,9 +1,9 @@
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
 
-import { IprotoFilter } from "#shared/databases/proxy/tarantool-read-only-filter.ts";
+import { IprotoFilter } from "#shared/databases/engines/tarantool/read-only-filter.ts";
 import { REFUSED, type RequestFilter } from "#shared/databases/proxy/request-filter-interface.ts";
-import { RespFilter } from "#shared/databases/proxy/redis-read-only-filter.ts";
+import { RespFilter } from "#shared/databases/engines/redis/read-only-filter.ts";
 
 const LARGE = "x".repeat(17_000);
 

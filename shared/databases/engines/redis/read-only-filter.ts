@@ -1,8 +1,14 @@
 import type { Login } from "#shared/databases/desired-state.ts";
 
-import { CommandReader } from "./redis-command-parser.ts";
-import { LoginRewriter } from "./login-rewriter.ts";
-import { concat, REFUSED, type Filtered, type RequestFilter } from "./request-filter-interface.ts";
+import { CommandReader } from "#shared/databases/proxy/redis-command-parser.ts";
+import { LoginRewriter } from "#shared/databases/proxy/login-rewriter.ts";
+import {
+  concat,
+  REFUSED,
+  type Filtered,
+  type RequestFilter,
+} from "#shared/databases/proxy/request-filter-interface.ts";
+import { isTls } from "#shared/databases/proxy/first-request-detector.ts";
 
 /** Commands that change no data. Hard-coded, since the proxy cannot query Redis without a login. */
 const READS: ReadonlySet<string> = new Set(
@@ -25,13 +31,8 @@ const SCRIPT = /^(\*\d+\r\n)\$\d+\r\n(eval|evalsha|fcall)\r\n/i;
 const SCRIPT_BYTES_MAX = 32;
 /** Buffer limit until a command's name is known. Equals Redis's limit for an inline command. */
 const PENDING_BYTES_MAX = 64 * 1024;
-const TLS_HANDSHAKE = 0x16;
 
 const UTF8 = new TextEncoder();
-
-export function isTls(firstChunk: Uint8Array | undefined): boolean {
-  return firstChunk?.[0] === TLS_HANDSHAKE;
-}
 
 /**
  * Blocks writes to a Redis primary. The application logs in as the read-only variant of its user and may then send

@@ -3,12 +3,18 @@ import { constants, readFile, writeFile } from "node:fs/promises";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import type { Lease } from "#agent/databases/engines/engine-interface.ts";
-import { LeaseEnforcer } from "#agent/databases/engines/redis/lease-enforcer.ts";
+import { LeaseEnforcer } from "./lease-enforcer.ts";
 import type { ProcessIdentity } from "#agent/host/supervision/process-identity.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import type { Delegation } from "#shared/databases/ha/failsafe-renewer.ts";
 import { ENGINE_FENCE_MS, ENGINE_RESTART_GRACE_MS } from "#shared/lib/limits.ts";
-import type { RedisRequest, Target, WatchdogResponse } from "./messages.ts";
+import type {
+  LeaseEnforcement,
+  LeaseHandler,
+} from "#agent/databases/engines/watchdog/lease-handler-interface.ts";
+import type { LeaseRecipient, WatchdogResponse } from "#agent/databases/engines/watchdog/messages.ts";
+import { StoredEntries } from "#agent/databases/engines/watchdog/stored-entries.ts";
+import type { RedisRequest, Target } from "./watchdog-messages.ts";
 
 /** What the next watchdog needs to enforce a primary's lease without an agent. */
 export interface StoredPrimary {
@@ -19,12 +25,14 @@ export interface StoredPrimary {
 
 interface Deps {
   readonly logger: (prefix: string) => (message: string) => void;
-  readonly store: (leaseFile: string, primary: StoredPrimary | null) => void;
 }
 
 /** The leases of this host's Redis databases, each identified by its lease file. */
-export class RedisLeases {
+export class RedisLeases implements LeaseHandler<"redis">, LeaseEnforcement {
+  readonly enforcement: LeaseEnforcement = this;
   readonly #deps: Deps;
+  readonly #stored: StoredEntries<StoredPrimary>;
+  #inherited: readonly StoredPrimary[] = [];
   readonly #enforcers = new Map<
     string,
     { readonly enforcer: LeaseEnforcer; readonly loaded: Promise<void> }
@@ -36,9 +44,25 @@ export class RedisLeases {
 
   constructor(deps: Deps) {
     this.#deps = deps;
+    this.#stored = new StoredEntries({ log: deps.logger("") }, "primaries");
   }
 
-  /** Returns how long every Redis is safe without a watchdog. */
+  async load(predecessor: string | null, owner: string): Promise<void> {
+    this.#inherited = await this.#stored.load(predecessor, owner);
+  }
+
+  async resume(): Promise<void> {
+    await Promise.all(this.#inherited.map((primary) => this.#resume(primary)));
+  }
+
+  repair(): Promise<void> {
+    return this.#stored.repair();
+  }
+
+  close(): void {
+    this.#stored.close();
+  }
+
   async safeForMs(): Promise<number> {
     const known = [...this.#enforcers.values()];
     await Promise.all(known.map(({ loaded }) => loaded));
@@ -46,7 +70,7 @@ export class RedisLeases {
   }
 
   /** Continues where the previous watchdog ended, unless the agent has sent something newer. */
-  async resume({ leaseFile, target, guards }: StoredPrimary): Promise<void> {
+  async #resume({ leaseFile, target, guards }: StoredPrimary): Promise<void> {
     if (!this.#enforcers.has(leaseFile)) await this.call({ type: "watch", leaseFile, target });
     (await this.#enforcerOf(leaseFile))?.inheritGuards(guards);
   }
@@ -68,14 +92,13 @@ export class RedisLeases {
     }
   }
 
-  /** Takes a failsafe lease. */
-  async extend(leaseFile: string, lease: Lease, isUnattended: boolean): Promise<void> {
+  async extend({ leaseFile }: LeaseRecipient<"redis">, lease: Lease, isUnattended: boolean): Promise<void> {
     const enforcer = await this.#enforcerOf(leaseFile);
     if (enforcer?.extend(lease, isUnattended) === true) void this.#saveExpiry(leaseFile, lease.untilMs);
   }
 
   /** Resolves once the watchdog can no longer lift a fence, and a primary that gets its first replica has a guard. */
-  async delegate(leaseFile: string, delegation: Delegation | null): Promise<void> {
+  async delegate({ leaseFile }: LeaseRecipient<"redis">, delegation: Delegation | null): Promise<void> {
     const grantors = delegation?.primary?.grantors.length;
     const wasAlone = this.#alone.delete(leaseFile);
     if (grantors === 0) this.#alone.add(leaseFile);
@@ -108,7 +131,8 @@ export class RedisLeases {
   }
 
   #store(leaseFile: string, { isEnforcing, target, guard }: LeaseEnforcer): void {
-    this.#deps.store(leaseFile, isEnforcing ? { leaseFile, target, guards: guard.processes } : null);
+    const primary = isEnforcing ? { leaseFile, target, guards: guard.processes } : null;
+    this.#stored.set(leaseFile, primary).catch(() => {});
   }
 
   /** Overwrites the file in place, because the disk may be full. Expiries that arrive during a write are coalesced. */

@@ -4,7 +4,7 @@ import type { Registry } from "#agent/ports/registry.ts";
 import { Loop } from "#agent/lib/clock/loop.ts";
 import type { EngineStatus } from "#shared/model/engine-status.ts";
 import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
-import { nextToIsolate } from "#shared/databases/plans/legacy-process-isolation.ts";
+import { nextToIsolate } from "#shared/databases/legacy/process-isolation.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 
 const CHECK_INTERVAL_MS = 2000;
