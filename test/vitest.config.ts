@@ -158,6 +158,7 @@ export default defineConfig({
           ...together,
           name: `engines-${name}`,
           include: [
+            "test/integration/engines/engine-conformance.test.ts",
             "test/integration/engines/redis-access.test.ts",
             "test/integration/engines/redis-driver.test.ts",
             "test/integration/engines/redis-durability.test.ts",
@@ -165,7 +166,7 @@ export default defineConfig({
             "test/integration/engines/redis-proxy.test.ts",
             "test/integration/engines/redis-sizing.test.ts",
           ],
-          env: { PATH: `${directory}:${process.env["PATH"]}` },
+          env: { PATH: `${directory}:${process.env["PATH"]}`, MUSTER_TEST_ENGINE: "redis" },
           testTimeout: 60 * SECONDS,
           hookTimeout: 60 * SECONDS,
         },

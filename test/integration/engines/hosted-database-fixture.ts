@@ -9,13 +9,14 @@ import { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import type { Engine } from "#agent/databases/engines/engine-interface.ts";
 import { DRIVERS } from "#agent/databases/engines/supported-engines.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
+import type { HostedEngine } from "#agent/databases/engines/engine-hosting-interface.ts";
 
 /** SIGTERM is repeated, because Redis ignores it while creating an append-only file. */
 export const STOP_OPTIONS = { timeoutMs: 5000, sigtermIntervalMs: 200 };
 
 /** One database (Redis by default) with its driver and supervisor, without the rest of the agent. */
 export class HostedInstance implements AsyncDisposable {
-  readonly uuid = "cc6568a2-63ca-413d-8e39-704b20adb7ae";
+  readonly uuid: string;
   readonly workDir: string;
   readonly directory: string;
   readonly clock = new SystemClock();
@@ -23,9 +24,10 @@ export class HostedInstance implements AsyncDisposable {
   certificates: ReplicaCertificates | undefined;
   readonly #setting: EngineSetting;
   readonly #supervisor: Supervisor;
-  #engine: Engine | null = null;
+  #hosted: HostedEngine | null = null;
 
   private constructor(root: string, setting: Partial<EngineSetting> & Pick<EngineSetting, "listen">) {
+    this.uuid = setting.uuid ?? "cc6568a2-63ca-413d-8e39-704b20adb7ae";
     this.workDir = join(root, "work");
     this.directory = join(root, "agent");
     this.#supervisor = new Supervisor({ clock: new SystemClock(), log: new RecordingLog() });
@@ -53,9 +55,25 @@ export class HostedInstance implements AsyncDisposable {
     return hosted;
   }
 
+  get hosted(): HostedEngine {
+    if (this.#hosted === null) throw new Error("not started");
+    return this.#hosted;
+  }
+
   get engine(): Engine {
-    if (this.#engine === null) throw new Error("not started");
-    return this.#engine;
+    return this.hosted.engine;
+  }
+
+  /** Signals the database's process group, if it runs. */
+  signal(name: NodeJS.Signals): void {
+    const pid = this.#supervisor.pidOf(this.workDir);
+    if (pid !== null) process.kill(-pid, name);
+  }
+
+  /** Kills the database, which stays down until `reopen`. */
+  async kill(): Promise<void> {
+    this.signal("SIGKILL");
+    await this.#supervisor.end(this.workDir, STOP_OPTIONS);
   }
 
   /** Stops the database gracefully, and starts it again. */
@@ -66,7 +84,7 @@ export class HostedInstance implements AsyncDisposable {
 
   /** Recreates the driver, simulating an agent restart. */
   async reopen(): Promise<void> {
-    await this.#engine?.[Symbol.asyncDispose]();
+    await this.#hosted?.engine[Symbol.asyncDispose]();
     const options = {
       uuid: this.uuid,
       directory: this.directory,
@@ -74,13 +92,12 @@ export class HostedInstance implements AsyncDisposable {
       watcher: {},
     };
     const deps = { clock: this.clock, supervisor: this.#supervisor, certificates: this.certificates };
-    const hosted = await DRIVERS[this.#setting.engine].host(deps, this.#setting, options);
-    this.#engine = hosted.engine;
-    hosted.run?.();
+    this.#hosted = await DRIVERS[this.#setting.engine].host(deps, this.#setting, options);
+    this.#hosted.run?.();
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    await this.#engine?.[Symbol.asyncDispose]();
+    await this.#hosted?.engine[Symbol.asyncDispose]();
     if (this.#setting.managed) await this.#supervisor.end(this.workDir, STOP_OPTIONS);
     await rm(join(this.directory, ".."), { recursive: true });
   }

@@ -7,7 +7,6 @@ import type { Login, DesiredEngineState } from "#agent/databases/engines/engine-
 import { isVersionAtLeast } from "#agent/databases/engines/redis/parse-info.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import { ENGINE_FENCE_MS } from "#shared/lib/limits.ts";
-import { engineSuite } from "#test/support/suites/database-engines.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 import { redisStateFile } from "#agent/databases/engines/redis/local-state.ts";
 import { CLOSED, RedisServer } from "./redis-server-fixture.ts";
@@ -16,16 +15,6 @@ const [, version = ""] =
   / server v=(\S+)/.exec(execFileSync("redis-server", ["--version"], { encoding: "utf8" })) ?? [];
 /** Redis before 7.0 has no per-subcommand statistics and cannot validate an option without setting it. */
 const isBefore7 = !isVersionAtLeast(version, "7.0");
-
-engineSuite("RedisEngine", async () => {
-  const servers = new AsyncDisposableStack();
-  return {
-    changeable: { name: "maxmemory-samples", value: 7 },
-    refused: { name: "maxmemory", value: "plenty" },
-    start: async () => servers.use(await RedisServer.start()),
-    [Symbol.asyncDispose]: () => servers.disposeAsync(),
-  };
-});
 
 const REPLICATION: Login = { name: "copier", password: "kept-by-the-copier" };
 const DESIRED: DesiredEngineState = { user: APPLICATION, replUser: REPLICATION, cfg: {}, replicaSet: null };

@@ -39,9 +39,17 @@ export const CLOSED = /Socket closed|ECONNRESET|EPIPE/;
 /** Shortens the driver's timeouts while Redis is frozen, when no call can succeed anyway. */
 class DriverClock extends SystemClock {
   isRedisFrozen = false;
+  #skippedMs = 0;
 
-  override sleep(ms: number, signal?: AbortSignal): Promise<void> {
-    return super.sleep(this.isRedisFrozen ? ms / 30 : ms, signal);
+  /** Includes the skipped time, because the driver sleeps until this clock has reached its deadline. */
+  override monotonicMs(): number {
+    return super.monotonicMs() + this.#skippedMs;
+  }
+
+  override async sleep(ms: number, signal?: AbortSignal): Promise<void> {
+    const realMs = this.isRedisFrozen ? ms / 30 : ms;
+    await super.sleep(realMs, signal);
+    this.#skippedMs += ms - realMs;
   }
 }
 

@@ -17,10 +17,7 @@ import {
   LONG_MS,
   SET,
 } from "./tarantool-replica-set-helpers.ts";
-import { engineSuite } from "#test/support/suites/database-engines.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
-
-engineSuite("Tarantool", () => TarantoolHarness.make());
 
 let harness: TarantoolHarness;
 beforeEach(async () => {

@@ -1,5 +1,4 @@
-import type { ReplicationLink } from "#shared/model/engine-status.ts";
-import type { ReportOf } from "#shared/model/engine-status.ts";
+import type { ReplicationLink, ReportOf } from "#shared/model/engine-status.ts";
 
 export function linkTo(uuid: string): ReplicationLink {
   return { uuid, address: `${uuid}:3301`, state: "up", lagS: 0, error: null };
