@@ -4,7 +4,7 @@ import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 type Options = Readonly<Record<string, unknown>>;
 
 /** An option that an engine reads only at startup, and that a rolling restart applies. */
-export interface RestartOption {
+interface RestartOption {
   readonly name: string;
   /** Whether no replica may be left with the former value. */
   readonly needsAllReplicas: boolean;

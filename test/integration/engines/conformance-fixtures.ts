@@ -6,7 +6,7 @@ import { RedisServer } from "./redis-server-fixture.ts";
 import { TarantoolHarness, TarantoolProcess } from "./tarantool-fixture.ts";
 
 /** One connection of an application, through the engine's usual client library. It never reconnects. */
-export interface TestClient extends AsyncDisposable {
+interface TestClient extends AsyncDisposable {
   write(key: string, value: string): Promise<unknown>;
   /** Returns the key's value, or null if it is not set. */
   read(key: string): Promise<unknown>;
