@@ -36,6 +36,7 @@ import { addPulledImages } from "./pulled-images.ts";
 import { withCreationBatches } from "#shared/planner/creation-batches.ts";
 import { healthWaitStages } from "#shared/instances/health-wait.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
+import { formatStagedChanges, stagedChanges } from "#shared/registry/queries/staged-changes.ts";
 
 // Turns a manifest into one job, whose stages hold the same commands and orders that the APIs submit one by one.
 
@@ -79,10 +80,19 @@ export function* planManifest(
   if (options.prunes) requireTargetsStay(draft);
   guardOtherCluster(draft, manifest);
   requireChallengePort(draft);
+  if ((manifest.databases ?? manifest.sharding) !== undefined) draft.notes.push(...stagedNotes(draft));
   draft.notes.push(...retentionNotes(draft), ...outdatedSecretNotes(draft), ...certificateNotes(draft));
   if (draft.locks.size <= LOCKS_MAX) return draft;
   const reason = `it changes more than ${LOCKS_MAX} existing objects; apply it in parts`;
   throw new AppError("change_refused", { what: "apply the manifest", reason });
+}
+
+function stagedNotes({ before, options }: Draft): string[] {
+  const changes = stagedChanges(before.registry, options.openLogins);
+  if (changes.length === 0) return [];
+  return [
+    `The manifest is compared with what runs, not with these staged changes: ${formatStagedChanges(changes)}. See \`muster topology diff\`.`,
+  ];
 }
 
 /** An export that deletes from another cluster has probably reached it by mistake. */

@@ -37,7 +37,6 @@ import {
   type Database,
 } from "#shared/registry/queries/databases.ts";
 import { isClaimed } from "#shared/registry/queries/database-claims.ts";
-import { formatStagedChanges, stagedChanges } from "#shared/registry/queries/staged-changes.ts";
 
 type State = Readonly<RegistryState>;
 type DatabaseSpec = NonNullable<Manifest["databases"]>[string];
@@ -209,14 +208,6 @@ function requireDistinctPorts(listed: Readonly<Record<string, DatabaseSpec>>): v
     }
 }
 
-function stagedNotes({ state, options }: Draft): string[] {
-  const changes = stagedChanges(state, options.openLogins);
-  if (changes.length === 0) return [];
-  return [
-    `The manifest is compared with the running databases. Their staged changes are not applied yet: ${formatStagedChanges(changes)}. See \`muster topology diff\`.`,
-  ];
-}
-
 function exportLogins(
   { openLogins, hasNewFields, notes }: ExportContext,
   { name, replicas: [node] }: Database,
@@ -254,9 +245,7 @@ export const databasesSection: Section = {
       }),
     );
   },
-  *apply(draft, { databases: listed }) {
-    if (listed === undefined) return;
-    draft.notes.push(...stagedNotes(draft));
+  *apply(draft, { databases: listed = {} }) {
     requireDistinctPorts(listed);
     // Databases with fixed ports come first, so that no other is given one of those.
     const all = Object.entries(listed).toSorted(([, a], [, b]) => Number("port" in b) - Number("port" in a));

@@ -104,6 +104,17 @@ test.each([[[]], [["--dry-run"]]])(
   },
 );
 
+test("a manifest with only sharding gets the note about staged sharding settings", async () => {
+  await running.submit({ type: "sharding.set", bucket_count: 30, application: "-- staged" });
+  const { changes, notes } = (
+    await running.call("POST /muster/v1/manifest/diff", { manifest: { sharding: { buckets: 30 } } })
+  ).json();
+  expect({ changes, notes }).toEqual({
+    changes: [],
+    notes: [expect.stringContaining("sharding (application)")],
+  });
+});
+
 describe("what muster itself changes in the draft is no staged change:", () => {
   test("a host's new name, which the database shows at once", async () => {
     const [peer = ""] = running.state.members.keys();
