@@ -71,6 +71,8 @@ import type { ImageFiles } from "#agent/ports/images.ts";
 import { SOURCE_TASK } from "#shared/databases/plans/follow-source.ts";
 import { TLS_PROBE_OPTION } from "#shared/databases/tls.ts";
 import { awaitOthers, requireReady } from "./tasks/await-ready.ts";
+import { nodeOf } from "#shared/registry/queries/databases.ts";
+import { baseOfChanges } from "#shared/databases/plans/legacy/staged-changes.ts";
 
 interface Deps {
   readonly registry: Registry;
@@ -562,7 +564,7 @@ export class Databases implements AsyncDisposable {
   async #validateChange(task: HostTask): Promise<null> {
     const database = this.#databaseFor(task);
     const { uuid, name, kind } = database;
-    const { cfg = {} } = this.#deps.registry.state.nodes.get(uuid) ?? {};
+    const { cfg = {} } = nodeOf(baseOfChanges(this.#deps.registry.state), uuid) ?? {};
     const change = Value.Parse(SetChange, task.params);
     if (change.promise === "safe" && (await database.parts.report())?.tls === true) {
       const reason =

@@ -3,11 +3,7 @@ import { formatBytes, formatNameList } from "#shared/lib/human-readable-format.t
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts";
 import { identifiedBy, requestedLoss, sideEffectLoss, type Loss } from "#shared/model/data-loss-warning.ts";
-import {
-  appliedConfiguration,
-  appliedSetOf,
-  stagedConfiguration,
-} from "#shared/registry/queries/database-config.ts";
+import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import { isManaged } from "#shared/registry/queries/managed-replica-sets.ts";
 import type { ConfigVersion, Configuration } from "#shared/registry/records/database-config.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
@@ -31,6 +27,8 @@ import {
 } from "#shared/databases/sharding/bucket-losses.ts";
 import { shardingFieldsIn } from "#shared/model/sharding.ts";
 import { isLoading } from "./ha/readiness.ts";
+import { databaseOf, hostnameOfNode, nodeOf } from "#shared/registry/queries/databases.ts";
+import { databaseToChange } from "#shared/databases/plans/legacy/staged-changes.ts";
 
 /** The state of the databases before a proposed change. */
 export interface DatabaseFacts {
@@ -168,14 +166,14 @@ function limitOf(nodes: readonly RegisteredNode[], node: string, engine: EngineK
   return memoryOf(cfg, engine) ?? Infinity;
 }
 
-/** Returns the losses from changing a replica set, which also applies the configuration staged for it. */
+/** Returns the losses from changing a database. Below rules level 6, that also publishes what is staged for it. */
 function changeLosses(facts: DatabaseFacts, change: SetChange): Loss[] {
-  const { registry, places } = facts;
-  const set = registry.replicaSets.get(change.replicaset);
-  if (set === undefined) return [];
-  const nodes = set.nodes.flatMap(({ uuid }) => {
-    const [node, location] = [registry.nodes.get(uuid), places.get(uuid)];
-    return node && location ? { ...node, cfg: cfgAfter(node.cfg, change, location.engine) } : [];
+  const database = databaseToChange(facts.registry, change.replicaset);
+  if (database === undefined) return [];
+  const set = database.record;
+  const nodes = database.replicas.flatMap((node) => {
+    const location = facts.places.get(node.uuid);
+    return location ? { ...node, cfg: cfgAfter(node.cfg, change, location.engine) } : [];
   });
   const outdated = [
     ...(["name", "port"] as const).filter(
@@ -227,8 +225,9 @@ function replicaLosses(
   { replicaset, nodes }: JoinTaskParams,
   hasBackup: boolean,
 ): Loss[] {
-  const set = facts.registry.replicaSets.get(replicaset);
-  if (set === undefined) return [];
+  const database = databaseToChange(facts.registry, replicaset) ?? databaseOf(facts.registry, replicaset);
+  if (database === undefined) return [];
+  const set = database.record;
   const gone = without(set.nodes, nodes);
   const files = isManaged(set)
     ? "with its files"
@@ -244,11 +243,8 @@ function replicaLosses(
   // A restore gives such a set new replicas, and deletes no file.
   if (hasNoHost(set, facts.places)) return [];
   const text = `The replica of database ${nameOf(set)} on ${hostsOf(facts, gone)} is deleted, ${files}.`;
-  // Scaling also applies any configuration staged for the replica set.
-  const staged = [
-    ...memoryLosses(facts, set, stagedConfiguration(facts.registry).nodes),
-    ...setBucketLosses(facts, set.uuid, set),
-  ];
+  // Below rules level 6, scaling also publishes what is staged for the database.
+  const staged = [...memoryLosses(facts, set, database.replicas), ...setBucketLosses(facts, set.uuid, set)];
   return gone.length > 0 ? [requestedLoss("data", text), ...staged] : staged;
 }
 
@@ -257,10 +253,10 @@ function upgradeLosses(
   { replicaset, restart, reconfigure, warning }: ReplicaUpgradeParams,
 ): Loss[] {
   if (warning === undefined) return [];
-  const { nodes = [] } = registry.replicaSets.get(replicaset) ?? {};
+  const { replicas = [] } = databaseOf(registry, replicaset) ?? {};
   const isOutdated = ({ uuid }: Nodes[number]): boolean =>
     (statusOf(uuid)?.installed ?? statusOf(uuid)?.report?.pendingOptions) !== undefined;
-  const restarts = restart || reconfigure === true || nodes.some(isOutdated);
+  const restarts = restart || reconfigure === true || replicas.some(isOutdated);
   return restarts ? [requestedLoss("writes", warning)] : [];
 }
 
@@ -275,7 +271,7 @@ function restoreLosses(facts: DatabaseFacts, { node, backup, dump }: Params): Lo
 }
 
 function rebuildLosses({ registry }: DatabaseFacts, { node, keeps }: Params): Loss[] {
-  const { name = String(node), hostname = "its host" } = registry.nodes.get(String(node)) ?? {};
+  const { name = String(node), hostname = "its host" } = nodeOf(registry, String(node)) ?? {};
   const text = `Replica ${name} on ${hostname} is overwritten with the primary's data. Its former files are ${keeps === true ? "kept" : "deleted"}.`;
   return [requestedLoss("data", text)];
 }
@@ -287,10 +283,7 @@ function without(nodes: Nodes, others: Nodes): Nodes {
 }
 
 function hostsOf({ registry }: DatabaseFacts, nodes: Nodes): string {
-  const known = appliedConfiguration(registry)?.nodes ?? [];
-  return formatNameList(
-    nodes.map(({ uuid }) => known.find((node) => node.uuid === uuid)?.hostname ?? uuid).toSorted(),
-  );
+  return formatNameList(nodes.map(({ uuid }) => hostnameOfNode(registry, uuid)).toSorted());
 }
 
 function nameOf({ uuid, name = uuid }: ReplicaSet): string {

@@ -8,7 +8,7 @@ import type { ConfigVersion } from "#shared/registry/records/database-config.ts"
 
 import { hostIssuesAt, type DetectedIssue, type IssueContext } from "./rule-types.ts";
 import { ROUTER_PREFIX, STUCK_S } from "./sharding-detection.ts";
-import { isShardingStaged } from "#shared/registry/queries/staged-changes.ts";
+import { hasSharding } from "#shared/registry/queries/database-claims.ts";
 
 const SHOW_SHARDS = "muster sharding status";
 const SET_APPLICATION = {
@@ -44,7 +44,7 @@ function unappliedSharding({ registry }: IssueContext, applied: ConfigVersion): 
       since: null,
       summary: `Sharding is off, but databases have a role in it: ${formatNameList(names)}`,
       meaning: UNUSED,
-      ...(isShardingStaged(registry)
+      ...(hasSharding(registry)
         ? { remedy: "Sharding is staged. Apply the topology:", command: "muster topology apply" }
         : SET_APPLICATION),
     },

@@ -34,6 +34,7 @@ const READERS: Readonly<Record<string, readonly string[]>> = {
   [`${QUERIES}/database-claims.ts`]: [
     "isClaimed",
     "isNodeClaimed",
+    "hasSharding",
     "claimedPorts",
     "claimedNodePorts",
     "portOfNode",
@@ -42,7 +43,6 @@ const READERS: Readonly<Record<string, readonly string[]>> = {
     "stagedChanges",
     "hasStagedChanges",
     "formatStagedChanges",
-    "isShardingStaged",
     "registrationCounts",
   ],
   [`${QUERIES}/direct-writes.ts`]: ["setsToExempt", "keepsDirectWrites"],
@@ -54,7 +54,18 @@ const READERS: Readonly<Record<string, readonly string[]>> = {
     "inClearText",
     "encryptionOverhead",
   ],
-  "agent/controllers/login-key-rotation.ts": ["LoginKeyRotation"],
+  "agent/controllers/login-key-rotation.ts": ["LoginEncryption"],
+  // These return the draft only below rules level 6, where a change publishes it.
+  "shared/databases/plans/legacy/staged-changes.ts": [
+    "publishesDraft",
+    "baseOfChanges",
+    "databaseToChange",
+    "planOnBase",
+    "publicationWarnings",
+    "promotionCommands",
+    "zoneCommand",
+    "stagingCommands",
+  ],
 };
 
 /** The files that store, copy, check or count every table alike. */
@@ -67,7 +78,6 @@ const STORAGE = [
     "snapshot-codec",
     "state-hash",
     "state-transaction",
-    "tables",
   ].map((name) => `shared/registry/${name}.ts`),
 ];
 
@@ -138,12 +148,11 @@ function importsOf(path: string, text: string): { readonly from: string; readonl
 
 const isOwner = (path: string): boolean => OWNERS.some((directory) => path.startsWith(directory));
 
-/** A reducer's table of rules only returns results, and the lint rules keep everything but the API out of the dialect. */
+/** The owners' exports that return no staged record: rules, routes, schemas, and two helpers. */
+const OWNERS_SAFE = /(?:Rules|Routes|View)$|^(?:vacateMemberSlot|withOptions)$/;
+
 function isSafe(from: string, name: string): boolean {
-  return (
-    STORAGE.includes(from) ||
-    (isOwner(from) ? /(?:Rules|Routes)$/.test(name) : READERS[from]?.includes(name) === true)
-  );
+  return isOwner(from) ? OWNERS_SAFE.test(name) : READERS[from]?.includes(name) === true;
 }
 
 let readers: string[];

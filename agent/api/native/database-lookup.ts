@@ -4,7 +4,6 @@ import { writeContext } from "#agent/api/http/caller-context.ts";
 import type { Jobs, Queries } from "#agent/api/ports.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { JobSpec } from "#shared/jobs/job-spec.ts";
-import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { requireRulesLevelFor } from "#shared/registry/rules-level-requirements.ts";
 import {
   databaseOf,
@@ -19,10 +18,6 @@ export function requireDatabase({ registry }: Queries, text: string): Database {
     databaseOf(registry, text) ?? databaseOfReplica(registry, text) ?? databaseOfReplicaNamed(registry, text);
   if (found === undefined) throw new AppError("not_found", { what: `the database ${text}` });
   return found;
-}
-
-export function requireSet(queries: Queries, text: string): ReplicaSet {
-  return requireDatabase(queries, text).record;
 }
 
 /** Returns the function that submits a database's job. It fails while any host's version is too old to run one. */

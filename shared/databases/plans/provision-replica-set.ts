@@ -29,6 +29,7 @@ import { COPY_MS_MAX } from "./backup-restore-reinitialize.ts";
 import { oldestFirst } from "./engine-versions.ts";
 import { portOfNode } from "#shared/registry/queries/database-claims.ts";
 import type { Database, Replica } from "#shared/registry/queries/databases.ts";
+import { hasSharding } from "#shared/registry/queries/database-claims.ts";
 
 // Plans the creation, scaling and deletion of a named replica set.
 
@@ -59,7 +60,7 @@ export function createDatabaseSteps(
 ): Plan {
   const { name, engine, replicaset } = spec;
   const what = `create the database ${name}`;
-  if (view.registry.level < SINCE.shardingRoles && view.registry.shardings.size > 0 && ENGINES[engine].shards)
+  if (view.registry.level < SINCE.shardingRoles && hasSharding(view.registry) && ENGINES[engine].shards)
     return refused(what, "until all hosts run muster 0.5, the new database would become a shard");
   const obstacle =
     whyNoSharding(view.registry, engine, spec) ??

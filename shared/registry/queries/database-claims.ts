@@ -47,6 +47,11 @@ export function isNodeClaimed(state: State, uuid: string): boolean {
   return state.nodes.has(uuid) || indexOfVersion(applied).setOfNode.has(uuid);
 }
 
+/** Whether sharding is on, or staged. */
+export function hasSharding(state: State): boolean {
+  return state.shardings.size + (appliedConfiguration(state)?.shardings.length ?? 0) > 0;
+}
+
 export function portOfNode({ uri }: Pick<RegisteredNode, "uri">): number {
   return Number(uri.slice(uri.lastIndexOf(":") + 1));
 }

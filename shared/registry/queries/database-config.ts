@@ -1,23 +1,8 @@
 import { byText, canonicalJson } from "#shared/lib/canonical-json.ts";
-import { nodesByUuid } from "./database-nodes.ts";
-import { replicaSetsByUuid, routersByUuid } from "./replica-sets.ts";
-import { zonesById } from "./zones.ts";
 import type { ConfigVersion, Configuration } from "#shared/registry/records/database-config.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-
-/** Returns the staged database configuration, which the next version would contain. */
-export function stagedConfiguration(state: Readonly<RegistryState>): Configuration {
-  return {
-    zones: zonesById(state),
-    weights: state.weights,
-    nodes: nodesByUuid(state),
-    replicaSets: replicaSetsByUuid(state),
-    routers: routersByUuid(state),
-    shardings: [...state.shardings.values()].toSorted((a, b) => byText(a.name, b.name)),
-  };
-}
 
 /** Returns the latest configuration version, which databases apply; null before the first. */
 export function appliedConfiguration({
@@ -68,22 +53,6 @@ export function appliedContent(state: Readonly<RegistryState>): Configuration {
   const { zones, weights, nodes, replicaSets, routers, shardings } =
     appliedConfiguration(state) ?? EMPTY_CONFIGURATION;
   return { zones, weights, nodes, replicaSets, routers, shardings };
-}
-
-/**
- * Returns the applied configuration with the primaries chosen by later failovers and switchovers, which update only the
- * staged configuration.
- */
-export function effectiveConfiguration(state: Readonly<RegistryState>): Configuration {
-  const applied = appliedConfiguration(state) ?? EMPTY_CONFIGURATION;
-  const replicaSets = applied.replicaSets.map((set) => {
-    const { node, former } = state.masters.get(set.uuid) ?? {};
-    const master = state.replicaSets.get(set.uuid)?.master ?? set.master;
-    const isElected =
-      master === (node ?? former) && set.nodes.some(({ uuid, off }) => uuid === master && !off);
-    return isElected && master !== set.master ? { ...set, master } : set;
-  });
-  return { ...applied, replicaSets };
 }
 
 /** Merges two lists and sorts by key. For equal keys, `others` wins. */

@@ -3,7 +3,6 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import { membersByUid } from "./members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
-import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** An agent or declared database that could be registered as a database node. */
@@ -13,21 +12,7 @@ export interface DetectedNode {
   readonly name: string;
 }
 
-/**
- * Returns all unregistered agents and declared databases, oldest host first (Orchestrator API reference). Omits failed
- * hosts, and an agent named like one of its host's databases, because the name would be ambiguous.
- */
-export function detectedNodes(state: Readonly<RegistryState>): DetectedNode[] {
-  return membersByUid(state)
-    .filter(({ failedAt }) => failedAt === null)
-    .flatMap((member) => {
-      const [own, ...engines] = nodesOfHost(member);
-      return engines.some(({ name }) => name === own.name) ? engines : [own, ...engines];
-    })
-    .filter(({ uuid }) => !state.nodes.has(uuid));
-}
-
-function nodesOfHost(member: Member): readonly [agent: DetectedNode, ...engines: DetectedNode[]] {
+export function nodesOfHost(member: Member): readonly [agent: DetectedNode, ...engines: DetectedNode[]] {
   const { uuid, name: hostname, engines = [] } = member;
   const own = { uuid, hostname, name: instanceName(hostname) };
   return [own, ...engines.map((engine) => ({ uuid: engine.uuid, hostname, name: engine.name }))];
@@ -78,25 +63,8 @@ export function enginesByUuid({ members }: Pick<RegistryState, "members">): Read
   );
 }
 
-export function nodesByUuid(state: Readonly<RegistryState>): RegisteredNode[] {
-  return [...state.nodes.values()].toSorted((a, b) => byText(a.uuid, b.uuid));
-}
-
 /** The node's short name: the first label of its hostname (Orchestrator API reference: `tnt2` on `tnt2.public.i`). An address stays whole. */
 export function instanceName(hostname: string): string {
   const label = hostname.split(".", 1)[0] ?? "";
   return label === "" || /^\d+$/.test(label) ? hostname : label;
-}
-
-/** Finds a node by `HOSTNAME:INSTANCE_NAME`, preferring a current member's node over a departed host's. */
-export function findNodeByName(
-  { nodes, members }: Pick<RegistryState, "nodes" | "members">,
-  text: string,
-): RegisteredNode | undefined {
-  const matching = [...nodes.values()]
-    .filter(({ hostname, name }) => text === `${hostname}:${name}`)
-    .toSorted((a, b) => byText(a.uuid, b.uuid));
-  if (matching.length < 2) return matching[0];
-  const present = new Set([...members.values()].flatMap(nodesOfHost).map(({ uuid }) => uuid));
-  return matching.find(({ uuid }) => present.has(uuid)) ?? matching[0];
 }

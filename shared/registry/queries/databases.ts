@@ -64,14 +64,9 @@ export function databases(state: State): Database[] {
   return [...appliedIndex(state).sets.values()].map((set) => toDatabase(state, set));
 }
 
-/** Returns the replica sets that exist only in the draft, ordered by UUID. */
-export function unappliedDatabases(state: State): Database[] {
-  return unappliedSets(state).map((set) => toDatabase(state, set));
-}
-
 /** Returns the applied databases, then those that are not applied yet. */
 export function allDatabases(state: State): Database[] {
-  return [...databases(state), ...unappliedDatabases(state)];
+  return [...databases(state), ...unappliedSets(state).map((set) => toDatabase(state, set))];
 }
 
 /** Finds a database by UUID or name. A replica set that is not applied yet is found only if no applied one matches. */

@@ -3,14 +3,9 @@ import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import { LOGIN_FIELDS, type RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import {
-  changesBetween,
-  differingFields,
-  effectiveConfiguration,
-  indexOfVersion,
-  stagedConfiguration,
-} from "./database-config.ts";
+import { changesBetween, differingFields, indexOfVersion } from "./database-config.ts";
 import type { DecryptLogins } from "./database-login-encryption.ts";
+import { effectiveConfiguration, stagedConfiguration } from "./staged-configuration.ts";
 
 // What the rest of muster may say about the orchestrator's draft: that it differs, and in which fields, but no value.
 
@@ -98,10 +93,6 @@ export function hasStagedChanges(state: State, openLogins: DecryptLogins): boole
 /** Formats staged changes as `shop (maxmemory), cache (deletion)`. */
 export function formatStagedChanges(changes: readonly StagedChange[]): string {
   return formatNameList(changes.map(({ name, fields }) => `${name} (${formatNameList(fields)})`).toSorted());
-}
-
-export function isShardingStaged({ shardings }: State): boolean {
-  return shardings.size > 0;
 }
 
 /** Counts what is registered through the orchestrator's API, whether applied or not. */

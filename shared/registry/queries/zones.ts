@@ -1,10 +1,5 @@
 import { REFUSAL_NAMES_MAX } from "#shared/registry/limits.ts";
-import type { Weights, Zone } from "#shared/registry/records/zone.ts";
-import type { RegistryState } from "#shared/registry/state.ts";
-
-export function zonesById(state: Readonly<RegistryState>): Zone[] {
-  return [...state.zones.values()].toSorted((a, b) => a.id - b.id);
-}
+import type { Weights } from "#shared/registry/records/zone.ts";
 
 /** Returns the first few `[from, to]` zone pairs with a weight in only one direction, usually a mistake. */
 export function oneWayWeights(weights: Weights): readonly (readonly [string, string])[] {

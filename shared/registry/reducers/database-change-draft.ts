@@ -1,6 +1,5 @@
 import { canonicalJson } from "#shared/lib/canonical-json.ts";
-import { hasNode, setOfNode } from "#shared/registry/queries/replica-sets.ts";
-import { zonesById } from "#shared/registry/queries/zones.ts";
+import { hasNode } from "#shared/registry/queries/replica-sets.ts";
 import { LOGIN_FIELDS, type RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { Zone } from "#shared/registry/records/zone.ts";
@@ -9,6 +8,7 @@ import { patchNode, type DatabasePatch } from "./database-patch.ts";
 import { movedLogins } from "./member-replacement.ts";
 import { withSettings } from "./replica-set.ts";
 import { recordDeleted, recordSet, type Touched } from "./result-types.ts";
+import { setOfNode, zonesById } from "#shared/registry/queries/staged-configuration.ts";
 
 // Copies a published change of a database into the orchestrator's draft. The next `config.apply` then keeps that change,
 // and still publishes all that was staged for other fields.

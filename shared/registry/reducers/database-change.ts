@@ -9,7 +9,6 @@ import {
 import { detectedNode, enginesByUuid } from "#shared/registry/queries/database-nodes.ts";
 import { hasNode } from "#shared/registry/queries/replica-sets.ts";
 import { supportsSharding } from "#shared/registry/queries/sharding.ts";
-import { zonesById } from "#shared/registry/queries/zones.ts";
 import type { Configuration } from "#shared/registry/records/database-config.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
@@ -23,6 +22,7 @@ import { DatabasePatch, patchNode } from "./database-patch.ts";
 import { ruleSince } from "./define-command.ts";
 import { checkSettings, endDirectWrites, invalidSet, withSettings } from "./replica-set.ts";
 import { done, refuse, type EmptyResult, type Outcome, type Refused } from "./result-types.ts";
+import { zonesById } from "#shared/registry/queries/staged-configuration.ts";
 
 // Muster's own changes of a database. Each publishes a version that differs from the applied one only in that change, and
 // copies the change into the orchestrator's draft. A set that was never applied is published as it is drafted.

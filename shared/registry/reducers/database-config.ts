@@ -13,11 +13,9 @@ import {
   appliedConfiguration,
   appliedContent,
   changesBetween,
-  effectiveConfiguration,
   CONFIG_LIST_KEYS,
   EMPTY_CONFIGURATION,
   mergeByKey,
-  stagedConfiguration,
   type ListName,
 } from "#shared/registry/queries/database-config.ts";
 import {
@@ -27,7 +25,6 @@ import {
 } from "#shared/registry/queries/managed-replica-sets.ts";
 import { enginesByUuid } from "#shared/registry/queries/database-nodes.ts";
 import { encryptionOverhead } from "#shared/registry/queries/database-login-encryption.ts";
-import { zonesById } from "#shared/registry/queries/zones.ts";
 import { Count, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import type { ConfigVersion, Configuration } from "#shared/registry/records/database-config.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
@@ -42,6 +39,11 @@ import { recordsOf, type AnyKey, type AnyRecord } from "#shared/registry/tables.
 import { shardsOf } from "#shared/registry/queries/sharding.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 import { resetBootstrap } from "./sharding.ts";
+import {
+  effectiveConfiguration,
+  stagedConfiguration,
+  zonesById,
+} from "#shared/registry/queries/staged-configuration.ts";
 
 /** Publishes the staged configuration as the next version, which the databases then apply. */
 const applyConfig = ruleSince(2, {}, (state, _command, { at }) => {

@@ -3,12 +3,12 @@ import { Type } from "typebox";
 import { canonicalJson } from "#shared/lib/canonical-json.ts";
 import { LOGIN_CHARS_MAX, NODES_MAX, NODE_CFG_BYTES_MAX } from "#shared/registry/limits.ts";
 import { detectedNode } from "#shared/registry/queries/database-nodes.ts";
-import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
 import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { EncryptedLogin, type RegisteredNode } from "#shared/registry/records/database-node.ts";
 import { done, refuse, recordSet, recordDeleted } from "./result-types.ts";
 import { rule } from "./define-command.ts";
 import { newSince } from "./level-gated-fields.ts";
+import { setOfNode } from "#shared/registry/queries/staged-configuration.ts";
 
 type Cfg = RegisteredNode["cfg"];
 

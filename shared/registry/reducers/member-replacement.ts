@@ -1,5 +1,4 @@
 import { instanceName } from "#shared/registry/queries/database-nodes.ts";
-import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import {
   LOGIN_FIELDS,
@@ -10,6 +9,7 @@ import {
 import { recordSet, recordDeleted, type Touched } from "./result-types.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
+import { setOfNode } from "#shared/registry/queries/staged-configuration.ts";
 
 /**
  * Prepares a member's replacement: tombstones its peer ID and transfers its registered nodes to the new host. The

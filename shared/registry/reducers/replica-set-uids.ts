@@ -1,8 +1,8 @@
-import { replicaSetsByUuid } from "#shared/registry/queries/replica-sets.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { recordSet, type Touched } from "./result-types.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
+import { replicaSetsByUuid } from "#shared/registry/queries/staged-configuration.ts";
 
 /** Allocates a replica set uid; undefined below the rules level that introduced them. */
 export function nextUid(state: RegistryState): number | undefined {

@@ -1,8 +1,7 @@
 import { Type, type Static } from "typebox";
 
 import { REPLICA_SET_NODES_MAX, SET_NAME, SET_UID_MAX } from "#shared/registry/limits.ts";
-import { enginesByUuid, findNodeByName } from "#shared/registry/queries/database-nodes.ts";
-import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
+import { enginesByUuid } from "#shared/registry/queries/database-nodes.ts";
 import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import {
@@ -24,6 +23,7 @@ import { shardingFieldsIn, ShardingRole, ShardWeight } from "#shared/model/shard
 import { supportsSharding } from "#shared/registry/queries/sharding.ts";
 import { BackupInterval } from "#shared/model/instance-backups.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
+import { findNodeByName, setOfNode } from "#shared/registry/queries/staged-configuration.ts";
 
 const Role = { master: Type.Optional(Type.Boolean()), off: Type.Optional(Type.Boolean()) };
 const Nodes = Type.Array(Type.Object({ uuid: Uuid, ...Role }), { maxItems: 1024 });

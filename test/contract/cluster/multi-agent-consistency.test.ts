@@ -2,11 +2,11 @@ import { afterEach, describe, expect, test } from "vitest";
 
 import { Prng } from "#shared/lib/prng.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
-import { nodesByUuid } from "#shared/registry/queries/database-nodes.ts";
 import { RegistryCluster, type Host } from "#test/unit/agent/cluster/registry/registry-cluster-fixture.ts";
 
 import { EventStreamClient } from "./event-stream-client.ts";
 import { AgentServer } from "./agent-server.ts";
+import { nodesByUuid } from "#shared/registry/queries/staged-configuration.ts";
 
 // Multi-agent tests with real API servers and registry nodes; network, disks and time are simulated.
 

@@ -110,8 +110,9 @@ const WRITES: Readonly<Record<string, Call>> = {
   "POST /api/v1/clean/all": ({ scope }) => ({ query: scope }),
 };
 
-/** Changes a setting, the memory, a port and the number of replicas, and deletes `cache` when pruning. */
+/** Changes the application, an option, the memory, a port and the number of replicas, and deletes `cache` when pruning. */
 const CHANGED = {
+  sharding: { buckets: 30, application: { text: "-- changed" } },
   databases: {
     shop: { memory: "128M", replicas: 2, read_port: 10_009, options: { timeout: 6 } },
     users: { memory: "128M", weight: 2 },
@@ -163,7 +164,7 @@ test.each(seeds)("staged changes alter no export, view, URL or dry run (SIM_SEED
   const prng = new Prng(seed);
   const before = await observe(running);
   expect(before).toMatchObject({ seen: { unchanged: { changes: [] } }, draftNotes: [] });
-  expect(before.seen.changed.changes).toHaveLength(3);
+  expect(before.seen.changed.changes).toHaveLength(4);
   const history: string[] = [];
   while (history.length < CALLS) {
     const [route, make] = prng.pick(Object.entries(WRITES));

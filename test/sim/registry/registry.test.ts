@@ -5,7 +5,6 @@ import { Prng } from "#shared/lib/prng.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { invariantViolations } from "#shared/registry/invariants.ts";
-import { nodesByUuid } from "#shared/registry/queries/database-nodes.ts";
 import { recoverState } from "#shared/registry/build-recovered-state.ts";
 import { applyEntry, type Applied, type LogEntry } from "#shared/registry/apply-entry.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
@@ -26,6 +25,7 @@ import {
   randomLoginEncryption,
 } from "./command-generators.ts";
 import { factsOf, RegistryOracle, type Expected } from "./oracle.ts";
+import { nodesByUuid } from "#shared/registry/queries/staged-configuration.ts";
 
 // Goal: agents that apply the same entries have equal states and results, regardless of snapshot timing. Results match
 // both API references, even after recoveries. A command takes effect once despite duplicated or reordered entries.

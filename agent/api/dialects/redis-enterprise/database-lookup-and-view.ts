@@ -3,7 +3,6 @@ import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { liveReportOf } from "#shared/instances/cluster-view.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import { hasEnded } from "#shared/registry/records/job.ts";
-import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 
 import { listActions, toAction, type Action } from "./database-action-view.ts";
 import { storageSettingsOf } from "./database-persistence.ts";
@@ -18,7 +17,6 @@ export interface Bdb {
   readonly replicaset: string;
   /** Null if the database does not exist, or not yet. */
   readonly database: Database | null;
-  readonly set: ReplicaSet | null;
   /** The action (job) running on the database, if any. */
   readonly action: Action | null;
   /** All of the database's actions that the registry still holds, oldest first. */
@@ -43,7 +41,6 @@ export function listBdbs({ registry }: Queries): readonly Bdb[] {
     found.push({
       replicaset: id,
       database,
-      set: database.record,
       action,
       history: own,
       settings,
@@ -62,7 +59,7 @@ export function listBdbs({ registry }: Queries): readonly Bdb[] {
     if (settings === null || !(isLive || (hasFailed && !names.has(settings.name)))) continue;
     names.add(settings.name);
     const status = isLive ? statusOf(action) : "creation-failed";
-    found.push({ replicaset, database: null, set: null, action: isLive ? action : null, settings, status });
+    found.push({ replicaset, database: null, action: isLive ? action : null, settings, status });
   }
   return found.toSorted((a, b) => a.settings.uid - b.settings.uid);
 }

@@ -173,7 +173,7 @@ function validateCreation(queries: Queries, body: BdbBody): SetSpec {
 
 function pendingBdb(set: SetSpec, body: BdbBody): Bdb {
   const settings = settingsOf(set, body);
-  return { replicaset: set.replicaset, database: null, set: null, action: null, settings, status: "pending" };
+  return { replicaset: set.replicaset, database: null, action: null, settings, status: "pending" };
 }
 
 function settingsOf(

@@ -3,7 +3,6 @@ import { Type, type Static } from "typebox";
 import { object, orNull, Text } from "#agent/api/openapi/operation.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { DurabilityStatus, SetBackup } from "#shared/contract/tarantool-orchestrator.ts";
-import { replicaSetsByUuid, routersByUuid } from "#shared/registry/queries/replica-sets.ts";
 import type { DecryptedNode } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -11,6 +10,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { queryNodeHealth, CONFIG_PROGRESS, HEALTH, ReplicationView } from "./database-node-health.ts";
 import { toWireNode, type NodeViewer, type WireNode, LOGINS, NODE_FIELDS } from "./response-views.ts";
 import { routersOf } from "#shared/registry/queries/sharding.ts";
+import { replicaSetsByUuid, routersByUuid } from "#shared/registry/queries/staged-configuration.ts";
 
 type NodeStatus = Static<typeof RouterView>;
 type StorageStatus = Static<typeof StorageView>;

@@ -13,9 +13,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import {
   appliedConfiguration,
   changesBetween,
-  effectiveConfiguration,
   EMPTY_CONFIGURATION,
-  stagedConfiguration,
   findConfigVersion,
   parseVersionNumber,
 } from "#shared/registry/queries/database-config.ts";
@@ -29,6 +27,10 @@ import { VersionPath } from "./body-schemas.ts";
 import { ok, nodeViewerFor, toWireConfiguration, warningsOf, ConfigurationView } from "./response-views.ts";
 import { enveloped, withLogins } from "./operation-docs.ts";
 import { databaseOf } from "#shared/registry/queries/databases.ts";
+import {
+  effectiveConfiguration,
+  stagedConfiguration,
+} from "#shared/registry/queries/staged-configuration.ts";
 
 const VERSIONS: Target = { topic: "configVersions", id: "" };
 

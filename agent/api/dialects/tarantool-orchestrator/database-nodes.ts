@@ -3,7 +3,6 @@ import { writeContext } from "#agent/api/http/caller-context.ts";
 import { DetectedNodes } from "#shared/contract/tarantool-orchestrator.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { restoreMaskedSecrets } from "#shared/lib/mask-secrets.ts";
-import { detectedNodes, nodesByUuid } from "#shared/registry/queries/database-nodes.ts";
 
 import { queryNodeHealth, NodeHealth } from "./database-node-health.ts";
 import { queryConfigProgress, hasDeclaredDatabases } from "./config-rollout-progress.ts";
@@ -27,6 +26,7 @@ import {
   NodeView,
 } from "./response-views.ts";
 import { byUuid, enveloped, NO_DATA, withLogins } from "./operation-docs.ts";
+import { detectedNodes, nodesByUuid } from "#shared/registry/queries/staged-configuration.ts";
 
 // The records that If-Match is checked against.
 const NODES: Target = { topic: "nodes", id: "" };

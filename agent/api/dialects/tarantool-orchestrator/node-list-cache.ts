@@ -1,8 +1,8 @@
-import { nodesByUuid } from "#shared/registry/queries/database-nodes.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 import { ok, type WireNode } from "./response-views.ts";
+import { nodesByUuid } from "#shared/registry/queries/staged-configuration.ts";
 
 /** The serialized response envelope before and after `data`. */
 const [HEAD = "", TAIL = ""] = JSON.stringify(ok("\u0000")).split(JSON.stringify("\u0000"));

@@ -5,7 +5,6 @@ import type { Target } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
 import { NewReplicaSet } from "#shared/contract/tarantool-orchestrator.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { replicaSetsByUuid } from "#shared/registry/queries/replica-sets.ts";
 
 import { READ_REPLICA_SETS, READ_STATUS, WRITE, defineRoutes, OPERATE } from "./route-access.ts";
 import {
@@ -19,6 +18,7 @@ import { clusterStatus, RouterView, StorageView } from "./cluster-status.ts";
 import { DONE, ok, nodeViewerFor, toWireReplicas, ReplicaView } from "./response-views.ts";
 import { byUuid, enveloped, NO_DATA, withLogins } from "./operation-docs.ts";
 import { shardingFieldsIn } from "#shared/model/sharding.ts";
+import { replicaSetsByUuid } from "#shared/registry/queries/staged-configuration.ts";
 
 const SETS: Target = { topic: "replicaSets", id: "" };
 const set = (uuid: string): Target => ({ topic: "replicaSets", id: uuid });

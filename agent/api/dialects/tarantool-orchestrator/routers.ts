@@ -1,12 +1,12 @@
 import { Texts } from "#agent/api/openapi/operation.ts";
 import type { Target } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
-import { routersByUuid } from "#shared/registry/queries/replica-sets.ts";
 
 import { READ_ROUTERS, WRITE, defineRoutes } from "./route-access.ts";
 import { NodePath, RouterBody } from "./body-schemas.ts";
 import { DONE, ok } from "./response-views.ts";
 import { enveloped, NO_DATA } from "./operation-docs.ts";
+import { routersByUuid } from "#shared/registry/queries/staged-configuration.ts";
 
 const ROUTERS: Target = { topic: "routers", id: "" };
 

@@ -5,7 +5,6 @@ import type { Target } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
 import { ShardingStatusResponse, ZoneWeights } from "#shared/contract/tarantool-orchestrator.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { stagedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { weightOf } from "#shared/registry/queries/sharding.ts";
 import { reportingNodes, shardingStatus } from "#shared/databases/sharding/status-view.ts";
 import { vshardConfig } from "#shared/databases/sharding/vshard-config.ts";
@@ -17,6 +16,7 @@ import { DONE, ok, nodeViewerFor } from "./response-views.ts";
 import { requireVersion } from "./config-versions.ts";
 import { queryNodeHealth } from "./database-node-health.ts";
 import { byUuid, enveloped, NO_DATA, withLogins } from "./operation-docs.ts";
+import { stagedConfiguration } from "#shared/registry/queries/staged-configuration.ts";
 
 const SHARDING: Target = { topic: "shardings", id: "" };
 

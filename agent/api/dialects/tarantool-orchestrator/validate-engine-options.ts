@@ -1,8 +1,9 @@
 import type { Queries } from "#agent/api/ports.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { canonicalJson } from "#shared/lib/canonical-json.ts";
-import { appliedConfiguration, stagedConfiguration } from "#shared/registry/queries/database-config.ts";
+import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
+import { stagedConfiguration } from "#shared/registry/queries/staged-configuration.ts";
 
 /**
  * Has the databases validate changed options first, so that a version is not applied by only some of them. Unresponsive

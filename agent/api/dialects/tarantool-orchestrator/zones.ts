@@ -4,13 +4,13 @@ import { writeContext } from "#agent/api/http/caller-context.ts";
 import { NewZone, WarningsResponse, ZoneList, ZoneWeights } from "#shared/contract/tarantool-orchestrator.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { isRecord } from "#shared/lib/json.ts";
-import { zonesById } from "#shared/registry/queries/zones.ts";
 
 import { coerceNumber } from "./coerce-strings.ts";
 import { READ_WEIGHTS, READ_ZONE, READ_ZONES, WRITE, defineRoutes } from "./route-access.ts";
 import { WeightsBody, ZoneBody, ZonePath } from "./body-schemas.ts";
 import { DONE, ok, toZoneId, warningsOf } from "./response-views.ts";
 import { enveloped, NO_DATA } from "./operation-docs.ts";
+import { zonesById } from "#shared/registry/queries/staged-configuration.ts";
 
 // The records that If-Match is checked against.
 const ZONES: Target = { topic: "zones", id: "" };

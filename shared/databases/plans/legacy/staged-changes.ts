@@ -3,19 +3,18 @@ import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import { warningLine } from "#shared/lib/log-warnings.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
-import {
-  appliedContent,
-  changesBetween,
-  effectiveConfiguration,
-  stagedConfiguration,
-} from "#shared/registry/queries/database-config.ts";
+import { appliedContent, changesBetween } from "#shared/registry/queries/database-config.ts";
 import { databaseOf, hostnameOfNode, type Database } from "#shared/registry/queries/databases.ts";
 import { hasNode } from "#shared/registry/queries/replica-sets.ts";
-import { zonesById } from "#shared/registry/queries/zones.ts";
 import { DEFAULT_ZONE } from "#shared/registry/records/zone.ts";
 import { withOptions, type DatabasePatch } from "#shared/registry/reducers/database-patch.ts";
 import type { SetCommand } from "#shared/registry/reducers/replica-set-transaction.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import {
+  effectiveConfiguration,
+  stagedConfiguration,
+  zonesById,
+} from "#shared/registry/queries/staged-configuration.ts";
 
 // Below rules level 6, a database changes by staging the change in the orchestrator's draft, and then publishing all
 // that is staged for its replica set.

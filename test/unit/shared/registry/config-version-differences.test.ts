@@ -2,12 +2,13 @@ import { describe, expect, test } from "vitest";
 
 import { canonicalJson } from "#shared/lib/canonical-json.ts";
 import { fromDifference, jsonLength, toDifference } from "#shared/registry/config-version-differences.ts";
-import { appliedConfiguration, stagedConfiguration } from "#shared/registry/queries/database-config.ts";
+import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import type { ConfigVersion } from "#shared/registry/records/database-config.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import { rehashAll, scrubRecords, stateHash } from "#shared/registry/state-hash.ts";
 import { withHosts } from "#test/support/instances/instance-builders.ts";
 import { RegistryLog } from "#test/support/registry-log.ts";
+import { stagedConfiguration } from "#shared/registry/queries/staged-configuration.ts";
 
 /** Applies `count` replica sets one by one, in an order that differs from that of their keys. */
 function withSets(count: number, level: 3 | 4 = 4): RegistryLog {

@@ -4,12 +4,13 @@ import { RECOVERY_INDEX_GAP } from "#shared/lib/limits.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { invariantViolations } from "#shared/registry/invariants.ts";
 import { ROLE_CHANGES_MAX } from "#shared/registry/limits.ts";
-import { detectedNode, detectedNodes } from "#shared/registry/queries/database-nodes.ts";
+import { detectedNode } from "#shared/registry/queries/database-nodes.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import { recoverState } from "#shared/registry/build-recovered-state.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import { kindOf, makeMember, type RegistryLog } from "#test/support/registry-log.ts";
 import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
+import { detectedNodes } from "#shared/registry/queries/staged-configuration.ts";
 
 /** Creates an applied replica set with nodes a, b and c on three hosts, and a as primary. */
 function serving(rules: { readonly level?: number } = {}): RegistryLog {

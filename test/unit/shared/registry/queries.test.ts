@@ -2,9 +2,9 @@ import { beforeEach, expect, test } from "vitest";
 
 import { changesSince } from "#shared/registry/queries/recent-changes.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
-import { detectedNodes, instanceName, nodesByUuid } from "#shared/registry/queries/database-nodes.ts";
-import { zonesById } from "#shared/registry/queries/zones.ts";
+import { instanceName } from "#shared/registry/queries/database-nodes.ts";
 import { makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";
+import { detectedNodes, nodesByUuid, zonesById } from "#shared/registry/queries/staged-configuration.ts";
 
 let log: RegistryLog;
 beforeEach(() => {

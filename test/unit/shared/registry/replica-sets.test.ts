@@ -2,16 +2,13 @@ import { describe, expect, test } from "vitest";
 
 import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
-import {
-  appliedConfiguration,
-  changesBetween,
-  stagedConfiguration,
-} from "#shared/registry/queries/database-config.ts";
+import { appliedConfiguration, changesBetween } from "#shared/registry/queries/database-config.ts";
 import type { Configuration } from "#shared/registry/records/database-config.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import { kindOf, makeMember, RegistryLog } from "#test/support/registry-log.ts";
 import { clusterSetupCommands } from "#test/sim/registry/command-generators.ts";
 import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
+import { stagedConfiguration } from "#shared/registry/queries/staged-configuration.ts";
 
 const NODE_NAME = "tnt5.public.i:tnt5";
 

@@ -13,11 +13,7 @@ import { isWarningLine } from "#shared/lib/log-warnings.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
 import { invariantViolations } from "#shared/registry/invariants.ts";
-import {
-  appliedConfiguration,
-  appliedContent,
-  stagedConfiguration,
-} from "#shared/registry/queries/database-config.ts";
+import { appliedConfiguration, appliedContent } from "#shared/registry/queries/database-config.ts";
 import { databaseOf } from "#shared/registry/queries/databases.ts";
 import type { Configuration } from "#shared/registry/records/database-config.ts";
 import {
@@ -27,6 +23,7 @@ import {
 } from "#shared/registry/records/database-node.ts";
 import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
 import { clusterViewOf, makeHostView } from "#test/support/instances/instance-builders.ts";
+import { stagedConfiguration } from "#shared/registry/queries/staged-configuration.ts";
 
 // Runs each of muster's own changes of a database through the real plans, tasks, cipher and reducers, on a cluster with each
 // kind of staged change. A cluster on which the change is staged only afterwards is the reference for both sides.

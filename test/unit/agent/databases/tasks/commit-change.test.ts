@@ -7,9 +7,10 @@ import { overdueOutcome } from "#shared/databases/plans/task-timeouts.ts";
 import { jobCommand } from "#shared/jobs/job-spec.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { invariantViolations } from "#shared/registry/invariants.ts";
-import { appliedConfiguration, stagedConfiguration } from "#shared/registry/queries/database-config.ts";
+import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { PLAINTEXT_LOGINS } from "#test/support/fakes/plaintext-logins.ts";
 import { withHosts } from "#test/support/instances/instance-builders.ts";
+import { stagedConfiguration } from "#shared/registry/queries/staged-configuration.ts";
 
 const peer = "peer-1";
 const SET = { replicaset: "s", engine: "redis" };

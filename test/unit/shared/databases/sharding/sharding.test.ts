@@ -14,7 +14,7 @@ import { shardingOf, vshardConfig } from "#shared/databases/sharding/vshard-conf
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
 import type { CommandOf } from "#shared/registry/command-catalog.ts";
-import { appliedConfiguration, stagedConfiguration } from "#shared/registry/queries/database-config.ts";
+import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { inClearText } from "#shared/registry/queries/database-login-encryption.ts";
 import { shardsOf } from "#shared/registry/queries/sharding.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
@@ -22,6 +22,7 @@ import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
 import { kindOf, type RegistryLog } from "#test/support/registry-log.ts";
 import { shardReport } from "#test/support/sharding/shard-reports.ts";
+import { stagedConfiguration } from "#shared/registry/queries/staged-configuration.ts";
 
 const OTHER = "2d1bc8a5-0c55-4f0e-9a4c-3f5a2c6e7b02";
 

@@ -1,23 +1,25 @@
 import { expect, test } from "vitest";
 
-import { databaseSpec } from "#shared/databases/database-spec.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
-import { withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
+import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
+import { databaseNamed, databaseOf } from "#shared/registry/queries/databases.ts";
+import { versionOfLevel } from "#shared/registry/rules-level.ts";
 
-/** Returns the spec of a set whose first node alone has `cfg` staged. The hosts in `lost` no longer run their nodes. */
+/** Returns the settings of a set whose first node alone has `cfg`. The hosts in `lost` no longer run their nodes. */
 function specOf(engine: EngineKind, cfg: Record<string, unknown>, lost: readonly string[] = []) {
   const log = withReplicaSet(["a", "b"], { level: 4, engine });
   log.must({ type: "node.update", uuid: "a", cfg });
+  log.must({ type: "config.apply" });
   for (const peer of lost) log.must({ type: "member.update", peer, engines: [] });
-  const [id = ""] = log.state.replicaSets.keys();
-  return databaseSpec(log.state, id);
+  const database = databaseOf(log.state, SET);
+  return { engine: database?.engine, memory: database?.memory, options: database?.options };
 }
 
 test.each([
   ["redis", "maxmemory"],
   ["tarantool", "memtx_memory"],
-] as const)("separates the first node's staged memory limit from its other options: %s", (engine, option) => {
+] as const)("separates the first node's memory limit from its other options: %s", (engine, option) => {
   expect(specOf(engine, { [option]: 4096, other: 1 })).toEqual({
     engine,
     memory: 4096,
@@ -48,6 +50,16 @@ test("takes the engine from any host, or else from the name of the memory limit"
   expect(specOf("redis", { hz: 20 }, all)).toEqual({ engine: undefined, memory: null, options: { hz: 20 } });
 });
 
-test("an unknown set has no settings", () => {
-  expect(databaseSpec(emptyState(), "none")).toEqual({ engine: undefined, memory: null, options: {} });
+test("finds no unknown database, and takes no UUID for a name", () => {
+  expect(databaseOf(emptyState(), "none")).toBeUndefined();
+  const { state } = withReplicaSet(["a"], { level: 4, set: { name: "shop" } });
+  expect([databaseNamed(state, "shop")?.id, databaseNamed(state, SET)]).toEqual([SET, undefined]);
+});
+
+test("a replica set that was applied before rules level 3 has the uid that this level gave it", () => {
+  const log = withReplicaSet(["a"], { level: 2 });
+  for (const peer of log.state.members.keys())
+    log.must({ type: "member.update", peer, software_version: versionOfLevel(3) });
+  log.must({ type: "level.raise", to: 3 });
+  expect(databaseOf(log.state, SET)?.uid).toBe(1);
 });
