@@ -422,7 +422,13 @@ describe("a memory limit below current usage", () => {
     expect((await change(body, "?force=true")).statusCode).toBe(202);
   });
 
-  test("needs force when it is staged, whatever applies it", async () => {
+  test("that is only staged does not concern another change", async () => {
+    await call("PUT /api/v1/registry/node/shop-b", { cfg: { maxmemory: "8mb" } });
+    expect((await call("POST /api/v1/version")).statusCode).toBe(409);
+    expect((await change({ read_port: 10_100 })).statusCode).toBe(202);
+  });
+
+  test("needs force when it is staged, whatever applies it", { meta: { level: 5 } }, async () => {
     await call("PUT /api/v1/registry/node/shop-b", { cfg: { maxmemory: "8mb" } });
     expect((await call("POST /api/v1/version")).statusCode).toBe(409);
     expect((await change({ read_port: 10_100 })).statusCode).toBe(409);
