@@ -77,7 +77,7 @@ export function Backups() {
                     title={name ? `Database ${name}` : `Deleted or unnamed database ${own[0]?.node}`}
                     aside={
                       <>
-                        {count(own.length, "backup")} {name && <BackUpButton name={name} />}
+                        {count(own.length, "backup")} {name && <BackUpButton name={name} target={id} />}
                       </>
                     }
                   >

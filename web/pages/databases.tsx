@@ -24,6 +24,7 @@ export function Databases() {
       <Loaded read={query}>
         {({ databases }) => {
           const sets = [...Map.groupBy(databases, ({ replicaset }) => replicaset)];
+          const byName = Map.groupBy(sets, ([, replicas]) => replicas[0]?.called);
           const unassigned = databases.filter(({ replicaset }) => replicaset === null).length;
           if (databases.length === 0)
             return (
@@ -34,7 +35,17 @@ export function Databases() {
           return (
             <>
               <div class="tiles">
-                {sets.map(([id, replicas]) => id !== null && <Tile key={id} id={id} replicas={replicas} />)}
+                {sets.map(
+                  ([id, replicas]) =>
+                    id !== null && (
+                      <Tile
+                        key={id}
+                        id={id}
+                        replicas={replicas}
+                        isNameUnique={byName.get(replicas[0]?.called)?.length === 1}
+                      />
+                    ),
+                )}
               </div>
               {unassigned > 0 && (
                 <p class="note quiet">
@@ -51,7 +62,13 @@ export function Databases() {
   );
 }
 
-function Tile({ id, replicas }: { readonly id: string; readonly replicas: readonly DatabaseNode[] }) {
+interface TileProps {
+  readonly id: string;
+  readonly replicas: readonly DatabaseNode[];
+  readonly isNameUnique: boolean;
+}
+
+function Tile({ id, replicas, isNameUnique }: TileProps) {
   const primary = replicas.find(({ takes_writes }) => takes_writes === true);
   const { called, name, engine = "", version } = primary ?? replicas[0] ?? {};
   const isHealthy = replicas.every(({ takes_writes, error }) => takes_writes !== null && error === null);
@@ -62,7 +79,7 @@ function Tile({ id, replicas }: { readonly id: string; readonly replicas: readon
   );
   const tone = primary === undefined || isRefusing ? "bad" : isHealthy ? "good" : "warn";
   return (
-    <a class={`tile ${tone}`} href={linkTo("databases", called ?? id)}>
+    <a class={`tile ${tone}`} href={linkTo("databases", isNameUnique ? (called ?? id) : id)}>
       <div class="row">
         <h2 class="grow">{called ?? name}</h2>
         <Badge tone={tone}>{{ bad: "Not accepting writes", warn: "Degraded", good: "Serving" }[tone]}</Badge>

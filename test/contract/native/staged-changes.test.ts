@@ -12,6 +12,7 @@ import type { DecryptedNode, RegisteredNode } from "#shared/registry/records/dat
 import { addAllCommands, CliRunner } from "#test/support/clients/cli-runner.ts";
 import { RunningDatabases, SETS } from "#test/support/running-databases.ts";
 import { claimedPorts } from "#shared/registry/queries/database-claims.ts";
+import { databaseSteps } from "#shared/databases/plans/plan-dispatch.ts";
 
 let running: RunningDatabases;
 beforeEach(async () => {
@@ -152,6 +153,20 @@ describe("of two databases with one name", () => {
     expect(await issues("database_name_shared")).toMatchObject([
       { subject: SETS.shop.id, command: `muster databases change ${SETS.shop.id} --name shop-old` },
     ]);
+  });
+
+  test("either can be changed, and renaming the older ends the issue", async () => {
+    const view = { registry: running.state, membership: running.cluster.api.membership };
+    for (const change of [
+      { replicaset: NEWER, read_port: 10_009 },
+      { replicaset: SETS.shop.id, name: "shop-old" },
+    ])
+      expect(databaseSteps(view, { what: "change_database", ...change }).steps[0]).toMatchObject({
+        do: "hosts",
+      });
+    await running.submit({ type: "database.change", uuid: SETS.shop.id, name: "shop-old" });
+    expect(await issues("database_name_shared")).toEqual([]);
+    expect(await show("shop-old")).toMatchObject({ replicaset: SETS.shop.id });
   });
 
   test("an export has the newer and notes the older, which pruning keeps", async () => {
