@@ -73,8 +73,6 @@ export function reencryptSecret(
 export const secretLocation = (what: string): LoginLocation => ({ node: what, field: "user" });
 
 export function encryptCommandLogins<C extends Command>(command: C, key: LoginKey): C {
-  if (command.type === "replicaset.transact")
-    return { ...command, commands: command.commands.map((inner) => encryptCommandLogins(inner, key)) };
   if (command.type !== "node.register" && command.type !== "node.update") return command;
   const { user, repl_user, ...rest } = command;
   if (user === undefined && repl_user === undefined) return command;
@@ -87,7 +85,6 @@ export function encryptCommandLogins<C extends Command>(command: C, key: LoginKe
 }
 
 export function hasLogins(command: Command): boolean {
-  if (command.type === "replicaset.transact") return command.commands.some(hasLogins);
   if (command.type !== "node.register" && command.type !== "node.update") return false;
   return command.user !== undefined || command.repl_user !== undefined;
 }

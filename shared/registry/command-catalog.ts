@@ -26,7 +26,7 @@ import { nodeRules } from "#shared/registry/reducers/database-node.ts";
 import { profileRules } from "#shared/registry/reducers/profile-and-policy.ts";
 import { receiverRules } from "#shared/registry/reducers/webhook-receiver.ts";
 import { replicaSetRules } from "#shared/registry/reducers/replica-set.ts";
-import { replicaSetTransactionRules } from "#shared/registry/reducers/replica-set-transaction.ts";
+import { replicaSetTransactionRules } from "#shared/registry/reducers/legacy/replica-set-transaction.ts";
 import { revocationRules } from "#shared/registry/reducers/user-revocation.ts";
 import { routerRules } from "#shared/registry/reducers/vshard-router.ts";
 import type { Rule } from "#shared/registry/reducers/define-command.ts";

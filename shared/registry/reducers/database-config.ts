@@ -14,8 +14,6 @@ import {
   appliedContent,
   changesBetween,
   CONFIG_LIST_KEYS,
-  EMPTY_CONFIGURATION,
-  mergeByKey,
   type ListName,
 } from "#shared/registry/queries/database-config.ts";
 import {
@@ -42,7 +40,6 @@ import { resetBootstrap } from "./sharding.ts";
 import {
   effectiveConfiguration,
   stagedConfiguration,
-  zonesById,
 } from "#shared/registry/queries/staged-configuration.ts";
 
 /** Publishes the staged configuration as the next version, which the databases then apply. */
@@ -64,43 +61,6 @@ export function checkApplicable(state: RegistryState, desired: Configuration): R
     ? refuse("too_large", { what: "the configuration", limit_bytes: CONFIG_BYTES_MAX })
     : null;
 }
-
-/**
- * Publishes a version with only one replica set's staged changes: the set and its nodes, or its deletion. All other
- * staged changes stay unapplied.
- */
-const applySet = ruleSince(3, { uuid: Uuid }, (state, { uuid }, { at }) => {
-  const before = appliedConfiguration(state) ?? {
-    ...EMPTY_CONFIGURATION,
-    zones: zonesById(state),
-    weights: state.weights,
-  };
-  const set = [state.replicaSets.get(uuid) ?? []].flat();
-  const former = before.replicaSets.filter((one) => one.uuid === uuid);
-  const members = new Set([...set, ...former].flatMap(({ nodes }) => nodes.map((node) => node.uuid)));
-  const own = set.flatMap(({ nodes }) => nodes.flatMap((node) => state.nodes.get(node.uuid) ?? []));
-  const zones = own.flatMap(({ zoneId }) => state.zones.get(zoneId) ?? []);
-  const left = members.difference(new Set(own.map((node) => node.uuid)));
-  const content: Configuration = {
-    zones: mergeByKey(before.zones, zones, ({ id }) => id),
-    weights: before.weights,
-    nodes: mergeByKey(
-      before.nodes.filter((node) => !members.has(node.uuid)),
-      own,
-      (node) => node.uuid,
-    ),
-    replicaSets: mergeByKey(
-      before.replicaSets.filter((one) => one.uuid !== uuid),
-      set,
-      (one) => one.uuid,
-    ),
-    routers: before.routers.filter((one) => state.level < SINCE.shardingRoles || !left.has(one.uuid)),
-    shardings: before.shardings,
-  };
-  const refused = checkApplicable(state, content);
-  const others = state.level < 4 ? [] : content.replicaSets.filter((one) => one.uuid !== uuid);
-  return refused ?? addVersion(state, { createdAt: at, ...content }, others);
-});
 
 /**
  * Changes the URIs of replicas whose host has another address, both staged and applied. A URI other than `from` stays. So
@@ -240,7 +200,6 @@ function stage(state: RegistryState, desired: Configuration): Touched[] {
 
 export const configurationRules = {
   "config.apply": applyConfig,
-  "config.apply_set": applySet,
   "config.move_nodes": moveNodes,
   "config.restore": restoreConfig,
   "config.clean": cleanConfig,

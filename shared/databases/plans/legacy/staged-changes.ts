@@ -8,7 +8,7 @@ import { databaseOf, hostnameOfNode, type Database } from "#shared/registry/quer
 import { hasNode } from "#shared/registry/queries/replica-sets.ts";
 import { DEFAULT_ZONE } from "#shared/registry/records/zone.ts";
 import { withOptions, type DatabasePatch } from "#shared/registry/reducers/database-patch.ts";
-import type { SetCommand } from "#shared/registry/reducers/replica-set-transaction.ts";
+import type { SetCommand } from "#shared/registry/reducers/legacy/replica-set-transaction.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import {
   effectiveConfiguration,

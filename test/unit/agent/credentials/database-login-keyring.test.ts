@@ -67,13 +67,6 @@ describe("a command with logins", () => {
     expect(logins.status()).toEqual({ encrypted: true, reason: null, unreadable: [] });
   });
 
-  test("is encrypted inside a transaction", async () => {
-    registry.state.level = 4;
-    await activateKey();
-    await logins.submit({ type: "replicaset.transact", commands: [REGISTER] }, BY);
-    expect(JSON.stringify(node())).not.toContain("secret");
-  });
-
   test("waits for the cluster's first key", async () => {
     const submitted = logins.submit(REGISTER, BY);
     await raiseLevel();

@@ -18,7 +18,7 @@ import { makeHostView, clusterViewOf, withHosts } from "#test/support/instances/
 function startCreateJob({
   level = 4,
   fromBackup = false,
-}: { readonly level?: 3 | 4; readonly fromBackup?: boolean } = {}) {
+}: { readonly level?: 3 | 4 | 6; readonly fromBackup?: boolean } = {}) {
   const log = withHosts(1, { level });
   const { state } = log;
   const { liveness, report } = makeHostView();
@@ -82,14 +82,25 @@ const [NONE, ALL] = [
   [1, 1, 1, 1],
 ];
 
-test("a create that times out is rolled back, and fails once its replicas are dropped", () => {
-  const { log, job, expire, finishStep, records } = startCreateJob();
+test.each([4, 6] as const)(
+  "a create that times out is rolled back, and fails once its replicas are dropped (rules level %i)",
+  (level) => {
+    const { log, job, expire, finishStep, records } = startCreateJob({ level });
+    expire();
+    expect(records()).toEqual(NONE);
+    expect(awaitedStep(job())).toMatchObject({ work: DROP_TASK });
+    finishStep();
+    expect(job()).toMatchObject({ status: "error", ops: [{ error: { kind: "peer_timeout" } }] });
+    expect(invariantViolations(log.state)).toEqual([]);
+  },
+);
+
+test("at rules level 6, a create is rolled back even if its replica is staged for another replica set", () => {
+  const { log, expire, records } = startCreateJob({ level: 6 });
+  log.must({ type: "replicaset.delete", uuid: "s" });
+  log.must({ type: "replicaset.create", uuid: "other", nodes: [{ uuid: "a", master: true }] });
   expire();
-  expect(records()).toEqual(NONE);
-  expect(awaitedStep(job())).toMatchObject({ work: DROP_TASK });
-  finishStep();
-  expect(job()).toMatchObject({ status: "error", ops: [{ error: { kind: "peer_timeout" } }] });
-  expect(invariantViolations(log.state)).toEqual([]);
+  expect(records()).toEqual([1, 1, 0, 0]);
 });
 
 test("a canceled create is rolled back", () => {

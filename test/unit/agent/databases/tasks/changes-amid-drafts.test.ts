@@ -14,6 +14,7 @@ import { epochMs } from "#shared/lib/time.ts";
 import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
 import { invariantViolations } from "#shared/registry/invariants.ts";
 import { appliedConfiguration, appliedContent } from "#shared/registry/queries/database-config.ts";
+import { holdsClearLogins } from "#shared/registry/queries/database-login-encryption.ts";
 import { databaseOf } from "#shared/registry/queries/databases.ts";
 import type { Configuration } from "#shared/registry/records/database-config.ts";
 import {
@@ -127,7 +128,7 @@ class Cluster {
         await this.#handlers.find(({ name }) => name === step.work)?.execute(task);
       }
     }
-    expect(invariantViolations(this.log.state)).toEqual([]);
+    expect([invariantViolations(this.log.state), holdsClearLogins(this.log.state)]).toEqual([[], false]);
   }
 
   get #handlers() {
