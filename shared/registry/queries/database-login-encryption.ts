@@ -24,7 +24,12 @@ export type LoginHolder = Pick<RegisteredNode, "uuid" | "hostname" | "name" | Lo
 
 /** Returns the logins that a host must be able to decrypt. A node appears twice if it is both applied and staged. */
 export function loginHolders(state: Readonly<RegistryState>): LoginHolder[] {
-  return [...(appliedConfiguration(state)?.nodes ?? []), ...state.nodes.values()];
+  const staged = [...state.nodes.values()];
+  // Replacing a host moves its agent's registration to another UUID in the draft only. It is still one node.
+  const logins = staged.flatMap((node) => LOGIN_FIELDS.map((field) => node[field]));
+  const moved = new Set(logins.map((login) => (typeof login === "object" ? login.node : undefined)));
+  const applied = appliedConfiguration(state)?.nodes ?? [];
+  return [...applied.filter(({ uuid }) => state.nodes.has(uuid) || !moved.has(uuid)), ...staged];
 }
 
 export function holdsClearLogins({ nodes, configVersions }: Readonly<RegistryState>): boolean {
