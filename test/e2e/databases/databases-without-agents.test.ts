@@ -148,7 +148,14 @@ describe.each(["redis", "tarantool"])("%s", (engine) => {
   });
 
   test("no write is lost when the agents return", async () => {
-    await Promise.all(agents.map((agent) => agent.start()));
+    // An agent that is still starting defers a stop, and the next test needs them to stop at once.
+    await Promise.all(
+      agents.map(async (agent) => {
+        const logged = agent.output.length;
+        await agent.start();
+        await agent.until("is ready", async () => agent.output.slice(logged).includes("agent is ready"));
+      }),
+    );
     await settled(agents[0]);
     for (const [name, { client, port }] of databases) {
       await vi.waitFor(() => write(name, agents[0]), LONG);
