@@ -346,6 +346,11 @@ test("`databases switchover --force` promotes a stale replica when there is no p
     ]);
     expect(stdout).toMatch(/aof_enabled:1\s+aof_rewrite_in_progress:0\s+aof_rewrite_scheduled:0/);
   }, LONG);
+  // Redis has the data before the replica's agent has seen and recorded that.
+  await vi.waitFor(async () => {
+    const record = await primaryRecordOf(writer as AgentProcess, created.nodes[0]?.uuid ?? "");
+    expect(record).toMatchObject({ synced: [created.nodes[1]?.uuid] });
+  }, LONG);
   // Crash the replica, then the primary. The replica returns first, with stale data.
   const crash = async (host: AgentProcess): Promise<void> => {
     await host.stop("SIGKILL");
