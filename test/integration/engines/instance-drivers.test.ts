@@ -41,10 +41,11 @@ const PROGRAMS: Readonly<Record<string, readonly [string, ...string[]]>> = {
   missing: ["/no/such/program"],
   noisy: ["sh", "-c", "head -c 50m /dev/zero | tr '\\0' x; echo; echo the end; exit 1"],
   // After the first memory check, this program leaves an orphan in its session, which takes the memory.
+  // The orphan may start its `sleep` before it is killed, so that must not hold the pipe open.
   daemonizer: [
     "bash",
     "-c",
-    "sleep 3; (bash -c 'x=$(head -c 100m /dev/zero | tr \"\\0\" x); sleep 1000; true' &) | cat; echo orphan ended",
+    "sleep 3; (bash -c 'x=$(head -c 100m /dev/zero | tr \"\\0\" x); sleep 1000 >/dev/null; true' &) | cat; echo orphan ended",
   ],
   hoarder: ["bash", "-c", "x=$(head -c 100m /dev/zero | tr '\\0' x); sleep 1000; true"],
   pool: [
