@@ -337,20 +337,9 @@ test("`databases switchover --force` promotes a stale replica when there is no p
   const addresses = created.nodes.map(({ address }) => address);
   await client.write(addresses[0] ?? "", "a", "x");
   await vi.waitFor(async () => expect(await client.missing(addresses[1] ?? "", ["a"])).toEqual([]), LONG);
-  // A replica that crashes before it has rewritten its append-only file returns empty, and is never promoted.
-  await vi.waitFor(async () => {
-    const { stdout } = await run("redis-cli", [
-      "-u",
-      `redis://${created.user}:${created.password}@${addresses[1]}`,
-      "info",
-    ]);
-    expect(stdout).toMatch(/aof_enabled:1\s+aof_rewrite_in_progress:0\s+aof_rewrite_scheduled:0/);
-  }, LONG);
-  // Redis has the data before the replica's agent has seen and recorded that.
-  await vi.waitFor(async () => {
-    const record = await primaryRecordOf(writer as AgentProcess, created.nodes[0]?.uuid ?? "");
-    expect(record).toMatchObject({ synced: [created.nodes[1]?.uuid] });
-  }, LONG);
+  // A replica that crashes before its config enables the append-only file returns empty, and is never promoted.
+  const config = join(other?.dir ?? "", "engines", "left", "redis.conf");
+  await vi.waitFor(async () => expect(await readFile(config, "utf8")).toMatch(/^appendonly yes$/m), LONG);
   // Crash the replica, then the primary. The replica returns first, with stale data.
   const crash = async (host: AgentProcess): Promise<void> => {
     await host.stop("SIGKILL");
