@@ -18,7 +18,8 @@ beforeEach(async () => {
 afterEach(async () => {
   for (const one of mounted.splice(0)) {
     await one.kill();
-    execFileSync("umount", [one.process.directory]);
+    // Tarantool's child process uses the directory until it notices that its parent has exited.
+    execFileSync("umount", ["--lazy", one.process.directory]);
   }
   await harness[Symbol.asyncDispose]();
 });
