@@ -256,7 +256,8 @@ export const databasesSection: Section = {
   },
   *prune(draft, { databases: listed = {} }) {
     const { state } = draft;
-    for (const { id, name, lastPrimary: node } of allDatabases(state).filter(isDescribable)) {
+    const oldestFirst = allDatabases(state).toSorted((a, b) => (a.uid ?? 0) - (b.uid ?? 0));
+    for (const { id, name, lastPrimary: node } of oldestFirst.filter(isDescribable)) {
       if (Object.hasOwn(listed, name)) continue;
       const users = usersOfDatabases(state).get(name);
       if (users !== undefined)
