@@ -33,9 +33,10 @@ function databaseChangedIn({ configVersions }: State, version: number): Database
   const before = version === 1 ? EMPTY_CONFIGURATION : configVersions.get(version - 1);
   const after = configVersions.get(version);
   if (before === undefined || after === undefined) return null;
-  const owners = changesBetween(before, after).map(
-    ({ what, id }) => setOfRecord(after, what, id) ?? setOfRecord(before, what, id),
-  );
+  // The first database also brings the default zone.
+  const owners = changesBetween(before, after)
+    .filter(({ what, op }) => what !== "zones" || op !== "add")
+    .map(({ what, id }) => setOfRecord(after, what, id) ?? setOfRecord(before, what, id));
   const [set] = owners;
   if (set === undefined || !isManaged(set) || owners.some((one) => one?.uuid !== set.uuid)) return null;
   return {
