@@ -11,7 +11,7 @@ import {
 import type { Touched } from "#shared/registry/reducers/result-types.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 import type { RegistryState } from "./state.ts";
-import { hasNumericKeys, recordsOf } from "./tables.ts";
+import { recordAt } from "./tables.ts";
 
 /** Parameters that name the target of a job operation. */
 const SUBJECT_PARAMS = ["instance_name", "network_name", "group_name", "node_name", "of", "name"];
@@ -122,7 +122,7 @@ function takeOldestOfBusiest(byUser: IdsByUser): number {
 /** Identifies a record by name, or by ID if it is unnamed or deleted. */
 function nameOf(state: Readonly<RegistryState>, { topic, id }: Touched): string {
   if (topic === "cluster" || topic === "weights") return topic;
-  const name = recordsOf(state, topic).get(hasNumericKeys(topic) ? Number(id) : id)?.["name"];
+  const name = recordAt(state, topic, id)?.["name"];
   return `${topic}/${typeof name === "string" ? name : id}`;
 }
 

@@ -5,7 +5,7 @@ import type { ConfigVersion } from "#shared/registry/records/database-config.ts"
 import type { Touched } from "#shared/registry/reducers/result-types.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 import { versionKey, type CommandResult, type RegistryState } from "./state.ts";
-import { collectionsAt, hasNumericKeys, recordsOf, type Topic } from "./tables.ts";
+import { collectionsAt, recordAt, recordsOf, type Topic } from "./tables.ts";
 
 // Detects divergence between agents that applied the same entries, using an incrementally updated hash per record, the
 // sum of these hashes, and a hash chain over all command results. It catches accidents (bugs, bit flips, a wrongly
@@ -97,5 +97,5 @@ function recordHash(
 function recordOf(state: Readonly<RegistryState>, topic: Topic, id: string): object | null {
   if (topic === "cluster") return state.cluster;
   if (topic === "weights") return state.topicVersions.weights === 0 ? null : state.weights;
-  return recordsOf(state, topic).get(hasNumericKeys(topic) ? Number(id) : id) ?? null;
+  return recordAt(state, topic, id) ?? null;
 }

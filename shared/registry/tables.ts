@@ -56,8 +56,8 @@ export const SCALING_GROUPS_TOPIC = "elasticClusters";
 export const GROUP_NODES_TOPIC = "elasticNodes";
 
 /**
- * All registry collections, by their stored names. Drives the empty state, snapshots, hashing, recovery and invariants. The order affects the
- * state hash, so append new collections at the end.
+ * All registry collections, by their stored names. Drives the empty state, snapshots, hashing, recovery and
+ * invariants. The order affects the state hash, so append new collections at the end.
  */
 const TABLES = {
   members: {
