@@ -32,6 +32,8 @@ const INSTANCES = [
   "#agent/privileged/lvm-volumes.ts",
   "#agent/privileged/pause.ts",
 ];
+/** Runs as the database's own user, so it may trust that user's files. Its log is the standard error. */
+const POSTGRES_GUARD = "agent/databases/engines/postgres/guard";
 const TRANSLATOR = [
   "#shared/**",
   "#agent/api/ports.ts",
@@ -156,6 +158,20 @@ export const WALLS: Walls = {
     BACKUP_STORE,
   ],
   "agent/databases/engines": [...PART, ...TYPEBOX, SUPERVISION, OUTBOUND, "redis"],
+  "agent/databases/engines/postgres": [
+    ...PART,
+    ...TYPEBOX,
+    SUPERVISION,
+    OUTBOUND,
+    "#agent/databases/engines/*.ts",
+    "pg",
+  ],
+  [POSTGRES_GUARD]: [
+    ...PART,
+    SUPERVISION,
+    "#agent/databases/engines/*.ts",
+    "#agent/databases/engines/postgres/installations.ts",
+  ],
   ...inOrder(
     "agent/cluster/registry",
     ["health", "leading", "following", "snapshots", "writes", "reads", "log", "state", "protocol"],
@@ -291,7 +307,7 @@ const INSTANCE_CODE = /^agent\/instances(?!\/drivers$|\/drivers\/guest|\/balance
 const DIRECTORY_CALLS = ["lstat", "mkdir", "mkdtemp", "mkdtempDisposable", "readdir", "rename", "stat"];
 
 function restrictedFileAccess(from: string) {
-  if (!WORKLOAD_CODE.test(from) && !INSTANCE_CODE.test(from)) return [];
+  if (from === POSTGRES_GUARD || (!WORKLOAD_CODE.test(from) && !INSTANCE_CODE.test(from))) return [];
   return ["node:fs", "node:fs/promises"].map((name) => ({
     name,
     allowTypeImports: true,
@@ -372,7 +388,7 @@ export default defineConfig({
       files: ["agent/wiring/agent.ts"],
       rules: { "max-lines": ["error", 399], "max-lines-per-function": ["error", 59] },
     },
-    { files: ["agent/cli/**", "test/**"], rules: { "no-console": "off" } },
+    { files: ["agent/cli/**", `${POSTGRES_GUARD}/**`, "test/**"], rules: { "no-console": "off" } },
     // The parts of a simulation refer to each other's classes.
     { files: ["test/**"], rules: { "import/no-cycle": ["error", { ignoreTypes: true }] } },
   ],

@@ -22,6 +22,7 @@ const ENTRIES = {
   "acme-child": "agent/acme/acme-child.ts",
   "forwarder-child": "agent/databases/proxy/forwarder-child.ts",
   "watchdog-child": "agent/databases/engines/watchdog/watchdog-child.ts",
+  "postgres-guard": "agent/databases/engines/postgres/guard/postgres-guard.ts",
   "verify-worker": "agent/cluster/backup/verify-worker.ts",
   "copy-volume": "agent/privileged/copy-volume.ts",
   privileged: "agent/privileged/main.ts",

@@ -9,13 +9,15 @@ import { fieldErrors, normalizeFields, type Fields } from "#shared/model/field-v
 import { isRecord } from "#shared/lib/json.ts";
 import { parseSocketAddress } from "./address-parsers.ts";
 
+const DECLARABLE = EngineKind.enum.filter((kind) => ENGINES[kind].isDeclarable);
+
 const Text = Type.String({ minLength: 1, maxLength: 4096 });
 const NAME = "^[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?$";
 const Path = { schema: Type.String({ pattern: "^/", maxLength: 4096 }), rule: "is not an absolute path" };
 const UUID = "^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$";
 
 const FIELDS: Fields = {
-  engine: { schema: EngineKind, rule: `is not one of ${Object.keys(ENGINES).join(", ")}` },
+  engine: { schema: Type.Enum(DECLARABLE), rule: `is not one of ${DECLARABLE.join(", ")}` },
   name: {
     schema: Type.String({ pattern: NAME, maxLength: 63 }),
     rule: "is not a valid name; use at most 63 letters, digits, dots, dashes and underscores",

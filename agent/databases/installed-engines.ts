@@ -7,7 +7,6 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { runTool } from "#agent/lib/run-tool.ts";
-import { firstProgram } from "#agent/host/programs/find-program.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { ENGINES, EngineKind } from "#shared/model/engine-kinds.ts";
 import { DRIVERS } from "./engines/supported-engines.ts";
@@ -79,8 +78,8 @@ export class InstalledEngines implements Disposable {
 
   /** @param suspectPort An allocated port to check too, because another program may be using it. */
   async refresh(suspectPort?: number): Promise<void> {
-    const kinds = Object.entries(ENGINES);
-    const binaries = await Promise.all(kinds.map(([, { programs }]) => firstProgram(programs)));
+    const kinds = EngineKind.enum.map((kind) => [kind, ENGINES[kind]] as const);
+    const binaries = await Promise.all(kinds.map(([kind]) => DRIVERS[kind].findProgram()));
     this.#binaries = Object.fromEntries(kinds.map(([engine], i) => [engine, binaries[i]]));
     const found = kinds.flatMap(([engine, { forks }], i) => {
       const name = binaries[i]?.name;

@@ -87,7 +87,7 @@ interface TaskParts {
   readonly report: () => Promise<EngineReport | null>;
 }
 
-interface Options extends Omit<HostingOptions, "uuid" | "watcher"> {
+interface Options extends Omit<HostingOptions, "uuid" | "watcher" | "retain"> {
   readonly setting: EngineSetting;
 }
 
@@ -190,6 +190,7 @@ export class Database implements AsyncDisposable {
     const hosted = await deps.driver.host(deps, setting, {
       uuid: deps.localState.current.uuid,
       ...paths,
+      retain: async (...args) => (await ready.promise).#reinitializer.retain(...args),
       watcher: {
         started: () => void ready.promise.then((one) => one.#onProcessStart()),
         ended: (reason) => {

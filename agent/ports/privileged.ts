@@ -115,6 +115,8 @@ export interface StartUnitRequest {
   readonly lowPorts?: boolean;
   /** Whether the unit gets signal pipes; see `signalPipesOf`. Not for containers. */
   readonly hasSignalPipes?: boolean;
+  /** Whether the unit's /etc/passwd has one entry, for its own user. Not for containers. */
+  readonly hasUserEntry?: boolean;
   /** Whether the unit may use KVM and its own tap devices. */
   readonly isMachine?: boolean;
   /** Block devices of a VM's own volumes, which the unit may open. */

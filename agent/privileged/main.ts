@@ -29,7 +29,7 @@ import { holdConnections, setFirewall } from "./firewall.ts";
 import { setOwnService } from "./own-services.ts";
 import { serveConnection } from "./connection.ts";
 import { createSignalPipes, removeSignalPipes } from "./signal-pipes.ts";
-import { createStage, stageSecrets } from "./unit-bind-mount-staging.ts";
+import { createStage, stageSecrets, stageUserEntry } from "./unit-bind-mount-staging.ts";
 import { exitCauseOf, exitTimeOf, isActive, stateOf, wasRestarted } from "./unit-state.ts";
 import { tapCommands } from "./tap-devices.ts";
 import {
@@ -128,6 +128,7 @@ async function handleRequest(request: PrivilegedRequest): Promise<PrivilegedResp
         });
       using stage = await createStage(unitCommandOf(request).variables, checked);
       if (request.container === undefined) stageSecrets(stage.path, secretFiles, program.uid);
+      if (request.hasUserEntry === true) stageUserEntry(stage.path, program.uid);
       const machine = request.isMachine === true && { host: await machineHost() };
       // A unit that is running keeps its pipes, and systemd refuses the start.
       const hasSignalPipes =

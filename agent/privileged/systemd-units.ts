@@ -131,6 +131,7 @@ export function limitsOf({ memory, vcpus }: UnitLimits): readonly string[] {
 }
 
 export const variablesFile = (stage: string): string => `${stage}/variables`;
+export const passwdFile = (stage: string): string => `${stage}/passwd`;
 export const secretFile = (stage: string, name: string): string => `${stage}/secret-${name}`;
 
 /** Formats variables as an `EnvironmentFile`; see systemd.exec(5). */
@@ -210,7 +211,15 @@ export function startArguments(request: StartUnitRequest, context: StartContext)
 
 /** A container's launcher runs as root, so paths from the agent must not determine its unit's mount points. */
 function mountsOf(
-  { unit, workDir, folders: directories, container, imageDirectory, secretFiles = {} }: StartUnitRequest,
+  {
+    unit,
+    workDir,
+    folders: directories,
+    container,
+    imageDirectory,
+    secretFiles = {},
+    hasUserEntry,
+  }: StartUnitRequest,
   { stage, closed = [] }: StartContext,
 ): readonly string[] {
   // The image directory is staged after the writable ones.
@@ -229,6 +238,7 @@ function mountsOf(
     ...Object.keys(secretFiles).map(
       (name) => `BindReadOnlyPaths=${secretFile(stage, name)}:${SECRETS_MOUNT_POINT}/${name}`,
     ),
+    ...(hasUserEntry === true ? [`BindReadOnlyPaths=${passwdFile(stage)}:/etc/passwd`] : []),
     `WorkingDirectory=${workDir}`,
   ];
 }

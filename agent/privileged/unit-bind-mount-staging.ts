@@ -1,9 +1,9 @@
 import { spawn } from "node:child_process";
-import { chownSync, mkdirSync, mkdtempSync, writeFileSync } from "node:fs";
+import { chmodSync, chownSync, mkdirSync, mkdtempSync, writeFileSync } from "node:fs";
 import type { Writable } from "node:stream";
 import { text } from "node:stream/consumers";
 
-import { pinArguments, secretFile, variablesFile, variablesText } from "./systemd-units.ts";
+import { passwdFile, pinArguments, secretFile, variablesFile, variablesText } from "./systemd-units.ts";
 
 // systemd resolves the paths in a unit's settings after the helper has checked them, and the agent could swap them in
 // between. So each start gets a stage: a new root-owned directory with the unit's variables and bind mounts of the
@@ -53,4 +53,10 @@ export function stageSecrets(stage: string, files: Readonly<Record<string, strin
     writeFileSync(secretFile(stage, name), data, { encoding: "base64", mode: 0o400, flag: "wx" });
     chownSync(secretFile(stage, name), user, user);
   }
+}
+
+/** Adds a user database for a unit, which cannot reach systemd's own to look up its dynamic user. */
+export function stageUserEntry(stage: string, user: number): void {
+  writeFileSync(passwdFile(stage), `workload:x:${user}:${user}::/:/usr/sbin/nologin\n`, { flag: "wx" });
+  chmodSync(passwdFile(stage), 0o444);
 }

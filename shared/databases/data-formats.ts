@@ -6,7 +6,12 @@ import { ENGINE_LOGIC } from "./engines/engine-logic.ts";
 
 type Product = NonNullable<EngineRelease["product"]>;
 
-const NAMES: Readonly<Record<Product, string>> = { redis: "Redis", valkey: "Valkey", tarantool: "Tarantool" };
+const NAMES: Readonly<Record<Product, string>> = {
+  redis: "Redis",
+  valkey: "Valkey",
+  tarantool: "Tarantool",
+  postgres: "PostgreSQL",
+};
 
 /** Whether one release can load the data of another. */
 export function canRead(engine: EngineKind, reader: EngineRelease, writer: EngineRelease): boolean {

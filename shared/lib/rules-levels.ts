@@ -157,4 +157,6 @@ export const SINCE = {
   restartNotice: 6,
   /** A change of a database or of sharding publishes no other staged change. */
   databaseChanges: 6,
+  /** PostgreSQL is an engine, and the registry numbers its timelines. */
+  postgres: 6,
 } as const;

@@ -1,8 +1,14 @@
 import { Type, type Static } from "typebox";
 
-import { VCLOCK_COMPARATOR, OFFSET_COMPARATOR, type PositionComparator } from "./replication-positions.ts";
+import {
+  VCLOCK_COMPARATOR,
+  OFFSET_COMPARATOR,
+  TIMELINE_COMPARATOR,
+  type PositionComparator,
+} from "./replication-positions.ts";
+import { POSTGRES_MEMORY_BYTES, POSTGRES_OPTIONS } from "./postgres-options.ts";
 
-export const EngineKind = Type.Enum(["tarantool", "redis"]);
+export const EngineKind = Type.Enum(["tarantool", "redis", "postgres"]);
 export type EngineKind = Static<typeof EngineKind>;
 
 /** The engine of a database for which none is named or known. */
@@ -10,15 +16,16 @@ export const DEFAULT_ENGINE: EngineKind = "redis";
 /** The engine of a database that gets a sharding role, if none is named. */
 export const DEFAULT_SHARDING_ENGINE: EngineKind = "tarantool";
 
-/** The protocol between a database and its clients. The proxy needs a read filter for each. */
+/** A protocol between a database and its clients that the proxy has a read filter for. */
 export type ClientProtocol = "resp" | "iproto";
 
 /**
  * `hasQuorum`: whether the engine supports quorum writes itself. Otherwise the proxy provides them, which it can only
- * in RESP: see `supportsWriteQuorum`.
+ * in RESP: see `supportsWriteQuorum`. Without a `protocol`, the proxy only relays, and the read port never leads to
+ * the primary.
  */
 type ProtocolTraits =
-  | { readonly hasQuorum: true; readonly protocol: ClientProtocol }
+  | { readonly hasQuorum: true; readonly protocol: ClientProtocol | null }
   | { readonly hasQuorum: false; readonly protocol: "resp" };
 
 /**
@@ -29,6 +36,8 @@ interface EngineKindTraits {
   readonly comparator: PositionComparator;
   /** Unit of the engine's replication positions. */
   readonly unit: "bytes" | "changes";
+  /** Whether each promotion starts a timeline, which the registry numbers. See `Primary.timeline`. */
+  readonly hasTimelines: boolean;
   /** Whether vshard can shard data across this engine's replica sets. */
   readonly shards: boolean;
   /** Whether the engine stores the replica set's uuid in its data, so that the set must have one. */
@@ -41,6 +50,8 @@ interface EngineKindTraits {
   readonly package: string;
   /** Names of the engine's binary. The first one found on a host is used. */
   readonly programs: readonly [string, ...string[]];
+  /** Whether a host's settings can declare a database. Otherwise only the cluster creates them. */
+  readonly isDeclarable: boolean;
   /** Whether operator-supplied files give the agent access to an externally managed database. */
   readonly hasAccessFiles: boolean;
   /** Compatible products that muster manages as this engine, each with the one of `programs` that it installs. */
@@ -60,6 +71,8 @@ interface EngineKindTraits {
   readonly replicatesInOwnFormat: boolean;
   /** Whether Redis's management clients can use the database: those of Sentinel and of the Redis Enterprise API. */
   readonly servesRedisTools: boolean;
+  /** Whether a backup is a dump of all data. Otherwise the engine keeps a continuous archive. */
+  readonly hasDumps: boolean;
   /** Whether the data is in Redis's format, so that RDB files can be imported and exported, and a Redis followed. */
   readonly hasRdbFormat: boolean;
 }
@@ -68,6 +81,7 @@ export const ENGINES: Readonly<Record<EngineKind, EngineKindTraits & ProtocolTra
   tarantool: {
     comparator: VCLOCK_COMPARATOR,
     unit: "changes",
+    hasTimelines: false,
     hasQuorum: true,
     protocol: "iproto",
     shards: true,
@@ -76,6 +90,7 @@ export const ENGINES: Readonly<Record<EngineKind, EngineKindTraits & ProtocolTra
     usualPort: 3301,
     package: "tarantool",
     programs: ["tarantool"],
+    isDeclarable: true,
     hasAccessFiles: false,
     forks: {},
     urlSchemes: null,
@@ -84,11 +99,13 @@ export const ENGINES: Readonly<Record<EngineKind, EngineKindTraits & ProtocolTra
     replicatesByUri: true,
     replicatesInOwnFormat: false,
     servesRedisTools: false,
+    hasDumps: true,
     hasRdbFormat: false,
   },
   redis: {
     comparator: OFFSET_COMPARATOR,
     unit: "bytes",
+    hasTimelines: false,
     hasQuorum: false,
     protocol: "resp",
     shards: false,
@@ -97,6 +114,7 @@ export const ENGINES: Readonly<Record<EngineKind, EngineKindTraits & ProtocolTra
     usualPort: 6379,
     package: "redis-server",
     programs: ["redis-server", "valkey-server"],
+    isDeclarable: true,
     hasAccessFiles: true,
     forks: { valkey: "valkey-server" },
     urlSchemes: { plain: "redis", tls: "rediss" },
@@ -105,7 +123,32 @@ export const ENGINES: Readonly<Record<EngineKind, EngineKindTraits & ProtocolTra
     replicatesByUri: false,
     replicatesInOwnFormat: true,
     servesRedisTools: true,
+    hasDumps: true,
     hasRdbFormat: true,
+  },
+  postgres: {
+    comparator: TIMELINE_COMPARATOR,
+    unit: "bytes",
+    hasTimelines: true,
+    hasQuorum: true,
+    protocol: null,
+    shards: false,
+    storesSetUuid: false,
+    memory: { option: POSTGRES_OPTIONS.memory, defaultBytes: POSTGRES_MEMORY_BYTES },
+    usualPort: 5432,
+    package: "postgresql",
+    programs: ["postgres"],
+    isDeclarable: false,
+    hasAccessFiles: false,
+    forks: {},
+    urlSchemes: { plain: "postgresql", tls: "postgresql" },
+    tlsObstacle: "muster does not set up TLS for PostgreSQL yet",
+    hasFurtherLogins: false,
+    replicatesByUri: false,
+    replicatesInOwnFormat: false,
+    servesRedisTools: false,
+    hasDumps: false,
+    hasRdbFormat: false,
   },
 };
 

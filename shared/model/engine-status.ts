@@ -39,7 +39,7 @@ export const DataEpoch = Type.Object({
 /** An engine's version. Redis and Valkey number theirs separately; agents before 0.5.0 name no product. */
 export const EngineRelease = Type.Object({
   version: Text,
-  product: Type.Optional(Type.Enum(["redis", "valkey", "tarantool"])),
+  product: Type.Optional(Type.Enum(["redis", "valkey", "tarantool", "postgres"])),
 });
 export type EngineRelease = Readonly<Static<typeof EngineRelease>>;
 
@@ -169,6 +169,7 @@ const OWN_FIELDS = {
     /** A counter that rises with each primary whose writes the database has. Absent if not reported. */
     turn: Type.Optional(Type.Number()),
   },
+  postgres: {},
 } satisfies Record<EngineKind, Readonly<Record<string, TOptional>>>;
 
 /** A report with the fields of its engine. */

@@ -34,6 +34,19 @@ export const OFFSET_COMPARATOR: PositionComparator = {
   survivesCrash: false,
 };
 
+/** PostgreSQL positions: `TIMELINE:LSN`. A later timeline has all that an earlier one acknowledged. */
+export const TIMELINE_COMPARATOR: PositionComparator = {
+  reaches: (position, target) =>
+    timelineOf(position) >= timelineOf(target) &&
+    splitPosition(position).offset >= splitPosition(target).offset,
+  progress: (position) => splitPosition(position).offset,
+  survivesCrash: true,
+};
+
+export function timelineOf(position: Position): number {
+  return Number(/^(\d{1,9}):/.exec(position)?.[1] ?? 0);
+}
+
 function changesByReplica(position: Position): [member: string, changes: number][] {
   const clock = tryParseJson(position);
   if (typeof clock !== "object" || clock === null) return [];

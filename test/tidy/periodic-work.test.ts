@@ -20,6 +20,7 @@ const PLAIN_INTERVALS: Readonly<Record<string, number>> = {
   "agent/cluster/registry/consensus-participant.ts": 1,
   "agent/cluster/registry/health/disk-monitor.ts": 1,
   "agent/cluster/registry/log/raft-ticker.ts": 1,
+  "agent/databases/engines/postgres/guard/server.ts": 1,
   "agent/databases/proxy/draining.ts": 3,
   "agent/databases/proxy/serving-proxy.ts": 3,
   "agent/instances/console-relay.ts": 1,

@@ -124,6 +124,7 @@ function Create() {
         <option value="redis">Redis</option>
         <option value="valkey">Valkey</option>
         <option value="tarantool">Tarantool</option>
+        <option value="postgres">PostgreSQL</option>
       </SelectField>
       <Field
         label="Replicas"

@@ -25,6 +25,7 @@ import { canFollow } from "#shared/databases/data-formats.ts";
 import { describeUnreadable } from "#shared/databases/ha/step-sync-permission.ts";
 import { LAG_MS, POLL_MS } from "#shared/databases/ha/timing.ts";
 import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
+import type { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 
 const CLEANUP_INTERVAL_MS = 60_000;
 const RETRY_MS = 15_000;
@@ -126,6 +127,12 @@ export class Reinitializer implements AsyncDisposable {
 
   async isEmpty(): Promise<boolean> {
     return (await this.#copies.dataBytes()) === 0;
+  }
+
+  /** See `HostingOptions.retain`. */
+  async retain(directory: WorkloadPath, reason: string): Promise<void> {
+    await this.#copies.adopt(directory, this.#copyMetadata(reason));
+    this.#loop.wake();
   }
 
   restart(): Promise<void> {

@@ -47,7 +47,8 @@ export class RetainedCopies {
   }
 
   async dataBytes(): Promise<number> {
-    const { directory, names } = await this.#data();
+    const { directory, names, bytes } = await this.#data();
+    if (bytes !== undefined) return bytes;
     const sizes = await Promise.all(names.map((name) => bytesBelow(directory.below(name))));
     return sizes.reduce((sum, bytes) => sum + bytes, 0);
   }
@@ -58,8 +59,7 @@ export class RetainedCopies {
     const directory = await this.#directory();
     const { directory: parent } = await this.#data();
     if (bytes === 0) throw new Error(`there are no data files in ${parent.text}`);
-    const name = isoMilliseconds(epochMs(metadata.at)).replaceAll(":", "");
-    const copy = directory.below(`${name}${UNFINISHED_SUFFIX}`);
+    const copy = directory.below(`${nameOf(metadata)}${UNFINISHED_SUFFIX}`);
     await directory.makeDirectory();
     await copy.makeDirectory();
     const text = JSON.stringify({ version: 1, ...metadata, bytes } satisfies Metadata);
@@ -67,6 +67,20 @@ export class RetainedCopies {
     await directory.syncDirectory();
     await parent.syncDirectory();
     await this.finish();
+  }
+
+  /** Makes a directory that a running database has no use for a retained copy. */
+  async adopt(source: WorkloadPath, metadata: Omit<Metadata, "version" | "bytes">): Promise<void> {
+    const directory = await this.#directory();
+    const text = JSON.stringify({
+      version: 1,
+      ...metadata,
+      bytes: await bytesBelow(source),
+    } satisfies Metadata);
+    await source.below(METADATA_FILE).write(`${text}\n`);
+    await directory.makeDirectory();
+    await source.moveTo(directory.below(nameOf(metadata)));
+    await directory.syncDirectory();
   }
 
   /** Completes any interrupted move, because a database must not start with partial data. */
@@ -100,6 +114,10 @@ export class RetainedCopies {
   async #directory(): Promise<WorkloadPath> {
     return (await this.#data()).directory.below(DIRECTORY);
   }
+}
+
+function nameOf({ at }: Pick<Metadata, "at">): string {
+  return isoMilliseconds(epochMs(at)).replaceAll(":", "");
 }
 
 async function copyAt(path: WorkloadPath, name: string): Promise<CopyOnDisk | null> {

@@ -5,6 +5,8 @@ export interface DataFiles {
   readonly directory: WorkloadPath;
   /** Names of the data files and subdirectories that currently exist. */
   readonly names: readonly string[];
+  /** The size of those files, if the agent cannot read them while the database runs. */
+  readonly bytes?: number;
   /** Peak disk usage during a full sync from the primary, as a multiple of the data size. */
   readonly spaceFactor: number;
   /** Why the database cannot start if its data files are removed or replaced. Absent if it can. */

@@ -8,6 +8,7 @@ import type { Engine } from "./engine-interface.ts";
 import type { ShardingDriver } from "./sharding-interface.ts";
 import type { ImportDriver } from "./import-interface.ts";
 import type { EngineRelease } from "#shared/model/engine-status.ts";
+import type { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 
 export interface HostingDeps {
   readonly clock: Clock;
@@ -24,6 +25,8 @@ export interface HostingOptions {
   readonly watchdogDirectory?: string;
   readonly locate: Locate;
   readonly watcher: ProcessWatcher;
+  /** Moves a directory with data that the engine has discarded to the database's retained copies. */
+  readonly retain?: (directory: WorkloadPath, reason: string) => Promise<void>;
 }
 
 /** The process of one database and its driver. */
@@ -57,6 +60,8 @@ interface DumpedData {
 
 /** The operations that each kind of database engine must implement. */
 export interface EngineDriver {
+  /** Finds the installed program that a new database would run. `name` is one of the trait `programs`. */
+  readonly findProgram: () => Promise<{ readonly name: string; readonly path: string } | null>;
   /** Parses the binary's version output into the form that databases report. Null if unparsable. */
   readonly parseRelease: (text: string) => Required<EngineRelease> | null;
   /** Preloads slow modules, so that loading does not block the agent while other hosts wait for it. */

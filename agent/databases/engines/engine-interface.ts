@@ -60,6 +60,8 @@ export interface Engine extends AsyncDisposable {
     readonly after: Position | null;
     readonly timeoutMs: number;
     readonly lease?: Lease;
+    /** See `Primary.timeline`. */
+    readonly timeline?: number;
   }): Promise<void>;
   /**
    * Extends the write lease, even an expired one. Returns false and changes nothing unless the database was promoted

@@ -24,6 +24,8 @@ interface Options {
   readonly endpoint: NetConnectOpts;
   /** Whether a lease guard must be able to stop the process. */
   readonly hasSignalPipes?: boolean;
+  /** Whether the engine looks up its own user. */
+  readonly hasUserEntry?: boolean;
   readonly obstacle?: () => Promise<string | null>;
 }
 
@@ -31,13 +33,21 @@ interface Options {
 export function isolationOf(
   deps: { readonly clock: Clock },
   { name, workDir, listen, command, isolated }: EngineSetting,
-  { directory, shared = [], endpoint, hasSignalPipes = false, obstacle = async () => null }: Options,
+  {
+    directory,
+    shared = [],
+    endpoint,
+    hasSignalPipes = false,
+    hasUserEntry = false,
+    obstacle = async () => null,
+  }: Options,
 ): Pick<Command, "isolated" | "exempt" | "trial"> {
   const unitSpec = {
     unit: `database-${name}`,
     folders: [{ path: workDir }, ...shared],
     lowPorts: listen.port < FIRST_UNPRIVILEGED_PORT,
     ...(hasSignalPipes && { hasSignalPipes }),
+    ...(hasUserEntry && { hasUserEntry }),
   };
   if (isolated === false)
     return { isolated: unitSpec, exempt: "`isolated` is false in the database's settings" };

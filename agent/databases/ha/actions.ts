@@ -130,7 +130,9 @@ export class DatabaseActions implements Executors {
 
   async promote({ held, untilMs, after }: Params<"promote">) {
     // One attempt is short, so that its lease stays fresh.
-    await this.#deps.engine.promote({ after, lease: { term: held.term, untilMs }, timeoutMs: LEASE_TICK_MS });
+    const { term, timeline } = held;
+    const options = { after, lease: { term, untilMs }, timeoutMs: LEASE_TICK_MS };
+    await this.#deps.engine.promote({ ...options, ...(timeline !== undefined && { timeline }) });
     await this.#recordPromotion(held);
   }
 

@@ -26,7 +26,10 @@ export interface Command {
   /** Called before each start of the supervised program. Returns extra command-line arguments. */
   readonly prepare?: () => Promise<readonly string[]>;
   /** Runs the program as this systemd unit, confined to these directories, if the host supports isolation. */
-  readonly isolated?: Pick<StartUnitRequest, "unit" | "folders" | "lowPorts" | "hasSignalPipes">;
+  readonly isolated?: Pick<
+    StartUnitRequest,
+    "unit" | "folders" | "lowPorts" | "hasSignalPipes" | "hasUserEntry"
+  >;
   /** Runs one of the agent's own programs as this unit, which systemd restarts, if the agent is muster.service. */
   readonly service?: OwnService;
   /** Reason to run as the agent's user even though isolation is configured. */
@@ -151,6 +154,7 @@ async function startIsolated(
     folders: directories,
     lowPorts = false,
     hasSignalPipes = false,
+    hasUserEntry = false,
     prepare = async () => [],
   }: Command & NonNullable<Command["isolated"]>,
   deps: Deps & { readonly privileged: Privileged },
@@ -168,6 +172,7 @@ async function startIsolated(
       folders: directories,
       lowPorts,
       ...(hasSignalPipes && { hasSignalPipes }),
+      ...(hasUserEntry && { hasUserEntry }),
     } as const;
     return privileged({ ...request, variables: childEnvironment("hosted", { HOME: workDir }) });
   };

@@ -141,6 +141,7 @@ export type PrimaryRole =
       readonly replicaset: string;
       readonly term: number;
       readonly position: string | null;
+      readonly timeline?: number;
       /** Whether another node could take over as primary. */
       readonly hasOthers: boolean;
       /** Whether any node can have data of this replica set yet. */
@@ -171,12 +172,20 @@ export function primaryRoleOf(state: State, uuid: string, host: MemberId): Prima
   if (left !== undefined) return { type: "releases", replicaset: left.replicaset, term: left.term };
   const held = primaries.find(({ node }) => node === uuid);
   if (held === undefined) return { type: "none" };
-  const { replicaset, term, position, version, begun: hasBegun = false, leaseMs = null } = held;
+  const { replicaset, term, position, timeline, version, begun: hasBegun = false, leaseMs = null } = held;
   const applied = appliedConfiguration(state);
   const set = applied?.replicaSets.find((one) => one.uuid === replicaset);
   const followed = applied !== null && set?.master === uuid ? applied.version : version;
   const hasOthers = set?.nodes.some((node) => node.uuid !== uuid && !node.off) ?? false;
-  return { type: "holds", replicaset, term, position, hasOthers, hasBegun, version: followed, leaseMs };
+  const details = { hasOthers, hasBegun, version: followed, leaseMs };
+  return {
+    type: "holds",
+    replicaset,
+    term,
+    position,
+    ...details,
+    ...(timeline !== undefined && { timeline }),
+  };
 }
 
 /** Without `next`, the leader elects the successor. */

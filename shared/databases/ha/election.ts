@@ -125,7 +125,7 @@ function electSuccessor(
 /** Whether a replica was the last primary to acknowledge writes, and still has that term's data. */
 function isLastWriter({ node, engine, term, isSource }: Candidate, { writer }: Primary): boolean {
   if (!ENGINES[engine].comparator.survivesCrash) return isSource;
-  return node === writer?.node && term >= writer.term;
+  return node === writer?.node && term >= (writer.timeline ?? writer.term);
 }
 
 /** Whether the set has none of the replicas that its last primary knew. None of them can then extend its lease. */

@@ -77,6 +77,7 @@ export function routesOf(state: Readonly<RegistryState>, context: RoutingContext
         self: context.self,
       });
       if (reader !== undefined) return { target: targetOf(reader) };
+      if (protocol === null) return { target: null };
       if (!hasPortUsers) return { target: primary };
       const readOnly = { protocol, login: loginAt(master) };
       return { target: primary, readOnly, ...variants() };

@@ -6,6 +6,7 @@ import { SINCE } from "#shared/lib/rules-levels.ts";
 import { Address, Timestamp, Count, Peer, Uuid } from "./shared-field-schemas.ts";
 import { Provenance } from "./creator-chain.ts";
 import { HostParameterOverrides } from "./instance-policy.ts";
+import { valuesSince } from "#shared/registry/reducers/level-gated-values.ts";
 
 /** The details that a host reports when it joins; the cluster adds the uid. */
 export const NewMember = Type.Object({
@@ -50,7 +51,7 @@ export const DeclaredEngine = Type.Object({
   uuid: Uuid,
   /** The database's name, unique on its host. */
   name: Type.String({ minLength: 1, maxLength: 63 }),
-  engine: EngineKind,
+  engine: valuesSince({ postgres: SINCE.postgres }, Type.Enum([...EngineKind.enum])),
 });
 export type DeclaredEngine = Readonly<Static<typeof DeclaredEngine>>;
 

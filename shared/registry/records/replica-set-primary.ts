@@ -49,6 +49,8 @@ export const Primary = Type.Object({
   released: Type.Boolean(),
   /** The previous primary's replication position, which the next primary must reach. Null if unknown. */
   position: Type.Union([Type.String(), Type.Null()]),
+  /** For engines with the trait `hasTimelines`: the timeline that the latest primary starts. No two get the same. */
+  timeline: Type.Optional(Count),
   /** The configuration version whose requested primary was last applied or tried. A failure does not reapply it. */
   version: Count,
   /** Set just before the replica set's first write; from then on it must not be initialized again. */
@@ -90,7 +92,7 @@ export const Primary = Type.Object({
     }),
   ),
   /** The last node to accept writes and its first term; clients go to it. Absent until its agent reports. */
-  writer: Type.Optional(Type.Object({ node: Id, term: Count })),
+  writer: Type.Optional(Type.Object({ node: Id, term: Count, timeline: Type.Optional(Count) })),
   /** Maximum primary lease during planned agent downtime; absent means the default. */
   leaseMs: Type.Optional(Count),
   /** Set with `leaseMs` if the primary's agent is restarting. The replicas then renew that lease for it. */

@@ -8,7 +8,7 @@ import {
   ROLE_CHANGE_REASON_CHARS_MAX,
 } from "#shared/registry/limits.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
-import { detectedNode } from "#shared/registry/queries/database-nodes.ts";
+import { detectedNode, enginesByUuid } from "#shared/registry/queries/database-nodes.ts";
 import { Count, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import {
   Quorum,
@@ -22,6 +22,8 @@ import { newSince } from "./level-gated-fields.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
+import { traitsOf } from "#shared/model/engine-kinds.ts";
+import { timelineOf } from "#shared/model/replication-positions.ts";
 
 const Position = Nullable(Type.String({ maxLength: POSITION_CHARS_MAX }));
 const LeaseMs = Type.Integer({ minimum: 1, maximum: PRIMARY_LEASE_MS_MAX });
@@ -85,7 +87,15 @@ const released = ruleSince(
     }
     const { endedIn: _over, began: _former, ...serving } = free;
     const staged = state.level < 3 ? [] : stageNewPrimary(state, replicaset, former, next);
-    return done([put(state, { ...serving, node: next, released: false }), ...staged]);
+    return done([
+      put(state, {
+        ...serving,
+        ...nextTimeline(state, existing, next, position),
+        node: next,
+        released: false,
+      }),
+      ...staged,
+    ]);
   },
 );
 
@@ -113,6 +123,7 @@ const grant = ruleSince(
       released: false,
       position,
       ...begun,
+      ...nextTimeline(state, existing, node, position),
       ...historyWith(existing, { at, node, event: "elected", reason }),
       ...(existing === undefined ? {} : inheritSyncState(existing, node)),
       ...(existing?.writer === undefined ? {} : { writer: existing.writer }),
@@ -147,7 +158,10 @@ const serve = ruleSince(
 const writes = ruleSince(3, SetTerm, (state, { replicaset, term }) => {
   const existing = state.masters.get(replicaset);
   if (existing?.term !== term || existing.node === null) return staleTerm(replicaset);
-  return done([put(state, { ...existing, writer: { node: existing.node, term } })]);
+  const { node, timeline } = existing;
+  return done([
+    put(state, { ...existing, writer: { node, term, ...(timeline !== undefined && { timeline }) } }),
+  ]);
 });
 
 /** Submitted by the primary's agent whenever the set of in-sync replicas changes. */
@@ -207,6 +221,22 @@ const restore = ruleSince(
     return done([put(state, { ...existing, ...endedIn(state), ...free, former: existing.node })]);
   },
 );
+
+/**
+ * Gives a new primary a timeline above all that the set has used. Its position counts too, because a backup or a
+ * recovered registry may know less or more than the record. The first timeline is that of the empty database.
+ */
+function nextTimeline(
+  state: RegistryState,
+  existing: Primary | undefined,
+  node: string,
+  position: string | null,
+): Pick<Primary, "timeline"> {
+  const hasTimelines =
+    existing?.timeline !== undefined || traitsOf(enginesByUuid(state).get(node))?.hasTimelines;
+  if (hasTimelines !== true) return {};
+  return { timeline: Math.max(existing?.timeline ?? 1, timelineOf(position ?? "")) + 1 };
+}
 
 /** Completes a pending restore: only the new primary has the restored data, so no replica is in sync. */
 function restored({ awaited, ...restore }: NonNullable<Primary["restore"]>): Partial<Primary> {

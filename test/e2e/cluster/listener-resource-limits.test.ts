@@ -150,6 +150,7 @@ const EXEMPT: Readonly<Record<string, string>> = {
   "agent/host/supervision/port-bind-check.ts": "only checks that a port is free",
   "agent/credentials/verify-client-chain.ts": "a handshake in memory",
   "agent/databases/discovery/load-balancer-health-endpoint.ts": "gets its connections from tcp-listener.ts",
+  "agent/databases/engines/postgres/guard/postgres-guard.ts": "a unix socket",
   "agent/databases/engines/watchdog/watchdog-child.ts": "a unix socket",
   "agent/databases/proxy/serving-proxy.ts": "unix sockets",
   "agent/lib/signed-datagrams.ts": "datagrams, of which only authenticated ones are read",

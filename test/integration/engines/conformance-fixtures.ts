@@ -4,6 +4,7 @@ import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import type { EngineHarness } from "#test/support/suites/database-engines.ts";
 import { RedisServer } from "./redis-server-fixture.ts";
 import { TarantoolHarness, TarantoolProcess } from "./tarantool-fixture.ts";
+import { connectToPostgres, postgresHarness } from "./postgres-fixture.ts";
 
 /** One connection of an application, through the engine's usual client library. It never reconnects. */
 interface TestClient extends AsyncDisposable {
@@ -22,6 +23,7 @@ interface ConformanceFixture {
 export const FIXTURES: Readonly<Record<EngineKind, ConformanceFixture>> = {
   redis: { harness: redisHarness, connect: connectToRedis },
   tarantool: { harness: () => TarantoolHarness.make(), connect: connectToTarantool },
+  postgres: { harness: postgresHarness, connect: connectToPostgres },
 };
 
 async function redisHarness(): Promise<EngineHarness> {

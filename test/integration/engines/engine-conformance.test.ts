@@ -11,7 +11,6 @@ import { DRIVERS } from "#agent/databases/engines/supported-engines.ts";
 import { memoryBytesToLoad } from "#agent/databases/backups/verify-dump.ts";
 import { ClientTls } from "#agent/databases/proxy/client-tls.ts";
 import { ReplicaSetPort } from "#agent/databases/proxy/replica-set-listener.ts";
-import { firstProgram } from "#agent/host/programs/find-program.ts";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { runTool } from "#agent/lib/run-tool.ts";
 import { connectionUrlOf } from "#shared/databases/connection-url.ts";
@@ -129,7 +128,7 @@ describe.each(KINDS)("%s, as the agent hosts it", (kind) => {
 
   test("the installed program's release is the one that its database reports", async () => {
     const { one } = await startPrimary();
-    const { stdout } = await runTool([(await firstProgram(traits.programs))?.path ?? "", "--version"], LONG);
+    const { stdout } = await runTool([(await driver.findProgram())?.path ?? "", "--version"], LONG);
     const { version, product = kind } = await one.engine.report();
     expect(driver.parseRelease(stdout)).toEqual({ version, product });
     expect(driver.parseRelease("command not found")).toBeNull();
@@ -157,23 +156,13 @@ describe.each(KINDS)("%s, as the agent hosts it", (kind) => {
     const { option, defaultBytes } = traits.memory;
     await one.engine.configure(STANDALONE);
     expect(Number(await one.option(option)) || null).toBe(defaultBytes);
-    await one.engine.configure({ ...STANDALONE, cfg: { [option]: 2 ** 29 } });
-    expect(Number(await one.option(option))).toBe(2 ** 29);
-  });
-
-  test("the protocol's read filter passes reads to a primary, and no writes", async () => {
-    const { port: target, client } = await startPrimary({ hasReadPort: true });
-    const port = await freePort();
-    const readOnly = { protocol: traits.protocol, login: APPLICATION };
-    const proxy = new ReplicaSetPort(
-      { admit: () => () => {}, onChange: () => {}, tls: new ClientTls() },
-      { replicaset: SET, port, target: { host: HOST, port: target }, term: 0, safe: null, readOnly },
-    );
-    stack.defer(() => proxy.close());
-    proxy.listen([HOST]);
-    const reader = await connect(port);
-    await expect(reader.write("first", "2")).rejects.toThrow();
-    expect([await reader.read("first"), await client.read("first")]).toEqual(["1", "1"]);
+    const larger = { ...STANDALONE, cfg: { [option]: 2 ** 30 } };
+    await one.engine.configure(larger);
+    if ((await one.engine.report()).pendingOptions !== undefined) {
+      await one.restart();
+      await one.engine.configure(larger);
+    }
+    expect(Number(await one.option(option))).toBe(2 ** 30);
   });
 
   test("a safe primary itself waits for its replica to have a write, if the trait says so", async () => {
@@ -236,6 +225,49 @@ describe.each(KINDS)("%s, as the agent hosts it", (kind) => {
     await vi.waitFor(() => expect(former.client.read("first")).rejects.toThrow(), LONG);
   });
 
+  test("a replica whose data files are removed starts empty", async () => {
+    const { one, desired } = await addReplica(await startPrimary());
+    const { directory, names } = await one.hosted.data();
+    await one.kill();
+    await one.engine.resetDataState();
+    for (const name of (await one.hosted.data()).names) await directory.below(name).remove();
+    await one.hosted.clearUpstream();
+    await one.reopen();
+    expect(names).not.toEqual([]);
+    expect(holdsData(await loadedReport(one, desired), kind)).toBe(false);
+  });
+
+  test("the driver has the optional parts that the traits announce", async () => {
+    const { hosted } = (await startPrimary()).one;
+    expect(hosted.sharding !== null).toBe(traits.shards);
+    expect(driver.imports !== null).toBe(traits.hasRdbFormat);
+    expect(hosted.leaseRecipient.engine).toBe(kind);
+    await hosted.completeUpgrade?.();
+    // `engineSuite` lets leases expire without a watchdog, unless the harness can start one.
+    const tested = await stack.use(await FIXTURES[kind].harness()).start();
+    const { enforcement } = createLeaseHandlers(() => () => {}).handlers[kind];
+    expect(enforcement !== null).toBe("startWatchdog" in tested);
+  });
+
+  const { protocol } = traits;
+  if (protocol !== null)
+    test("the protocol's read filter passes reads to a primary, and no writes", async () => {
+      const { port: target, client } = await startPrimary({ hasReadPort: true });
+      const port = await freePort();
+      const readOnly = { protocol, login: APPLICATION };
+      const proxy = new ReplicaSetPort(
+        { admit: () => () => {}, onChange: () => {}, tls: new ClientTls() },
+        { replicaset: SET, port, target: { host: HOST, port: target }, term: 0, safe: null, readOnly },
+      );
+      stack.defer(() => proxy.close());
+      proxy.listen([HOST]);
+      const reader = await connect(port);
+      await expect(reader.write("first", "2")).rejects.toThrow();
+      expect([await reader.read("first"), await client.read("first")]).toEqual(["1", "1"]);
+    });
+
+  if (!traits.hasDumps) return;
+
   test("a dump passes verification, and another database starts from it", async () => {
     const { one: original } = await startPrimary();
     for (const fitsInMemory of [true, false])
@@ -261,30 +293,6 @@ describe.each(KINDS)("%s, as the agent hosts it", (kind) => {
       await expect(driver.verifyDump(dump, fitsInMemory)).rejects.toThrow("cannot be opened");
     },
   );
-
-  test("a replica whose data files are removed starts empty", async () => {
-    const { one, desired } = await addReplica(await startPrimary());
-    const { directory, names } = await one.hosted.data();
-    await one.kill();
-    await one.engine.resetDataState();
-    for (const name of (await one.hosted.data()).names) await directory.below(name).remove();
-    await one.hosted.clearUpstream();
-    await one.reopen();
-    expect(names).not.toEqual([]);
-    expect(holdsData(await loadedReport(one, desired), kind)).toBe(false);
-  });
-
-  test("the driver has the optional parts that the traits announce", async () => {
-    const { hosted } = (await startPrimary()).one;
-    expect(hosted.sharding !== null).toBe(traits.shards);
-    expect(driver.imports !== null).toBe(traits.hasRdbFormat);
-    expect(hosted.leaseRecipient.engine).toBe(kind);
-    await hosted.completeUpgrade?.();
-    // `engineSuite` lets leases expire without a watchdog, unless the harness can start one.
-    const tested = await stack.use(await FIXTURES[kind].harness()).start();
-    const { enforcement } = createLeaseHandlers(() => () => {}).handlers[kind];
-    expect(enforcement !== null).toBe("startWatchdog" in tested);
-  });
 
   const { imports } = driver;
   if (imports === null) return;

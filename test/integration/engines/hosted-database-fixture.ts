@@ -1,3 +1,4 @@
+import { spawnSync } from "node:child_process";
 import { mkdir, mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -13,6 +14,11 @@ import type { HostedEngine } from "#agent/databases/engines/engine-hosting-inter
 
 /** SIGTERM is repeated, because Redis ignores it while creating an append-only file. */
 export const STOP_OPTIONS = { timeoutMs: 5000, sigtermIntervalMs: 200 };
+
+function descendantsOf(pid: number): string[] {
+  const children = spawnSync("pgrep", ["-P", String(pid)], { encoding: "utf8" }).stdout.match(/\d+/g) ?? [];
+  return children.flatMap((child) => [child, ...descendantsOf(Number(child))]);
+}
 
 /** One database (Redis by default) with its driver and supervisor, without the rest of the agent. */
 export class HostedInstance implements AsyncDisposable {
@@ -64,10 +70,13 @@ export class HostedInstance implements AsyncDisposable {
     return this.hosted.engine;
   }
 
-  /** Signals the database's process group, if it runs. */
+  /** Signals the database's process group and its descendants, if it runs. */
   signal(name: NodeJS.Signals): void {
     const pid = this.#supervisor.pidOf(this.workDir);
-    if (pid !== null) process.kill(-pid, name);
+    if (pid === null) return;
+    const descendants = descendantsOf(pid);
+    process.kill(-pid, name);
+    spawnSync("kill", ["-s", name, ...descendants]);
   }
 
   /** Kills the database, which stays down until `reopen`. */

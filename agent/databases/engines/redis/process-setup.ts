@@ -20,10 +20,13 @@ import { describeDump } from "./rdb-header.ts";
 import { probeQuietSource } from "./source-final-position.ts";
 import { probeSource, readSourceSettings } from "./source-probe.ts";
 import { explainRdbFailure } from "#shared/databases/engines/redis/rdb-failures.ts";
+import { firstProgram } from "#agent/host/programs/find-program.ts";
+import { ENGINES } from "#shared/model/engine-kinds.ts";
 
 const LOAD_FILE = fileURLToPath(new URL("./load.sh", import.meta.url));
 
 export const REDIS: EngineDriver = {
+  findProgram: () => firstProgram(ENGINES.redis.programs),
   parseRelease: (text) => {
     const [, version] = /\bv=(\S+)/.exec(text) ?? [];
     return version === undefined ? null : { version, product: text.startsWith("Redis") ? "redis" : "valkey" };

@@ -10,7 +10,7 @@ import { ownTimeMs } from "#agent/lib/timeouts.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import { ENGINE_RESPONSE_MS_MAX } from "#shared/lib/limits.ts";
 import { AdminConsole } from "./admin-console.ts";
-import { writeLeaseFile } from "./lease-file.ts";
+import { writeLeaseFile } from "#agent/databases/engines/lease-file.ts";
 import { linkModules } from "./lua-modules.ts";
 
 /** How the driver reaches a Tarantool process. */

@@ -21,8 +21,11 @@ import { ConsoleOwnership } from "./console-ownership.ts";
 import { uuidOfTarantool } from "./instance-uuid.ts";
 import { luaPath } from "./lua-modules.ts";
 import { isIntact, repairWal } from "./wal-repair.ts";
+import { firstProgram } from "#agent/host/programs/find-program.ts";
+import { ENGINES } from "#shared/model/engine-kinds.ts";
 
 export const TARANTOOL: EngineDriver = {
+  findProgram: () => firstProgram(ENGINES.tarantool.programs),
   parseRelease: (text) => {
     const [, version] = /^Tarantool (\S+)/.exec(text) ?? [];
     return version === undefined ? null : { version, product: "tarantool" };

@@ -14,6 +14,7 @@ export const WATCHDOG_RETRY_MS = 100;
 interface LeaseLocations {
   readonly redis: { readonly leaseFile: string };
   readonly tarantool: { readonly workDir: string };
+  readonly postgres: { readonly workDir: string };
 }
 
 export type LeaseRecipient<Kind extends EngineKind = EngineKind> = {

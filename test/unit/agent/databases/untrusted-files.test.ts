@@ -27,7 +27,7 @@ import { repairAppendOnlyFile } from "#agent/databases/engines/redis/aof-repair.
 import { AdminConsole } from "#agent/databases/engines/tarantool/admin-console.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { tarantoolFiles } from "#agent/databases/engines/tarantool/data-files.ts";
-import { writeLeaseFile } from "#agent/databases/engines/tarantool/lease-file.ts";
+import { writeLeaseFile } from "#agent/databases/engines/lease-file.ts";
 import { repairWal } from "#agent/databases/engines/tarantool/wal-repair.ts";
 import { RetainedCopies } from "#agent/databases/data/retained-copies.ts";
 import { StagedBackup } from "#agent/databases/data/restore-staging.ts";

@@ -2,12 +2,13 @@ import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { Lease } from "#agent/databases/engines/engine-interface.ts";
 import type { LeaseHandler } from "#agent/databases/engines/watchdog/lease-handler-interface.ts";
 
-const LEASE_FILE = "muster.lease";
+export const LEASE_FILE = "muster.lease";
 /** Fixed length, so that each lease record fully overwrites the previous one. */
 const RECORD_CHARS = 48;
 const READABLE = 0o644;
 
-export const TARANTOOL_LEASES: LeaseHandler<"tarantool"> = {
+/** For the engines that enforce their leases themselves. */
+export const LEASES_BY_FILE: LeaseHandler<"tarantool" | "postgres"> = {
   extend: ({ workDir }, lease) => writeLeaseFile(workDir, lease),
   delegate: async () => {},
   enforcement: null,

@@ -1,0 +1,118 @@
+import { splitAddress } from "#agent/databases/engines/address.ts";
+import type { DesiredEngineState, Lease, Login } from "#agent/databases/engines/engine-interface.ts";
+import { writeLeaseFile } from "#agent/databases/engines/lease-file.ts";
+import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
+import type { Clock } from "#agent/ports/clock.ts";
+import { ADMIN_DATABASE, ADMIN_USER } from "#shared/databases/engines/postgres/server-settings.ts";
+import { ENGINE_CHANGE_MS_MAX, ENGINE_RESPONSE_MS_MAX } from "#shared/lib/limits.ts";
+import { applyCatalog } from "./catalog.ts";
+import type { PeerStatus, PostgresControl, ServerStatus } from "./control.ts";
+import { callGuard } from "./guard-client.ts";
+import type { GuardReply, GuardRequest } from "./guard/messages.ts";
+import { NotAccepting, Session } from "./session.ts";
+import { queryPeerStatus, queryStatus } from "./status-queries.ts";
+
+interface Deps {
+  readonly clock: Clock;
+  readonly retainRewoundWal: () => Promise<void>;
+}
+
+/** Reaches a replica through the unix sockets in its directory. */
+export class LocalControl implements PostgresControl {
+  readonly #deps: Deps;
+  readonly #workDir: string;
+  readonly #port: number;
+  /** The session for status queries. It stays open, so that it needs neither a free connection nor a new process. */
+  #session: Session | null = null;
+  #inspection: Promise<unknown> = Promise.resolve();
+
+  constructor(deps: Deps, { workDir, port }: { readonly workDir: string; readonly port: number }) {
+    this.#deps = deps;
+    this.#workDir = workDir;
+    this.#port = port;
+  }
+
+  guard(request: GuardRequest, timeoutMs = ENGINE_RESPONSE_MS_MAX): Promise<GuardReply> {
+    return callGuard(this.#deps.clock, this.#workDir, request, timeoutMs);
+  }
+
+  storeLease(lease: Lease): Promise<void> {
+    return writeLeaseFile(this.#workDir, lease);
+  }
+
+  inspect(): Promise<ServerStatus | null> {
+    const result = this.#inspection.then(() => this.#inspect());
+    this.#inspection = result.catch(() => {});
+    return result;
+  }
+
+  async inspectPeer(address: string, login: Login | null): Promise<PeerStatus> {
+    using session = await this.#openPeer(address, login);
+    return await queryPeerStatus(session);
+  }
+
+  async checkpointPeer(address: string, login: Login | null): Promise<void> {
+    using session = await this.#openPeer(address, login);
+    const [row] = await session.query<{ isDue: boolean }>(
+      `SELECT lpad(upper(to_hex(timeline_id)), 8, '0') <> left(pg_walfile_name(pg_current_wal_flush_lsn()), 8) AS "isDue"
+       FROM pg_control_checkpoint()`,
+    );
+    if (row?.isDue !== false) await session.query("CHECKPOINT", [], ENGINE_CHANGE_MS_MAX);
+  }
+
+  async checkpoint(): Promise<void> {
+    using session = await this.#open();
+    await session.query("CHECKPOINT", [], ENGINE_CHANGE_MS_MAX);
+  }
+
+  async endSessions(): Promise<void> {
+    using session = await this.#open();
+    await session.query(
+      "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE backend_type = 'client backend' AND client_addr IS NOT NULL",
+    );
+  }
+
+  applyCatalog(desired: DesiredEngineState): Promise<readonly string[]> {
+    return applyCatalog((database) => this.#open(database), desired);
+  }
+
+  retainRewoundWal(): Promise<void> {
+    return this.#deps.retainRewoundWal();
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#inspection;
+    this.#session?.[Symbol.dispose]();
+  }
+
+  async #inspect(): Promise<ServerStatus | null> {
+    try {
+      if (this.#session?.isOpen !== true) this.#session = await this.#open();
+      return await queryStatus(this.#session);
+    } catch (error) {
+      if (error instanceof NotAccepting) return null;
+      throw error;
+    }
+  }
+
+  #open(database = ADMIN_DATABASE): Promise<Session> {
+    const socket = new WorkloadPath(this.#workDir).below(`.s.PGSQL.${this.#port}`);
+    return Session.open(this.#deps.clock, {
+      user: ADMIN_USER,
+      database,
+      connect: () => socket.connectSync(),
+    });
+  }
+
+  #openPeer(address: string, login: Login | null): Promise<Session> {
+    const { host, port } = splitAddress(address);
+    const { name: user = "", password = "" } = login ?? {};
+    return Session.open(this.#deps.clock, {
+      host,
+      port: Number(port),
+      user,
+      password,
+      database: ADMIN_DATABASE,
+    });
+  }
+}

@@ -1,0 +1,87 @@
+import { fileURLToPath } from "node:url";
+
+import { joinAddress } from "#agent/databases/engines/address.ts";
+import type { DataFiles } from "#agent/databases/engines/data-files.ts";
+import type {
+  EngineDriver,
+  HostedEngine,
+  HostingDeps,
+  HostingOptions,
+} from "#agent/databases/engines/engine-hosting-interface.ts";
+import { isolationOf } from "#agent/databases/engines/process-isolation.ts";
+import { SMALL_NODE } from "#agent/host/supervision/small-node.ts";
+import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
+import type { EngineSetting } from "#agent/ports/database-engines.ts";
+import { PostgresEngine } from "./driver.ts";
+import { DATA_DIRECTORY, GUARD_SOCKET, REWOUND_WAL_PREFIX } from "./guard/messages.ts";
+import { findInstallations, parseVersion } from "./installations.ts";
+import { LocalControl } from "./local-control.ts";
+import { loadClientLibrary } from "./session.ts";
+
+export const GUARD_COMMAND = [
+  ...SMALL_NODE,
+  fileURLToPath(new URL("./guard/postgres-guard.ts", import.meta.url)),
+] as const;
+
+const REWOUND_REASON = "this WAL was not on the new primary; `pg_waldump` shows its records";
+
+const noDump = (): Promise<never> => Promise.reject(new Error("PostgreSQL has no backups yet"));
+
+export const POSTGRES: EngineDriver = {
+  findProgram: async () => {
+    const [installation] = await findInstallations();
+    return installation === undefined
+      ? null
+      : { name: "postgres", path: `${installation.directory}/postgres` };
+  },
+  parseRelease: (text) => {
+    const version = parseVersion(text);
+    return version === null ? null : { version, product: "postgres" };
+  },
+  imports: null,
+  load: loadClientLibrary,
+  uuidOf: async () => null,
+  host: hostPostgres,
+  verifyDump: noDump,
+  rewriteIdentity: noDump,
+};
+
+async function hostPostgres(
+  { clock, supervisor }: HostingDeps,
+  setting: EngineSetting,
+  { uuid, directory, watcher, retain }: HostingOptions,
+): Promise<HostedEngine> {
+  const { workDir, listen } = setting;
+  const root = new WorkloadPath(workDir);
+  const retainRewoundWal = async (): Promise<void> => {
+    for (const name of await root.list())
+      if (name.startsWith(REWOUND_WAL_PREFIX)) await retain?.(root.below(name), REWOUND_REASON);
+  };
+  const control = new LocalControl({ clock, retainRewoundWal }, { workDir, port: listen.port });
+  const endpoint = { path: root.below(GUARD_SOCKET).text };
+  const isolation = isolationOf({ clock }, setting, { directory, endpoint, hasUserEntry: true });
+  const data = async (): Promise<DataFiles> => {
+    // Only the server's user can read its directory while it runs.
+    const { state } = await control.guard({ type: "state" }).catch(() => ({ state: null }));
+    return {
+      directory: root,
+      names: (await root.list()).filter((name) => name === DATA_DIRECTORY),
+      spaceFactor: 1.25,
+      ...(state !== null && { bytes: state.hasData ? Math.max(1, state.dataBytes + state.walBytes) : 0 }),
+    };
+  };
+  return {
+    engine: new PostgresEngine(
+      { clock, control },
+      { uuid, listen: joinAddress(listen.address, String(listen.port)) },
+    ),
+    run: () => supervisor.run({ command: GUARD_COMMAND, workDir, ...isolation }, watcher),
+    data,
+    // The server starts only once it has been configured.
+    clearUpstream: async () => {},
+    startWatchdog: () => {},
+    leaseRecipient: { engine: "postgres", workDir },
+    sharding: null,
+    completeUpgrade: null,
+  };
+}

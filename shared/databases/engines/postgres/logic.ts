@@ -1,0 +1,30 @@
+import type { EngineLogic } from "#shared/databases/engines/logic-interface.ts";
+import { SHARED_LIMITS } from "./options.ts";
+import { splitWalPosition } from "./timelines.ts";
+
+export const POSTGRES_LOGIC: EngineLogic = {
+  // Timelines rise with the terms, and a server reports its position only once it has read all its WAL.
+  withPositions: (replicas) =>
+    replicas.map((one) => {
+      const { timeline: term, lsn: offset } = splitWalPosition(one.report.position);
+      const exact = { isTermExact: true, isExact: true, isBounded: true, isSource: false };
+      return { ...one, term, offset, end: offset, ...exact };
+    }),
+  isPositionExact: () => true,
+  // The driver detects this itself, and retains the WAL that it rewinds.
+  hasDiverged: () => false,
+  canSyncPartially: () => false,
+  canRead: (reader, writer) => {
+    const majors = [reader, writer].map(({ version }) => majorOf(version));
+    return majors.some(Number.isNaN) || majors[0] === majors[1];
+  },
+  // PostgreSQL serves its replicas from its files.
+  replicaBufferBytes: () => 0,
+  restartOptionsIn: (options = {}) =>
+    SHARED_LIMITS.filter((name) => name in options).map((name) => ({ name, needsAllReplicas: false })),
+};
+
+/** NaN if the text has no version. */
+export function majorOf(version: string): number {
+  return Number.parseInt(version, 10);
+}
