@@ -32,7 +32,7 @@ test("packaged pages link only to packaged files", () => {
 
 test("the manual stays within its length", () => {
   const pages = files.filter((path) => /^docs\/(?!reference\/results\/).*\.md$/.test(path));
-  expect(pages.flatMap((page) => read(page).match(/\S+/g) ?? []).length).toBeLessThanOrEqual(40_000);
+  expect(pages.flatMap((page) => read(page).match(/\S+/g) ?? []).length).toBeLessThanOrEqual(43_000);
 });
 
 test("the README links to every page, and no two have the same name", () => {

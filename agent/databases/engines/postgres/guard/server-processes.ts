@@ -3,6 +3,7 @@ import { readdirSync, readFileSync, readlinkSync } from "node:fs";
 import type { Socket } from "node:net";
 import { resolve } from "node:path";
 
+import { childEnvironment } from "#agent/lib/child-environment.ts";
 import { ADMIN_USER } from "#shared/databases/engines/postgres/server-settings.ts";
 import { DATA_DIRECTORY } from "./messages.ts";
 
@@ -77,6 +78,7 @@ const REAPER = `
 export function startReaper(onExit: () => void): (postmaster: number | null) => void {
   const reaper = spawn("/bin/sh", ["-c", REAPER, "muster-postgres-reaper", resolve(DATA_DIRECTORY)], {
     detached: true,
+    env: childEnvironment("tool"),
     stdio: ["pipe", "ignore", "ignore"],
   });
   reaper.on("exit", onExit);
