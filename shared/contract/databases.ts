@@ -296,6 +296,8 @@ export const DatabaseAccess = Type.Object({
   /** Hosts that are not listening on the database's proxy port. */
   closed: Type.Array(Type.Object({ host: Type.String(), reason: Type.String() })),
   user: Nullable(Type.String()),
+  /** The database that clients name within a PostgreSQL server. Absent for other engines. */
+  dbname: Type.Optional(Type.String()),
   /** The database's password; null if there is none or the caller is not an administrator. */
   password: Nullable(Type.String()),
   /** All logins, the application's first. Absent from agents before version 0.4.0, like `tls` and `source`. */

@@ -21,8 +21,16 @@ export function connectionUrlOf(
 ): string {
   const quoted = [user, password].flatMap((part) => (part === null ? [] : [encodeURIComponent(part)]));
   const login = user === null ? "" : `${quoted.join(":")}@`;
-  const scheme = ENGINES[engine].urlSchemes?.[isSecure ? "tls" : "plain"];
-  return scheme === undefined ? `${login}${address}` : `${scheme}://${login}${address}`;
+  const { urlSchemes, relayedTls } = ENGINES[engine];
+  const scheme = urlSchemes === null ? "" : `${urlSchemes[isSecure ? "tls" : "plain"]}://`;
+  const dbname = dbnameOf(engine, user);
+  const path = dbname === null ? "" : `/${encodeURIComponent(dbname)}`;
+  return `${scheme}${login}${address}${path}${(isSecure && relayedTls?.urlQuery) || ""}`;
+}
+
+/** Returns the database that all logins name within the server, or null if the engine has none. */
+export function dbnameOf(engine: EngineKind, applicationUser: string | null): string | null {
+  return ENGINES[engine].hasDbname ? applicationUser : null;
 }
 
 export interface ProxyAccess {
@@ -32,6 +40,8 @@ export interface ProxyAccess {
   readonly port: number;
   readonly user: string;
   readonly password: string;
+  /** Empty if the engine has none. */
+  readonly dbname: string;
 }
 
 /** Returns a database's URL at a host's proxy, which follows the primary. Null if it is unknown or has no port. */
@@ -54,7 +64,8 @@ export function proxyAccessOf(
   // The proxy is on the caller's own host, so TLS is used only where it is required.
   const isSecure = tls === "required";
   const url = connectionUrlOf(engine, `${hostInUrl(address)}:${port}`, { user, password, isSecure });
-  return { engine, url, host: address, port, user: user ?? "", password: password ?? "" };
+  const dbname = dbnameOf(engine, user) ?? "";
+  return { engine, url, host: address, port, user: user ?? "", password: password ?? "", dbname };
 }
 
 /**

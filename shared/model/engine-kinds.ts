@@ -58,9 +58,18 @@ interface EngineKindTraits {
   readonly forks: Readonly<Record<string, string>>;
   /** The schemes of connection URLs. Null if clients take `USER:PASSWORD@HOST:PORT`. */
   readonly urlSchemes: { readonly plain: string; readonly tls: string } | null;
+  /** Whether clients also name a database within the server. It has the name of the application's login. */
+  readonly hasDbname: boolean;
+  /**
+   * Whether clients negotiate TLS with the engine itself, through the proxy, and the query that makes a URL ask for it.
+   * Null: the proxy terminates their TLS.
+   */
+  readonly relayedTls: { readonly urlQuery: string } | null;
+  /** Whether a login's former password can stay valid for a time. */
+  readonly hasPasswordGrace: boolean;
   /** Why muster cannot set up TLS for the engine, or null if it can. */
   readonly tlsObstacle: string | null;
-  /** Whether a database can have logins besides the application's, and accept a former password for a time. */
+  /** Whether a database can have logins besides the application's. */
   readonly hasFurtherLogins: boolean;
   /** Whether replicas pass their login in a URI, which restricts the characters of its password. */
   readonly replicatesByUri: boolean;
@@ -94,6 +103,9 @@ export const ENGINES: Readonly<Record<EngineKind, EngineKindTraits & ProtocolTra
     hasAccessFiles: false,
     forks: {},
     urlSchemes: null,
+    hasDbname: false,
+    relayedTls: null,
+    hasPasswordGrace: false,
     tlsObstacle: "the open-source edition of tarantool has no TLS",
     hasFurtherLogins: false,
     replicatesByUri: true,
@@ -118,6 +130,9 @@ export const ENGINES: Readonly<Record<EngineKind, EngineKindTraits & ProtocolTra
     hasAccessFiles: true,
     forks: { valkey: "valkey-server" },
     urlSchemes: { plain: "redis", tls: "rediss" },
+    hasDbname: false,
+    relayedTls: null,
+    hasPasswordGrace: true,
     tlsObstacle: null,
     hasFurtherLogins: true,
     replicatesByUri: false,
@@ -142,6 +157,10 @@ export const ENGINES: Readonly<Record<EngineKind, EngineKindTraits & ProtocolTra
     hasAccessFiles: false,
     forks: {},
     urlSchemes: { plain: "postgresql", tls: "postgresql" },
+    hasDbname: true,
+    // SCRAM binds a login to the server's certificate, which a proxy in between would break.
+    relayedTls: { urlQuery: "?sslmode=require" },
+    hasPasswordGrace: false,
     tlsObstacle: "muster does not set up TLS for PostgreSQL yet",
     hasFurtherLogins: false,
     replicatesByUri: false,

@@ -33,7 +33,7 @@ const SECRET_REFERENCES = [
   ),
 ] as const;
 export const DatabaseField = Type.Object(
-  { ...SECRET_REFERENCES[2].properties, field: Type.Enum(["host", "port", "user", "password"]) },
+  { ...SECRET_REFERENCES[2].properties, field: Type.Enum(["host", "port", "user", "password", "dbname"]) },
   { ...closed, description: "One part of a database's URL." },
 );
 export const AddressField = Type.Object(

@@ -10,7 +10,7 @@ import { isStreaming, type EngineReport, type EngineStatus } from "#shared/model
 import { membersByUid, withHostNames } from "#shared/registry/queries/members.ts";
 import type { DecryptedNode, RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
-import { connectionUrlOf } from "#shared/databases/connection-url.ts";
+import { connectionUrlOf, dbnameOf } from "#shared/databases/connection-url.ts";
 import { extraLoginsOf, loginOf } from "#shared/databases/logins.ts";
 import { syncStatusOf } from "#shared/databases/sync-status.ts";
 import { keepsDirectWrites } from "#shared/registry/queries/direct-writes.ts";
@@ -95,6 +95,7 @@ export async function databaseView(
   const all =
     first === undefined || isLost ? [] : loginViews(first, logins, principal?.role === "admin", nowMs);
   const password = all[0]?.password ?? null;
+  const dbname = engine && dbnameOf(engine, user);
   const views = membersByUid(registry).map((member) => ({
     member,
     report: membership.view(member.peer).report,
@@ -140,6 +141,7 @@ export async function databaseView(
       ),
     ),
     user,
+    ...(dbname !== null && { dbname }),
     password,
     logins: all,
     tls,

@@ -37,6 +37,7 @@ export function formatDatabase(access: DatabaseAccess, nowMs: number): string {
       ? [["", `it is private; \`muster databases change ${name} --port ${port}\` publishes it`] as const]
       : []),
     ...(reads === null ? [] : [["", `${reads} on every host proxies to a read-only replica`] as const]),
+    ...(access.dbname === undefined ? [] : [["dbname", access.dbname] as const]),
     ...(user === null ? [] : [["user", user] as const]),
     ...(password === null ? [] : [["password", password] as const]),
     ...(logins.length < 2

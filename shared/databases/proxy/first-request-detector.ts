@@ -16,7 +16,10 @@ export class FirstRequest {
   #head: Uint8Array = new Uint8Array();
   #bytes = 0;
 
-  /** Whether these bytes end a client's first request. Also true for unknown protocols, which the engine refuses. */
+  /**
+   * Whether these bytes end a client's first request. Also true for other protocols: PostgreSQL limits the time for a
+   * login itself, and the other engines refuse them.
+   */
   isCompleteAfter(bytes: Uint8Array): boolean {
     this.#bytes += bytes.length;
     this.#head = concat(this.#head, bytes.subarray(0, HEAD_BYTES - this.#head.length));

@@ -23,3 +23,7 @@ test("a Tarantool packet with a one-byte length is never waited for", () => {
     expect(new FirstRequest().isCompleteAfter(packet), `${size} bytes`).toBe(true);
   }
 });
+
+test("PostgreSQL's first packet, which starts with a zero byte, is never waited for", () => {
+  expect(new FirstRequest().isCompleteAfter(Uint8Array.of(0))).toBe(true);
+});
