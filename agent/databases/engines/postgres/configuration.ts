@@ -1,0 +1,91 @@
+import { splitAddress } from "#agent/databases/engines/address.ts";
+import {
+  CfgRefused,
+  EngineUnreachable,
+  type DesiredEngineState,
+  type Peer,
+} from "#agent/databases/engines/engine-interface.ts";
+import { checkOptions, SHARED_LIMITS, type Settings } from "#shared/databases/engines/postgres/options.ts";
+import {
+  accessRulesOf,
+  connectionStringOf,
+  passwordFileOf,
+  settingsOf,
+} from "#shared/databases/engines/postgres/server-settings.ts";
+import { ENGINE_CALL_MS, ENGINE_RESPONSE_MS_MAX } from "#shared/lib/limits.ts";
+import { postgresOptionsOf } from "#shared/model/postgres-options.ts";
+import { ACCESS_FILE, PASSWORD_FILE } from "./guard/messages.ts";
+import type { Replica } from "./replica.ts";
+import type { Snapshot } from "./status-report.ts";
+
+/** A replica's configuration files, and a primary's logins and database. */
+export class Configuration {
+  /** What the server's configuration files were last written for. */
+  applied: { readonly desired: DesiredEngineState; readonly settings: Settings } | null = null;
+  /** Why a promotion could not apply the logins and the database. */
+  warning: string | null = null;
+  readonly #replica: Replica;
+  /** The last parameters that PostgreSQL has accepted, as JSON. */
+  #validated = "";
+
+  constructor(replica: Replica) {
+    this.#replica = replica;
+  }
+
+  /** Returns the operator's parameters. Throws `CfgRefused`. */
+  async checkedOptions(cfg: DesiredEngineState["cfg"]): Promise<Settings> {
+    const checked = checkOptions(cfg);
+    if ("option" in checked) throw new CfgRefused(checked.option, checked.reason);
+    const { settings } = checked;
+    if (Object.keys(settings).length === 0 || JSON.stringify(settings) === this.#validated) return settings;
+    const { major } = postgresOptionsOf(cfg);
+    const { refused } = await this.#replica.guard({ type: "validate", major, settings }, ENGINE_CALL_MS);
+    if (refused !== undefined) throw new CfgRefused(refused.option, refused.reason);
+    this.#validated = JSON.stringify(settings);
+    return settings;
+  }
+
+  /** Returns the names of the parameters and files that have changed. */
+  async write(desired: DesiredEngineState, upstream: Peer | null): Promise<readonly string[]> {
+    const settings = settingsOf(desired, {
+      listen: splitAddress(this.#replica.listen),
+      upstream: upstream && this.connectionStringTo(upstream, desired),
+      options: await this.checkedOptions(desired.cfg),
+    });
+    const files = { [ACCESS_FILE]: accessRulesOf(), [PASSWORD_FILE]: passwordFileOf(desired.replUser) };
+    const { changed = [] } = await this.#replica.guard(
+      { type: "configure", settings, files },
+      ENGINE_CALL_MS,
+    );
+    this.applied = { desired, settings };
+    return changed;
+  }
+
+  connectionStringTo({ address }: Peer, { replUser }: DesiredEngineState): string {
+    return connectionStringOf(splitAddress(address), this.#replica.uuid, replUser);
+  }
+
+  async applyToPrimary(desired: DesiredEngineState, { server }: Snapshot): Promise<readonly string[]> {
+    const { settings = {} } = this.applied ?? {};
+    await this.awaitQuorumSetting();
+    const changed = await this.#replica.control.applyCatalog(desired);
+    this.warning = null;
+    // Limits rise on the standbys first, in a rolling restart. They fall on the primary first.
+    const lowest = SHARED_LIMITS.map(
+      (name) => [name, String(Math.min(Number(server?.settings[name]), Number(settings[name])))] as const,
+    );
+    if (lowest.some(([name, value]) => value !== server?.settings[name]))
+      await this.#replica.guard({ type: "restartPrimary", overrides: Object.fromEntries(lowest) });
+    return changed;
+  }
+
+  /** The server reloads its configuration in the background. */
+  async awaitQuorumSetting(): Promise<void> {
+    const name = "synchronous_standby_names";
+    const isSet = await this.#replica.poll(ENGINE_RESPONSE_MS_MAX, async () => {
+      const server = await this.#replica.control.inspect();
+      return server?.settings[name] === this.applied?.settings[name] || null;
+    });
+    if (isSet === null) throw new EngineUnreachable("PostgreSQL did not reload its configuration");
+  }
+}

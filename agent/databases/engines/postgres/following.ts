@@ -1,0 +1,110 @@
+import { Diverged, type DesiredEngineState, type Peer } from "#agent/databases/engines/engine-interface.ts";
+import { majorOf } from "#shared/databases/engines/postgres/logic.ts";
+import { rejoinOf, type Rejoin } from "#shared/databases/engines/postgres/rejoin.ts";
+import { splitWalPosition, type History } from "#shared/databases/engines/postgres/timelines.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
+import { TIMELINE_COMPARATOR } from "#shared/model/replication-positions.ts";
+import type { Configuration } from "./configuration.ts";
+import type { DataSetup } from "./data-setup.ts";
+import type { Replica } from "./replica.ts";
+import { isStreamingFrom, positionOf, type Snapshot } from "./status-report.ts";
+
+/** How often a standby that does not stream asks its primary why. */
+const DIAGNOSE_EVERY_MS = 1000;
+
+interface Deps {
+  readonly replica: Replica;
+  readonly configuration: Configuration;
+  readonly data: DataSetup;
+}
+
+type Diagnosis =
+  | Exclude<Rejoin, { type: "rewind" }>
+  | { readonly type: "rewind"; readonly forkLsn: number; readonly history: History };
+
+/** Gets a standby to stream from another server. */
+export class Following {
+  /** Why the standby does not stream. `mustRejoin`: waiting does not help. */
+  obstacle: { readonly reason: string; readonly mustRejoin: boolean } | null = null;
+  readonly #replica: Replica;
+  readonly #configuration: Configuration;
+  readonly #data: DataSetup;
+  #diagnoseAtMs = 0;
+
+  constructor({ replica, configuration, data }: Deps) {
+    this.#replica = replica;
+    this.#configuration = configuration;
+    this.#data = data;
+  }
+
+  /** Returns the replica that a new primary streams from until it has every acknowledged write, if it lacks any. */
+  async sourceToCatchUpFrom(
+    { replicaSet: set, replUser }: DesiredEngineState,
+    snapshot: Snapshot,
+  ): Promise<Peer | null> {
+    const position = positionOf(snapshot);
+    if (set?.from === undefined || snapshot.guard.primary !== null) return null;
+    if (position !== null && TIMELINE_COMPARATOR.reaches(position, set.from)) return null;
+    const peers = set.peers.filter(
+      ({ uuid }) => set.inSync?.includes(uuid) !== false || set.promise === "safe",
+    );
+    const statuses = await Promise.all(
+      peers.map(({ address }) => this.#replica.control.inspectPeer(address, replUser).catch(() => null)),
+    );
+    return peers.find((_, at) => statuses[at]?.endLsn === splitWalPosition(set.from ?? "").lsn) ?? null;
+  }
+
+  /** Rewinds a standby that cannot stream from its primary otherwise. Returns whether it did. Throws `Diverged`. */
+  async rejoin(desired: DesiredEngineState, primary: Peer, snapshot: Snapshot): Promise<boolean> {
+    const diagnosis = await this.#diagnose(desired, primary, snapshot);
+    if (diagnosis.type === "follow") return false;
+    if (diagnosis.type === "resync") throw new Diverged(diagnosis.reason);
+    const { history, forkLsn } = diagnosis;
+    this.obstacle = null;
+    await this.#replica.control.checkpointPeer(primary.address, desired.replUser);
+    await this.#data.runTask({
+      type: "rewind",
+      source: this.#configuration.connectionStringTo(primary, desired),
+      history,
+      forkLsn,
+    });
+    await this.#data.start();
+    return true;
+  }
+
+  /** Finds out why a standby does not stream, and notes that for the reports. */
+  async #diagnose({ replUser }: DesiredEngineState, primary: Peer, snapshot: Snapshot): Promise<Diagnosis> {
+    const {
+      guard: { wal },
+      server,
+    } = snapshot;
+    const note = (reason: string | null, diagnosis: Diagnosis = { type: "follow" }): Diagnosis => {
+      if (this.#configuration.applied?.desired.replicaSet?.master.uuid === primary.uuid)
+        this.obstacle = reason === null ? null : { reason, mustRejoin: diagnosis.type !== "follow" };
+      return diagnosis;
+    };
+    if (wal === null || server === null || isStreamingFrom(snapshot, primary.address)) return note(null);
+    const peer = await this.#replica.control.inspectPeer(primary.address, replUser).catch(errorMessage);
+    if (typeof peer === "string") return note(peer);
+    if (peer.isInRecovery) return note("the primary does not accept writes yet");
+    if (peer.major !== majorOf(server.version)) return note(`the primary runs PostgreSQL ${peer.major}`);
+    const rejoin = rejoinOf({ ...wal, ...server }, peer);
+    if (rejoin.type === "follow") return note(null);
+    if (rejoin.type === "resync") return note(rejoin.reason, rejoin);
+    return note("the replica has WAL that the primary lacks", { ...rejoin, history: peer.history });
+  }
+
+  /** A standby can get stuck at any time. Its report then says `diverged`, upon which it is configured again. */
+  watch(snapshot: Snapshot): void {
+    const desired = this.#configuration.applied?.desired;
+    const primary = desired?.replicaSet?.master;
+    if (this.#replica.clock.monotonicMs() < this.#diagnoseAtMs) return;
+    if (snapshot.server?.isPaused === true)
+      void this.#replica.guard({ type: "restartStandby" }).catch(() => {});
+    if (desired === undefined || primary === undefined || primary.uuid === this.#replica.uuid) return;
+    this.#diagnoseAtMs = Infinity;
+    void this.#diagnose(desired, primary, snapshot).finally(() => {
+      this.#diagnoseAtMs = this.#replica.clock.monotonicMs() + DIAGNOSE_EVERY_MS;
+    });
+  }
+}
