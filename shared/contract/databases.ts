@@ -8,6 +8,7 @@ import { ShardingFields } from "#shared/model/sharding.ts";
 import { SyncStatus } from "#shared/model/sync-status.ts";
 import { BackupStanding } from "#shared/model/stored-backups.ts";
 import { BackupInterval } from "#shared/model/instance-backups.ts";
+import { Extensions, MajorVersion } from "#shared/model/storage-fields.ts";
 
 export { traitsOf } from "#shared/model/engine-kinds.ts";
 export type { ShardingStatus } from "#shared/model/sharding-status.ts";
@@ -113,6 +114,15 @@ const Options = Type.Record(Type.String({ minLength: 1, maxLength: 256 }), Type.
 const Tls = Type.Enum(["off", "optional", "required"], {
   description: "TLS for Redis. With `optional`, the port also accepts plaintext clients. Since 0.4.0.",
 });
+const DiskMib = Type.Integer({
+  minimum: 1,
+  maximum: 2 ** 32,
+  description: "PostgreSQL only: the disk space that each replica reserves, in MiB. Since 0.6.0.",
+});
+const ExtensionList = Type.Array(Extensions.items, {
+  ...Extensions,
+  description: "PostgreSQL only: all the extensions to create. Since 0.6.0.",
+});
 const UPLOADED =
   "The checksum of an RDB file that was uploaded with `PUT /image-files/{checksum}`. Since 0.4.0.";
 const UploadedDump = Type.String({ ...Sha256, description: UPLOADED });
@@ -125,6 +135,11 @@ export const NewDatabase = Type.Object({
   ...ReplicaCountFields,
   /** Memory for the new database's data, in MiB. */
   memory_mb: Type.Optional(Type.Integer({ minimum: 1, maximum: 2 ** 32 })),
+  disk_mb: Type.Optional(DiskMib),
+  extensions: Type.Optional(ExtensionList),
+  version: Type.Optional(
+    Type.Integer({ ...MajorVersion, description: "PostgreSQL only: the major version. Since 0.6.0." }),
+  ),
   ...DurabilityFields,
   /** Proxy port on every host. Defaults to a free port. */
   port: Type.Optional(Type.Integer({ minimum: 1024, maximum: 65_535 })),
@@ -207,6 +222,9 @@ export const DatabaseChange = Type.Object({
   read_port: Type.Optional(Nullable(Type.Integer({ minimum: 1024, maximum: 65_535 }))),
   /** Memory for each set member's data, in MiB; null leaves it to the engine. */
   memory_mb: Type.Optional(Nullable(Type.Integer({ minimum: 1, maximum: 2 ** 32 }))),
+  /** Null restores the default. */
+  disk_mb: Type.Optional(Nullable(DiskMib)),
+  extensions: Type.Optional(ExtensionList),
   /** Engine options by name; a null value restores the engine's default. */
   options: Type.Optional(Options),
   tls: Type.Optional(Tls),

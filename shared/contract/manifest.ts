@@ -25,6 +25,7 @@ import { CLUSTER_SETTINGS } from "./native-api.ts";
 import { RebalancerOptions, ShardingRole, ShardWeight } from "#shared/model/sharding.ts";
 import { BackupInterval } from "#shared/model/instance-backups.ts";
 import { DEFAULT_ENGINE, EngineKind } from "#shared/model/engine-kinds.ts";
+import { Extensions, MajorVersion } from "#shared/model/storage-fields.ts";
 
 // The file of `muster apply` and `muster export`: docs/reference/MANIFEST.md.
 
@@ -91,9 +92,15 @@ const DatabaseSpec = fields({
     description: "Including the primary. Default: 3 for a new database, else unchanged.",
   }),
   durability: Type.Enum(["fast", "safe"], {
-    description: "Default: fast for a new database, else unchanged.",
+    description: "Default: safe for a new PostgreSQL, fast for another new database, else unchanged.",
   }),
   memory: Size,
+  disk: Size,
+  extensions: about(Extensions, "PostgreSQL only: the extensions to create. Default: unchanged."),
+  version: about(
+    MajorVersion,
+    "PostgreSQL only: the major version. Default: the newest that enough hosts have. Cannot be changed.",
+  ),
   port: about(
     Port,
     "The port on all addresses of every host that proxies to the primary. Default: a free one on the cluster addresses and loopback, else unchanged.",

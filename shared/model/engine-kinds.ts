@@ -1,5 +1,6 @@
 import { Type, type Static } from "typebox";
 
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import {
   VCLOCK_COMPARATOR,
   OFFSET_COMPARATOR,
@@ -44,6 +45,13 @@ interface EngineKindTraits {
   readonly storesSetUuid: boolean;
   /** The database engine's memory limit option and its default. Null means unlimited. */
   readonly memory: { readonly option: string; readonly defaultBytes: number | null };
+  /** Whether the data lives on disk rather than in memory, and a database has the fields of storage-fields.ts. */
+  readonly hasStorageFields: boolean;
+  readonly defaultDurability: "fast" | "safe";
+  /** The rules level from which a cluster can run the engine. */
+  readonly sinceLevel: number;
+  /** Names that a new database cannot have, because its login takes the same name. */
+  readonly reservedNames: RegExp | null;
   /** The port at which clients expect the engine. */
   readonly usualPort: number;
   /** Debian package that provides the engine. */
@@ -96,6 +104,10 @@ export const ENGINES: Readonly<Record<EngineKind, EngineKindTraits & ProtocolTra
     shards: true,
     storesSetUuid: true,
     memory: { option: "memtx_memory", defaultBytes: 256 * 2 ** 20 },
+    hasStorageFields: false,
+    defaultDurability: "fast",
+    sinceLevel: 1,
+    reservedNames: null,
     usualPort: 3301,
     package: "tarantool",
     programs: ["tarantool"],
@@ -123,6 +135,10 @@ export const ENGINES: Readonly<Record<EngineKind, EngineKindTraits & ProtocolTra
     shards: false,
     storesSetUuid: false,
     memory: { option: "maxmemory", defaultBytes: null },
+    hasStorageFields: false,
+    defaultDurability: "fast",
+    sinceLevel: 1,
+    reservedNames: null,
     usualPort: 6379,
     package: "redis-server",
     programs: ["redis-server", "valkey-server"],
@@ -150,6 +166,10 @@ export const ENGINES: Readonly<Record<EngineKind, EngineKindTraits & ProtocolTra
     shards: false,
     storesSetUuid: false,
     memory: { option: POSTGRES_OPTIONS.memory, defaultBytes: POSTGRES_MEMORY_BYTES },
+    hasStorageFields: true,
+    defaultDurability: "safe",
+    sinceLevel: SINCE.postgres,
+    reservedNames: /^(?:pg_|(?:public|none|postgres|template[01]|walsender|replicator)$)/,
     usualPort: 5432,
     package: "postgresql",
     programs: ["postgres"],

@@ -103,13 +103,20 @@ export function numberOrNone(text: string): number | undefined {
   return text === "" ? undefined : Number(text);
 }
 
-export function SelectField(props: Labelled & { readonly children: ComponentChildren }) {
-  const { label, name, hint, children } = props;
+export function SelectField(
+  props: Labelled & { readonly children: ComponentChildren; readonly onChoose?: (value: string) => void },
+) {
+  const { label, name, hint, children, onChoose } = props;
   const id = useId();
   return (
     <div class="field">
       <label for={id}>{label}</label>
-      <select id={id} name={name} aria-describedby={`${id}-hint`}>
+      <select
+        id={id}
+        name={name}
+        onChange={({ currentTarget }) => onChoose?.(currentTarget.value)}
+        aria-describedby={`${id}-hint`}
+      >
         {children}
       </select>
       <span id={`${id}-hint`} class="muted small">

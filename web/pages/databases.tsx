@@ -1,11 +1,13 @@
-import type { DatabaseList } from "#shared/contract/databases.ts";
+import { useState } from "preact/hooks";
+
+import { traitsOf, type DatabaseList } from "#shared/contract/databases.ts";
 import { nativeRequest, type BodyOf } from "#shared/contract/native-request.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
 import { linkTo } from "#web/data/hash-route.ts";
 import { useWatched } from "#web/data/query-hooks.ts";
 import { bytes, capitalize, count } from "#web/data/formatting.ts";
 import { Action } from "#web/components/action-button.tsx";
-import { SelectField, Field, type FormValues } from "#web/components/form-fields.tsx";
+import { SelectField, Field, numberOrNone, type FormValues } from "#web/components/form-fields.tsx";
 import { Empty, Loaded, Page } from "#web/components/page-layout.tsx";
 import { ShardingOverview } from "#web/components/sharding-overview.tsx";
 import { Badge } from "#web/components/small-display-components.tsx";
@@ -100,16 +102,21 @@ function Tile({ id, replicas, isNameUnique }: TileProps) {
 }
 
 function Create() {
-  const { hosts } = useSnapshot();
-  const create = (values: FormValues) =>
-    callApi("POST /databases", {
+  const create = (values: FormValues) => {
+    const diskGib = numberOrNone(values("disk"));
+    return callApi("POST /databases", {
       body: {
         name: values("name"),
         engine: values("engine"),
         copies: Number(values("copies")),
         promise: values("promise") as BodyOf<"POST /databases">["promise"],
+        memory_mb: numberOrNone(values("memory")),
+        disk_mb: diskGib && diskGib * 1024,
+        extensions: values("extensions").match(/[^\s,]+/g) ?? undefined,
+        version: numberOrNone(values("version")),
       },
     });
+  };
   return (
     <Action
       label="Create database"
@@ -119,8 +126,29 @@ function Create() {
       run={create}
       done="The database is ready"
     >
+      <CreateFields />
+    </Action>
+  );
+}
+
+const DURABILITIES = {
+  fast: "Fast: acknowledge writes immediately",
+  safe: "Safe: wait for a quorum of replicas",
+};
+
+function CreateFields() {
+  const { hosts } = useSnapshot();
+  const [engine, setEngine] = useState("");
+  const { hasStorageFields = false, defaultDurability = "fast" } = traitsOf(engine) ?? {};
+  return (
+    <>
       <Field label="Name" name="name" hint="Applications use this name to find the database." />
-      <SelectField label="Engine" name="engine" hint="The engine must be installed on the hosts.">
+      <SelectField
+        label="Engine"
+        name="engine"
+        hint="The engine must be installed on the hosts."
+        onChoose={setEngine}
+      >
         <option value="redis">Redis</option>
         <option value="valkey">Valkey</option>
         <option value="tarantool">Tarantool</option>
@@ -135,10 +163,43 @@ function Create() {
         max={hosts.length}
         defaultValue={String(Math.min(3, hosts.length))}
       />
-      <SelectField label="Durability" name="promise">
-        <option value="fast">Fast: acknowledge writes immediately</option>
-        <option value="safe">Safe: wait for a quorum of replicas</option>
+      <SelectField key={defaultDurability} label="Durability" name="promise">
+        {Object.entries(DURABILITIES).map(([value, label]) => (
+          <option key={value} value={value} selected={value === defaultDurability}>
+            {label}
+          </option>
+        ))}
       </SelectField>
-    </Action>
+      {hasStorageFields && (
+        <>
+          <Field
+            label="Memory (MiB)"
+            name="memory"
+            type="number"
+            min={1}
+            required={false}
+            placeholder="512"
+          />
+          <Field
+            label="Disk (GiB)"
+            hint="Reserved on each replica's host."
+            name="disk"
+            type="number"
+            min={1}
+            required={false}
+            placeholder="2"
+          />
+          <Field label="Extensions" hint="Separated by commas." name="extensions" required={false} />
+          <Field
+            label="Major version"
+            hint="By default, the newest that enough hosts have."
+            name="version"
+            type="number"
+            min={1}
+            required={false}
+          />
+        </>
+      )}
+    </>
   );
 }

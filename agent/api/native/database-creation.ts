@@ -17,13 +17,14 @@ import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts"
 import { warningsOf } from "./backup-lookup.ts";
 import { requireBackup, uploadedDump } from "./database-list-and-backups.ts";
 import { jobStarter } from "./database-lookup.ts";
-import { requireShardingLevel, withStoredNames } from "./database-replica-sets.ts";
+import { requireShardingLevel, requireStorageFields, withStoredNames } from "./database-replica-sets.ts";
 import { JOB_NOTE } from "./jobs.ts";
 import { defineRoutes, WRITE } from "./route-access.ts";
 import { shardingFieldsIn } from "#shared/model/sharding.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 import { databaseOf } from "#shared/registry/queries/databases.ts";
 import { isClaimed } from "#shared/registry/queries/database-claims.ts";
+import { splitStorage } from "#shared/model/storage-fields.ts";
 
 const MIB = 2 ** 20;
 
@@ -88,20 +89,25 @@ function setSpecOf(queries: Queries, body: Body, backup: FoundBackup | null): Se
     (kind) => kind === desired || Object.hasOwn(ENGINES[kind].forks, desired),
   );
   if (engine === undefined) throw invalid("engine", `must be one of ${EngineKind.enum.join(", ")}`);
+  requireRulesLevel(registry, ENGINES[engine].sinceLevel, `the engine ${engine}`);
   if (desired !== engine) requireFork(queries, engine, desired);
   if (isClaimed(registry, name) || databaseOf(registry, name) !== undefined)
     throw invalid("name", "is already used by another replica set");
   const alive = membersByUid(registry).filter(({ peer }) => membership.isAlive(peer)).length;
   const defaultCount =
     saved === undefined ? Math.min(REPLICAS_DEFAULT, registry.members.size) : Math.min(saved.copies, alive);
-  const { copies: replicas = Math.max(1, defaultCount), promise: durability = saved?.promise ?? "fast" } =
-    withStoredNames(body);
+  const {
+    copies: replicas = Math.max(1, defaultCount),
+    promise: durability = saved?.promise ?? ENGINES[engine].defaultDurability,
+  } = withStoredNames(body);
   return {
     replicaset: crypto.randomUUID(),
     name,
     engine,
     promise: durability,
     memory: size === undefined ? null : size * MIB,
+    ...splitStorage(engine, saved?.options ?? {}).storage,
+    ...requireStorageFields(engine, body),
     ...portFieldsOf(registry, port),
     copies: Array.from({ length: replicas }, () => crypto.randomUUID()),
     ...(options !== undefined && { options }),

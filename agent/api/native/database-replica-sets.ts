@@ -15,6 +15,8 @@ import { READ_CLUSTER, WRITE, defineRoutes, OPERATE } from "./route-access.ts";
 import { JOB_NOTE } from "./jobs.ts";
 import { jobStarter, requireDatabase } from "./database-lookup.ts";
 import type { Queries } from "#agent/api/ports.ts";
+import { DEFAULT_ENGINE, type EngineKind } from "#shared/model/engine-kinds.ts";
+import { refusedFieldOf, storageFieldsIn, type StorageFields } from "#shared/model/storage-fields.ts";
 
 const MIB = 2 ** 20;
 
@@ -65,8 +67,9 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
     .describe("changeDatabase", "Reconfigure a running database")
     .about(`Set an option to null to restore its default. ${JOB_NOTE}`)
     .handle(async (request, reply) => {
-      const { id: replicaset, name, options } = requireDatabase(queries, request.params.set);
-      const { copies: count, memory_mb: memory, ...changes } = withStoredNames(request.body);
+      const { id: replicaset, name, options, engine } = requireDatabase(queries, request.params.set);
+      const { copies: count, memory_mb: memory, disk_mb: _disk, ...changes } = withStoredNames(request.body);
+      const storage = requireStorageFields(engine ?? DEFAULT_ENGINE, request.body);
       if (changes.tls !== undefined)
         requireRulesLevel(queries.registry, SINCE.databaseAccess, "TLS for databases");
       if (changes.direct_writes !== undefined)
@@ -83,7 +86,7 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
       const uuids = Array.from({ length: count ?? 0 }, () => crypto.randomUUID());
       const scale = { what: "scale_database", replicaset, count: count ?? 0, uuids } as const;
       const limit = memory === undefined ? {} : { memory: memory === null ? null : memory * MIB };
-      const order = { what: "change_database", replicaset, ...changes, ...limit } as const;
+      const order = { what: "change_database", replicaset, ...changes, ...limit, ...storage } as const;
       const after = count === undefined ? [] : [orderStep(scale)];
       const isScaled = count !== undefined && Object.keys(request.body).length === 1;
       const spec = isScaled ? databaseJobSpec(scale, name) : databaseJobSpec(order, name, { after });
@@ -130,6 +133,17 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
       return view;
     });
 });
+
+/** Returns a request's storage fields as jobs have them. Throws `bad_request` unless they suit the engine. */
+export function requireStorageFields(
+  engine: EngineKind,
+  body: Pick<Type.Static<typeof DatabaseChange>, "disk_mb" | "options"> & Omit<StorageFields, "disk">,
+): StorageFields {
+  const storage = storageFieldsIn({ ...body, disk: body.disk_mb && body.disk_mb * MIB });
+  const refusal = refusedFieldOf(engine, storage, body.options);
+  if (refusal !== null) throw new AppError("bad_request", refusal);
+  return storage;
+}
 
 /** A leader before that rules level would ignore the fields. */
 export function requireShardingLevel(

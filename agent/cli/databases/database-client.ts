@@ -20,6 +20,10 @@ export function requireShardingRoles(target: Target): Promise<void> {
   return requireLevel(target, SINCE.shardingRoles, "0.5");
 }
 
+export function requireStorageFields(target: Target): Promise<void> {
+  return requireLevel(target, SINCE.postgres, "0.6");
+}
+
 async function requireLevel(target: Target, level: number, version: string): Promise<void> {
   const { cluster } = await callApi(target, "GET /status");
   if (cluster !== null && (cluster.level ?? 1) < level)

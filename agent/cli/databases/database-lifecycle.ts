@@ -29,6 +29,7 @@ import {
   isDumpFile,
   requireCurrentCluster,
   requireShardingRoles,
+  requireStorageFields,
   uploadDump,
 } from "./database-client.ts";
 import { chosenPassword } from "./database-logins.ts";
@@ -40,6 +41,8 @@ const POLL_INTERVAL_MS = 300;
 interface Settings {
   readonly replicas?: string;
   readonly memory?: string;
+  readonly disk?: string;
+  readonly extensions?: string;
   readonly durability?: string;
   readonly port?: string;
   readonly tls?: string;
@@ -50,6 +53,7 @@ interface Settings {
 
 interface CreateOptions extends Settings, NewPassword {
   readonly engine?: string;
+  readonly engineVersion?: number;
   readonly from?: string;
   readonly fromPasswordFile?: string;
 }
@@ -79,15 +83,25 @@ export function databaseLifecycleCommands(databases: Command): void {
     clientCommand(databases, "create", "create a replicated database and show how to connect to it"),
   )
     .argument("<name>", "database name that applications use")
-    .option("--engine <engine>", "redis, valkey or tarantool (default: redis; with --sharding, tarantool)")
+    .option(
+      "--engine <engine>",
+      "redis, valkey, tarantool or postgres (default: redis; with --sharding, tarantool)",
+    )
+    .option(
+      "--engine-version <major>",
+      "PostgreSQL's major version (default: the newest that enough hosts have)",
+      wholeNumber(1, 999),
+    )
     .option(
       "--replicas <number>",
       "number of replicas including the primary, one per host (default: 3, or fewer if there are fewer hosts)",
     )
     .option("--memory <size>", "memory limit for the data, such as 512M or 2G")
+    .option("--disk <size>", "disk space that each replica of a PostgreSQL reserves (default: 2G)")
+    .option("--extensions <names>", "PostgreSQL extensions to create, separated by commas")
     .option(
       "--durability <mode>",
-      "`fast` acknowledges writes immediately, `safe` only after they are replicated",
+      "`fast` acknowledges writes immediately, `safe` only after they are replicated (default: fast; for PostgreSQL, safe)",
     )
     .option(
       "--port <number>",
@@ -110,6 +124,8 @@ export function databaseLifecycleCommands(databases: Command): void {
       if (from.includes("://") || (options.tls ?? options.option ?? password) !== undefined)
         await requireCurrentCluster(target);
       if ((options.sharding ?? options.weight) !== undefined) await requireShardingRoles(target);
+      if ((options.disk ?? options.extensions ?? options.engineVersion) !== undefined)
+        await requireStorageFields(target);
       const data = isDumpFile(from)
         ? { from_file: await uploadDump(target, from) }
         : { from: options.from, from_password: fromPasswordFile && (await readSecret(fromPasswordFile)) };
@@ -118,6 +134,7 @@ export function databaseLifecycleCommands(databases: Command): void {
           ...settings,
           name,
           engine,
+          version: options.engineVersion,
           password,
           ...data,
         },
@@ -218,6 +235,8 @@ export function databaseLifecycleCommands(databases: Command): void {
       "--memory <size>",
       "memory limit for the data, such as 512M or 2G; `none` uses the engine's default",
     )
+    .option("--disk <size>", "disk space that each replica of a PostgreSQL reserves")
+    .option("--extensions <names>", "all PostgreSQL extensions to create, separated by commas, or `none`")
     .option(
       "--durability <mode>",
       "`fast` acknowledges writes immediately, `safe` only after they are replicated",
@@ -251,6 +270,7 @@ export function databaseLifecycleCommands(databases: Command): void {
       const target = await targetOf(options);
       if (options.tls !== undefined) await requireCurrentCluster(target);
       if ((options.sharding ?? options.weight) !== undefined) await requireShardingRoles(target);
+      if ((options.disk ?? options.extensions) !== undefined) await requireStorageFields(target);
       const { replicaset, keeps_direct_writes } = await fetchDatabaseAccess(target, name);
       // An older agent would ignore the field.
       if (options.refuseDirectWrites === true && keeps_direct_writes === undefined)
@@ -305,6 +325,10 @@ function buildChangeRequest(options: ChangeOptions): object {
   return {
     ...(name !== undefined && { name }),
     ...(memory !== undefined && { memory_mb: memory === "none" ? null : mebibytes(memory) }),
+    ...(options.disk !== undefined && { disk_mb: mebibytes(options.disk) }),
+    ...(options.extensions !== undefined && {
+      extensions: options.extensions === "none" ? [] : (options.extensions.match(/[^\s,]+/g) ?? []),
+    }),
     ...(durability !== undefined && { promise: durability }),
     ...(replicas !== undefined && { copies: Number(replicas) }),
     ...(port !== undefined && { port: Number(port) }),

@@ -26,6 +26,7 @@ import { baseOfChanges } from "#shared/databases/plans/legacy/staged-changes.ts"
 import { databaseOf, nodeOf, type Database } from "#shared/registry/queries/databases.ts";
 import type { SetSettings } from "#shared/registry/reducers/replica-set.ts";
 import { commitChange, type ClearPatch, type CommitDeps } from "./commit-change.ts";
+import { storageFieldsIn } from "#shared/model/storage-fields.ts";
 
 const POLL_MS = 100;
 
@@ -149,7 +150,8 @@ export class ReplicaSetCreator {
       }
     }
     const base = { ...Object.fromEntries(saved), ...spec.cfg };
-    return cfgAfter(base, { replicaset, options, ...(memory !== null && { memory }) }, engine);
+    const fields = { ...(memory !== null && { memory }), ...storageFieldsIn(spec) };
+    return cfgAfter(base, { replicaset, options, ...fields }, engine);
   }
 
   /** Rejects with `change_refused` if the new replicas could not follow the source, or would get other data than the rest. */

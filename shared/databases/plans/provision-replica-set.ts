@@ -62,6 +62,8 @@ export function createDatabaseSteps(
   const what = `create the database ${name}`;
   if (view.registry.level < SINCE.shardingRoles && hasSharding(view.registry) && ENGINES[engine].shards)
     return refused(what, "until all hosts run muster 0.5, the new database would become a shard");
+  if (ENGINES[engine].reservedNames?.test(name) === true)
+    return refused(what, `its login would have the same name, which ${engine} reserves; choose another name`);
   const obstacle =
     whyNoSharding(view.registry, engine, spec) ??
     (spec.tls === undefined ? null : whyNoTls(view.registry, engine)) ??

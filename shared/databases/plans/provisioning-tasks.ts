@@ -8,6 +8,7 @@ import type { HostsStep } from "#shared/registry/records/job.ts";
 import { EncryptedLogin } from "#shared/registry/records/database-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { ShardingFields } from "#shared/model/sharding.ts";
+import { StorageFields } from "#shared/model/storage-fields.ts";
 
 /** Host tasks that start a cluster-managed database, remove one, and set a replica set's exact members. */
 export const HOST_TASK = "databases.host";
@@ -41,6 +42,7 @@ export const JoinTaskParams = Type.Object({
   promise: Type.Enum(["fast", "safe"]),
   /** Memory limit per replica, in bytes. Null means the engine's default. */
   memory: Type.Union([Type.Integer({ minimum: 1 }), Type.Null()]),
+  ...StorageFields.properties,
   port: SetPort,
   /** See `isPortPrivate` of `ReplicaSet`. */
   private_port: Type.Optional(Type.Literal(true)),

@@ -44,6 +44,7 @@ import { isClaimed } from "#shared/registry/queries/database-claims.ts";
 import type { Database } from "#shared/registry/queries/databases.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { withOptions } from "#shared/registry/reducers/database-patch.ts";
+import { optionsOfStorage, storageFieldsIn, StorageFields } from "#shared/model/storage-fields.ts";
 
 // Plans changes to an existing database, applied to all of its replicas at once.
 
@@ -62,6 +63,8 @@ export const SetChange = Type.Object({
   read_port: Type.Optional(Type.Union([Type.Integer({ minimum: 1, maximum: 65_535 }), Type.Null()])),
   /** Memory limit per replica, in bytes. Null restores the engine's default. */
   memory: Type.Optional(Type.Union([Type.Integer({ minimum: 1 }), Type.Null()])),
+  disk: StorageFields.properties.disk,
+  extensions: StorageFields.properties.extensions,
   options: Type.Optional(EngineOptions),
   /** Rotates the database password. The task's host generates it, so it is never stored in a job. */
   new_password: Type.Optional(Type.Literal(true)),
@@ -80,12 +83,14 @@ export type SetChange = Readonly<Static<typeof SetChange>>;
 
 type Cfg = RegisteredNode["cfg"];
 
-/** Returns the engine options that a change sets, including the memory limit. Null resets one. */
-export function optionsIn({ memory, options }: SetChange, engine: EngineKind): Cfg {
-  return { ...options, ...(memory !== undefined && { [ENGINES[engine].memory.option]: memory }) };
+/** Returns the engine options that a change sets, including those that store its fields. Null resets one. */
+export function optionsIn(change: SetChange & StorageFields, engine: EngineKind): Cfg {
+  const { memory, options } = change;
+  const limit = memory !== undefined && { [ENGINES[engine].memory.option]: memory };
+  return { ...options, ...limit, ...optionsOfStorage(change) };
 }
 
-export function cfgAfter(cfg: Cfg, change: SetChange, engine: EngineKind): Cfg {
+export function cfgAfter(cfg: Cfg, change: SetChange & StorageFields, engine: EngineKind): Cfg {
   return withOptions(cfg, optionsIn(change, engine));
 }
 
@@ -163,6 +168,7 @@ export function changeSteps(view: ClusterView, database: Database, requested: Se
   const { replicaset, memory, options, cutover } = change;
   const validated = {
     ...(memory !== undefined && { memory }),
+    ...storageFieldsIn(change),
     ...(options && { options }),
     ...(requested.promise === "safe" && !ENGINES[engine].hasQuorum && { promise: "safe" }),
     ...((change.tls ?? "off") !== "off" && { tls: change.tls }),

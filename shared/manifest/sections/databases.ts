@@ -37,6 +37,7 @@ import {
   type Database,
 } from "#shared/registry/queries/databases.ts";
 import { isClaimed } from "#shared/registry/queries/database-claims.ts";
+import { refusedFieldOf, storageFieldsIn } from "#shared/model/storage-fields.ts";
 
 type State = Readonly<RegistryState>;
 type DatabaseSpec = NonNullable<Manifest["databases"]>[string];
@@ -44,14 +45,17 @@ type DatabaseSpec = NonNullable<Manifest["databases"]>[string];
 const MIB = 2 ** 20;
 
 function fieldsOf(state: State, database: Database) {
-  const { engine = DEFAULT_ENGINE, memory, tls, record } = database;
+  const { engine = DEFAULT_ENGINE, memory, storage, tls, record } = database;
   // Before that rules level, the role cannot be chosen.
   const role = state.level < SINCE.shardingRoles ? "none" : shardingRoleOf(state, record);
   return {
     engine,
     replicas: database.replicaCount,
     durability: database.durability,
-    memory: memory === null ? null : formatSize(Math.ceil(memory / MIB)),
+    memory: sizeOf(memory),
+    disk: sizeOf(storage.disk ?? null),
+    extensions: storage.extensions ?? [],
+    version: storage.version ?? null,
     // A manifest that names a port publishes it.
     port: database.isPortPrivate ? null : database.port,
     read_port: database.readPort,
@@ -66,7 +70,9 @@ type Fields = ReturnType<typeof fieldsOf>;
 
 const masked = (one: Fields): Fields => ({ ...one, options: withoutSecrets(one.options) });
 const locksOf = (uuid: string, name: string) => [lockOf(uuid), lockOf(name.toLowerCase())];
-const bytesOf = (memory: string | null): number | null => (memory === null ? null : mibOf(memory) * MIB);
+const bytesOf = (size: string | null): number | null => (size === null ? null : mibOf(size) * MIB);
+const sizeOf = (bytes: number | null): string | null =>
+  bytes === null ? null : formatSize(Math.ceil(bytes / MIB));
 
 const isDescribable = ({ isManaged, record }: Database): boolean => isManaged && record.name !== undefined;
 
@@ -82,13 +88,23 @@ function desiredOf({ state }: Draft, name: string, spec: DatabaseSpec, before: F
   const { option } = ENGINES[engine].memory;
   if (Object.hasOwn(options, option))
     throw invalid([...path, "options", option], "is set by the field memory");
+  const storage = storageFieldsIn({
+    ...spec,
+    disk: spec.disk === undefined ? undefined : mibOf(spec.disk) * MIB,
+  });
+  const refusal = refusedFieldOf(engine, storage, options);
+  if (refusal !== null) throw invalid([...path, refusal.field], refusal.rule);
+  requireRulesLevel(state, ENGINES[engine].sinceLevel, `the engine ${engine}`);
   if (spec.backup_interval_h !== undefined)
     requireRulesLevel(state, SINCE.databaseBackupInterval, "a database's own backup interval");
   return {
     engine,
     replicas: spec.replicas ?? before?.replicas ?? Math.min(REPLICAS_DEFAULT, state.members.size),
-    durability: spec.durability ?? before?.durability ?? "fast",
+    durability: spec.durability ?? before?.durability ?? ENGINES[engine].defaultDurability,
     memory: spec.memory === undefined ? null : formatSize(mibOf(spec.memory)),
+    disk: sizeOf(storage.disk ?? null),
+    extensions: storage.extensions ?? before?.extensions ?? [],
+    version: spec.version ?? before?.version ?? null,
     port: spec.port ?? before?.port ?? null,
     read_port: spec.read_port ?? null,
     tls: spec.tls === "off" ? null : (spec.tls ?? before?.tls ?? null),
@@ -112,6 +128,7 @@ function planCreation(draft: Draft, name: string, spec: DatabaseSpec): void {
   const uuids = Array.from({ length: replicas }, newUuid);
   const optional = {
     ...portFieldsOf(draft.state, port),
+    ...storageFieldsIn({ ...spec, disk: bytesOf(desired.disk) ?? undefined }),
     ...(tls !== null && { tls }),
     ...(Object.keys(options).length > 0 && { options }),
     ...shardingFieldsIn(spec),
@@ -157,6 +174,7 @@ function planChange(draft: Draft, database: Database, spec: DatabaseSpec): void 
   const before = fieldsOf(draft.state, database);
   const desired = desiredOf(draft, name, spec, before);
   requireUnchanged([...path, "engine"], before.engine, desired.engine);
+  requireUnchanged([...path, "version"], before.version, desired.version);
   const node = database.replicas[0];
   const logins = planLogins(draft, { name, engine: before.engine, node }, spec.logins);
   const fields = [...diff(before, desired, masked), ...logins.fields];
@@ -168,6 +186,8 @@ function planChange(draft: Draft, database: Database, spec: DatabaseSpec): void 
   const change = {
     ...(differs("durability") && { promise: desired.durability }),
     ...(differs("memory") && { memory: bytesOf(desired.memory) }),
+    ...(differs("disk") && { disk: bytesOf(desired.disk) }),
+    ...(differs("extensions") && { extensions: desired.extensions }),
     ...(differs("port") && desired.port !== null && { port: desired.port }),
     ...(differs("read_port") && { read_port: desired.read_port }),
     ...(differs("tls") && { tls: desired.tls ?? ("off" as const) }),

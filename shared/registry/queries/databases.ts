@@ -8,6 +8,7 @@ import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { appliedConfiguration, EMPTY_CONFIGURATION, indexOfVersion } from "./database-config.ts";
 import { isManaged } from "./managed-replica-sets.ts";
+import { splitStorage, type StorageFields } from "#shared/model/storage-fields.ts";
 
 // A database is what its hosts run: a replica set of the applied configuration version. The orchestrator's draft supplies
 // only what no version has: a replica set or a node that is not applied yet.
@@ -37,7 +38,9 @@ export interface Database {
   readonly engine: EngineKind | undefined;
   /** Each replica's memory limit in bytes; null for the engine's default. The first replica stands for all. */
   readonly memory: number | null;
-  /** The first replica's engine options other than the memory limit. Secrets are not masked. */
+  /** The first replica's `disk`, `extensions` and `version`, as far as they are set. */
+  readonly storage: StorageFields;
+  /** The first replica's engine options other than `memory` and `storage`. Secrets are not masked. */
   readonly options: Options;
   readonly durability: "fast" | "safe";
   readonly replicas: readonly Replica[];
@@ -126,9 +129,12 @@ export function hostnameOfNode(state: State, uuid: string): string {
   return nodeOf(state, uuid)?.hostname ?? uuid;
 }
 
-/** Infers a node's engine from the name of its memory limit, since only its host records the engine. */
+/** Infers a node's engine from its memory limit or its version, since only its host records the engine. */
 export function engineOfOptions(options: Options): EngineKind | undefined {
-  return EngineKind.enum.find((engine) => ENGINES[engine].memory.option in options);
+  return EngineKind.enum.find(
+    (engine) =>
+      ENGINES[engine].memory.option in options || splitStorage(engine, options).storage.version !== undefined,
+  );
 }
 
 const stagedByName = defineIndex(({ name }: ReplicaSet) => [name]);
@@ -167,7 +173,7 @@ function toDatabase(state: State, set: ReplicaSet): Database {
     isManaged: isManaged(set),
     isHosted: declared !== undefined,
     engine,
-    ...splitMemory(cfg, engine),
+    ...splitOptions(cfg, engine),
     durability: set.promise ?? "fast",
     replicas,
     replicaCount: set.copies ?? set.nodes.length,
@@ -182,10 +188,13 @@ function toDatabase(state: State, set: ReplicaSet): Database {
   };
 }
 
-function splitMemory(cfg: Options, engine: EngineKind | undefined): Pick<Database, "memory" | "options"> {
-  if (engine === undefined) return { memory: null, options: cfg };
+function splitOptions(
+  cfg: Options,
+  engine: EngineKind | undefined,
+): Pick<Database, "memory" | "storage" | "options"> {
+  if (engine === undefined) return { memory: null, storage: {}, options: cfg };
   const { [ENGINES[engine].memory.option]: limit, ...options } = cfg;
-  return { memory: parseMemorySize(limit) || null, options };
+  return { memory: parseMemorySize(limit) || null, ...splitStorage(engine, options) };
 }
 
 const membersByNode = defineIndex(({ engines = [] }: Member) => engines.map(({ uuid }) => uuid));
