@@ -73,6 +73,7 @@ import { TLS_PROBE_OPTION } from "#shared/databases/tls.ts";
 import { awaitOthers, requireReady } from "./tasks/await-ready.ts";
 import { nodeOf } from "#shared/registry/queries/databases.ts";
 import { baseOfChanges } from "#shared/databases/plans/legacy/staged-changes.ts";
+import { ACTION_MS } from "#shared/databases/ha/timing.ts";
 
 interface Deps {
   readonly registry: Registry;
@@ -264,7 +265,11 @@ export class Databases implements AsyncDisposable {
   /** Switches this host's primaries over to hosts that stay. See `handOverForShutdown`. */
   async handOverPrimaries(isStaying: (peer: MemberId) => boolean, signal: AbortSignal): Promise<void> {
     const why = { isStaying, reason: "the primary's host is shutting down" };
-    await Promise.all(this.#running.map(({ uuid }) => this.#handOver(uuid, why, signal)));
+    const handOver = async ({ uuid, parts }: Database): Promise<void> => {
+      await raceTimeout(this.#deps.clock, ACTION_MS, parts.prepareSwitchover(), undefined, signal);
+      await this.#handOver(uuid, why, signal);
+    };
+    await Promise.all(this.#running.map(handOver));
   }
 
   #handOver(

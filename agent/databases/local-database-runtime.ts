@@ -85,6 +85,8 @@ interface TaskParts {
   readonly installed: () => Promise<string | null>;
   readonly completeUpgrade: HostedEngine["completeUpgrade"];
   readonly report: () => Promise<EngineReport | null>;
+  /** Never rejects, as a switchover works without it. */
+  readonly prepareSwitchover: () => Promise<void>;
 }
 
 interface Options extends Omit<HostingOptions, "uuid" | "watcher" | "retain"> {
@@ -247,6 +249,9 @@ export class Database implements AsyncDisposable {
       installed: this.#installed,
       completeUpgrade: this.#hosted.completeUpgrade,
       report: () => this.#report(),
+      prepareSwitchover: async () => {
+        if (this.#loop.state.phase === "primary") await this.#hosted.prepareSwitchover?.().catch(() => {});
+      },
     };
   }
 

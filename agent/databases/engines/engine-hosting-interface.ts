@@ -40,6 +40,8 @@ export interface HostedEngine {
   /** Starts the lease watchdog, if the engine needs one while it accepts writes. */
   startWatchdog(): void;
   readonly leaseRecipient: LeaseRecipient;
+  /** Does the slow part of a primary's demotion while it still accepts writes. Absent if there is none. */
+  readonly prepareSwitchover?: () => Promise<void>;
   /** Null if the engine has no sharding. */
   readonly sharding: ShardingDriver | null;
   /** Upgrades stored data to the running version's format; primary only. Null if the engine needs no such step. */

@@ -20,6 +20,7 @@ interface Parts {
   readonly clock: Clock;
   /** Returns the current primary's report. */
   readonly report: () => Promise<EngineReport | null>;
+  readonly prepareSwitchover?: () => Promise<void>;
   readonly neighbours: Pick<PeerDatabases, "reportOf">;
   /** Returns the engine version that a restart would run, or null if unknown. */
   readonly installed: () => Promise<string | null>;
@@ -46,6 +47,7 @@ export async function switchOver(
   let next: string | null = null;
   // A previous run of this agent may have started the switchover already.
   if (primary()?.node === node) {
+    await parts.prepareSwitchover?.();
     next = await findCandidate({ replicaset, node, to }, signal, parts).catch((error: unknown) => {
       signal.throwIfAborted();
       throw refused(errorMessage(error));

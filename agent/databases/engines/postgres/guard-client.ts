@@ -39,6 +39,9 @@ const replyValidator = lazyValidator(
       failure: Nullable(Type.Object({ message: Type.String(), isFinal: Type.Boolean() })),
       hasRewoundWal: Type.Boolean(),
     }),
+    closed: Type.Optional(
+      Type.Object({ systemId: Text, endLsn: Count, settings: Type.Record(Type.String(), Type.String()) }),
+    ),
     changed: Type.Optional(Type.Array(Text)),
     refused: Type.Optional(Type.Object({ option: Text, reason: Type.String() })),
     error: Type.Optional(Type.String()),

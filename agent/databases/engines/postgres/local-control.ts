@@ -9,6 +9,7 @@ import { applyCatalog } from "./catalog.ts";
 import type { PeerStatus, PostgresControl, ServerStatus } from "./control.ts";
 import { callGuard } from "./guard-client.ts";
 import type { GuardReply, GuardRequest } from "./guard/messages.ts";
+import { statusOfClosed } from "./closed-status.ts";
 import { NotAccepting, Session } from "./session.ts";
 import { queryPeerStatus, queryStatus } from "./status-queries.ts";
 
@@ -90,9 +91,10 @@ export class LocalControl implements PostgresControl {
       if (this.#session?.isOpen !== true) this.#session = await this.#open();
       return await queryStatus(this.#session);
     } catch (error) {
-      if (error instanceof NotAccepting) return null;
-      throw error;
+      if (!(error instanceof NotAccepting)) throw error;
     }
+    const { closed, state } = await this.guard({ type: "inspectClosed" });
+    return closed === undefined ? null : statusOfClosed(closed, state.version);
   }
 
   #open(database = ADMIN_DATABASE): Promise<Session> {

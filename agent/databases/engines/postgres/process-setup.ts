@@ -81,6 +81,8 @@ async function hostPostgres(
     clearUpstream: async () => {},
     startWatchdog: () => {},
     leaseRecipient: { engine: "postgres", workDir },
+    // The shutdown's own checkpoint then has little left to write.
+    prepareSwitchover: () => control.checkpoint(),
     sharding: null,
     completeUpgrade: null,
   };

@@ -16,12 +16,12 @@ export interface History {
   readonly ancestors: readonly { readonly timeline: number; readonly endLsn: number }[];
 }
 
-function parseLsn(text: string): number {
+export function parseLsn(text: string): number {
   const [high = "0", low = "0"] = text.split("/");
   return Number.parseInt(high, 16) * 2 ** 32 + Number.parseInt(low, 16);
 }
 
-function formatLsn(lsn: number): string {
+export function formatLsn(lsn: number): string {
   return `${Math.floor(lsn / 2 ** 32).toString(16)}/${(lsn % 2 ** 32).toString(16)}`.toUpperCase();
 }
 

@@ -40,7 +40,7 @@ export async function installationOfData(): Promise<Installation> {
 }
 
 /** Returns the fields of `pg_control` by their labels. */
-async function readControlFile(): Promise<ReadonlyMap<string, string>> {
+export async function readControlFile(): Promise<ReadonlyMap<string, string>> {
   const { succeeded, output } = await runProgram(await installationOfData(), [
     "pg_controldata",
     DATA_DIRECTORY,

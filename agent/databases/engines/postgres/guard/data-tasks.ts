@@ -5,7 +5,13 @@ import { installationOf } from "#agent/databases/engines/postgres/installations.
 import { syncDirectory } from "#agent/lib/files/atomic-write.ts";
 import { ADMIN_USER } from "#shared/databases/engines/postgres/server-settings.ts";
 import { parseSegmentName, SEGMENT_BYTES } from "#shared/databases/engines/postgres/timelines.ts";
-import { adoptHistory, installationOfData, WAL_DIRECTORY } from "./data-directory.ts";
+import {
+  adoptHistory,
+  installationOfData,
+  readControlFile,
+  readTimelines,
+  WAL_DIRECTORY,
+} from "./data-directory.ts";
 import { DATA_DIRECTORY, REWOUND_WAL_PREFIX, type DataTask } from "./messages.ts";
 import { errorIn, runProgram, type Outcome } from "./programs.ts";
 
@@ -65,6 +71,7 @@ async function rewind(
   onOutput: (text: string) => void,
 ): Promise<void> {
   const installation = await installationOfData();
+  await requireRewindable(installation.major);
   await copyWalFrom(forkLsn);
   const retained = `${REWOUND_WAL_PREFIX}${Date.now()}`;
   await renameDurably(UNFINISHED, retained);
@@ -92,8 +99,16 @@ async function rewind(
   if (isUntouched) await rm(retained, { recursive: true });
   if (succeeded) return;
   const message = `pg_rewind failed: ${errorIn(output)}`;
-  const isFinal = isUntouched && /error|fatal/.test(output) && !/connection|server closed/.test(output);
+  const isFinal =
+    isUntouched && /error|fatal/.test(output) && !/connection|server closed|shut down cleanly/.test(output);
   throw isFinal ? new FinalFailure(message) : new Error(message);
+}
+
+/** Before version 16, `pg_rewind` takes the timeline of the last checkpoint for the server's, and then misses its WAL. */
+async function requireRewindable(major: number): Promise<void> {
+  const [control, { history }] = await Promise.all([readControlFile(), readTimelines()]);
+  if (major < 16 && Number(control.get("Latest checkpoint's TimeLineID")) !== history.timeline)
+    throw new FinalFailure("the replica has WAL that the primary lacks, on a timeline without a checkpoint");
 }
 
 async function renameDurably(from: string, to: string): Promise<void> {

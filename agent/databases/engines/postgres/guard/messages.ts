@@ -37,6 +37,8 @@ export type GuardRequest =
     }
   /** Starts the server as a standby, unless it runs. */
   | { readonly type: "start" }
+  /** For a server that accepts no sessions. */
+  | { readonly type: "inspectClosed" }
   /** Begins the task, unless one is under way. */
   | { readonly type: "begin"; readonly task: DataTask }
   /** Begins to promote the standby. From then on, the guard enforces the lease. `timeline` null: the next one. */
@@ -80,8 +82,16 @@ export interface GuardState {
   readonly hasRewoundWal: boolean;
 }
 
+/** A standby that has replayed all its WAL, and still accepts no sessions. See closed-standby.ts. */
+export interface ClosedStandby {
+  readonly systemId: string;
+  readonly endLsn: number;
+  readonly settings: Settings;
+}
+
 export interface GuardReply {
   readonly state: GuardState;
+  readonly closed?: ClosedStandby;
   /** The parameters and files that `configure` has changed. */
   readonly changed?: readonly string[];
   /** A parameter that `validate` refuses. */

@@ -4,6 +4,7 @@ import { createServer, type Socket } from "node:net";
 import { createInterface } from "node:readline";
 
 import { errorMessage } from "#shared/lib/error-message.ts";
+import { inspectClosedStandby } from "./closed-standby.ts";
 import { protectConfigFiles, validateSettings, writeConfigFiles } from "./config-files.ts";
 import {
   bytesUnder,
@@ -17,6 +18,7 @@ import {
   DATA_DIRECTORY,
   GUARD_SOCKET,
   REWOUND_WAL_PREFIX,
+  type ClosedStandby,
   type DataTask,
   type GuardReply,
   type GuardRequest,
@@ -30,6 +32,7 @@ import { Server } from "./server.ts";
 // driver decides; see ../driver.ts. If the server crashes, the guard exits, so that the agent sees one process fail.
 
 const MEASURE_EVERY_MS = 10_000;
+const OPENS_WITHIN_MS = 2000;
 
 type Files = Pick<GuardState, "version" | "hasData" | "wal" | "hasRewoundWal">;
 
@@ -45,6 +48,7 @@ let task: GuardState["task"] = null;
 let failure: GuardState["failure"] = null;
 let files: Files = { version: "", hasData: false, wal: null, hasRewoundWal: false };
 let sizes = { dataBytes: 0, walBytes: 0 };
+let inspection: Promise<ClosedStandby | null> | null = null;
 let measuredMs = -Infinity;
 
 function exit(reason: string): void {
@@ -94,6 +98,15 @@ function begin(request: DataTask): void {
     await measure();
     task = null;
   }).catch(() => {});
+}
+
+/** A server that has only just started, or is being promoted, opens by itself. */
+async function inspectClosed(): Promise<ClosedStandby | null> {
+  const { id, uptimeMs, primary } = server;
+  if (id === null || uptimeMs < OPENS_WITHIN_MS || primary !== null || restarts > 0) return null;
+  inspection ??= inspectClosedStandby(id).finally(() => (inspection = null));
+  const closed = await inspection.catch(() => null);
+  return server.id === id && server.primary === null ? closed : null;
 }
 
 async function measure(): Promise<void> {
@@ -148,6 +161,10 @@ async function execute(request: GuardRequest): Promise<Omit<GuardReply, "state">
     case "start":
       if (task === null && restarts === 0) await enqueue(() => server.startStandby());
       break;
+    case "inspectClosed": {
+      const closed = await inspectClosed();
+      return closed === null ? {} : { closed };
+    }
     case "begin":
       begin(request.task);
       break;

@@ -13,7 +13,7 @@ import { DATA_DIRECTORY } from "./messages.ts";
 interface ServerProcess {
   readonly pid: number;
   /** `agent`: a session of the agent. `client`: of an application. `other` may still become a client. */
-  readonly kind: "agent" | "client" | "archiver" | "other";
+  readonly kind: "agent" | "client" | "archiver" | "startup" | "other";
 }
 
 export function serverProcesses(): readonly ServerProcess[] {
@@ -34,7 +34,7 @@ export function serverProcesses(): readonly ServerProcess[] {
 function kindOf(title: string): ServerProcess["kind"] {
   if (title.startsWith(`postgres: ${ADMIN_USER} `) && title.includes(" [local]")) return "agent";
   if (/\(\d+\)/.test(title)) return title.startsWith("postgres: walsender ") ? "other" : "client";
-  return title.startsWith("postgres: archiver") ? "archiver" : "other";
+  return (["archiver", "startup"] as const).find((kind) => title.startsWith(`postgres: ${kind}`)) ?? "other";
 }
 
 export function signal(pid: number, name: NodeJS.Signals): void {
@@ -45,12 +45,13 @@ export function signal(pid: number, name: NodeJS.Signals): void {
   }
 }
 
-export function isStopped(pid: number): boolean {
+/** Returns a letter of proc(5), such as `S` for sleeping and `T` for stopped. Undefined after the exit. */
+export function stateOf(pid: number): string | undefined {
   try {
     const stat = readFileSync(`/proc/${pid}/stat`, "utf8");
-    return stat[stat.lastIndexOf(")") + 2] === "T";
+    return stat[stat.lastIndexOf(")") + 2];
   } catch {
-    return false;
+    return undefined;
   }
 }
 

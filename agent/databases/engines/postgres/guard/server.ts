@@ -18,7 +18,7 @@ import {
 import { LeaseFence } from "./lease-fence.ts";
 import { ACCESS_FILE, CONFIG_DIRECTORY, DATA_DIRECTORY, SETTINGS_FILE, type GuardState } from "./messages.ts";
 import { startProgram } from "./programs.ts";
-import { isStopped, killServer, serverProcesses, signal } from "./server-processes.ts";
+import { killServer, serverProcesses, signal, stateOf } from "./server-processes.ts";
 
 const POLL_MS = 20;
 const HANG_CHECK_MS = 1000;
@@ -34,6 +34,7 @@ interface Deps {
 interface Run {
   readonly id: string;
   readonly pid: number;
+  readonly startedMs: number;
   /** Resolves with whether the shutdown was clean, once none of the server's processes is left. */
   readonly ended: Promise<boolean>;
   isStopping: boolean;
@@ -53,6 +54,10 @@ export class Server {
 
   get id(): string | null {
     return this.#run?.id ?? null;
+  }
+
+  get uptimeMs(): number {
+    return this.#run === null ? 0 : performance.now() - this.#run.startedMs;
   }
 
   get primary(): GuardState["primary"] {
@@ -182,7 +187,7 @@ export class Server {
       if (!run.isStopping) this.#deps.onCrash(killedBy ?? String(code));
       return code === 0 && this.primary?.hasLapsed !== true;
     });
-    const run: Run = { id: randomUUID(), pid, ended, isStopping: false };
+    const run: Run = { id: randomUUID(), pid, startedMs: performance.now(), ended, isStopping: false };
     this.#run = run;
   }
 
@@ -190,7 +195,7 @@ export class Server {
   #killIfHung(pid: number): NodeJS.Timeout {
     let wasStopped = false;
     return setInterval(() => {
-      const isHung = isStopped(pid) && this.primary?.hasLapsed !== true;
+      const isHung = stateOf(pid) === "T" && this.primary?.hasLapsed !== true;
       if (isHung && wasStopped) killServer(pid);
       wasStopped = isHung;
     }, HANG_CHECK_MS);
