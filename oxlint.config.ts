@@ -144,7 +144,7 @@ export const WALLS: Walls = {
   "agent/host/supervision/output-log.ts": PART,
   "agent/telemetry/issues/workload-output.ts": [...PART, SUPERVISION],
   "agent/instances/balancers/haproxy.ts": [...PART, SUPERVISION],
-  "agent/databases": [...PART, ...TYPEBOX, SUPERVISION, BACKUP_STORE],
+  "agent/databases": [...PART, ...TYPEBOX, SUPERVISION, BACKUP_STORE, OUTBOUND],
   "agent/databases/discovery": [...PART, ADMISSION, AUDIT],
   "agent/databases/proxy": [...PART, ...TYPEBOX, SUPERVISION, ADMISSION],
   "agent/databases/backups": [

@@ -49,13 +49,13 @@ export class BackupManager implements Disposable {
   #setting: Setting | null;
   #scheduler: ReplicaSetBackups | null = null;
   #store: Promise<Store> | null = null;
-  readonly #dumps: DumpTransfer;
+  readonly dumps: DumpTransfer;
   readonly #stack = new DisposableStack();
 
   constructor(deps: Deps, setting: Setting | null) {
     this.#deps = deps;
     this.#setting = setting;
-    this.#dumps = new DumpTransfer({ ...deps, backupDirectory: () => this.#setting?.place });
+    this.dumps = new DumpTransfer({ ...deps, backupDirectory: () => this.#setting?.place });
   }
 
   /** Serves backups over the mesh. A host without databases may still have backups of deleted ones. */
@@ -113,8 +113,8 @@ export class BackupManager implements Disposable {
       if (path !== undefined && this.#setting?.refusal !== undefined) throw new Error(this.#setting.refusal);
       return this.#scheduler?.export(uuid, signal, async ({ directory, files: [name = ""] }) => {
         const file = join(directory, name);
-        if (path === undefined) return { checksum: await this.#dumps.offer(file, signal) };
-        await this.#dumps.save(file, path, signal);
+        if (path === undefined) return { checksum: await this.dumps.offer(file, signal) };
+        await this.dumps.save(file, path, signal);
         return { path };
       });
     });
@@ -125,7 +125,7 @@ export class BackupManager implements Disposable {
     const { backups } = this.#deps;
     if (backups === undefined) throw new AppError("not_found", { what: "a backup location on this host" });
     const encryptionKeyFile = this.#setting?.encryptionKeyFile;
-    return { source: backups.sourceAt(peer), encryptionKeyFile, dumps: this.#dumps };
+    return { source: backups.sourceAt(peer), encryptionKeyFile, dumps: this.dumps };
   }
 
   [Symbol.dispose](): void {

@@ -74,6 +74,8 @@ import { awaitOthers, requireReady } from "./tasks/await-ready.ts";
 import { nodeOf } from "#shared/registry/queries/databases.ts";
 import { baseOfChanges } from "#shared/databases/plans/legacy/staged-changes.ts";
 import { ACTION_MS } from "#shared/databases/ha/timing.ts";
+import { SQL_IMPORT_TASK } from "#shared/databases/plans/import-sql-dump.ts";
+import { exportSqlDump, importSqlDump } from "./tasks/transfer-sql-dump.ts";
 
 interface Deps {
   readonly registry: Registry;
@@ -226,7 +228,8 @@ export class Databases implements AsyncDisposable {
   readonly #handlers: readonly TaskHandler[] = [
     { name: REINITIALIZE_TASK, execute: (task) => this.#resync(task) },
     { name: BACKUP_TASK, execute: async (task) => this.#backups.take(this.#databaseFor(task), task) },
-    { name: EXPORT_TASK, execute: async (task) => this.#backups.export(this.#databaseFor(task), task) },
+    { name: EXPORT_TASK, execute: (task) => this.#export(task) },
+    { name: SQL_IMPORT_TASK, execute: async (task) => importSqlDump(task, this.#transferPartsFor(task)) },
     { name: SOURCE_TASK, execute: async (task) => awaitSource(task, this.#partsFor(task)) },
     { name: RESTORE_TASK, execute: (task) => this.#restore(task) },
     { name: SWITCHOVER_TASK, execute: async (task) => runSwitchoverTask(task, this.#partsFor(task)) },
@@ -591,6 +594,18 @@ export class Databases implements AsyncDisposable {
     for (const fault of await awaitOthers(database.uuid, task, this.#partsFor(task)))
       task.appendLog(`The data is restored, but ${fault}.`);
     return result;
+  }
+
+  #transferPartsFor(task: HostTask) {
+    const { workDir } = this.#databaseFor(task);
+    return { ...this.#partsFor(task), workDir, secrets: this.#deps.secrets, dumps: this.#backups.dumps };
+  }
+
+  async #export(task: HostTask): Promise<unknown> {
+    const database = this.#databaseFor(task);
+    return DRIVERS[database.kind].sqlDumps === null
+      ? this.#backups.export(database, task)
+      : exportSqlDump(task, this.#transferPartsFor(task));
   }
 
   async #resync(task: HostTask): Promise<unknown> {

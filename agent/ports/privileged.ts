@@ -89,8 +89,8 @@ interface ContainerProcess {
 export interface StartUnitRequest {
   readonly do: "start";
   /**
-   * Unit name without the `muster-` prefix. A `sandbox-…` unit has no network and starts in its first directory, which
-   * is mounted under a different path.
+   * Unit name without the `muster-` prefix. A `sandbox-…` unit starts in its first directory, which is mounted under a
+   * different path. It has no network, unless it is a `sandbox-online-…` unit.
    */
   readonly unit: string;
   readonly command: readonly string[];

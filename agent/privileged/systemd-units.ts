@@ -96,12 +96,7 @@ const CONTAINER_PROPERTIES = [
   "RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK AF_PACKET",
 ];
 
-const SANDBOX_PROPERTIES = [
-  "PrivateNetwork=yes",
-  "RuntimeMaxSec=2h",
-  "TimeoutStopSec=1",
-  "CollectMode=inactive-or-failed",
-];
+const SANDBOX_PROPERTIES = ["RuntimeMaxSec=2h", "TimeoutStopSec=1", "CollectMode=inactive-or-failed"];
 
 /** Devices that a VM may open, besides harmless ones such as /dev/null. */
 const MACHINE_DEVICES = ["DevicePolicy=closed", "DeviceAllow=/dev/kvm rw", "DeviceAllow=/dev/net/tun rw"];
@@ -193,6 +188,7 @@ export function startArguments(request: StartUnitRequest, context: StartContext)
   const properties = [
     ...COMMON_PROPERTIES,
     ...(container === undefined ? unprivilegedProperties(request, host) : CONTAINER_PROPERTIES),
+    ...(isSandbox(unit) && !unit.startsWith("sandbox-online-") ? ["PrivateNetwork=yes"] : []),
     ...(isSandbox(unit) ? SANDBOX_PROPERTIES : []),
     ...oomProperties(unit),
     ...mountsOf(request, context),

@@ -124,7 +124,7 @@ const ExtensionList = Type.Array(Extensions.items, {
   description: "PostgreSQL only: all the extensions to create. Since 0.6.0.",
 });
 const UPLOADED =
-  "The checksum of an RDB file that was uploaded with `PUT /image-files/{checksum}`. Since 0.4.0.";
+  "The checksum of an RDB or pg_dump file that was uploaded with `PUT /image-files/{checksum}`. Since 0.4.0.";
 const UploadedDump = Type.String({ ...Sha256, description: UPLOADED });
 
 /** POST databases: creates a replica set, for which the cluster chooses the hosts. */
@@ -148,11 +148,11 @@ export const NewDatabase = Type.Object({
       minLength: 1,
       maxLength: 512,
       description:
-        "A backup ID, a database's name for its latest backup, or the `redis://` URL of a Redis to follow.",
+        "A backup ID, a database's name for its latest backup, the `redis://` URL of a Redis to follow, or the `postgresql://` URL of a database to copy.",
     }),
   ),
   from_password: Type.Optional(
-    Type.String({ maxLength: 512, description: "The password of the Redis to follow." }),
+    Type.String({ maxLength: 512, description: "The password for the URL in `from`." }),
   ),
   from_file: Type.Optional(UploadedDump),
   options: Type.Optional(Options),

@@ -7,6 +7,7 @@ import type { Source } from "./desired-state.ts";
 import { DEFAULT_USER } from "./proxy-user-variants.ts";
 import { wasRecovered } from "#shared/registry/queries/awaited-data.ts";
 import { databaseNamed } from "#shared/registry/queries/databases.ts";
+import { percentDecoded } from "#shared/lib/percent-decoded.ts";
 
 interface Login {
   readonly user: string | null;
@@ -82,20 +83,11 @@ export function parseSourceUrl(text: string, password?: string): Source | null {
       "cannot use TLS, because Redis would not verify the server's name; import an RDB file, or use a tunnel",
     );
   if (url === null || !/^(?:redis|valkey):$/.test(url.protocol) || !/^[\w.:[\]-]+$/.test(url.hostname))
-    throw invalid("must be a URL such as redis://HOST:6379");
+    throw invalid("must be a URL such as redis://HOST:6379 or postgresql://USER@HOST/DATABASE");
   const address = `${url.hostname}:${url.port || 6379}`;
   const secret = password ?? percentDecoded(url.password);
   if (secret === "" && url.username !== "") throw invalid("names a user, but no password");
   const name = percentDecoded(url.username) || DEFAULT_USER;
   if (name.includes(":")) throw invalid("must not have a colon in its user name");
   return { address, login: secret === "" ? null : { name, password: secret } };
-}
-
-/** Text that is not validly encoded stays as it is, as Redis's clients leave it. */
-function percentDecoded(text: string): string {
-  try {
-    return decodeURIComponent(text);
-  } catch {
-    return text;
-  }
 }

@@ -167,6 +167,7 @@ export const TASK_DESCRIPTIONS: Readonly<Record<string, string>> = {
   "databases.complete_upgrade": "finalize the database upgrade",
   "databases.renew": "resync the database replica",
   "databases.backup": "back up the database",
+  "databases.import": "import the data",
   "databases.restore": "restore the database",
   "backups.delete-incarnation": "delete the backups",
   "registry.check": "check the copy of the registry",

@@ -25,6 +25,7 @@ import { SINCE } from "#shared/lib/rules-levels.ts";
 import { databaseOf } from "#shared/registry/queries/databases.ts";
 import { isClaimed } from "#shared/registry/queries/database-claims.ts";
 import { splitStorage } from "#shared/model/storage-fields.ts";
+import { sqlImportOf } from "./database-imports.ts";
 
 const MIB = 2 ** 20;
 
@@ -40,8 +41,9 @@ export const databaseCreationRoutes = defineRoutes("Databases", (route, deps) =>
     .handle(async (request, reply) => {
       const { body } = request;
       const { name, from, from_file: checksum, password } = body;
-      const source = from === undefined ? null : parseSourceUrl(from, body.from_password);
-      const importsRdb = source !== null || checksum !== undefined;
+      const sql = await sqlImportOf(deps, body);
+      const source = from === undefined || sql !== null ? null : parseSourceUrl(from, body.from_password);
+      const importsRdb = sql === null && (source !== null || checksum !== undefined);
       if (importsRdb || (body.options ?? body.tls ?? password) !== undefined)
         requireRulesLevel(queries.registry, SINCE.databaseAccess, "these settings for a new database");
       requireShardingLevel(queries, body);
@@ -52,8 +54,9 @@ export const databaseCreationRoutes = defineRoutes("Databases", (route, deps) =>
         );
       if (from !== undefined && checksum !== undefined)
         throw invalid("from_file", "cannot be combined with from");
-      const backup = from === undefined || source !== null ? null : await requireBackup(queries, from);
-      const base = setSpecOf(queries, body, backup);
+      const backup =
+        from === undefined || (source ?? sql) !== null ? null : await requireBackup(queries, from);
+      const base = setSpecOf(queries, { ...body, ...(sql && { engine: sql.engine }) }, backup);
       if (importsRdb && !ENGINES[base.engine].hasRdbFormat)
         throw invalid("engine", "must be redis for data from a Redis");
       const encrypt = (login: string, id = "") =>
@@ -68,6 +71,14 @@ export const databaseCreationRoutes = defineRoutes("Databases", (route, deps) =>
       if (backup !== null) {
         const started = await startJob(request, reply, createFromBackup(queries.registry, set, backup));
         return { ...started, ...warningsOf(backup) };
+      }
+      if (sql !== null) {
+        const load = { replicaset: set.replicaset, source: sql.source };
+        return startJob(
+          request,
+          reply,
+          databaseJobSpec({ what: "create_database", set, import: load }, name),
+        );
       }
       const dump = checksum === undefined ? null : await uploadedDump(queries, imageFiles, checksum);
       const restore = dump && { restore: { replicaset: set.replicaset, ...dump } };

@@ -40,6 +40,8 @@ import { isSyncing } from "#shared/databases/ha/readiness.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 import { DEFAULT_ENGINE } from "#shared/model/engine-kinds.ts";
 import { databaseOf, databaseOfReplica } from "#shared/registry/queries/databases.ts";
+import { ENGINE_LOGIC } from "#shared/databases/engines/engine-logic.ts";
+import { sqlImportJobSpec } from "./database-imports.ts";
 
 /** Route config for reads that include live data reported by hosts, which is not in the registry. */
 const READ_LIVE: FastifyContextConfig = {
@@ -53,7 +55,9 @@ const READ_DATABASES: FastifyContextConfig = {
 };
 
 /** Routes that list, reinitialize, back up and restore databases. */
-export const databaseRoutes = defineRoutes("Databases", (route, { jobs, queries, imageFiles }) => {
+export const databaseRoutes = defineRoutes("Databases", (route, deps) => {
+  const { jobs, queries, imageFiles } = deps;
+
   route("POST /databases/:node/renew", OPERATE)
     .describe("renewDatabaseCopy", "Resync one replica from its primary")
     .about(JOB_NOTE)
@@ -78,21 +82,21 @@ export const databaseRoutes = defineRoutes("Databases", (route, { jobs, queries,
     });
 
   route("POST /databases/:node/export", WRITE)
-    .describe("exportDatabase", "Export a Redis database as an RDB file")
+    .describe("exportDatabase", "Export a Redis as an RDB file, or a PostgreSQL as pg_dump's archive")
     .about(
       `The job's result has the \`checksum\` for \`GET /image-files/{checksum}\`, which serves the file for an hour. ${JOB_NOTE}`,
     )
     .handle(async (request, reply) => {
       requireRulesLevel(queries.registry, SINCE.databaseAccess, "exporting RDB files");
-      const { peer, uuid: node } = await bestNodeToDump(queries, request.params.node);
+      const { peer, uuid: node } = await nodeToExport(queries, request.params.node);
       const job = await jobs.submit(exportJobSpec(peer, { node }), writeContext(request));
       reply.code(202);
       return { job };
     });
 
   route("POST /databases/:node/restore", WRITE)
-    .describe("restoreDatabase", "Restore a database from a backup or an RDB file")
-    .about(JOB_NOTE)
+    .describe("restoreDatabase", "Restore a database from a backup or a dump file")
+    .about(`A file from pg_dump is loaded only into a database without tables. ${JOB_NOTE}`)
     .handle(async (request, reply) => {
       const { backup, file } = request.body;
       if ((backup === undefined) === (file === undefined))
@@ -100,7 +104,9 @@ export const databaseRoutes = defineRoutes("Databases", (route, { jobs, queries,
           field: "backup",
           rule: "is required, unless file is given instead",
         });
-      const spec = await databaseRestoreSpec(queries, imageFiles, request.params.node, request.body);
+      const spec =
+        (await sqlImportJobSpec(deps, request.params.node, file)) ??
+        (await databaseRestoreSpec(queries, imageFiles, request.params.node, request.body));
       const job = await jobs.submit(spec, writeContext(request));
       reply.code(202);
       return { job };
@@ -224,6 +230,14 @@ export async function uploadedDump(
 export async function backupJobOnBestNode(queries: Queries, node: string): Promise<JobSpec> {
   const { peer, uuid } = await bestNodeToDump(queries, node);
   return backupJobSpec(peer, uuid);
+}
+
+/** An SQL dump is taken on the primary. */
+async function nodeToExport(queries: Queries, text: string) {
+  const { registry } = queries;
+  const { engine, lastPrimary } = databaseOfReplica(registry, text) ?? databaseOf(registry, text) ?? {};
+  const primary = activeSetReplicas(registry, text).find(({ uuid }) => uuid === lastPrimary);
+  return (engine && ENGINE_LOGIC[engine].sqlDumps && primary) ?? bestNodeToDump(queries, text);
 }
 
 /** Chooses a healthy replica of a node's set, or else the primary, on a host that takes backups if possible. Rejects with `not_found`. */

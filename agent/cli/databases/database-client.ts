@@ -30,12 +30,16 @@ async function requireLevel(target: Target, level: number, version: string): Pro
     throw new CliError(`these options need muster ${version} or later on all hosts`);
 }
 
-/** Whether an argument names an RDB file. The name of a database or a backup has no slash, but may end in `.rdb`. */
+/** Whether an argument names a dump file. The name of a database or a backup has no slash, but may end like a file's. */
 export function isDumpFile(text: string): boolean {
-  return !text.includes("://") && (text.includes("/") || (/\.rdb\b|\.gz$/i.test(text) && existsSync(text)));
+  return (
+    !text.includes("://") &&
+    (text.includes("/") ||
+      (/\.rdb\b|\.(?:gz|(?:pg)?sql|(?:pg_?)?dump|dmp|backup|tar)$/i.test(text) && existsSync(text)))
+  );
 }
 
-/** Uploads an RDB file, and returns its checksum. */
+/** Uploads a dump file, and returns its checksum. */
 export async function uploadDump(target: Target, path: string): Promise<string> {
   const files = new LocalImageFiles(".");
   await files.describe({ path });

@@ -113,9 +113,9 @@ export function databaseLifecycleCommands(databases: Command): void {
     .option("--option <name=value>", "set an engine option", collectOption)
     .option(
       "--from <source>",
-      "start with the data of a backup, a database's latest backup, an RDB file, or a Redis to follow (redis://HOST:PORT)",
+      "start with the data of a backup, a database's latest backup, a file (RDB or pg_dump), a Redis to follow (redis://HOST:PORT), or a PostgreSQL to copy (postgresql://USER@HOST/DATABASE)",
     )
-    .option("--from-password-file <file>", "file with the password of the Redis to follow")
+    .option("--from-password-file <file>", "file with the password for the URL of --from")
     .action(async (name: string, options: ConnectionOptions & CreateOptions) => {
       const target = await targetOf(options);
       const { engine, from = "", fromPasswordFile } = options;

@@ -23,7 +23,7 @@ import {
 } from "#agent/cli/output/format-backups.ts";
 import { bytes, table, formatTime } from "#agent/cli/output/format-table.ts";
 import { printError } from "#agent/cli/output/terminal-output.ts";
-import type { BackupList, DatabaseList } from "#shared/contract/databases.ts";
+import { traitsOf, type BackupList, type DatabaseList } from "#shared/contract/databases.ts";
 import { nativeRequest } from "#shared/contract/native-request.ts";
 import { backupFromListing, restoreBodyOf } from "#shared/lib/backup-choice.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
@@ -55,7 +55,11 @@ export function databaseCommands(program: Command): void {
       print(options, job, () => `backed up ${escapeControls(name)} as ${escapeControls(backup)}`);
     });
 
-  clientCommand(databases, "export", "save a Redis database's current data as a plain RDB file")
+  clientCommand(
+    databases,
+    "export",
+    "save a database's current data as an RDB file, or as an archive for pg_restore",
+  )
     .argument("<name>", DATABASE_OR_NODE_HELP)
     .argument("<file>", "the file to create")
     .action(async (text: string, file: string, options: ConnectionOptions) => {
@@ -80,7 +84,7 @@ export function databaseCommands(program: Command): void {
     )
     .argument(
       "[backup]",
-      "backup ID from `muster databases backups`, or an RDB file (default: the database's latest backup)",
+      "backup ID from `muster databases backups`, an RDB file, or a pg_dump file for a PostgreSQL without tables (default: the database's latest backup)",
     )
     .option("--force", "confirm the operation without a prompt")
     .action(async (text: string, id: string | undefined, options: ForceOptions) => {
@@ -95,7 +99,9 @@ export function databaseCommands(program: Command): void {
       const set = known.filter((one) => one.replicaset === replicaset);
       const { body, from, warnings } = await dataToRestore(target, id, { name, replicaset });
       const request = nativeRequest("POST /databases/:node/restore", { node: uuid, body });
-      const force = options.force ?? options.yes;
+      // An engine without RDB files loads a file only into an empty database, so nothing needs confirming.
+      const isImport = "file" in body && traitsOf(set[0]?.engine)?.hasRdbFormat === false;
+      const force = options.force ?? options.yes ?? (isImport || undefined);
       if (!(await reviewLosses(target, options, { ...request, force, notes: warnings })))
         throw new CliError(
           [
@@ -188,7 +194,7 @@ function databasesTable({ databases, late }: DatabaseList): string {
   return [table(head, rows), ...notes, ...missing].join("\n");
 }
 
-/** Finds the backup, or uploads the RDB file, that the argument of `restore` names. */
+/** Finds the backup, or uploads the file, that the argument of `restore` names. */
 async function dataToRestore(
   target: Target,
   text: string | undefined,

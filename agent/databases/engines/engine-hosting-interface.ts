@@ -6,7 +6,7 @@ import type { LeaseRecipient } from "#agent/databases/engines/watchdog/messages.
 import type { DataFiles } from "./data-files.ts";
 import type { Engine } from "./engine-interface.ts";
 import type { ShardingDriver } from "./sharding-interface.ts";
-import type { ImportDriver } from "./import-interface.ts";
+import type { ImportDriver, SqlDumpDriver } from "./import-interface.ts";
 import type { EngineRelease } from "#shared/model/engine-status.ts";
 import type { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 
@@ -85,4 +85,6 @@ export interface EngineDriver {
   ) => Promise<void>;
   /** Null unless the engine has the trait `hasRdbFormat`. */
   readonly imports: ImportDriver | null;
+  /** Null where `EngineLogic.sqlDumps` is. */
+  readonly sqlDumps: SqlDumpDriver | null;
 }

@@ -1,6 +1,6 @@
 import type { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import type { Source } from "#shared/databases/desired-state.ts";
+import type { Login, Source } from "#shared/databases/desired-state.ts";
 import type { SourceFacts } from "#shared/databases/source/source-facts.ts";
 import type { SourceSettings } from "#shared/databases/source/source-settings.ts";
 import type { EngineRelease } from "#shared/model/engine-status.ts";
@@ -20,4 +20,36 @@ export interface ImportDriver {
     signal: AbortSignal,
   ) => Promise<SourceFacts>;
   readonly readSourceSettings: (source: Source) => Promise<SourceSettings>;
+}
+
+/** A running server whose data is copied once. */
+export interface ServerToCopy {
+  /** With the password. */
+  readonly url: string;
+  /** The IP address of the URL's host, which the agent may call. */
+  readonly address: string;
+  /** The certificate of the cluster's CA, in PEM. */
+  readonly authority: string | undefined;
+}
+
+export interface SqlImport {
+  readonly job: number;
+  readonly source: ServerToCopy | { readonly content: AsyncIterable<Buffer> };
+  /** The primary, at `HOST:PORT`, and the application's login. */
+  readonly target: { readonly address: string; readonly login: Login; readonly requiresTls: boolean };
+  /** An empty directory that only the agent can enter. */
+  readonly scratch: string;
+  readonly signal: AbortSignal;
+  readonly appendLog: (line: string) => void;
+}
+
+/** Moves data as SQL dumps, through a running primary. Rejections are for the operator. */
+export interface SqlDumpDriver {
+  /** Loads all of a dump into an empty database, or nothing. Idempotent for one job. */
+  readonly load: (request: SqlImport) => Promise<void>;
+  /** Yields a consistent dump of the application's data. */
+  readonly save: (
+    replica: { readonly workDir: string; readonly login: Login },
+    signal: AbortSignal,
+  ) => AsyncIterable<Buffer>;
 }

@@ -21,6 +21,8 @@ export interface SandboxOptions {
   /** A scratch directory of the agent's. Files in it that have other hard links keep their owner and mode: see `isLinkable`. */
   readonly cwd: string;
   readonly signal: AbortSignal;
+  /** For a program that reads from a server. */
+  readonly hasNetwork?: boolean;
 }
 
 interface Result {
@@ -30,7 +32,7 @@ interface Result {
 }
 
 /**
- * Runs a program to its end at the lowest priority, in a throwaway unit: with its own user, no network, and only `cwd` to write to.
+ * Runs a program to its end at the lowest priority, in a throwaway unit: with its own user, no network by default, and only `cwd` to write to.
  * Without the root helper the program runs as the agent's user, as the databases of such a host do.
  */
 export async function runInSandbox(command: readonly string[], options: SandboxOptions): Promise<Result> {
@@ -59,10 +61,10 @@ async function runAsAgent(command: readonly [string, ...string[]], options: Sand
 async function runAsUnit(
   privileged: Privileged,
   command: readonly string[],
-  { cwd, signal }: SandboxOptions,
+  { cwd, signal, hasNetwork = false }: SandboxOptions,
 ): Promise<Result> {
   // The sandbox's unit is named after its directory, so a retry finds one that a killed agent left running.
-  const unit = `sandbox-${createHash("sha256").update(cwd).digest("hex").slice(0, 16)}`;
+  const unit = `sandbox-${hasNetwork ? "online-" : ""}${createHash("sha256").update(cwd).digest("hex").slice(0, 16)}`;
   const directories = [{ path: cwd }];
   const stop = async (): Promise<void> => {
     const deadline = AbortSignal.timeout(STOP_MS_MAX);

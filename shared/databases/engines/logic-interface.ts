@@ -31,6 +31,16 @@ export interface DataPosition {
   readonly isSource: boolean;
 }
 
+/** Recognizes what an engine can import as SQL. `head` is the beginning of a file. */
+export interface SqlDumpLogic {
+  readonly isOwnFile: (head: Uint8Array) => boolean;
+  /** Returns why a file cannot be imported, as far as its beginning shows; otherwise null. */
+  readonly whyUnusable: (head: Uint8Array) => string | null;
+  readonly isOwnUrl: (text: string) => boolean;
+  /** Throws `bad_request` for a URL that cannot be copied from. */
+  readonly endpointOf: (url: string) => { readonly host: string; readonly port: number };
+}
+
 /** The pure decisions that differ between engines. Plain facts are traits: see shared/model/engine-kinds.ts. */
 export interface EngineLogic {
   /** Gives the replicas of one set comparable positions, from the engine's own fields in their reports. */
@@ -50,4 +60,6 @@ export interface EngineLogic {
   readonly replicaBufferBytes: (limitBytes: number) => number;
   /** Returns those of the operator's options that a change must apply with a rolling restart. */
   readonly restartOptionsIn: (options?: Options) => readonly RestartOption[];
+  /** Null if the engine's data does not travel as SQL dumps. */
+  readonly sqlDumps: SqlDumpLogic | null;
 }

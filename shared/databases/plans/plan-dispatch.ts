@@ -21,6 +21,7 @@ import { switchoverSteps, SwitchoverRequest } from "./switchover.ts";
 import { upgradeSteps, UpgradeSpec } from "./upgrade-engine.ts";
 import { databaseOf, type Database } from "#shared/registry/queries/databases.ts";
 import { databaseToChange, planOnBase } from "./legacy/staged-changes.ts";
+import { importSteps, ImportSpec } from "./import-sql-dump.ts";
 
 /** Schemas of the orders (job steps that the leader plans) that act on a whole replica set, by name. */
 export const DATABASE_ORDERS = {
@@ -28,6 +29,8 @@ export const DATABASE_ORDERS = {
     set: SetSpec,
     /** The backup to restore into the new database. Leaders before level 4 ignore the field. */
     restore: Type.Optional(RestoreSpec),
+    /** The SQL dump to load instead. Needs rules level 6, as its engine does. */
+    import: Type.Optional(ImportSpec),
   }),
   scale_database: Type.Object({
     replicaset: Uuid,
@@ -45,6 +48,7 @@ export const DATABASE_ORDERS = {
     /** Used if the set has no replica left. Leaders before level 5 ignore the field. */
     replicas: Type.Optional(NewReplicas),
   }),
+  import_database: ImportSpec,
   delete_database: Type.Object({ replicaset: Uuid }),
 } satisfies Record<string, TObject>;
 
@@ -85,7 +89,8 @@ export function orderStep(order: DatabaseOrder): Steps[number] {
 export function databaseSteps(view: ClusterView, order: DatabaseOrder): Plan {
   if (order.what === "create_database") {
     const restore = order.restore && orderStep({ what: "restore_database", ...order.restore });
-    return createDatabaseSteps(view, order.set, restore);
+    const load = order.import && orderStep({ what: "import_database", ...order.import });
+    return createDatabaseSteps(view, order.set, restore ?? load);
   }
   const { registry } = view;
   const database = databaseOf(registry, order.replicaset);
@@ -111,6 +116,8 @@ export function databaseSteps(view: ClusterView, order: DatabaseOrder): Plan {
         ? changing((base) => restoreLostSteps(view, base, order, replicas))
         : restoreSteps(view, database, order);
     }
+    case "import_database":
+      return importSteps(view, database, order.source);
     case "delete_database":
       return deleteDatabaseSteps(view, databaseToChange(registry, database.id) ?? database);
   }

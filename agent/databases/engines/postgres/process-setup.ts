@@ -17,6 +17,8 @@ import { DATA_DIRECTORY, GUARD_SOCKET, REWOUND_WAL_PREFIX } from "./guard/messag
 import { findInstallations, parseVersion } from "./installations.ts";
 import { LocalControl } from "./local-control.ts";
 import { loadClientLibrary } from "./session.ts";
+import { exportDump } from "./transfer/export-dump.ts";
+import { importDump } from "./transfer/import-dump.ts";
 
 export const GUARD_COMMAND = [
   ...SMALL_NODE,
@@ -38,6 +40,7 @@ export const POSTGRES: EngineDriver = {
     const version = parseVersion(text);
     return version === null ? null : { version, product: "postgres" };
   },
+  sqlDumps: { load: importDump, save: exportDump },
   imports: null,
   load: loadClientLibrary,
   uuidOf: async () => null,

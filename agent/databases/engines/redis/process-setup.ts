@@ -42,6 +42,7 @@ export const REDIS: EngineDriver = {
       await runEngine(["sh", LOAD_FILE, server, client, file, databases], { cwd, signal }, explainFailure);
   },
   rewriteIdentity: async () => {},
+  sqlDumps: null,
   imports: { describeDump, probeSource, probeQuietSource, readSourceSettings },
 };
 

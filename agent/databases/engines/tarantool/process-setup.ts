@@ -30,6 +30,7 @@ export const TARANTOOL: EngineDriver = {
     const [, version] = /^Tarantool (\S+)/.exec(text) ?? [];
     return version === undefined ? null : { version, product: "tarantool" };
   },
+  sqlDumps: null,
   imports: null,
   load: async () => {},
   uuidOf: uuidOfTarantool,

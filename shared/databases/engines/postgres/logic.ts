@@ -1,6 +1,7 @@
 import type { EngineLogic } from "#shared/databases/engines/logic-interface.ts";
 import { SHARED_LIMITS } from "./options.ts";
 import { splitWalPosition } from "./timelines.ts";
+import { POSTGRES_DUMPS } from "./transfer/sql-dumps.ts";
 
 export const POSTGRES_LOGIC: EngineLogic = {
   // Timelines rise with the terms, and a server reports its position only once it has read all its WAL.
@@ -20,6 +21,7 @@ export const POSTGRES_LOGIC: EngineLogic = {
   },
   // PostgreSQL serves its replicas from its files.
   replicaBufferBytes: () => 0,
+  sqlDumps: POSTGRES_DUMPS,
   restartOptionsIn: (options = {}) =>
     SHARED_LIMITS.filter((name) => name in options).map((name) => ({ name, needsAllReplicas: false })),
 };

@@ -11,6 +11,7 @@ export const REDIS_LOGIC: EngineLogic = {
   canSyncPartially,
   canRead,
   replicaBufferBytes: replicaBufferBytesFor,
+  sqlDumps: null,
   restartOptionsIn: (options) =>
     startOptionsIn(options).map((name) => ({ name, needsAllReplicas: name === DATABASES_OPTION })),
 };

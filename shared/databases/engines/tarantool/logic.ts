@@ -17,6 +17,7 @@ export const TARANTOOL_LOGIC: EngineLogic = {
   canRead: (reader, writer) => !(seriesOf(writer.version) > seriesOf(reader.version)),
   // Tarantool serves its replicas from its files.
   replicaBufferBytes: () => 0,
+  sqlDumps: null,
   restartOptionsIn: () => [],
 };
 

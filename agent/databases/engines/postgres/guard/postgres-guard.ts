@@ -14,6 +14,8 @@ import {
   WAL_DIRECTORY,
 } from "./data-directory.ts";
 import { FinalFailure, runDataTask } from "./data-tasks.ts";
+import type { DumpRequest } from "./dump-messages.ts";
+import { sendDump } from "./dump.ts";
 import {
   DATA_DIRECTORY,
   GUARD_SOCKET,
@@ -191,20 +193,19 @@ async function execute(request: GuardRequest): Promise<Omit<GuardReply, "state">
   return {};
 }
 
-async function respond(line: string): Promise<GuardReply> {
-  const request = JSON.parse(line) as GuardRequest;
+async function respond(line: string, socket: Socket): Promise<void> {
+  const request = JSON.parse(line) as GuardRequest | DumpRequest;
+  if (request.type === "dump") return sendDump(request, socket);
   const result = await execute(request).catch((error: unknown) => ({ error: errorMessage(error) }));
-  return { ...result, state: await stateAfter(request) };
+  const reply: GuardReply = { ...result, state: await stateAfter(request) };
+  socket.end(`${JSON.stringify(reply)}\n`);
 }
 
 function serve(socket: Socket): void {
   const close = (): void => void socket.destroy();
   createInterface(socket.on("error", close))
     .on("error", close)
-    .once(
-      "line",
-      (line) => void respond(line).then((reply) => socket.end(`${JSON.stringify(reply)}\n`), close),
-    );
+    .once("line", (line) => void respond(line, socket).catch(close));
 }
 
 process.on("SIGTERM", () => {

@@ -1,0 +1,153 @@
+import { lookup } from "node:dns/promises";
+// oxlint-disable-next-line no-restricted-imports -- works in a private directory
+import { writeFile } from "node:fs/promises";
+import { join } from "node:path";
+
+import { Value } from "typebox/value";
+
+import type { DumpTransfer } from "#agent/databases/backups/dump-transfer.ts";
+import type { Reinitializer } from "#agent/databases/data/replica-reinitializer.ts";
+import type { ServerToCopy } from "#agent/databases/engines/import-interface.ts";
+import { DRIVERS } from "#agent/databases/engines/supported-engines.ts";
+import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
+import { outboundAddressFilter } from "#agent/lib/outbound/address-filter.ts";
+import { refusingOnError } from "#agent/lib/task-errors.ts";
+import type { Secrets } from "#agent/ports/database-logins.ts";
+import type { HostTask } from "#agent/ports/jobs.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import { ENGINE_LOGIC } from "#shared/databases/engines/engine-logic.ts";
+import { assignmentOf } from "#shared/databases/ha/desired-replication-role.ts";
+import { DUMP_URL_CONTEXT } from "#shared/databases/plans/backup-restore-reinitialize.ts";
+import { ImportParams } from "#shared/databases/plans/import-sql-dump.ts";
+import { ENGINE_CALL_MS, ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
+import type { EngineReport } from "#shared/model/engine-status.ts";
+import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
+import { databaseOfReplica, databases } from "#shared/registry/queries/databases.ts";
+import { isRehearsal } from "#shared/registry/queries/rehearsal.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { awaitOthers, type ReadinessParts } from "./await-ready.ts";
+
+const POLL_MS = 200;
+const SPACE_CHECK_MS = 1000;
+
+interface Parts extends ReadinessParts {
+  readonly uuid: string;
+  readonly workDir: string;
+  readonly registry: Pick<Registry, "state" | "readBarrier">;
+  readonly reinitializer: Pick<Reinitializer, "requireSpaceFor">;
+  readonly openLogins: DecryptLogins;
+  readonly secrets: Pick<Secrets, "open">;
+  readonly dumps: Pick<DumpTransfer, "read" | "offer">;
+  readonly report: () => Promise<EngineReport | null>;
+}
+
+/** Loads an uploaded dump, or a copy of a running server, on the primary. */
+export function importSqlDump(task: HostTask, parts: Parts): Promise<null> {
+  const { job, params, appendLog } = task;
+  const { source } = Value.Parse(ImportParams, params);
+  return refusingOnError("import the data", task.signal, async () => {
+    const { driver, target } = await awaitPrimary(task, parts);
+    await inScratch(task, parts, "muster-import", async (scratch, signal) => {
+      const from =
+        "checksum" in source
+          ? { content: parts.dumps.read(source, signal) }
+          : await serverToCopy(source.encrypted_url, parts);
+      try {
+        await driver.load({ job, source: from, target, scratch, signal, appendLog });
+      } finally {
+        if ("content" in from) await from.content.return(null);
+      }
+    });
+    for (const fault of await awaitOthers(parts.uuid, task, parts))
+      appendLog(`The data is loaded, but ${fault}.`);
+    return null;
+  });
+}
+
+/** Stores a dump of the primary for download. A standby would cancel the dump's long queries. */
+export function exportSqlDump(task: HostTask, parts: Parts): Promise<{ readonly checksum: string }> {
+  return refusingOnError("export the database", task.signal, async () => {
+    const { driver, target } = await awaitPrimary(task, parts);
+    return inScratch(task, parts, "muster-export", async (scratch, signal) => {
+      const file = join(scratch, "dump");
+      await writeFile(file, driver.save({ workDir: parts.workDir, login: target.login }, signal), {
+        flag: "wx",
+      });
+      return { checksum: await parts.dumps.offer(file, signal) };
+    });
+  });
+}
+
+async function awaitPrimary(
+  { signal }: HostTask,
+  { uuid, kind, registry, clock, openLogins, report }: Parts,
+) {
+  const driver = DRIVERS[kind].sqlDumps;
+  if (driver === null) throw new Error(`${kind} has no SQL dumps`);
+  await registry.readBarrier({ timeoutMs: ENGINE_LEASE_MS, signal });
+  for (const startMs = clock.monotonicMs(); (await report())?.takesWrites !== true;) {
+    if (clock.monotonicMs() - startMs > ENGINE_CALL_MS)
+      throw new Error("its primary has changed, or accepts no writes; try again");
+    await clock.sleep(POLL_MS, signal);
+  }
+  const { user: login, replicaSet } =
+    assignmentOf(registry.state, uuid, openLogins)?.desiredState(uuid) ?? {};
+  if (!login || !replicaSet) throw new Error("the database has no login for the application");
+  const requiresTls = databaseOfReplica(registry.state, uuid)?.tls === "required";
+  return { driver, target: { address: replicaSet.master.address, login, requiresTls } };
+}
+
+/** Lends `work` a private directory. Its signal also fires before the disk is full, as no size is known in advance. */
+async function inScratch<T>(
+  task: HostTask,
+  { reinitializer, clock, workDir }: Parts,
+  name: "muster-import" | "muster-export",
+  work: (scratch: string, signal: AbortSignal) => Promise<T>,
+): Promise<T> {
+  const ended = new AbortController();
+  const signal = AbortSignal.any([task.signal, ended.signal]);
+  const watchSpace = async (): Promise<never> => {
+    for (; ; await clock.sleep(SPACE_CHECK_MS, signal)) await reinitializer.requireSpaceFor(0);
+  };
+  const directory = new WorkloadPath(workDir).below(name);
+  const scratch = await directory.makePrivate();
+  watchSpace().catch((error: unknown) => ended.abort(error));
+  try {
+    return await work(scratch, signal);
+  } catch (error) {
+    signal.throwIfAborted();
+    throw error;
+  } finally {
+    ended.abort();
+    await directory.remove();
+  }
+}
+
+async function serverToCopy(encryptedUrl: string, { kind, registry, secrets }: Parts): Promise<ServerToCopy> {
+  const { state } = registry;
+  if (isRehearsal(state))
+    throw new Error("this cluster is a rehearsal, which calls no other server; use a dump file");
+  const url = secrets.open(encryptedUrl, DUMP_URL_CONTEXT);
+  if (url === null) throw new Error("this host lacks the key to decrypt the URL");
+  const { host = "", port = 0 } = ENGINE_LOGIC[kind].sqlDumps?.endpointOf(url) ?? {};
+  const found = await lookup(host, { all: true, order: "ipv4first" }).catch((error: unknown) => {
+    throw new Error(`the name ${host} cannot be resolved (${errorCode(error)})`);
+  });
+  const isAllowed = outboundAddressFilter([]);
+  const { address } =
+    found.find((one) => isAllowed(one.address) || isOwnDatabase(state, one.address, port)) ?? {};
+  if (address === undefined)
+    throw new Error(
+      `${host} is a local or reserved address; use the server's network address, or a dump file`,
+    );
+  return { url, address, authority: state.cluster?.authority?.certificate };
+}
+
+/** A cluster on one machine has its databases on loopback. */
+function isOwnDatabase(state: Readonly<RegistryState>, address: string, port: number): boolean {
+  return (
+    state.members.values().some(({ addr }) => addr === address) &&
+    databases(state).some((one) => [one.port, one.readPort].includes(port))
+  );
+}

@@ -1,0 +1,57 @@
+import { WHOLE_SERVER } from "./script-review.ts";
+
+/** How many bytes at the start of a file show its format. */
+export const HEAD_BYTES = 4096;
+
+export interface ScriptFormat {
+  readonly type: "script";
+  /** The encoding that a byte-order mark states, and the mark's length. */
+  readonly mark: { readonly encoding: string; readonly bytes: number } | null;
+  /** Whether every line feed has become CR LF, as in the output of pg_dump on Windows. */
+  readonly hasWindowsLines: boolean;
+}
+
+type DumpFormat =
+  | { readonly type: "archive"; readonly format: "custom" | "tar" }
+  | ScriptFormat
+  | { readonly type: "unusable"; readonly reason: string };
+
+const MARKS = { "utf-8": [0xef, 0xbb, 0xbf], "utf-16le": [0xff, 0xfe], "utf-16be": [0xfe, 0xff] };
+
+export function dumpFormatOf(head: Uint8Array): DumpFormat {
+  const { mark, text } = decode(head);
+  const unusable = (reason: string) => ({ type: "unusable", reason }) as const;
+  if (text.startsWith("PGDMP"))
+    return mark === null
+      ? { type: "archive", format: "custom" }
+      : unusable("it was damaged by being saved as text, as PowerShell's `>` does; use `pg_dump -f FILE`");
+  if (text.startsWith("toc.dat\0")) return { type: "archive", format: "tar" };
+  if (/^-- PostgreSQL database cluster dump/m.test(text)) return unusable(WHOLE_SERVER);
+  if (/^(?:[^\0]\0|\0[^\0]){8}/.test(text))
+    return unusable("it is UTF-16 without a byte-order mark, or UTF-32; save it as UTF-8");
+  if (/[\0-\b]/.test(text) || text.startsWith("REDIS"))
+    return unusable("it is neither SQL nor pg_dump's custom or tar format, and only gzip is decompressed");
+  const [lineEnd] = /\r+\n|\r|\n/.exec(text) ?? [];
+  if (lineEnd?.startsWith("\r") === true && lineEnd !== "\r\n")
+    return unusable(
+      "its lines end in a carriage return of their own; save it with Unix or Windows line ends",
+    );
+  return { type: "script", mark, hasWindowsLines: lineEnd === "\r\n" };
+}
+
+/** Whether a file is evidently from one of PostgreSQL's programs. */
+export function isFromPostgres(head: Uint8Array): boolean {
+  const text = decode(head).text.replaceAll("\0", "");
+  return (
+    !text.startsWith("REDIS") && /^(?:PGDMP|toc\.dat)|-- PostgreSQL database (?:cluster )?dump/.test(text)
+  );
+}
+
+function decode(head: Uint8Array): Pick<ScriptFormat, "mark"> & { readonly text: string } {
+  const [encoding, bytes = []] =
+    Object.entries(MARKS).find(([, mark]) => mark.every((byte, at) => head[at] === byte)) ?? [];
+  return {
+    mark: encoding === undefined ? null : { encoding, bytes: bytes.length },
+    text: new TextDecoder(encoding).decode(head.subarray(0, HEAD_BYTES)),
+  };
+}
