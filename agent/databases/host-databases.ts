@@ -69,7 +69,7 @@ import { WatchdogFailsafeChannel } from "./ha/watchdog-failsafe-channel.ts";
 import type { DatagramKey, Secrets } from "#agent/ports/database-logins.ts";
 import type { ImageFiles } from "#agent/ports/images.ts";
 import { SOURCE_TASK } from "#shared/databases/plans/follow-source.ts";
-import { TLS_PROBE_OPTION } from "#shared/databases/tls.ts";
+import { tlsProbeOptionsOf } from "#shared/databases/tls.ts";
 import { awaitOthers, requireReady } from "./tasks/await-ready.ts";
 import { nodeOf } from "#shared/registry/queries/databases.ts";
 import { baseOfChanges } from "#shared/databases/plans/legacy/staged-changes.ts";
@@ -579,7 +579,10 @@ export class Databases implements AsyncDisposable {
         "muster cannot confirm that writes are replicated when Redis uses your own TLS files; send WAIT from the application instead";
       throw new AppError("change_refused", { what: `set the durability of ${name} to safe`, reason });
     }
-    const options = { ...cfgAfter(cfg, change, kind), ...(change.tls !== undefined && TLS_PROBE_OPTION) };
+    const options = {
+      ...cfgAfter(cfg, change, kind),
+      ...(change.tls !== undefined && tlsProbeOptionsOf(kind)),
+    };
     const reason = await database.validateOptions(options);
     if (reason !== null) throw new AppError("cfg_error", { where: `the options of ${name}`, reason });
     return null;

@@ -1,6 +1,6 @@
 import { connect, type Socket, type TcpSocketConnectOpts, type SocketConstructorOpts } from "node:net";
 import type { Duplex } from "node:stream";
-import type { PeerCertificate, SecureContext } from "node:tls";
+import type { ConnectionOptions, PeerCertificate, SecureContext } from "node:tls";
 
 export interface DatabaseTls {
   /** The CA of the server's certificate, in PEM. If absent, the caller has verified the server by other means. */
@@ -29,14 +29,19 @@ export function connectToDatabase(
   options: Pick<SocketConstructorOpts & TcpSocketConnectOpts, "allowHalfOpen"> = {},
 ): Socket {
   if (tls === null) return connect({ host, port, ...options }, onReady);
+  const { connect: connectSecurely } = process.getBuiltinModule("node:tls");
+  return connectSecurely({ host, port, socket: transport, ...options, ...clientOptionsOf(tls) }, onReady);
+}
+
+/** Returns the options with which a TLS client verifies a database. */
+export function clientOptionsOf(tls: DatabaseTls): ConnectionOptions {
   // The proxy and the lease watchdog load the TLS module only if they need it.
-  const { connect: connectSecurely, createSecureContext } = process.getBuiltinModule("node:tls");
+  const { createSecureContext } = process.getBuiltinModule("node:tls");
   const secureContext = contexts.get(tls) ?? createSecureContext({ ...tls, allowPartialTrustChain: true });
   contexts.set(tls, secureContext);
   const checkServerIdentity = (_host: string, { subject }: PeerCertificate): Error | undefined =>
     (tls.commonName ?? subject.CN) === subject.CN
       ? undefined
       : new Error("the certificate is another database's");
-  const verification = { secureContext, checkServerIdentity, rejectUnauthorized: tls.ca !== undefined };
-  return connectSecurely({ host, port, socket: transport, ...options, ...verification }, onReady);
+  return { secureContext, checkServerIdentity, rejectUnauthorized: tls.ca !== undefined };
 }

@@ -112,7 +112,8 @@ const DurabilityFields = {
 
 const Options = Type.Record(Type.String({ minLength: 1, maxLength: 256 }), Type.Unknown());
 const Tls = Type.Enum(["off", "optional", "required"], {
-  description: "TLS for Redis. With `optional`, the port also accepts plaintext clients. Since 0.4.0.",
+  description:
+    "TLS for Redis or PostgreSQL. With `optional`, the port also accepts plaintext clients. Since 0.4.0.",
 });
 const DiskMib = Type.Integer({
   minimum: 1,

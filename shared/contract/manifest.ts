@@ -107,7 +107,7 @@ const DatabaseSpec = fields({
   ),
   read_port: about(Port, "A port on every host that proxies to a replica."),
   tls: Type.Enum(["off", "optional", "required"], {
-    description: "Redis only. Default: off for a new database, else unchanged.",
+    description: "Redis or PostgreSQL. Default: off for a new database, else unchanged.",
   }),
   sharding: about(ShardingRole, "Tarantool only. Default: none for a new database, else unchanged."),
   weight: about(
@@ -124,7 +124,7 @@ const DatabaseSpec = fields({
   }),
   logins: about(
     byName(LoginName, LoginRole, `at most 32 ${WORD}`, EXTRA_LOGINS_MAX),
-    "Redis only: the roles of further logins. A new login gets a generated password. Default: unchanged.",
+    "Redis or PostgreSQL: the roles of further logins. A new login gets a generated password. Default: unchanged.",
   ),
 });
 

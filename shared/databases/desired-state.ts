@@ -40,7 +40,7 @@ export interface DesiredEngineState {
   readonly replUser: Login | null;
   /** Tarantool: the login for vshard, if that cannot use `user`. */
   readonly vshardUser?: Login;
-  /** Redis: further logins. */
+  /** Further logins, if the engine has them. */
   readonly logins?: readonly RoleLogin[];
   readonly previousPasswords?: readonly PreviousPassword[];
   /** The engine's own options, as the operator wrote them. */
@@ -74,8 +74,10 @@ export interface DesiredEngineState {
     /** Despite `writesViaPort`, applications may also write at the primary's own address. */
     readonly keepsDirectWrites?: true;
     readonly hasReadPort?: true;
-    /** Redis: accept only TLS, and replicate over it. */
+    /** Replicate over TLS. Redis then accepts nothing else, as the proxy serves its plaintext clients. */
     readonly tls?: ReplicaTrust;
+    /** Refuse clients without TLS. */
+    readonly requiresTls?: true;
     /** Redis: replicate from this server instead of `master`. */
     readonly source?: Source;
     /** The node belongs to the set but neither replicates nor accepts writes. */

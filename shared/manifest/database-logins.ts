@@ -38,14 +38,17 @@ export function planLogins(
   const fields = diff({ logins: before }, { logins: after });
   if (fields.length === 0) return { fields, change: {} };
   requireRulesLevel(draft.state, SINCE.loginRoles, "logins in a manifest");
-  if (!ENGINES[engine].hasFurtherLogins) throw invalid(path, "further logins need Redis");
+  if (!ENGINES[engine].hasFurtherLogins) throw invalid(path, "further logins need Redis or PostgreSQL");
   if (Object.keys(after).length > EXTRA_LOGINS_MAX)
     throw invalid(path, `a database has at most ${EXTRA_LOGINS_MAX} further logins`);
   const own = opened
     ? [opened.user, opened.replUser].map((one) => loginOf(one)?.name)
     : [name, REPLICATION_USER];
   const added = Object.keys(after).filter((login) => !Object.hasOwn(before, login));
-  const reserved = added.find((login) => [DEFAULT_USER, AGENT_USER, ...own].includes(login));
+  const reserved = added.find(
+    (login) =>
+      [DEFAULT_USER, AGENT_USER, ...own].includes(login) || ENGINES[engine].reservedNames?.test(login),
+  );
   if (reserved !== undefined) throw invalid([...path, reserved], "the name is reserved");
   if (added.length > 0)
     draft.notes.push(`New logins get new passwords; see \`muster databases logins ${name}\`.`);

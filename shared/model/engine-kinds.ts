@@ -50,7 +50,7 @@ interface EngineKindTraits {
   readonly defaultDurability: "fast" | "safe";
   /** The rules level from which a cluster can run the engine. */
   readonly sinceLevel: number;
-  /** Names that a new database cannot have, because its login takes the same name. */
+  /** Names that no login can have, and so no new database, whose login takes its name. */
   readonly reservedNames: RegExp | null;
   /** The port at which clients expect the engine. */
   readonly usualPort: number;
@@ -181,8 +181,8 @@ export const ENGINES: Readonly<Record<EngineKind, EngineKindTraits & ProtocolTra
     // SCRAM binds a login to the server's certificate, which a proxy in between would break.
     relayedTls: { urlQuery: "?sslmode=require" },
     hasPasswordGrace: false,
-    tlsObstacle: "muster does not set up TLS for PostgreSQL yet",
-    hasFurtherLogins: false,
+    tlsObstacle: null,
+    hasFurtherLogins: true,
     replicatesByUri: false,
     replicatesInOwnFormat: false,
     servesRedisTools: false,

@@ -43,8 +43,14 @@ export const databaseLoginRoutes = defineRoutes("Databases", (route, deps) => {
     if (node?.user === undefined)
       throw refused("it has no login yet; see `muster databases change --new-password`");
     const traits = traitsOf(engine);
-    if (traits?.hasFurtherLogins !== true && (change.action === "add" || change.grace_ms))
-      throw refused("further logins and a grace period need Redis");
+    if (change.action === "add" && traits?.hasFurtherLogins !== true)
+      throw refused("further logins need Redis or PostgreSQL");
+    if (change.action === "add" && traits?.reservedNames?.test(change.name) === true)
+      throw new AppError("bad_request", { field: "name", rule: "is reserved" });
+    if (change.grace_ms && traits?.hasPasswordGrace !== true)
+      throw refused(
+        `a grace period needs Redis${traits?.hasFurtherLogins ? "; to avoid downtime, move the clients to a further login first" : ""}`,
+      );
     const opened = logins.open(node);
     if (
       traits?.replicatesByUri !== false &&
@@ -61,7 +67,7 @@ export const databaseLoginRoutes = defineRoutes("Databases", (route, deps) => {
   };
 
   route("POST /databases/sets/:set/logins", WRITE)
-    .describe("addDatabaseLogin", "Add a login to a Redis database")
+    .describe("addDatabaseLogin", "Add a login to a Redis or PostgreSQL database")
     .about(NOTE)
     .handle(async (request, reply) => {
       const { name, role, password } = request.body;

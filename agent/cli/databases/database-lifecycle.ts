@@ -355,7 +355,8 @@ function weightOption(): Option {
 }
 
 function tlsOption(): Option {
-  const help = "TLS for Redis, from the cluster's CA; `optional` also accepts plaintext clients";
+  const help =
+    "TLS for Redis or PostgreSQL, from the cluster's CA; `optional` also accepts plaintext clients";
   return new Option("--tls <mode>", help).choices(["required", "optional", "off"]);
 }
 

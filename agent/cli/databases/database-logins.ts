@@ -34,7 +34,7 @@ export function databaseLoginCommands(databases: Command): void {
       printLogins(await targetOf(options), options, name),
     );
 
-  withNewPasswordOption(clientCommand(logins, "add", "add a login to a Redis database"))
+  withNewPasswordOption(clientCommand(logins, "add", "add a login to a Redis or PostgreSQL database"))
     .argument("<name>", DATABASE_HELP)
     .argument("<login>", "user name")
     .addOption(
@@ -60,7 +60,7 @@ export function databaseLoginCommands(databases: Command): void {
     .argument("[login]", "user name (default: the application's)")
     .option(
       "--grace <time>",
-      "how long the former password works, such as 0, 30m or 7d (default: 1h for Redis)",
+      "how long the former password works, such as 0, 30m or 7d (Redis only; default: 1h)",
       parseGrace,
     )
     .action(
@@ -71,7 +71,7 @@ export function databaseLoginCommands(databases: Command): void {
         const login = given ?? user ?? name;
         const body = {
           password,
-          grace_s: options.grace ?? (traitsOf(engine)?.hasFurtherLogins ? GRACE_S_DEFAULT : 0),
+          grace_s: options.grace ?? (traitsOf(engine)?.hasPasswordGrace ? GRACE_S_DEFAULT : 0),
         };
         const request = nativeRequest("POST /databases/sets/:set/logins/:login/rotate", {
           set: name,

@@ -16,7 +16,7 @@ import { extraLoginsOf, loginOf, NO_EXTRA_LOGINS, REPLICATION_USER } from "#shar
 import { whyNotContinued } from "#shared/databases/source/reconnection.ts";
 import { whyNotFollowable } from "#shared/databases/source/source-facts.ts";
 import { carriedOptions } from "#shared/databases/source/source-settings.ts";
-import { TLS_PROBE_OPTION } from "#shared/databases/tls.ts";
+import { tlsProbeOptionsOf } from "#shared/databases/tls.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
 import { cfgAfter } from "#shared/databases/plans/update-replica-set.ts";
@@ -130,7 +130,7 @@ export class ReplicaSetCreator {
   ): Promise<Record<string, unknown>> {
     const { replicaset, name, engine, memory, nodes, options = {}, tls } = spec;
     const { engines } = this.#deps;
-    const required = { ...options, ...(tls !== undefined && TLS_PROBE_OPTION) };
+    const required = { ...options, ...(tls !== undefined && tlsProbeOptionsOf(engine)) };
     const settings =
       source &&
       (await importDriverOf(engine)

@@ -99,6 +99,7 @@ export function assignmentOf(
           ...(keepsDirectWrites(state, set.uuid) && { keepsDirectWrites: true }),
           ...(state.level >= SINCE.portUsers && set.readPort !== undefined && { hasReadPort: true }),
           ...(tls !== null && { tls }),
+          ...(set.tls === "required" && { requiresTls: true }),
           ...(set.source !== undefined && {
             source: { address: set.source, login: extraLoginsOf(own).source ?? null },
           }),

@@ -49,8 +49,8 @@ export function routesOf(state: Readonly<RegistryState>, context: RoutingContext
     const [engine] = set?.nodes.flatMap(({ uuid }) => locations.get(uuid)?.engine ?? []) ?? [];
     if (set === undefined || engine === undefined) return [];
     const { port, readPort } = set;
-    const { protocol, hasQuorum, hasFurtherLogins } = ENGINES[engine];
-    const trust = replicaTrustOf(state, set);
+    const { protocol, hasQuorum, hasFurtherLogins, relayedTls } = ENGINES[engine];
+    const trust = relayedTls === null ? replicaTrustOf(state, set) : null;
     const targetOf = (node: AdvertisedNode): Endpoint => ({
       host: node.host,
       port: Number(node.port),
@@ -82,7 +82,7 @@ export function routesOf(state: Readonly<RegistryState>, context: RoutingContext
       const readOnly = { protocol, login: loginAt(master) };
       return { target: primary, readOnly, ...variants() };
     };
-    const common = { replicaset, ...(set.tls !== undefined && { tls: set.tls }) };
+    const common = { replicaset, ...(trust !== null && set.tls !== undefined && { tls: set.tls }) };
     return [
       ...(port === undefined ? [] : [{ ...common, port, term, target: primary, ...writes() }]),
       ...(readPort === undefined ? [] : [{ ...common, port: readPort, term: 0, safe: null, ...reads() }]),

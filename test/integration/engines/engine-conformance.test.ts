@@ -57,7 +57,9 @@ describe.each(KINDS)("%s, as the agent hosts it", (kind) => {
   afterEach(() => stack.disposeAsync());
 
   const urlOf = (port: number, { name: user, password }: Login = APPLICATION): string =>
-    connectionUrlOf(kind, `${HOST}:${port}`, { user, password, isSecure: false });
+    connectionUrlOf(kind, `${HOST}:${port}`, { user, password, isSecure: false })
+      // All logins name the application's database.
+      .replace(/\/[^/@]+$/, `/${APPLICATION.name}`);
   const connect = async (port: number, login?: Login) =>
     stack.use(await FIXTURES[kind].connect(urlOf(port, login)));
   const succeeds = (work: Promise<unknown>): Promise<boolean> =>
@@ -147,8 +149,8 @@ describe.each(KINDS)("%s, as the agent hosts it", (kind) => {
     const further = { name: "reports", password: "for-the-reports", role: "read-only" } as const;
     const former = { ...APPLICATION, password: "former", untilMs: Date.now() + 3_600_000 };
     await one.engine.configure({ ...asPrimary(), logins: [further], previousPasswords: [former] });
-    for (const login of [further, former])
-      expect(await succeeds(connect(port, login))).toBe(traits.hasFurtherLogins);
+    expect(await succeeds(connect(port, further))).toBe(traits.hasFurtherLogins);
+    expect(await succeeds(connect(port, former))).toBe(traits.hasPasswordGrace);
   });
 
   test("the memory option has the stated default, and takes bytes", async () => {

@@ -10,6 +10,7 @@ import { Client } from "pg";
 import { expect, vi } from "vitest";
 
 import type { Login, Peer } from "#agent/databases/engines/engine-interface.ts";
+import type { TlsFiles } from "#agent/databases/engines/postgres/cluster-tls.ts";
 import { PostgresEngine } from "#agent/databases/engines/postgres/driver.ts";
 import { LocalControl } from "#agent/databases/engines/postgres/local-control.ts";
 import { GUARD_COMMAND } from "#agent/databases/engines/postgres/process-setup.ts";
@@ -65,6 +66,7 @@ export class PostgresReplica implements TestInstance, AsyncDisposable {
   readonly port: number;
   control: LocalControl;
   engine: PostgresEngine;
+  tlsFiles: TlsFiles = () => Promise.reject(new Error("the test has no CA"));
   #guard: ChildProcess | null = null;
 
   private constructor(workDir: string, port: number) {
@@ -162,7 +164,10 @@ export class PostgresReplica implements TestInstance, AsyncDisposable {
 
   #driver(): [LocalControl, PostgresEngine] {
     const clock = new SystemClock();
-    const control = new LocalControl({ clock, retainRewoundWal: async () => {} }, this);
+    const control = new LocalControl(
+      { clock, tlsFiles: (trust) => this.tlsFiles(trust), retainRewoundWal: async () => {} },
+      this,
+    );
     const { uuid, address: listen } = this.self;
     return [control, new PostgresEngine({ clock, control }, { uuid, listen, waitMs: LONG_MS })];
   }

@@ -17,6 +17,9 @@ export class PostgresSet implements AsyncDisposable {
   readonly replicas: PostgresReplica[] = [];
   cfg: DesiredEngineState["cfg"];
   durability: "fast" | "safe" = "safe";
+  /** Parts of every replica's desired state. */
+  logins: Partial<Pick<DesiredEngineState, "user" | "logins">> = {};
+  tls: Pick<NonNullable<DesiredEngineState["replicaSet"]>, "tls" | "requiresTls"> = {};
   /** Serves as the timeline too. */
   term = 1;
   #primary: PostgresReplica | undefined;
@@ -42,12 +45,14 @@ export class PostgresSet implements AsyncDisposable {
     return {
       user: APPLICATION,
       replUser: { name: "copier", password: "kept-by-the-copier" },
+      ...this.logins,
       cfg: this.cfg,
       replicaSet: {
         uuid: SET,
         master,
         peers,
         epoch: { term: this.term },
+        ...this.tls,
         ...(this.durability === "safe" && { promise: "safe" }),
       },
     };

@@ -1,14 +1,10 @@
-import { execFileSync } from "node:child_process";
 import { X509Certificate } from "node:crypto";
 import { once } from "node:events";
-import { mkdtempSync, readFileSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { TLSSocket } from "node:tls";
 
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 
-import { makeCertificate } from "#agent/api/tls/generate-certificate.ts";
 import type { DesiredEngineState, Login } from "#agent/databases/engines/engine-interface.ts";
 import { redisStateFile } from "#agent/databases/engines/redis/local-state.ts";
 import { connectToDatabase, type DatabaseTls } from "#agent/lib/database-socket.ts";
@@ -17,6 +13,7 @@ import type { ReplicaCertificates } from "#agent/ports/database-engines.ts";
 import { LoginRole } from "#shared/model/database-logins.ts";
 import { freePort } from "#test/support/fleet/free-port.ts";
 import { HostedInstance } from "./hosted-database-fixture.ts";
+import { intermediateCa } from "./intermediate-ca.ts";
 
 // Tests the logins, the TLS and the start options of a Redis that the agent starts.
 
@@ -144,38 +141,6 @@ describe("options that Redis reads at its start", () => {
 });
 
 describe("TLS", () => {
-  const commonName = "database s";
-
-  /** Creates a CA whose own issuer is unknown to everyone, as with a company's intermediate CA. */
-  function intermediateCa() {
-    const cwd = mkdtempSync(join(tmpdir(), "muster-ca-"));
-    const request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
-    for (const rest of [
-      "-subj /CN=root -keyout root.key -out root.pem",
-      "-subj /CN=ca -keyout ca.key -out ca.pem -CA root.pem -CAkey root.key",
-    ])
-      execFileSync("openssl", `${request} ${rest}`.split(" "), { cwd, stdio: "ignore" });
-    const [certificate = "", key = ""] = ["ca.pem", "ca.key"].map((name) =>
-      readFileSync(join(cwd, name), "utf8"),
-    );
-    rmSync(cwd, { recursive: true });
-    const issue: ReplicaCertificates["issue"] = (name) => {
-      const validity = {
-        notBefore: new Date(Date.now() - DAY_MS),
-        notAfter: new Date(Date.now() + 90 * DAY_MS),
-      };
-      const names = { commonName: name, dnsNames: [], addresses: [] };
-      return makeCertificate({
-        ...names,
-        ...validity,
-        key: null,
-        as: "database",
-        issuer: { certificate, key },
-      });
-    };
-    return { issue, tls: { ca: certificate, commonName } };
-  }
-
   async function serialNumberAt(port: number, tls: DatabaseTls): Promise<string> {
     const socket = connectToDatabase({ host: "127.0.0.1", port, tls }, () => {}) as TLSSocket;
     await once(socket, "secureConnect");

@@ -1,123 +1,126 @@
-import {
-  CfgRefused,
-  type DesiredEngineState,
-  type Login,
-} from "#agent/databases/engines/engine-interface.ts";
+import { CfgRefused, type DesiredEngineState } from "#agent/databases/engines/engine-interface.ts";
+import { clientNamesIn, furtherLoginsIn } from "#shared/databases/engines/postgres/access.ts";
+import type { Settings } from "#shared/databases/engines/postgres/options.ts";
 import { ADMIN_DATABASE } from "#shared/databases/engines/postgres/server-settings.ts";
 import { ENGINE_CHANGE_MS_MAX } from "#shared/lib/limits.ts";
+import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { postgresOptionsOf } from "#shared/model/postgres-options.ts";
-import { isVerifierOf, verifierOf } from "./scram.ts";
+import { createExtensions } from "./extensions.ts";
+import { applyRoles, READERS } from "./roles.ts";
 import type { Session } from "./session.ts";
 
-// The roles, the database and the extensions. They are part of the data, so only a primary changes them. A role's
-// comment says what muster uses it for, and data restored under another name keeps its owner by renaming that role.
+// The roles, the database and the extensions. They are part of the data, so only a primary changes them.
 
-const COMMENTS = { user: "muster: the application", repl_user: "muster: replication" } as const;
+/** The connections that the application leaves to the other replicas, which cannot rejoin without one. */
+const REPLICA_CONNECTIONS = 3;
 
-/** What `pg_rewind` calls, and the driver of another replica. */
-const REPLICATION_FUNCTIONS = [
-  "pg_ls_dir(text, boolean, boolean)",
-  "pg_stat_file(text, boolean)",
-  "pg_read_binary_file(text)",
-  "pg_read_binary_file(text, bigint, bigint, boolean)",
-];
-
-interface Role {
-  readonly name: string;
-  readonly verifier: string | null;
-  readonly comment: string | null;
-}
-
-/** Throws `CfgRefused` for a login that PostgreSQL or the guard cannot have. */
-export function checkLogins({ user, replUser }: DesiredEngineState): void {
-  for (const [purpose, login] of [
-    ["user", user],
-    ["repl_user", replUser],
-  ] as const)
-    if (login !== null && /^(?:pg_|(?:public|none|postgres|template[01]|walsender)$)/.test(login.name))
-      throw new CfgRefused(purpose, `PostgreSQL reserves the name ${login.name}; choose another one`);
-  if (user !== null && user.name === replUser?.name)
+/** Throws `CfgRefused` for a login that PostgreSQL or its access rules cannot have. */
+export function checkLogins(desired: DesiredEngineState): void {
+  const { replUser } = desired;
+  const clients = clientNamesIn(desired);
+  for (const name of [...clients, ...(replUser === null ? [] : [replUser.name])]) {
+    const purpose = clients.includes(name) ? "user" : "repl_user";
+    if (!/^[\w.-]{1,63}$/.test(name))
+      throw new CfgRefused(
+        purpose,
+        "the name must have up to 63 letters, digits, dots, hyphens or underscores",
+      );
+    if (purpose === "user" && ENGINES.postgres.reservedNames?.test(name) === true)
+      throw new CfgRefused(purpose, `PostgreSQL reserves the name ${name}; choose another one`);
+  }
+  if (replUser !== null && clients.includes(replUser.name))
     throw new CfgRefused("user", "replication uses this name");
 }
 
 /** @param open Opens a session of the superuser in a database. */
 export async function applyCatalog(
-  open: (database: string) => Promise<Session>,
-  { user, replUser, cfg }: DesiredEngineState,
+  open: (database: string, settings?: Settings) => Promise<Session>,
+  desired: DesiredEngineState,
 ): Promise<readonly string[]> {
   using session = await open(ADMIN_DATABASE);
-  const roles = await session.query<Role>(
-    "SELECT rolname AS name, rolpassword AS verifier, shobj_description(oid, 'pg_authid') AS comment FROM pg_authid",
-  );
-  const changed: string[] = [];
-  for (const [purpose, login] of [
-    ["repl_user", replUser],
-    ["user", user],
-  ] as const) {
-    const existing = roles.find(({ comment }) => comment === COMMENTS[purpose]);
-    const statements = login === null ? [] : await statementsFor(session, purpose, existing, login);
-    if (statements.length === 0) continue;
-    await session.query(statements.join(";"));
-    changed.push(purpose);
-  }
-  if (user === null) return changed;
-  if (await applyDatabase(session, user.name)) changed.push("database");
-  const { extensions } = postgresOptionsOf(cfg);
-  if (extensions.length === 0) return changed;
-  using own = await open(user.name);
+  const changed = [...(await applyRoles(session, desired))];
+  if (desired.user === null) return changed;
+  const { name: owner } = desired.user;
+  if (await applyDatabase(session, owner)) changed.push("database");
+  const { extensions } = postgresOptionsOf(desired.cfg);
+  const hasReaders = furtherLoginsIn(desired).some(({ role }) => role === "read-only");
+  if (extensions.length === 0 && !hasReaders) return changed;
+  using own = await open(owner, await settingsWithoutOwner(session, owner));
+  if (hasReaders && (await admitReaders(own, owner))) changed.push("privileges");
   return [...changed, ...(await createExtensions(own, extensions))];
 }
 
-async function statementsFor(
-  session: Session,
-  purpose: keyof typeof COMMENTS,
-  existing: Role | undefined,
-  { name, password }: Login,
-): Promise<readonly string[]> {
-  if (existing?.name === name && (await isVerifierOf(existing.verifier, password))) return [];
-  const role = session.quoteName(name);
-  const setPassword = `ALTER ROLE ${role} PASSWORD ${session.quoteText(await verifierOf(password))}`;
-  if (existing?.name === name) return [setPassword];
-  if (existing !== undefined)
-    return [`ALTER ROLE ${session.quoteName(existing.name)} RENAME TO ${role}`, setPassword];
-  const replication = [
-    `ALTER ROLE ${role} REPLICATION`,
-    `GRANT pg_checkpoint TO ${role}`,
-    `GRANT EXECUTE ON FUNCTION ${REPLICATION_FUNCTIONS.join(", ")} TO ${role}`,
-  ];
-  return [
-    `CREATE ROLE ${role} LOGIN`,
-    `COMMENT ON ROLE ${role} IS ${session.quoteText(COMMENTS[purpose])}`,
-    setPassword,
-    ...(purpose === "repl_user" ? replication : []),
-  ];
+/** Ends the sessions that the access rules would no longer admit. */
+export async function endForbiddenSessions(session: Session, desired: DesiredEngineState): Promise<void> {
+  await session.query(
+    `SELECT pg_terminate_backend(pid) FROM pg_stat_activity JOIN pg_stat_ssl USING (pid)
+     WHERE backend_type = 'client backend' AND client_addr IS NOT NULL AND usename IS DISTINCT FROM $3
+       AND (usename = ANY ($1) AND (ssl OR NOT $2)) IS NOT TRUE`,
+    [clientNamesIn(desired), desired.replicaSet?.requiresTls === true, desired.replUser?.name ?? ""],
+  );
 }
 
-/** The database has its owner's name, which is where clients look by default. Returns whether that took a change. */
+/** The database has its owner's name, which is where clients look by default. Returns whether it took a change. */
 async function applyDatabase(session: Session, owner: string): Promise<boolean> {
-  const [existing] = await session.query<{ name: string }>(
-    "SELECT datname AS name FROM pg_database WHERE pg_get_userbyid(datdba) = $1 ORDER BY datname = $1 DESC, oid",
-    [owner],
+  const [{ existing = null, isOpen = false, limit = -1 } = {}] = await session.query<{
+    existing?: string | null;
+    isOpen?: boolean;
+    limit?: number;
+  }>(
+    `SELECT datname AS existing, datallowconn AND datconnlimit = n AS "isOpen", n AS limit
+     FROM greatest(1, current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int - $2) n
+       LEFT JOIN pg_database ON pg_get_userbyid(datdba) = $1
+     ORDER BY datname = $1 DESC, oid`,
+    [owner, REPLICA_CONNECTIONS],
   );
-  if (existing?.name === owner) return false;
+  if (existing === owner && isOpen) return false;
   const name = session.quoteName(owner);
-  const statement =
-    existing === undefined
-      ? `CREATE DATABASE ${name} OWNER ${name}`
-      : `ALTER DATABASE ${session.quoteName(existing.name)} RENAME TO ${name}`;
-  await session.query(statement, [], ENGINE_CHANGE_MS_MAX);
+  const change = (statement: string) => session.query(statement, [], ENGINE_CHANGE_MS_MAX);
+  // A session in `template1` would prevent its use.
+  if (existing === null) await change(`CREATE DATABASE ${name} OWNER ${name} TEMPLATE template0`);
+  else if (existing !== owner)
+    await change(`ALTER DATABASE ${session.quoteName(existing)} RENAME TO ${name}`);
+  await change(`ALTER DATABASE ${name} ALLOW_CONNECTIONS true CONNECTION LIMIT ${limit}`);
   return true;
 }
 
-/** An extension that is no longer listed stays, because dropping it would drop the data of its types. */
-async function createExtensions(session: Session, names: readonly string[]): Promise<readonly string[]> {
-  const existing = await session.query<{ name: string }>("SELECT extname AS name FROM pg_extension");
-  const missing = names.filter((name) => !existing.some((one) => one.name === name));
-  for (const name of missing)
-    await session.query(
-      `SET search_path = public; CREATE EXTENSION IF NOT EXISTS ${session.quoteName(name)} CASCADE`,
-      [],
-      ENGINE_CHANGE_MS_MAX,
-    );
-  return missing.map((name) => `extension ${name}`);
+/** Returns this session's values of the parameters that the owner has set for its database. */
+async function settingsWithoutOwner(session: Session, database: string): Promise<Settings> {
+  const rows = await session.query<{ name: string; setting: string }>(
+    `SELECT name, setting
+     FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase, unnest(setconfig) entry, pg_settings
+     WHERE datname = $1 AND setrole = 0 AND lower(name) = lower(split_part(entry, '=', 1))`,
+    [database],
+  );
+  return Object.fromEntries(rows.map(({ name, setting }) => [name, setting]));
+}
+
+/**
+ * Lets the `read-only` logins read what the owner has and will have. That happens once, so that the owner can hide a
+ * table from them. Returns whether it happened now.
+ */
+async function admitReaders(session: Session, owner: string): Promise<boolean> {
+  const defaults = await session.query(
+    "SELECT FROM pg_default_acl, aclexplode(defaclacl) WHERE pg_get_userbyid(defaclrole) = $1 AND pg_get_userbyid(grantee) = $2",
+    [owner, READERS],
+  );
+  if (defaults.length > 0) return false;
+  const existing = await session.query<{ privilege: string }>(
+    `SELECT 'USAGE ON SCHEMA ' || quote_ident(nspname) AS privilege FROM pg_namespace
+     WHERE pg_has_role($1::name, nspowner, 'USAGE')
+     UNION ALL SELECT 'SELECT ON ' || oid::regclass FROM pg_class
+     WHERE pg_get_userbyid(relowner) = $1 AND relkind IN ('r', 'p', 'v', 'm', 'f', 'S') AND relpersistence <> 't'`,
+    [owner],
+  );
+  const readers = session.quoteName(READERS);
+  // As the owner, a name that has meanwhile come to mean another object grants no more than the owner could.
+  const statements = [
+    `SET LOCAL ROLE ${session.quoteName(owner)}`,
+    ...["USAGE ON SCHEMAS", "SELECT ON TABLES", "SELECT ON SEQUENCES"].map(
+      (privilege) => `ALTER DEFAULT PRIVILEGES GRANT ${privilege} TO ${readers}`,
+    ),
+    ...existing.map(({ privilege }) => `GRANT ${privilege} TO ${readers}`),
+  ];
+  await session.query(statements.join(";"), [], ENGINE_CHANGE_MS_MAX);
+  return true;
 }

@@ -7,7 +7,6 @@ import {
 } from "#agent/databases/engines/engine-interface.ts";
 import { checkOptions, SHARED_LIMITS, type Settings } from "#shared/databases/engines/postgres/options.ts";
 import {
-  accessRulesOf,
   connectionStringOf,
   passwordFileOf,
   settingsOf,
@@ -17,6 +16,7 @@ import { postgresOptionsOf } from "#shared/model/postgres-options.ts";
 import { ACCESS_FILE, PASSWORD_FILE } from "./guard/messages.ts";
 import type { Replica } from "./replica.ts";
 import type { Snapshot } from "./status-report.ts";
+import { accessRulesOf } from "#shared/databases/engines/postgres/access.ts";
 
 /** A replica's configuration files, and a primary's logins and database. */
 export class Configuration {
@@ -49,10 +49,14 @@ export class Configuration {
   async write(desired: DesiredEngineState, upstream: Peer | null): Promise<readonly string[]> {
     const settings = settingsOf(desired, {
       listen: splitAddress(this.#replica.listen),
-      upstream: upstream && this.connectionStringTo(upstream, desired),
+      upstream: upstream && this.connectionStringTo(upstream, desired, "server"),
       options: await this.checkedOptions(desired.cfg),
     });
-    const files = { [ACCESS_FILE]: accessRulesOf(), [PASSWORD_FILE]: passwordFileOf(desired.replUser) };
+    const files = {
+      ...(await this.#replica.control.tlsFiles(desired)),
+      [ACCESS_FILE]: accessRulesOf(desired),
+      [PASSWORD_FILE]: passwordFileOf(desired.replUser),
+    };
     const { changed = [] } = await this.#replica.guard(
       { type: "configure", settings, files },
       ENGINE_CALL_MS,
@@ -61,8 +65,12 @@ export class Configuration {
     return changed;
   }
 
-  connectionStringTo({ address }: Peer, { replUser }: DesiredEngineState): string {
-    return connectionStringOf(splitAddress(address), this.#replica.uuid, replUser);
+  connectionStringTo(
+    { address }: Peer,
+    desired: DesiredEngineState,
+    kind: "server" | "program" = "program",
+  ): string {
+    return connectionStringOf(splitAddress(address), desired, { uuid: this.#replica.uuid, kind });
   }
 
   async applyToPrimary(desired: DesiredEngineState, { server }: Snapshot): Promise<readonly string[]> {

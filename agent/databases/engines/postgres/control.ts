@@ -1,4 +1,4 @@
-import type { DesiredEngineState, Lease, Login } from "#agent/databases/engines/engine-interface.ts";
+import type { DesiredEngineState, Lease } from "#agent/databases/engines/engine-interface.ts";
 import type { WalExtent } from "#shared/databases/engines/postgres/rejoin.ts";
 import type { GuardReply, GuardRequest } from "./guard/messages.ts";
 
@@ -42,12 +42,16 @@ export interface PostgresControl extends AsyncDisposable {
   storeLease(lease: Lease): Promise<void>;
   /** Returns null while the server starts or stops. */
   inspect(): Promise<ServerStatus | null>;
-  inspectPeer(address: string, login: Login | null): Promise<PeerStatus>;
+  inspectPeer(address: string, desired: DesiredEngineState): Promise<PeerStatus>;
   /** Waits for a checkpoint at another server. `pg_rewind` finds a primary's timeline only after its first. */
-  checkpointPeer(address: string, login: Login | null): Promise<void>;
+  checkpointPeer(address: string, desired: DesiredEngineState): Promise<void>;
   checkpoint(): Promise<void>;
   /** Ends the sessions of all clients. */
   endSessions(): Promise<void>;
+  /** Ends the sessions of removed logins, and those without TLS if it is required. */
+  endForbiddenSessions(desired: DesiredEngineState): Promise<void>;
+  /** Returns the files that the server needs for TLS by name, renewing its certificate if that is due. */
+  tlsFiles(desired: DesiredEngineState): Promise<Readonly<Record<string, string>>>;
   /** Makes a primary's logins, database and extensions the desired ones. Returns what has changed. */
   applyCatalog(desired: DesiredEngineState): Promise<readonly string[]>;
   /** Moves the WAL that rewinds have removed to the replica's retained copies. */

@@ -44,10 +44,7 @@ export class DataSetup {
         throw new Error("the replica has no data, and no primary to copy it from; restore a backup");
       return this.runTask({ type: "initialize", major: postgresOptionsOf(desired.cfg).major });
     }
-    const { major, isInRecovery } = await this.#replica.control.inspectPeer(
-      primary.address,
-      desired.replUser,
-    );
+    const { major, isInRecovery } = await this.#replica.control.inspectPeer(primary.address, desired);
     if (isInRecovery) throw new Error("the replica cannot copy its data until the primary accepts writes");
     await this.runTask({
       type: "clone",

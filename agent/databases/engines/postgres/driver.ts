@@ -83,8 +83,13 @@ export class PostgresEngine implements Engine {
 
   load(desired: DesiredEngineState): Promise<void> {
     return this.#enqueue(async () => {
-      const state = await this.#replica.state();
-      if (!state.hasData || state.server !== null || state.task !== null || state.isRestarting) return;
+      // The guard may not listen yet. The caller tries again, and the probe notices if it stays silent.
+      const state = await this.#replica.state().catch((error: unknown) => {
+        if (error instanceof EngineUnreachable) return null;
+        throw error;
+      });
+      if (state?.hasData !== true || state.server !== null || state.task !== null || state.isRestarting)
+        return;
       await this.#writeConfiguration(desired, null);
       await this.#replica.guard({ type: "start" }, ENGINE_CALL_MS);
     });
@@ -145,6 +150,7 @@ export class PostgresEngine implements Engine {
     const changed = [...(await this.#writeConfiguration(desired, upstream))];
     if (!snapshot.guard.hasData || snapshot.guard.task !== null) await this.#data.create(desired, primary);
     snapshot = await this.#data.start();
+    await this.#replica.control.endForbiddenSessions(desired);
     if (primary !== null && (await this.#following.rejoin(desired, primary, snapshot)))
       changed.push("rewind");
     if (set === null && snapshot.guard.primary === null) {

@@ -38,10 +38,8 @@ export class Following {
   }
 
   /** Returns the replica that a new primary streams from until it has every acknowledged write, if it lacks any. */
-  async sourceToCatchUpFrom(
-    { replicaSet: set, replUser }: DesiredEngineState,
-    snapshot: Snapshot,
-  ): Promise<Peer | null> {
+  async sourceToCatchUpFrom(desired: DesiredEngineState, snapshot: Snapshot): Promise<Peer | null> {
+    const { replicaSet: set } = desired;
     const position = positionOf(snapshot);
     if (set?.from === undefined || snapshot.guard.primary !== null) return null;
     if (position !== null && TIMELINE_COMPARATOR.reaches(position, set.from)) return null;
@@ -49,7 +47,7 @@ export class Following {
       ({ uuid }) => set.inSync?.includes(uuid) !== false || set.promise === "safe",
     );
     const statuses = await Promise.all(
-      peers.map(({ address }) => this.#replica.control.inspectPeer(address, replUser).catch(() => null)),
+      peers.map(({ address }) => this.#replica.control.inspectPeer(address, desired).catch(() => null)),
     );
     return peers.find((_, at) => statuses[at]?.endLsn === splitWalPosition(set.from ?? "").lsn) ?? null;
   }
@@ -61,7 +59,7 @@ export class Following {
     if (diagnosis.type === "resync") throw new Diverged(diagnosis.reason);
     const { history, forkLsn } = diagnosis;
     this.obstacle = null;
-    await this.#replica.control.checkpointPeer(primary.address, desired.replUser);
+    await this.#replica.control.checkpointPeer(primary.address, desired);
     await this.#data.runTask({
       type: "rewind",
       source: this.#configuration.connectionStringTo(primary, desired),
@@ -73,7 +71,7 @@ export class Following {
   }
 
   /** Finds out why a standby does not stream, and notes that for the reports. */
-  async #diagnose({ replUser }: DesiredEngineState, primary: Peer, snapshot: Snapshot): Promise<Diagnosis> {
+  async #diagnose(desired: DesiredEngineState, primary: Peer, snapshot: Snapshot): Promise<Diagnosis> {
     const {
       guard: { wal },
       server,
@@ -84,7 +82,7 @@ export class Following {
       return diagnosis;
     };
     if (wal === null || server === null || isStreamingFrom(snapshot, primary.address)) return note(null);
-    const peer = await this.#replica.control.inspectPeer(primary.address, replUser).catch(errorMessage);
+    const peer = await this.#replica.control.inspectPeer(primary.address, desired).catch(errorMessage);
     if (typeof peer === "string") return note(peer);
     if (peer.isInRecovery) return note("the primary does not accept writes yet");
     if (peer.major !== majorOf(server.version)) return note(`the primary runs PostgreSQL ${peer.major}`);

@@ -1,20 +1,29 @@
 import { splitAddress } from "#agent/databases/engines/address.ts";
-import type { DesiredEngineState, Lease, Login } from "#agent/databases/engines/engine-interface.ts";
+import {
+  CfgRefused,
+  type DesiredEngineState,
+  type Lease,
+} from "#agent/databases/engines/engine-interface.ts";
 import { writeLeaseFile } from "#agent/databases/engines/lease-file.ts";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import { ADMIN_DATABASE, ADMIN_USER } from "#shared/databases/engines/postgres/server-settings.ts";
 import { ENGINE_CHANGE_MS_MAX, ENGINE_RESPONSE_MS_MAX } from "#shared/lib/limits.ts";
-import { applyCatalog } from "./catalog.ts";
+import { applyCatalog, endForbiddenSessions } from "./catalog.ts";
 import type { PeerStatus, PostgresControl, ServerStatus } from "./control.ts";
 import { callGuard } from "./guard-client.ts";
 import type { GuardReply, GuardRequest } from "./guard/messages.ts";
 import { statusOfClosed } from "./closed-status.ts";
 import { NotAccepting, Session } from "./session.ts";
 import { queryPeerStatus, queryStatus } from "./status-queries.ts";
+import { clientOptionsOf } from "#agent/lib/database-socket.ts";
+import type { Settings } from "#shared/databases/engines/postgres/options.ts";
+import type { TlsFiles } from "./cluster-tls.ts";
 
 interface Deps {
   readonly clock: Clock;
+  /** Absent where no database uses the cluster's TLS. */
+  readonly tlsFiles?: TlsFiles | undefined;
   readonly retainRewoundWal: () => Promise<void>;
 }
 
@@ -41,19 +50,20 @@ export class LocalControl implements PostgresControl {
     return writeLeaseFile(this.#workDir, lease);
   }
 
-  inspect(): Promise<ServerStatus | null> {
-    const result = this.#inspection.then(() => this.#inspect());
-    this.#inspection = result.catch(() => {});
-    return result;
+  async inspect(): Promise<ServerStatus | null> {
+    const status = await this.#inStatusSession(queryStatus);
+    if (status !== null) return status;
+    const { closed, state } = await this.guard({ type: "inspectClosed" });
+    return closed === undefined ? null : statusOfClosed(closed, state.version);
   }
 
-  async inspectPeer(address: string, login: Login | null): Promise<PeerStatus> {
-    using session = await this.#openPeer(address, login);
+  async inspectPeer(address: string, desired: DesiredEngineState): Promise<PeerStatus> {
+    using session = await this.#openPeer(address, desired);
     return await queryPeerStatus(session);
   }
 
-  async checkpointPeer(address: string, login: Login | null): Promise<void> {
-    using session = await this.#openPeer(address, login);
+  async checkpointPeer(address: string, desired: DesiredEngineState): Promise<void> {
+    using session = await this.#openPeer(address, desired);
     const [row] = await session.query<{ isDue: boolean }>(
       `SELECT lpad(upper(to_hex(timeline_id)), 8, '0') <> left(pg_walfile_name(pg_current_wal_flush_lsn()), 8) AS "isDue"
        FROM pg_control_checkpoint()`,
@@ -73,8 +83,18 @@ export class LocalControl implements PostgresControl {
     );
   }
 
+  async endForbiddenSessions(desired: DesiredEngineState): Promise<void> {
+    await this.#inStatusSession((session) => endForbiddenSessions(session, desired));
+  }
+
+  async tlsFiles({ replicaSet: set }: DesiredEngineState): ReturnType<TlsFiles> {
+    if (set?.tls === undefined) return {};
+    if (this.#deps.tlsFiles === undefined) throw new CfgRefused("tls", "this host issues no certificates");
+    return this.#deps.tlsFiles(set.tls);
+  }
+
   applyCatalog(desired: DesiredEngineState): Promise<readonly string[]> {
-    return applyCatalog((database) => this.#open(database), desired);
+    return applyCatalog((database, settings) => this.#open(database, settings), desired);
   }
 
   retainRewoundWal(): Promise<void> {
@@ -86,35 +106,45 @@ export class LocalControl implements PostgresControl {
     this.#session?.[Symbol.dispose]();
   }
 
-  async #inspect(): Promise<ServerStatus | null> {
-    try {
-      if (this.#session?.isOpen !== true) this.#session = await this.#open();
-      return await queryStatus(this.#session);
-    } catch (error) {
-      if (!(error instanceof NotAccepting)) throw error;
-    }
-    const { closed, state } = await this.guard({ type: "inspectClosed" });
-    return closed === undefined ? null : statusOfClosed(closed, state.version);
-  }
-
-  #open(database = ADMIN_DATABASE): Promise<Session> {
-    const socket = new WorkloadPath(this.#workDir).below(`.s.PGSQL.${this.#port}`);
-    return Session.open(this.#deps.clock, {
-      user: ADMIN_USER,
-      database,
-      connect: () => socket.connectSync(),
+  /** Returns null while the server starts or stops. */
+  #inStatusSession<T>(work: (session: Session) => Promise<T>): Promise<T | null> {
+    const result = this.#inspection.then(async () => {
+      try {
+        if (this.#session?.isOpen !== true) this.#session = await this.#open();
+        return await work(this.#session);
+      } catch (error) {
+        if (error instanceof NotAccepting) return null;
+        throw error;
+      }
     });
+    this.#inspection = result.catch(() => {});
+    return result;
   }
 
-  #openPeer(address: string, login: Login | null): Promise<Session> {
+  #open(database = ADMIN_DATABASE, settings: Settings = {}): Promise<Session> {
+    const socket = new WorkloadPath(this.#workDir).below(`.s.PGSQL.${this.#port}`);
+    return Session.open(
+      this.#deps.clock,
+      {
+        user: ADMIN_USER,
+        database,
+        connect: () => socket.connectSync(),
+      },
+      settings,
+    );
+  }
+
+  #openPeer(address: string, desired: DesiredEngineState): Promise<Session> {
     const { host, port } = splitAddress(address);
-    const { name: user = "", password = "" } = login ?? {};
+    const { name: user = "", password = "" } = desired.replUser ?? {};
+    const trust = desired.replicaSet?.tls;
     return Session.open(this.#deps.clock, {
       host,
       port: Number(port),
       user,
       password,
       database: ADMIN_DATABASE,
+      ...(trust !== undefined && { ssl: clientOptionsOf(trust) }),
     });
   }
 }

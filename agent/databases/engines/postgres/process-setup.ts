@@ -12,6 +12,7 @@ import { isolationOf } from "#agent/databases/engines/process-isolation.ts";
 import { SMALL_NODE } from "#agent/host/supervision/small-node.ts";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { EngineSetting } from "#agent/ports/database-engines.ts";
+import { storedTlsFiles } from "./cluster-tls.ts";
 import { PostgresEngine } from "./driver.ts";
 import { DATA_DIRECTORY, GUARD_SOCKET, REWOUND_WAL_PREFIX } from "./guard/messages.ts";
 import { findInstallations, parseVersion } from "./installations.ts";
@@ -50,7 +51,7 @@ export const POSTGRES: EngineDriver = {
 };
 
 async function hostPostgres(
-  { clock, supervisor }: HostingDeps,
+  { clock, supervisor, certificates }: HostingDeps,
   setting: EngineSetting,
   { uuid, directory, watcher, retain }: HostingOptions,
 ): Promise<HostedEngine> {
@@ -60,7 +61,8 @@ async function hostPostgres(
     for (const name of await root.list())
       if (name.startsWith(REWOUND_WAL_PREFIX)) await retain?.(root.below(name), REWOUND_REASON);
   };
-  const control = new LocalControl({ clock, retainRewoundWal }, { workDir, port: listen.port });
+  const tlsFiles = certificates && storedTlsFiles({ clock, certificates }, directory);
+  const control = new LocalControl({ clock, tlsFiles, retainRewoundWal }, { workDir, port: listen.port });
   const endpoint = { path: root.below(GUARD_SOCKET).text };
   const isolation = isolationOf({ clock }, setting, { directory, endpoint, hasUserEntry: true });
   const data = async (): Promise<DataFiles> => {

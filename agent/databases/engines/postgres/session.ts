@@ -8,28 +8,34 @@ import type { Clock } from "#agent/ports/clock.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { ENGINE_RESPONSE_MS_MAX } from "#shared/lib/limits.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
+import type { Settings } from "#shared/databases/engines/postgres/options.ts";
 
 /**
  * A database's owner can change its defaults, and define functions and operators. The superuser's sessions must see
- * neither. They also must not wait for replicas or log a password's hash.
+ * neither. They also must not wait for replicas.
  */
-const SESSION_OPTIONS = [
-  "search_path=pg_catalog,pg_temp",
-  "role=none",
-  "default_transaction_read_only=off",
-  "default_transaction_isolation=read\\ committed",
-  "synchronous_commit=local",
-  "statement_timeout=0",
-  "idle_session_timeout=0",
-  "lock_timeout=2s",
-  "standard_conforming_strings=on",
-  "jit=off",
-];
-const ADMIN_OPTIONS = [
-  "log_statement=none",
-  "log_min_error_statement=panic",
-  "log_min_duration_statement=-1",
-];
+const SESSION_SETTINGS: Settings = {
+  search_path: "pg_catalog,pg_temp",
+  role: "none",
+  default_transaction_read_only: "off",
+  default_transaction_isolation: "read committed",
+  synchronous_commit: "local",
+  statement_timeout: "0",
+  idle_session_timeout: "0",
+  lock_timeout: "2s",
+  standard_conforming_strings: "on",
+  jit: "off",
+};
+/** The superuser's statements hold the hashes of passwords, which neither the log nor a monitoring login may see. */
+const ADMIN_SETTINGS: Settings = {
+  log_statement: "none",
+  log_min_error_statement: "panic",
+  log_min_duration_statement: "-1",
+  log_min_duration_sample: "-1",
+  log_transaction_sample_rate: "0",
+  track_activities: "off",
+  "pg_stat_statements.track": "none",
+};
 
 /** SQLSTATE classes of a lost connection, and of a server that starts, stops or is out of resources. */
 const UNAVAILABLE = /^(?:08|53300|57P)/;
@@ -55,11 +61,11 @@ export class Session implements Disposable {
     this.#client = client.on("error", () => this[Symbol.dispose]());
   }
 
-  static async open(clock: Clock, target: Target): Promise<Session> {
+  static async open(clock: Clock, target: Target, settings: Settings = {}): Promise<Session> {
     const { Client } = await loadClientLibrary();
     const isLocal = "connect" in target;
-    const options = [...SESSION_OPTIONS, ...(isLocal ? ADMIN_OPTIONS : [])]
-      .map((one) => `-c ${one}`)
+    const options = Object.entries({ ...settings, ...SESSION_SETTINGS, ...(isLocal && ADMIN_SETTINGS) })
+      .map(([name, value]) => `-c ${name}=${value.replaceAll(/[\s\\]/g, String.raw`\$&`)}`)
       .join(" ");
     try {
       // The library connects a stream itself, whereas this one is connected through a checked path already.

@@ -32,7 +32,8 @@ const STATUS = `
     pg_is_in_recovery() AS "isInRecovery",
     ${END_LSN} AS "endLsn",
     CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() ELSE false END AS "isPaused",
-    (SELECT json_build_object('host', sender_host, 'port', sender_port, 'timeline', received_tli, 'lagS',
+    (SELECT json_build_object('host', coalesce(substring(conninfo FROM 'hostaddr=([^ ]+)'), sender_host),
+        'port', sender_port, 'timeline', received_tli, 'lagS',
         CASE WHEN waits THEN 0 ELSE greatest(0, extract(epoch FROM now() - pg_last_xact_replay_timestamp())) END)
       FROM pg_stat_wal_receiver WHERE status = 'streaming' AND sender_host IS NOT NULL) AS upstream,
     (SELECT coalesce(json_agg(json_build_object('uuid', application_name, 'confirms', sync_state = 'quorum',

@@ -1,11 +1,9 @@
-import { X509Certificate } from "node:crypto";
 // oxlint-disable-next-line no-restricted-imports -- changes files that the agent has just written
 import { chmod } from "node:fs/promises";
 import { join } from "node:path";
 
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
-import type { Clock } from "#agent/ports/clock.ts";
-import type { ReplicaCertificates } from "#agent/ports/database-engines.ts";
+import { renewedIdentity, trustAnchorOf, type IdentityDeps } from "#agent/databases/engines/tls-identity.ts";
 import type { DesiredEngineState } from "#shared/databases/desired-state.ts";
 import type { RedisContext } from "./driver-context-type.ts";
 import type { RedisStateFile } from "./local-state.ts";
@@ -13,14 +11,7 @@ import type { Options } from "./options.ts";
 import { primaryOf } from "./parse-info.ts";
 import { DEFAULT_USER } from "#shared/databases/proxy-user-variants.ts";
 
-/** A certificate is renewed once less than this fraction of its validity is left. */
-const RENEWAL_FRACTION = 1 / 3;
-/** The DER of OpenSSL's trust setting for TLS servers. It makes an intermediate CA a trust anchor. */
-const TRUSTED_FOR_SERVERS = Buffer.from("300c300a06082b06010505070301", "hex");
-
-interface Deps {
-  readonly clock: Pick<Clock, "now">;
-  readonly certificates: ReplicaCertificates;
+interface Deps extends IdentityDeps {
   readonly localState: RedisStateFile;
 }
 
@@ -59,14 +50,10 @@ export class ClusterTls {
   /** Obtains a certificate if there is none, it is due, or the cluster has another CA. */
   async renew(set: ReplicaSet): Promise<void> {
     if (set?.tls === undefined) return;
-    const { clock, certificates, localState } = this.#deps;
-    const { ca, commonName } = set.tls;
+    const { localState } = this.#deps;
     const { tlsIdentity: current } = await localState.read();
-    if (current?.ca === ca && current.commonName === commonName && clock.now() < current.renewAtMs) return;
-    const { certificate, key } = await certificates.issue(commonName);
-    const { validFromDate: from, validToDate: to } = new X509Certificate(certificate);
-    const renewAtMs = to.getTime() - RENEWAL_FRACTION * (to.getTime() - from.getTime());
-    await localState.change({ tlsIdentity: { ca, commonName, pem: key + certificate, renewAtMs } });
+    const tlsIdentity = await renewedIdentity(this.#deps, set.tls, current);
+    if (tlsIdentity !== current) await localState.change({ tlsIdentity });
   }
 
   /** Applies a replica set's TLS setting. Returns the names of the changed options. */
@@ -109,12 +96,9 @@ export class ClusterTls {
   async #writeFiles(): Promise<void> {
     const { tlsIdentity } = await this.#deps.localState.read();
     if (tlsIdentity === null) return;
-    const anchor = Buffer.concat([new X509Certificate(tlsIdentity.ca).raw, TRUSTED_FOR_SERVERS]);
-    const lines = anchor.toString("base64").replaceAll(/.{1,64}/g, "$&\n");
-    const ca = `-----BEGIN TRUSTED CERTIFICATE-----\n${lines}-----END TRUSTED CERTIFICATE-----\n`;
     for (const [path, text] of [
       [this.#identityFile, tlsIdentity.pem],
-      [this.#caFile, ca],
+      [this.#caFile, trustAnchorOf(tlsIdentity)],
     ] as const) {
       await writeFileAtomic(path, text, 0o600);
       // Redis may have a user of its own. The directory keeps everyone else out.

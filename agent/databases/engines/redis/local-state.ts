@@ -2,6 +2,7 @@ import { Type } from "typebox";
 
 import { StateFile, type StateStorage } from "#agent/databases/engines/state-file.ts";
 import { Epochs } from "./replication-epochs.ts";
+import { TlsIdentity } from "#agent/databases/engines/tls-identity.ts";
 
 /** State that the agent persists for a Redis database because Redis cannot report it. */
 type State = Type.Static<typeof State>;
@@ -54,16 +55,8 @@ const State = Type.Object({
   sourceSyncs: Type.Number(),
   /** Options for Redis's command line, which it reads only at startup. */
   startOptions: Type.Record(Type.String(), Type.String()),
-  /** The key and certificate from the cluster's CA, in `pem`. Null if Redis has never used the cluster's TLS. */
-  tlsIdentity: Type.Union([
-    Type.Object({
-      ca: Type.String(),
-      commonName: Type.String(),
-      pem: Type.String(),
-      renewAtMs: Type.Number(),
-    }),
-    Type.Null(),
-  ]),
+  /** Null if Redis has never used the cluster's TLS. */
+  tlsIdentity: Type.Union([TlsIdentity, Type.Null()]),
   /** Whether Redis's port uses the cluster's TLS. During a switch it is false, until a plaintext connection fails. */
   usesTls: Type.Boolean(),
   isSwitchingTls: Type.Boolean(),

@@ -10,6 +10,11 @@ export const ADMIN_USER = "muster:admin";
 /** The database that the agent and the replicas connect to. */
 export const ADMIN_DATABASE = "postgres";
 
+/** Names among the configuration files. `identity` holds the replica's key and its certificate. */
+export const TLS_FILES = { identity: "tls.pem", ca: "tls-ca.pem" } as const;
+/** The directory of the configuration files, from the working directories of the server and of the other programs. */
+const CONFIG_FROM = { server: "../config", program: "config" } as const;
+
 const MIB = 2 ** 20;
 
 interface Endpoint {
@@ -26,6 +31,7 @@ interface Replica {
 }
 
 export function settingsOf(desired: DesiredEngineState, { listen, upstream, options }: Replica): Settings {
+  const identity = `${CONFIG_FROM.server}/${TLS_FILES.identity}`;
   return {
     ...sizedSettingsOf(desired.cfg),
     max_connections: "100",
@@ -54,6 +60,11 @@ export function settingsOf(desired: DesiredEngineState, { listen, upstream, opti
     restart_after_crash: "off",
     synchronous_standby_names: synchronousStandbysOf(desired.replicaSet),
     primary_conninfo: upstream ?? "",
+    ...(desired.replicaSet?.tls !== undefined && {
+      ssl: "on",
+      ssl_cert_file: identity,
+      ssl_key_file: identity,
+    }),
   };
 }
 
@@ -87,14 +98,26 @@ function synchronousStandbysOf(set: DesiredEngineState["replicaSet"]): string {
 }
 
 /** Returns the connection string with which a replica reaches another. The password is in `passwordFileOf`. */
-export function connectionStringOf({ host, port }: Endpoint, uuid: string, login: Login | null): string {
+export function connectionStringOf(
+  { host, port }: Endpoint,
+  { replUser, replicaSet: set }: DesiredEngineState,
+  client: { readonly uuid: string; readonly kind: keyof typeof CONFIG_FROM },
+): string {
   const parts = {
-    host,
+    // libpq connects to `hostaddr`, and compares the certificate's name with `host`.
+    ...(set?.tls === undefined
+      ? { host, sslmode: "disable" }
+      : {
+          host: set.tls.commonName,
+          hostaddr: host,
+          sslmode: "verify-full",
+          sslrootcert: `${CONFIG_FROM[client.kind]}/${TLS_FILES.ca}`,
+          sslsni: "0",
+        }),
     port,
-    user: login?.name ?? "",
+    user: replUser?.name ?? "",
     dbname: ADMIN_DATABASE,
-    application_name: uuid,
-    sslmode: "disable",
+    application_name: client.uuid,
     gssencmode: "disable",
     connect_timeout: "5",
     // `pg_basebackup` and `pg_rewind` have no timeouts of their own.
@@ -110,15 +133,4 @@ export function connectionStringOf({ host, port }: Endpoint, uuid: string, login
 
 export function passwordFileOf(login: Login | null): string {
   return login === null ? "" : `*:*:*:*:${login.password.replaceAll(/[:\\]/g, String.raw`\$&`)}\n`;
-}
-
-/** Returns `pg_hba.conf`. Only the agent and the replica's own user can reach the unix socket. */
-export function accessRulesOf(): string {
-  return [
-    `local all "${ADMIN_USER}" trust`,
-    `host all "${ADMIN_USER}" all reject`,
-    "host replication all all scram-sha-256",
-    "host all all all scram-sha-256",
-    "",
-  ].join("\n");
 }
