@@ -331,7 +331,7 @@ export class Databases implements AsyncDisposable {
         willRestart,
         ...(timings === undefined ? {} : { timings }),
         busyTimeoutMs: () => this.#options.busyTimeoutMs ?? DEFAULT_BUSY_TIMEOUT_MS,
-        installedVersion: (kind) => this.installed.versionOf(kind),
+        installedVersion: (kind, major) => this.installed.versionOf(kind, major),
         reportOf: (uuid) => neighbours.reportOf(uuid),
         statusOf: (uuid) => neighbours.statusOf(uuid),
         describeDivergence: (uuid) => neighbours.describeDivergence(uuid),

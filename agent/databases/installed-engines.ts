@@ -12,6 +12,7 @@ import { ENGINES, EngineKind } from "#shared/model/engine-kinds.ts";
 import { DRIVERS } from "./engines/supported-engines.ts";
 import { takenPorts } from "./occupied-ports.ts";
 import type { EngineRelease } from "#shared/model/engine-status.ts";
+import type { EngineInstallation, EngineInstallations } from "#shared/model/engine-installations.ts";
 
 const REFRESH_INTERVAL_MS = 30_000;
 const VERSION_MS_MAX = 5000;
@@ -36,6 +37,8 @@ export class InstalledEngines implements Disposable {
   #binaries: Readonly<Record<string, { readonly path: string } | null | undefined>> = {};
   found: readonly string[] = [];
   releases: Readonly<Record<string, EngineRelease>> = {};
+  /** Undefined until the first refresh. */
+  installations: EngineInstallations | undefined;
   takenPorts: readonly number[] = [];
 
   constructor(deps: Deps) {
@@ -53,7 +56,10 @@ export class InstalledEngines implements Disposable {
     );
   }
 
-  async versionOf(kind: EngineKind): Promise<string | null> {
+  /** @param major The major version of a database's data, if it has to stay with that. */
+  async versionOf(kind: EngineKind, major?: number): Promise<string | null> {
+    const { installations } = DRIVERS[kind];
+    if (installations !== undefined) return major === undefined ? null : installations.versionOf(major);
     return (await this.#releaseOf(kind))?.version ?? null;
   }
 
@@ -89,11 +95,18 @@ export class InstalledEngines implements Disposable {
     });
     const taken = await takenPorts(this.#deps, suspectPort);
     const releases: Record<string, EngineRelease> = {};
+    const installations: Record<string, readonly EngineInstallation[]> = {};
     for (const kind of EngineKind.enum) {
-      const release = await this.#releaseOf(kind).catch(() => null);
+      const { describe } = DRIVERS[kind].installations ?? {};
+      // Agents before 0.6.0 discard a whole report if its `releases` name a product that they do not know.
+      const release = describe === undefined ? await this.#releaseOf(kind).catch(() => null) : null;
       if (release !== null) releases[kind] = release;
+      const described = (await describe?.().catch(() => this.installations?.[kind])) ?? [];
+      if (described.length > 0) installations[kind] = described;
     }
-    if (isDeepStrictEqual([found, releases, taken], [this.found, this.releases, this.takenPorts])) return;
+    const before = [this.found, this.releases, this.installations, this.takenPorts];
+    if (isDeepStrictEqual([found, releases, installations, taken], before)) return;
+    this.installations = installations;
     this.releases = releases;
     this.found = found;
     this.takenPorts = taken;

@@ -38,6 +38,8 @@ import { timedCalls } from "#agent/host/supervision/measure-method-durations.ts"
 import { raceTimeout } from "#agent/lib/timeouts.ts";
 import { describeNewerPrimary } from "#shared/databases/ha/step-sync-permission.ts";
 import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
+import { splitStorage } from "#shared/model/storage-fields.ts";
+import { nodeOf } from "#shared/registry/queries/databases.ts";
 
 const TEXT_CHARS_MAX = 500;
 
@@ -67,7 +69,7 @@ interface Deps {
   /** Returns a node's report from its host's agent, or null if there is no response. */
   readonly reportOf: (uuid: string) => Promise<EngineReport | null>;
   /** Returns the version of an engine installed on this host, or null if unknown. */
-  readonly installedVersion: (kind: EngineKind) => Promise<string | null>;
+  readonly installedVersion: (kind: EngineKind, major?: number) => Promise<string | null>;
   readonly statusOf: (uuid: string) => Promise<EngineStatus | null>;
   /** Describes which two databases in the node's replica set have diverged; null if none have. */
   readonly describeDivergence: (uuid: string) => Promise<string | null>;
@@ -144,7 +146,8 @@ export class Database implements AsyncDisposable {
     this.#exitReason = exitReason;
     // A custom command may run any binary, so the installed version does not apply to it.
     const isOwn = managed && setting.command === null;
-    this.#installed = async () => (isOwn ? deps.installedVersion(setting.engine) : null);
+    const major = () => splitStorage(this.kind, nodeOf(deps.registry.state, uuid)?.cfg ?? {}).storage.version;
+    this.#installed = async () => (isOwn ? deps.installedVersion(this.kind, major()) : null);
     const { sharding } = hosted;
     this.#sharder = sharding && new Sharder({ ...deps, engine, sharding }, { uuid, workDir });
     this.#reinitializer = new Reinitializer({ ...deps, ...hosted, engine }, setting);

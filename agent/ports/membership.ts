@@ -8,6 +8,7 @@ import type { SettingsReport } from "#shared/model/settings.ts";
 import type { ShutdownNotice } from "#shared/model/shutdown-notice.ts";
 import type { EngineRelease } from "#shared/model/engine-status.ts";
 import type { BackupStoreReport } from "#shared/model/backup-places.ts";
+import type { EngineInstallations } from "#shared/model/engine-installations.ts";
 
 export type Liveness = "alive" | "suspect" | "dead" | "left" | "unknown";
 
@@ -27,6 +28,8 @@ export interface HostReport {
   readonly engines?: readonly string[];
   /** The installed versions of those engines. */
   readonly releases?: Readonly<Record<string, EngineRelease>>;
+  /** Replaces `releases` for the engines with several major versions on one host. */
+  readonly installations?: EngineInstallations;
   /** Ports next in line for database allocation that other programs on the host already use. */
   readonly takenPorts?: readonly number[];
   /** Replica set ports that are unavailable to applications on the host. */

@@ -51,6 +51,7 @@ import type { HostShutdown } from "#agent/host/systemd/host-shutdown.ts";
 import { OpenRequests } from "#agent/instances/balancers/open-requests.ts";
 import type { LocalBackupStore } from "#agent/ports/backup-store.ts";
 import { DataWaitController } from "#agent/controllers/data-waits.ts";
+import type { EngineInstallations } from "#shared/model/engine-installations.ts";
 
 /** Dependencies of a cluster member. Interfaces only, so simulations build the same member as the agent. */
 export interface MemberDeps extends Pick<RegistryNodeDeps, "createCore" | "compression"> {
@@ -316,6 +317,7 @@ export function publishHostState(
     readonly installed?: {
       readonly found: readonly string[];
       readonly releases: Readonly<Record<string, EngineRelease>>;
+      readonly installations?: EngineInstallations | undefined;
       readonly takenPorts: readonly number[];
       onChange(listener: () => void): Disposable;
     };
@@ -354,6 +356,7 @@ export function publishHostState(
       ...(shutdown?.notice && { shutdown: shutdown.notice }),
       ...(typeof sentinel?.address === "string" ? { sentinel: sentinel.address } : {}),
       ...(installed === undefined ? {} : { engines: installed.found, releases: installed.releases }),
+      ...(installed?.installations && { installations: installed.installations }),
       ...(installed === undefined || installed.takenPorts.length === 0
         ? {}
         : { takenPorts: installed.takenPorts }),

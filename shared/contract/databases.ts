@@ -232,6 +232,12 @@ export const DatabaseChange = Type.Object({
   ...ShardingFields,
   /** Hours between backups: 0 if the database needs none, null for the setting `database.backup_interval_h`. */
   backup_interval_h: Type.Optional(Nullable(BackupInterval)),
+  accept_collation: Type.Optional(
+    Type.Literal(true, {
+      description:
+        "Records that a PostgreSQL's indexes suit the collation that its hosts now have. Since 0.6.0.",
+    }),
+  ),
   direct_writes: Type.Optional(
     Type.Literal(false, {
       description:

@@ -5,6 +5,7 @@ import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { parseMemorySize } from "#shared/model/memory-size.ts";
+import { labelOfOption } from "#shared/model/storage-fields.ts";
 
 /** Engine options that backups omit, because they hold a login, or an address or file of one host. */
 const NOT_PORTABLE =
@@ -80,7 +81,7 @@ function labelled(settings: BackupSettings): ReadonlyMap<string, string> {
     ["port", port],
     ["read port", readPort],
     ["TLS", tls],
-    ...Object.entries(options).map(([name, value]) => [`option ${name}`, value] as const),
+    ...Object.entries(options).map(([name, value]) => [labelOfOption(name), value] as const),
     ...omitted.map((name) => [`option ${name}`, "a secret or per-host value"] as const),
   ];
   return new Map(

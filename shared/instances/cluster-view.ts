@@ -6,6 +6,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import type { ShutdownNotice } from "#shared/model/shutdown-notice.ts";
 import type { EngineRelease } from "#shared/model/engine-status.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
+import type { EngineInstallations } from "#shared/model/engine-installations.ts";
 
 interface HostView {
   readonly report: {
@@ -13,6 +14,7 @@ interface HostView {
     readonly instances?: HostInstances;
     readonly engines?: readonly string[];
     readonly releases?: Readonly<Record<string, EngineRelease>>;
+    readonly installations?: EngineInstallations;
     readonly takenPorts?: readonly number[];
     readonly shutdown?: ShutdownNotice;
   } | null;
@@ -23,6 +25,8 @@ interface HostView {
 export interface ClusterView {
   readonly registry: Readonly<RegistryState>;
   readonly membership: { view(peer: MemberId): HostView };
+  /** The bytes on each host that the earlier changes of a manifest reserve for databases, while it is tried. */
+  readonly plannedDisk?: ReadonlyMap<MemberId, number>;
 }
 
 export function liveReportOf({ membership }: ClusterView, peer: MemberId): HostView["report"] {

@@ -18,6 +18,7 @@ import { workloadIssues } from "./workloads.ts";
 import { heldWorkloadIssues } from "./held-workloads.ts";
 import { isRehearsal } from "#shared/registry/queries/rehearsal.ts";
 import { sharedNameIssues, stagedTopologyIssues } from "./staged-topology.ts";
+import { databaseHostIssues } from "./database-hosts.ts";
 
 const RULES = [
   clusterIssues,
@@ -27,6 +28,7 @@ const RULES = [
   lostDataIssues,
   heldWorkloadIssues,
   databaseIssues,
+  databaseHostIssues,
   sharedNameIssues,
   stagedTopologyIssues,
   shardingIssues,

@@ -20,6 +20,8 @@ import { runToCompletion, type Steps } from "#shared/lib/time-slicing.ts";
 import { deletingInstances } from "#shared/registry/queries/instances.ts";
 import { busyNodesOf } from "#shared/registry/queries/scaling-groups.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
+import { reserveDisk } from "#shared/databases/plans/disk-reservations.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
 
 export interface ApplyOptions {
   /** The user who applies the manifest. */
@@ -75,13 +77,14 @@ export class Draft {
   /** The changed instances that must pass their health check before the job ends. */
   readonly awaitedInstances: Pick<Instance, "uuid" | "name">[] = [];
   readonly #planning: PlanningContext;
+  readonly #plannedDisk = new Map<MemberId, number>();
 
   constructor(planning: PlanningContext, options: ApplyOptions) {
     const { clusterView } = planning;
     this.options = options;
     this.before = { ...clusterView, registry: cloneState(clusterView.registry) };
     this.state = cloneState(clusterView.registry);
-    this.view = { ...clusterView, registry: this.state };
+    this.view = { ...clusterView, registry: this.state, plannedDisk: this.#plannedDisk };
     this.action = options.newUuid();
     this.#planning = { ...planning, clusterView: this.view };
   }
@@ -150,6 +153,7 @@ export class Draft {
     const { state } = this;
     for (const step of steps) {
       if (step.do === "fail") return step.error;
+      reserveDisk(state, step, this.#plannedDisk);
       if (step.do === "until") this.#finishWork();
       if (step.do !== "commands") continue;
       for (const command of step.commands) {

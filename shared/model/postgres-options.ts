@@ -8,10 +8,12 @@ export const POSTGRES_OPTIONS = {
   extensions: "muster.extensions",
   /** The major version of the data. */
   version: "muster.version",
+  /** The collation that the indexes were built with. See `EngineInstallation`. */
+  collation: "muster.collation",
 } as const;
 
 export const POSTGRES_MEMORY_BYTES = 512 * 2 ** 20;
-const POSTGRES_DISK_BYTES = 2 * 2 ** 30;
+export const POSTGRES_DISK_BYTES = 2 * 2 ** 30;
 
 interface PostgresOptions {
   readonly memoryBytes: number;

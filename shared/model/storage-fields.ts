@@ -3,7 +3,8 @@ import { Type, type Static } from "typebox";
 import { ENGINES, EngineKind } from "./engine-kinds.ts";
 import { parseMemorySize } from "./memory-size.ts";
 import { Nullable } from "./nullable.ts";
-import { POSTGRES_OPTIONS, postgresOptionsOf } from "./postgres-options.ts";
+import { POSTGRES_DISK_BYTES, POSTGRES_OPTIONS, postgresOptionsOf } from "./postgres-options.ts";
+import { Collation } from "./engine-installations.ts";
 
 // The fields of a database whose engine has the trait `hasStorageFields`. Users and jobs see them as fields, and the
 // registry and backups store them among the engine options.
@@ -11,7 +12,9 @@ import { POSTGRES_OPTIONS, postgresOptionsOf } from "./postgres-options.ts";
 type Options = Readonly<Record<string, unknown>>;
 
 /** The smallest `disk` that holds an empty database and its WAL. */
-export const DISK_MIB_MIN = 256;
+const DISK_MIB_MIN = 256;
+const MEMORY_MIB_MIN = 64;
+const MIB = 2 ** 20;
 
 export const Extensions = Type.Array(
   Type.String({
@@ -29,6 +32,8 @@ export const StorageFields = Type.Object({
   extensions: Type.Optional(Extensions),
   /** The major version of the data. */
   version: Type.Optional(MajorVersion),
+  /** Muster records it from the hosts. */
+  collation: Type.Optional(Collation),
 });
 export type StorageFields = Readonly<Static<typeof StorageFields>>;
 
@@ -36,6 +41,7 @@ const OWN_OPTIONS: readonly string[] = [
   POSTGRES_OPTIONS.disk,
   POSTGRES_OPTIONS.extensions,
   POSTGRES_OPTIONS.version,
+  POSTGRES_OPTIONS.collation,
 ];
 
 /** Returns those of the fields that are set, without other properties. */
@@ -43,6 +49,7 @@ export function storageFieldsIn({
   disk,
   extensions,
   version,
+  collation,
 }: {
   readonly [Field in keyof StorageFields]?: StorageFields[Field] | undefined;
 }): StorageFields {
@@ -50,15 +57,17 @@ export function storageFieldsIn({
     ...(disk !== undefined && { disk }),
     ...(extensions !== undefined && { extensions: [...new Set(extensions)] }),
     ...(version !== undefined && { version }),
+    ...(collation !== undefined && { collation }),
   };
 }
 
 /** Returns the engine options that store the fields. Null resets one. */
-export function optionsOfStorage({ disk, extensions, version }: StorageFields): Options {
+export function optionsOfStorage({ disk, extensions, version, collation }: StorageFields): Options {
   return {
     ...(disk !== undefined && { [POSTGRES_OPTIONS.disk]: disk }),
     ...(extensions !== undefined && { [POSTGRES_OPTIONS.extensions]: extensions.join(",") || null }),
     ...(version !== undefined && { [POSTGRES_OPTIONS.version]: version }),
+    ...(collation !== undefined && { [POSTGRES_OPTIONS.collation]: collation }),
   };
 }
 
@@ -69,25 +78,32 @@ export function splitStorage(
 ): { readonly storage: StorageFields; readonly options: Options } {
   if (!ENGINES[engine].hasStorageFields) return { storage: {}, options: stored };
   const { extensions, major } = postgresOptionsOf(stored);
+  const collation = stored[POSTGRES_OPTIONS.collation];
   return {
     storage: storageFieldsIn({
       disk: parseMemorySize(stored[POSTGRES_OPTIONS.disk]) ?? undefined,
       extensions: extensions.length === 0 ? undefined : [...extensions],
       version: major ?? undefined,
+      collation: typeof collation === "string" ? collation : undefined,
     }),
     options: Object.fromEntries(Object.entries(stored).filter(([name]) => !OWN_OPTIONS.includes(name))),
   };
 }
 
+/** Returns the bytes that each replica reserves on its host's disk. */
+export function diskOf(engine: EngineKind, { disk }: StorageFields): number {
+  return ENGINES[engine].hasStorageFields ? (disk ?? POSTGRES_DISK_BYTES) : 0;
+}
+
 /** A request's field that a database cannot have, with a rule that follows the field's name in a message. */
 interface RefusedField {
-  readonly field: keyof StorageFields | "options";
+  readonly field: keyof StorageFields | "memory" | "options";
   readonly rule: string;
 }
 
 export function refusedFieldOf(
   engine: EngineKind,
-  fields: StorageFields,
+  fields: StorageFields & { readonly memory: number | null },
   options: Options = {},
 ): RefusedField | null {
   if (!ENGINES[engine].hasStorageFields) {
@@ -95,12 +111,19 @@ export function refusedFieldOf(
     const engines = EngineKind.enum.filter((kind) => ENGINES[kind].hasStorageFields).join(" or ");
     return field === undefined ? null : { field, rule: `needs the engine ${engines}, not ${engine}` };
   }
-  if ((fields.disk ?? Infinity) < DISK_MIB_MIN * 2 ** 20)
+  if ((fields.disk ?? Infinity) < DISK_MIB_MIN * MIB)
     return { field: "disk", rule: `must be at least ${DISK_MIB_MIN}M` };
+  if ((fields.memory ?? Infinity) < MEMORY_MIB_MIN * MIB)
+    return { field: "memory", rule: `must be at least ${MEMORY_MIB_MIN}M` };
   const own = Object.keys(options).find((name) => /^muster\./i.test(name));
   if (own === undefined) return null;
   return {
     field: "options",
     rule: `cannot contain ${own}; memory, disk, extensions and version are fields of the database`,
   };
+}
+
+/** Names a stored option in a message. */
+export function labelOfOption(name: string): string {
+  return OWN_OPTIONS.includes(name) ? name.replace("muster.", "") : `option ${name}`;
 }

@@ -118,7 +118,7 @@ function setSpecOf(queries: Queries, body: Body, backup: FoundBackup | null): Se
     promise: durability,
     memory: size === undefined ? null : size * MIB,
     ...splitStorage(engine, saved?.options ?? {}).storage,
-    ...requireStorageFields(engine, body),
+    ...requireStorageFields(engine, body, body.version),
     ...portFieldsOf(registry, port),
     copies: Array.from({ length: replicas }, () => crypto.randomUUID()),
     ...(options !== undefined && { options }),

@@ -15,7 +15,7 @@ import { READ_CLUSTER, WRITE, defineRoutes, OPERATE } from "./route-access.ts";
 import { JOB_NOTE } from "./jobs.ts";
 import { jobStarter, requireDatabase } from "./database-lookup.ts";
 import type { Queries } from "#agent/api/ports.ts";
-import { DEFAULT_ENGINE, type EngineKind } from "#shared/model/engine-kinds.ts";
+import { DEFAULT_ENGINE, ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import { refusedFieldOf, storageFieldsIn, type StorageFields } from "#shared/model/storage-fields.ts";
 
 const MIB = 2 ** 20;
@@ -70,6 +70,11 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
       const { id: replicaset, name, options, engine } = requireDatabase(queries, request.params.set);
       const { copies: count, memory_mb: memory, disk_mb: _disk, ...changes } = withStoredNames(request.body);
       const storage = requireStorageFields(engine ?? DEFAULT_ENGINE, request.body);
+      if ("version" in request.body && engine !== undefined && ENGINES[engine].hasStorageFields)
+        throw new AppError("bad_request", {
+          field: "version",
+          rule: "cannot be changed; copy the data into a new database",
+        });
       if (changes.tls !== undefined)
         requireRulesLevel(queries.registry, SINCE.databaseAccess, "TLS for databases");
       if (changes.direct_writes !== undefined)
@@ -137,10 +142,12 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
 /** Returns a request's storage fields as jobs have them. Throws `bad_request` unless they suit the engine. */
 export function requireStorageFields(
   engine: EngineKind,
-  body: Pick<Type.Static<typeof DatabaseChange>, "disk_mb" | "options"> & Omit<StorageFields, "disk">,
+  body: Pick<Type.Static<typeof DatabaseChange>, "memory_mb" | "disk_mb" | "extensions" | "options">,
+  version?: number,
 ): StorageFields {
-  const storage = storageFieldsIn({ ...body, disk: body.disk_mb && body.disk_mb * MIB });
-  const refusal = refusedFieldOf(engine, storage, body.options);
+  const { memory_mb: memory = null, disk_mb: disk, extensions, options } = body;
+  const storage = storageFieldsIn({ disk: disk && disk * MIB, extensions, version });
+  const refusal = refusedFieldOf(engine, { ...storage, memory: memory && memory * MIB }, options);
   if (refusal !== null) throw new AppError("bad_request", refusal);
   return storage;
 }

@@ -62,6 +62,7 @@ interface ChangeOptions extends Settings {
   readonly name?: string;
   readonly readPort?: string;
   readonly backupEvery?: number | "default";
+  readonly acceptCollation?: true;
   readonly refuseDirectWrites?: true;
   readonly newPassword?: true;
   readonly force?: true;
@@ -260,6 +261,7 @@ export function databaseLifecycleCommands(databases: Command): void {
       "hours between backups; 0 if it needs none; `default` uses the setting",
       (text) => (text === "default" ? text : wholeNumber(0, 8760)(text.replace(/h$/i, ""))),
     )
+    .option("--accept-collation", "record that a PostgreSQL was reindexed after its hosts' collation changed")
     .option("--refuse-direct-writes", "make a `safe` Redis from 0.3.0 accept writes only on its port")
     .option("--new-password", "replace the application's password at once; see also `logins rotate`")
     .option("--force", "apply the change even if it evicts data, or strands or doubles buckets")
@@ -270,7 +272,8 @@ export function databaseLifecycleCommands(databases: Command): void {
       const target = await targetOf(options);
       if (options.tls !== undefined) await requireCurrentCluster(target);
       if ((options.sharding ?? options.weight) !== undefined) await requireShardingRoles(target);
-      if ((options.disk ?? options.extensions) !== undefined) await requireStorageFields(target);
+      if ((options.disk ?? options.extensions ?? options.acceptCollation) !== undefined)
+        await requireStorageFields(target);
       const { replicaset, keeps_direct_writes } = await fetchDatabaseAccess(target, name);
       // An older agent would ignore the field.
       if (options.refuseDirectWrites === true && keeps_direct_writes === undefined)
@@ -338,6 +341,7 @@ function buildChangeRequest(options: ChangeOptions): object {
     ...(options.weight !== undefined && { weight: options.weight }),
     ...(backupEvery !== undefined && { backup_interval_h: backupEvery === "default" ? null : backupEvery }),
     ...(settings.length > 0 && { options: lastValues(settings) }),
+    ...(options.acceptCollation === true && { accept_collation: true }),
     ...(options.refuseDirectWrites === true && { direct_writes: false }),
     ...(newPassword === true && { new_password: true }),
   };

@@ -25,6 +25,7 @@ import { SettingsReport } from "#shared/model/settings.ts";
 import { ShutdownNotice } from "#shared/model/shutdown-notice.ts";
 import { EngineRelease } from "#shared/model/engine-status.ts";
 import { BackupStoreReport } from "#shared/model/backup-places.ts";
+import { EngineInstallations } from "#shared/model/engine-installations.ts";
 
 const Peer = Type.String({ minLength: 1, maxLength: 128 });
 const Count = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
@@ -75,6 +76,7 @@ const FactsRecord = Type.Object({
     sentinel: Type.Optional(Type.String({ maxLength: 512 })),
     engines: Type.Optional(Type.Array(Type.String({ maxLength: 64 }), { maxItems: 64 })),
     releases: Type.Optional(Type.Record(Type.String(), EngineRelease, { maxProperties: 8 })),
+    installations: Type.Optional(EngineInstallations),
     takenPorts: Type.Optional(Type.Array(Type.Integer(), { maxItems: TAKEN_PORTS_MAX })),
     closedPorts: Type.Optional(Type.Array(ClosedPort, { maxItems: CLOSED_PORTS_MAX })),
     settings: Type.Optional(SettingsReport),

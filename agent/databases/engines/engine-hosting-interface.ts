@@ -9,6 +9,7 @@ import type { ShardingDriver } from "./sharding-interface.ts";
 import type { ImportDriver, SqlDumpDriver } from "./import-interface.ts";
 import type { EngineRelease } from "#shared/model/engine-status.ts";
 import type { WorkloadPath } from "#agent/lib/files/workload-path.ts";
+import type { EngineInstallation } from "#shared/model/engine-installations.ts";
 
 export interface HostingDeps {
   readonly clock: Clock;
@@ -66,6 +67,12 @@ export interface EngineDriver {
   readonly findProgram: () => Promise<{ readonly name: string; readonly path: string } | null>;
   /** Parses the binary's version output into the form that databases report. Null if unparsable. */
   readonly parseRelease: (text: string) => Required<EngineRelease> | null;
+  /** Present if the engine has the trait `hasStorageFields`, so that each database stays with its major version. */
+  readonly installations?: {
+    readonly describe: () => Promise<readonly EngineInstallation[]>;
+    /** Returns the installed release of a major version, or null if there is none. */
+    readonly versionOf: (major: number) => Promise<string | null>;
+  };
   /** Preloads slow modules, so that loading does not block the agent while other hosts wait for it. */
   readonly load: () => Promise<unknown>;
   /** Returns the database uuid recorded in a directory's data, or null if there is none. */

@@ -88,7 +88,7 @@ export function createDatabaseSteps(
   const nodes = hosts.map(({ peer }, i) => ({ uuid: replicas[i] ?? "", peer, port: own }));
   const steps: StepSpec[] = [
     hostStep(view.registry, { name, engine }, nodes),
-    joinStep({ ...spec, port, nodes }, nodes[0]?.peer ?? ""),
+    joinStep({ ...spec, ...found.recorded, port, nodes }, nodes[0]?.peer ?? ""),
     ...(spec.source === undefined ? [] : [sourceStep(nodes, "synced"), ...readySteps(view.registry, nodes)]),
     { do: "answer", result: { replicaset, name } },
     ...(restore === undefined ? [] : [restore]),
@@ -155,7 +155,7 @@ export function scaleSteps(
   const [same = 0] = ports;
   const own = ports.size === 1 ? same : portFor(view, NODE_PORTS);
   if (own === null) return refused(what, "no port is free");
-  const spec = { replicaset, name, engine, promise: durability, memory, port };
+  const spec = { replicaset, name, engine, promise: durability, memory, ...database.storage, port };
   const found = hostsFor(view, {
     ...spec,
     count: count - retained.length,
@@ -183,6 +183,16 @@ export function scaleSteps(
       ...gone.map(({ hostname }) => `removing the replica of ${name} from ${hostname}`),
     ],
   };
+}
+
+/** Returns why no hosts can take over a database's lost replicas, or null. */
+export function whyNotReplaceable(
+  view: ClusterView,
+  database: Database,
+  lost: readonly string[],
+): string | null {
+  const [first] = scaleSteps(view, database, { count: database.replicaCount, uuids: [], lost }).steps;
+  return first?.do === "fail" && first.error.kind === "change_refused" ? first.error.facts.reason : null;
 }
 
 export function deleteDatabaseSteps(view: ClusterView, database: Database): Plan {

@@ -9,6 +9,8 @@ import { EncryptedLogin } from "#shared/registry/records/database-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { ShardingFields } from "#shared/model/sharding.ts";
 import { StorageFields } from "#shared/model/storage-fields.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { nodeOf } from "#shared/registry/queries/databases.ts";
 
 /** Host tasks that start a cluster-managed database, remove one, and set a replica set's exact members. */
 export const HOST_TASK = "databases.host";
@@ -71,4 +73,13 @@ export function unfinishedTasks(
 ): HostsStep["tasks"] {
   const steps = liveJobs(registry).flatMap(({ ops }) => ops.flatMap((op) => op.steps));
   return steps.flatMap((step) => (step.do === "hosts" && taskNames.includes(step.work) ? step.tasks : []));
+}
+
+/** Returns the databases that jobs are about to give a replica on a host. */
+export function pendingReplicasOn(registry: Readonly<RegistryState>, peer: MemberId): JoinTaskParams[] {
+  return unfinishedTasks(registry, [JOIN_TASK])
+    .map(({ params }) => params as JoinTaskParams)
+    .filter(({ nodes }) =>
+      nodes.some((node) => node.peer === peer && nodeOf(registry, node.uuid) === undefined),
+    );
 }

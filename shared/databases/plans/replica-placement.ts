@@ -11,10 +11,24 @@ import { ENGINE_LOGIC } from "#shared/databases/engines/engine-logic.ts";
 import { compareRanks } from "#shared/databases/ha/replica-set-view.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { versionCheck } from "./engine-versions.ts";
-import { HOST_TASK, JOIN_TASK, unfinishedTasks, type JoinTaskParams } from "./provisioning-tasks.ts";
+import {
+  HOST_TASK,
+  JOIN_TASK,
+  pendingReplicasOn,
+  unfinishedTasks,
+  type JoinTaskParams,
+} from "./provisioning-tasks.ts";
 import { databaseOf, databaseOfReplica, databases, nodeOf } from "#shared/registry/queries/databases.ts";
+import { diskOf, storageFieldsIn, type StorageFields } from "#shared/model/storage-fields.ts";
+import { diskShortage } from "./disk-reservations.ts";
+import {
+  requirementsOfExisting,
+  requirementsOfNew,
+  whyNotEqual,
+  whyNotMatching,
+} from "./matching-installations.ts";
 
-/** Memory needed relative to data size, allowing for copies made while the engine forks or writes. */
+/** Memory needed relative to the size of data in memory, allowing for copies made while the engine forks or writes. */
 const MEMORY_FACTOR = 1.5;
 const MIB = 2 ** 20;
 
@@ -33,6 +47,8 @@ interface Growth {
 
 interface Placement {
   readonly hosts: readonly Member[];
+  /** What a new database records of its hosts' installations. */
+  readonly recorded: Pick<StorageFields, "version" | "collation">;
   /** Lines for the job's log. */
   readonly warnings: readonly string[];
 }
@@ -45,7 +61,7 @@ export function hostsFor(
   const others = membersByUid(view.registry).filter(({ peer }) => !without.has(peer));
   const reasons = new Map(others.map((host) => [host, whyHostIneligible(view, host, set)]));
   const eligible = others.filter((host) => reasons.get(host) === null).map(({ peer }) => peer);
-  const whyWrongVersion = versionCheck(view, set.engine, { existing: [...without], eligible });
+  const { whyWrongVersion, recorded } = softwareCheck(view, set, { existing: [...without], eligible, count });
   const checkedHosts = others.map((host) => ({
     host,
     reason: reasons.get(host) ?? whyWrongVersion(host.peer),
@@ -55,7 +71,7 @@ export function hostsFor(
     const growth = { ...set, from: 0, to: set.memory ?? 0 };
     const warnings = new Map(fit.map((host) => [host, bufferWarning(view, host.peer, growth)]));
     const hosts = spread(view, fit, count, [...without], (host) => warnings.get(host) !== null);
-    return { hosts, warnings: hosts.flatMap((host) => warnings.get(host) ?? []) };
+    return { hosts, recorded, warnings: hosts.flatMap((host) => warnings.get(host) ?? []) };
   }
   const why = checkedHosts.flatMap(({ host, reason }) => (reason === null ? [] : [`${host.name} ${reason}`]));
   const more = without.size === 0 ? "" : " more";
@@ -64,17 +80,37 @@ export function hostsFor(
   };
 }
 
+/** Decides which software a replica's host must have. */
+function softwareCheck(
+  view: ClusterView,
+  set: Omit<PlacementRequest, "count">,
+  hosts: Parameters<typeof versionCheck>[2] & { readonly count: number },
+): Pick<Placement, "recorded"> & { readonly whyWrongVersion: (peer: MemberId) => string | null } {
+  const { engine, version } = set;
+  const { existing, eligible, count } = hosts;
+  if (ENGINES[engine].hasStorageFields && version !== undefined && existing.length > 0) {
+    const needed = requirementsOfExisting(view, existing, { ...set, version });
+    return { recorded: {}, whyWrongVersion: (peer) => whyNotMatching(view, peer, needed) };
+  }
+  const needed = requirementsOfNew(view, eligible, count, set);
+  if (needed === null) return { recorded: {}, whyWrongVersion: versionCheck(view, engine, hosts) };
+  // Restored data keeps the collation that it was indexed with, so that status reports a difference.
+  const recorded = storageFieldsIn({ version: needed.version, collation: set.collation ?? needed.collation });
+  return { recorded, whyWrongVersion: (peer) => whyNotEqual(view, peer, needed) };
+}
+
 /** Returns why a host cannot take a replica, phrased to follow its name, or null if it can. */
 function whyHostIneligible(
   view: ClusterView,
   host: Member,
-  { engine, name, memory }: Omit<PlacementRequest, "count">,
+  set: Omit<PlacementRequest, "count">,
 ): string | null {
+  const { engine, name, version } = set;
   const unfit = whyUnschedulable(view, host);
   if (unfit !== null) return unfit;
   const report = liveReportOf(view, host.peer);
   if (report?.engines?.includes(engine) !== true)
-    return `does not have ${engine} (install ${ENGINES[engine].package})`;
+    return `does not have ${engine} (install ${ENGINES[engine].package}${version === undefined ? "" : `-${version}`})`;
   const namesake = host.engines?.find((one) => one.name === name);
   // The replica of a renamed database keeps its former name on its host, which must not block that name.
   if (
@@ -82,14 +118,31 @@ function whyHostIneligible(
     (databaseOfReplica(view.registry, namesake.uuid)?.record.name ?? name) === name
   )
     return `already has a database named ${name}`;
-  const shortage = memory === null ? null : memoryShortage(view, host.peer, memory);
-  return shortage === null ? null : `has too little memory: ${shortage}`;
+  const memory = reservedMemoryOf(set);
+  const shortage = memory === null ? null : memoryShortage(view, host.peer, engine, memory);
+  if (shortage !== null) return `has too little memory: ${shortage}`;
+  const lack = diskShortage(view, host.peer, diskOf(engine, set));
+  return lack === null ? null : `has too little disk space: ${lack}`;
+}
+
+/** Returns the memory that placement counts for a requested limit. A cache of files fills up to its default too. */
+export function reservedMemoryOf({
+  engine,
+  memory,
+}: Pick<JoinTaskParams, "engine" | "memory">): number | null {
+  return memory ?? (ENGINES[engine].hasStorageFields ? ENGINES[engine].memory.defaultBytes : null);
 }
 
 /** Describes what a host lacks for `more` bytes of memory limit and for `buffers` outside it, or returns null. */
-export function memoryShortage(view: ClusterView, peer: MemberId, more: number, buffers = 0): string | null {
+export function memoryShortage(
+  view: ClusterView,
+  peer: MemberId,
+  engine: EngineKind,
+  more: number,
+  buffers = 0,
+): string | null {
   const free = liveReportOf(view, peer)?.facts.live.memory_free ?? 0;
-  const needed = more * MEMORY_FACTOR + buffers;
+  const needed = more * (ENGINES[engine].hasStorageFields ? 1 : MEMORY_FACTOR) + buffers;
   return free < needed
     ? `${Math.floor(free / MIB)} MiB free, ${Math.ceil(needed / MIB)} MiB needed`
     : whyOverbooked(view, peer, more + buffers);
@@ -106,7 +159,7 @@ export function bufferWarning(
 ): string | null {
   const { replicaBufferBytes } = ENGINE_LOGIC[engine];
   const buffers = replicaBufferBytes(to) - replicaBufferBytes(from);
-  const shortage = buffers > 0 ? memoryShortage(view, peer, to - from, buffers) : null;
+  const shortage = buffers > 0 ? memoryShortage(view, peer, engine, to - from, buffers) : null;
   if (shortage === null) return null;
   return warningLine(
     `${nameOf(view.registry, peer)} has memory for ${name}, but not for its replica buffer (${shortage}), so it can run out while a replica syncs under heavy writes; add memory, or lower the database's limit`,
@@ -120,12 +173,7 @@ function whyOverbooked(view: ClusterView, peer: MemberId, more: number): string 
     const node = nodeOf(registry, uuid);
     return node === undefined ? 0 : (memoryOf(node.cfg, engine) ?? 0);
   });
-  const pending = unfinishedTasks(registry, [JOIN_TASK]).map(({ params }) => {
-    const { memory, nodes } = params as JoinTaskParams;
-    return nodes.some((node) => node.peer === peer && nodeOf(registry, node.uuid) === undefined)
-      ? (memory ?? 0)
-      : 0;
-  });
+  const pending = pendingReplicasOn(registry, peer).map((set) => reservedMemoryOf(set) ?? 0);
   const reserved = [...limits, ...pending].reduce((sum, bytes) => sum + bytes, 0);
   const total = liveReportOf(view, peer)?.facts.static.memory_total ?? Infinity;
   return reserved > 0 && reserved + more > total

@@ -10,6 +10,7 @@ import { hostStep, joinStep, refused, type Plan } from "./provision-replica-set.
 import { byFewestPrimaries, hostsFor, memoryOf } from "./replica-placement.ts";
 import { portOfNode } from "#shared/registry/queries/database-claims.ts";
 import { engineOfOptions, type Database } from "#shared/registry/queries/databases.ts";
+import { splitStorage } from "#shared/model/storage-fields.ts";
 
 /** The replicas to create for a set that has none left. Only a replica's host records its engine. */
 export const NewReplicas = Type.Object({
@@ -35,7 +36,15 @@ export function restoreLostSteps(
   const other = engineOfOptions(former.cfg) ?? engine;
   if (other !== engine) return refused(what, `it is from ${engine}, but this database runs ${other}`);
   const { uuid: replicaset, name = former.name, promise: durability = "fast" as const, port = null } = set;
-  const spec = { replicaset, name, engine, promise: durability, port, memory: memoryOf(former.cfg, engine) };
+  const spec = {
+    replicaset,
+    name,
+    engine,
+    promise: durability,
+    port,
+    memory: memoryOf(former.cfg, engine),
+    ...splitStorage(engine, former.cfg).storage,
+  };
   let found = hostsFor(view, { ...spec, count: uuids.length });
   for (let count = uuids.length - 1; count > 0 && "reasons" in found; count -= 1)
     found = hostsFor(view, { ...spec, count });

@@ -11,7 +11,7 @@ import {
   type DecryptedNode,
   type RegisteredNode,
 } from "#shared/registry/records/database-node.ts";
-import { bufferWarning, memoryOf, memoryShortage } from "./replica-placement.ts";
+import { bufferWarning, memoryOf, memoryShortage, reservedMemoryOf } from "./replica-placement.ts";
 import { portFor, SET_PORTS, usedPorts } from "./port-allocation.ts";
 import {
   placedReplicasOf,
@@ -45,6 +45,7 @@ import type { Database } from "#shared/registry/queries/databases.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { withOptions } from "#shared/registry/reducers/database-patch.ts";
 import { optionsOfStorage, storageFieldsIn, StorageFields } from "#shared/model/storage-fields.ts";
+import { checkStorageChange } from "./change-storage.ts";
 
 // Plans changes to an existing database, applied to all of its replicas at once.
 
@@ -65,6 +66,9 @@ export const SetChange = Type.Object({
   memory: Type.Optional(Type.Union([Type.Integer({ minimum: 1 }), Type.Null()])),
   disk: StorageFields.properties.disk,
   extensions: StorageFields.properties.extensions,
+  /** Records the collation that all replicas' hosts have. The plan passes it to the hosts as `collation`. */
+  accept_collation: Type.Optional(Type.Literal(true)),
+  collation: StorageFields.properties.collation,
   options: Type.Optional(EngineOptions),
   /** Rotates the database password. The task's host generates it, so it is never stored in a job. */
   new_password: Type.Optional(Type.Literal(true)),
@@ -155,16 +159,20 @@ export function changeSteps(view: ClusterView, database: Database, requested: Se
     whyNoSharding(registry, engine, requested) ??
     whyAllMustRespond(requested, engine, away);
   if (obstacle !== null) return refused(what, obstacle);
-  const warnings: string[] = [];
+  const peers = replicas.map(({ place }) => place.peer);
+  const storage = checkStorageChange(view, database, { engine, peers }, requested);
+  if ("obstacle" in storage) return refused(what, storage.obstacle);
+  const warnings = [...storage.log];
+  const to = requested.memory === null ? reservedMemoryOf({ engine, memory: null }) : requested.memory;
   for (const { cfg, hostname, place } of reachable) {
-    const [from, to] = [memoryOf(cfg, engine), requested.memory];
+    const from = memoryOf(cfg, engine);
     if (from === null || typeof to !== "number" || to <= from) continue;
-    const shortage = memoryShortage(view, place.peer, to - from);
+    const shortage = memoryShortage(view, place.peer, engine, to - from);
     if (shortage !== null) return refused(what, `${hostname} has too little free memory: ${shortage}`);
     const warning = bufferWarning(view, place.peer, { name, engine, from, to });
     if (warning !== null) warnings.push(warning);
   }
-  const change: SetChange = { ...requested, ...(port === null ? {} : { port }) };
+  const change: SetChange = { ...requested, ...storage.recorded, ...(port === null ? {} : { port }) };
   const { replicaset, memory, options, cutover } = change;
   const validated = {
     ...(memory !== undefined && { memory }),
@@ -173,7 +181,7 @@ export function changeSteps(view: ClusterView, database: Database, requested: Se
     ...(requested.promise === "safe" && !ENGINES[engine].hasQuorum && { promise: "safe" }),
     ...((change.tls ?? "off") !== "off" && { tls: change.tls }),
   };
-  const needsRestart = ENGINE_LOGIC[engine].restartOptionsIn(options).length > 0;
+  const needsRestart = ENGINE_LOGIC[engine].restartOptionsIn(optionsIn(change, engine)).length > 0;
   const restart = { what: "upgrade_database", replicaset, reconfigure: true };
   const placed = reachable.map(({ uuid, place }) => ({ uuid, peer: place.peer }));
   // A cut-over gives the replicas a primary, and `safe` mode may need new append-only files.

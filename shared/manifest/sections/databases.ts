@@ -92,7 +92,8 @@ function desiredOf({ state }: Draft, name: string, spec: DatabaseSpec, before: F
     ...spec,
     disk: spec.disk === undefined ? undefined : mibOf(spec.disk) * MIB,
   });
-  const refusal = refusedFieldOf(engine, storage, options);
+  const memory = spec.memory === undefined ? null : mibOf(spec.memory) * MIB;
+  const refusal = refusedFieldOf(engine, { ...storage, memory }, options);
   if (refusal !== null) throw invalid([...path, refusal.field], refusal.rule);
   requireRulesLevel(state, ENGINES[engine].sinceLevel, `the engine ${engine}`);
   if (spec.backup_interval_h !== undefined)
@@ -101,7 +102,7 @@ function desiredOf({ state }: Draft, name: string, spec: DatabaseSpec, before: F
     engine,
     replicas: spec.replicas ?? before?.replicas ?? Math.min(REPLICAS_DEFAULT, state.members.size),
     durability: spec.durability ?? before?.durability ?? ENGINES[engine].defaultDurability,
-    memory: spec.memory === undefined ? null : formatSize(mibOf(spec.memory)),
+    memory: sizeOf(memory),
     disk: sizeOf(storage.disk ?? null),
     extensions: storage.extensions ?? before?.extensions ?? [],
     version: spec.version ?? before?.version ?? null,

@@ -17,6 +17,8 @@ export interface Installation {
   readonly directory: string;
   readonly version: string;
   readonly major: number;
+  /** Changes when the program is replaced. */
+  readonly fingerprint: string;
 }
 
 /** The version of each program that was asked, until the file is replaced. */
@@ -58,5 +60,7 @@ async function inspect(link: string): Promise<Installation | null> {
     versions.set(program, { fingerprint, version: parseVersion(stdout) });
   }
   const version = versions.get(program)?.version ?? null;
-  return version === null ? null : { directory: dirname(program), version, major: majorOf(version) };
+  return version === null
+    ? null
+    : { directory: dirname(program), version, major: majorOf(version), fingerprint };
 }

@@ -20,6 +20,7 @@ import { LocalControl } from "./local-control.ts";
 import { loadClientLibrary } from "./session.ts";
 import { exportDump } from "./transfer/export-dump.ts";
 import { importDump } from "./transfer/import-dump.ts";
+import { describeInstallations } from "./describe-installations.ts";
 
 export const GUARD_COMMAND = [
   ...SMALL_NODE,
@@ -43,6 +44,11 @@ export const POSTGRES: EngineDriver = {
   },
   sqlDumps: { load: importDump, save: exportDump },
   imports: null,
+  installations: {
+    describe: describeInstallations,
+    versionOf: async (major) =>
+      (await findInstallations()).find((one) => one.major === major)?.version ?? null,
+  },
   load: loadClientLibrary,
   uuidOf: async () => null,
   host: hostPostgres,

@@ -1,5 +1,5 @@
 import type { EngineLogic } from "#shared/databases/engines/logic-interface.ts";
-import { SHARED_LIMITS } from "./options.ts";
+import { POSTGRES_OPTIONS } from "#shared/model/postgres-options.ts";
 import { splitWalPosition } from "./timelines.ts";
 import { POSTGRES_DUMPS } from "./transfer/sql-dumps.ts";
 
@@ -22,8 +22,11 @@ export const POSTGRES_LOGIC: EngineLogic = {
   // PostgreSQL serves its replicas from its files.
   replicaBufferBytes: () => 0,
   sqlDumps: POSTGRES_DUMPS,
+  // Only the server knows which parameters need a restart. The rolling restart skips the replicas that report none.
   restartOptionsIn: (options = {}) =>
-    SHARED_LIMITS.filter((name) => name in options).map((name) => ({ name, needsAllReplicas: false })),
+    Object.keys(options)
+      .filter((name) => name === POSTGRES_OPTIONS.memory || !name.startsWith("muster."))
+      .map((name) => ({ name, needsAllReplicas: false })),
 };
 
 /** NaN if the text has no version. */
