@@ -10,6 +10,7 @@ import { lazyValidator } from "#shared/lib/lazy-validator.ts";
 import { ENGINE_RESPONSE_BYTES_MAX } from "#shared/lib/limits.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import { GUARD_SOCKET, type GuardReply, type GuardRequest } from "./guard/messages.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 
 const Text = Type.String({ maxLength: 4096 });
 const Count = Type.Integer({ minimum: 0 });
@@ -39,6 +40,7 @@ const replyValidator = lazyValidator(
       failure: Nullable(Type.Object({ message: Type.String(), isFinal: Type.Boolean() })),
       hasRewoundWal: Type.Boolean(),
     }),
+    isOpen: Type.Optional(Type.Literal(true)),
     closed: Type.Optional(
       Type.Object({ systemId: Text, endLsn: Count, settings: Type.Record(Type.String(), Type.String()) }),
     ),
@@ -65,7 +67,10 @@ export async function callGuard(
   };
   const text = await raceTimeout(excludingCpuWait(clock), timeoutMs, exchange, () => "").catch(
     (error: unknown) => {
-      throw new EngineUnreachable(`PostgreSQL is not running: ${errorMessage(error)}`);
+      const isDown = ["ENOENT", "ECONNREFUSED"].includes(errorCode(error) ?? "");
+      throw new EngineUnreachable(
+        isDown ? "PostgreSQL is not running" : `PostgreSQL is unavailable: ${errorMessage(error)}`,
+      );
     },
   );
   if (text === "") throw new EngineUnreachable("PostgreSQL did not respond");

@@ -51,10 +51,12 @@ export class LocalControl implements PostgresControl {
   }
 
   async inspect(): Promise<ServerStatus | null> {
-    const status = await this.#inStatusSession(queryStatus);
-    if (status !== null) return status;
-    const { closed, state } = await this.guard({ type: "inspectClosed" });
-    return closed === undefined ? null : statusOfClosed(closed, state.version);
+    if (this.#session?.isOpen !== true) {
+      // The server would log each session that it refuses.
+      const { isOpen, closed, state } = await this.guard({ type: "inspectClosed" });
+      if (isOpen !== true) return closed === undefined ? null : statusOfClosed(closed, state.version);
+    }
+    return this.#inStatusSession(queryStatus);
   }
 
   async inspectPeer(address: string, desired: DesiredEngineState): Promise<PeerStatus> {

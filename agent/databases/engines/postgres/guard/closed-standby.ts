@@ -1,4 +1,5 @@
-import { readdir } from "node:fs/promises";
+import { readdir, readFile } from "node:fs/promises";
+import { join } from "node:path";
 
 import {
   formatLsn,
@@ -8,13 +9,19 @@ import {
 } from "#shared/databases/engines/postgres/timelines.ts";
 import { readSettings } from "./config-files.ts";
 import { installationOfData, readControlFile, readTimelines, WAL_DIRECTORY } from "./data-directory.ts";
-import type { ClosedStandby } from "./messages.ts";
+import { DATA_DIRECTORY, type ClosedStandby } from "./messages.ts";
 import { runProgram } from "./programs.ts";
 import { serverProcesses, stateOf } from "./server-processes.ts";
 
 // A standby accepts sessions only once it knows which transactions are running. If one had over 64 subtransactions at
 // the last checkpoint, only further WAL can show that. After a crash of the primary none follows, so the standby stays
 // closed until it is promoted, and the election must learn its position from its files.
+
+/** The postmaster keeps its state in the eighth line of its pid file. */
+export async function acceptsSessions(): Promise<boolean> {
+  const text = await readFile(join(DATA_DIRECTORY, "postmaster.pid"), "utf8").catch(() => "");
+  return text.split("\n")[7]?.trim() === "ready";
+}
 
 /** How far the WAL has been read for a run of the server, because reading all of it may outlast a request. */
 let known = { server: "", endLsn: 0 };

@@ -37,7 +37,7 @@ export type GuardRequest =
     }
   /** Starts the server as a standby, unless it runs. */
   | { readonly type: "start" }
-  /** For a server that accepts no sessions. */
+  /** Asks whether the server accepts sessions, and for its status if not. */
   | { readonly type: "inspectClosed" }
   /** Begins the task, unless one is under way. */
   | { readonly type: "begin"; readonly task: DataTask }
@@ -91,6 +91,7 @@ export interface ClosedStandby {
 
 export interface GuardReply {
   readonly state: GuardState;
+  readonly isOpen?: true;
   readonly closed?: ClosedStandby;
   /** The parameters and files that `configure` has changed. */
   readonly changed?: readonly string[];

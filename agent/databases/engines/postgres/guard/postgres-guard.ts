@@ -4,7 +4,7 @@ import { createServer, type Socket } from "node:net";
 import { createInterface } from "node:readline";
 
 import { errorMessage } from "#shared/lib/error-message.ts";
-import { inspectClosedStandby } from "./closed-standby.ts";
+import { acceptsSessions, inspectClosedStandby } from "./closed-standby.ts";
 import { protectConfigFiles, validateSettings, writeConfigFiles } from "./config-files.ts";
 import {
   bytesUnder,
@@ -164,6 +164,7 @@ async function execute(request: GuardRequest): Promise<Omit<GuardReply, "state">
       if (task === null && restarts === 0) await enqueue(() => server.startStandby());
       break;
     case "inspectClosed": {
+      if (await acceptsSessions()) return { isOpen: true };
       const closed = await inspectClosed();
       return closed === null ? {} : { closed };
     }
