@@ -8,6 +8,8 @@
 # - hosts.sh enter DIR HOST …: run a command on a host
 # - hosts.sh forward DIR HOST PORT TO: pass connections from a host's loopback port to the same one of the host TO
 # - hosts.sh reboot DIR HOST [slow]: reboot a host, returning once it is down. A slow host runs a quarter of the time
+# - hosts.sh power_off DIR HOST…: cut the power of hosts, until DIR/HOST.off is removed. A data disk loses what was not
+#   synced. A host has one, as /var/lib/muster, if `hold` finds the file system image DIR/HOST.disk
 # - hosts.sh destroy DIR HOST: kill a host and delete its disk
 # - hosts.sh clear DIR: clean up after the `hold` process has exited
 #
@@ -69,6 +71,14 @@ plug() {
 	until ip link set "public-$1" master public up 2>/dev/null; do sleep 0.1; done
 }
 
+# Mounts a host's data disk through a new loop device. Other hosts' namespaces may still hold the one that lost power.
+mount_disk() {
+	local device
+	device=$(losetup --find --show "$dir/$1.disk")
+	mount -o X-mount.mkdir "$device" "$dir/disks/$1/var/lib/muster"
+	losetup --detach "$device" # This takes effect with the last unmount.
+}
+
 # Arguments: name, address on the first interface, that interface's bridge, optional address on a second, public interface.
 boot() {
 	local name=$1 address=$2 bridge=$3 public=${4:-} root=$dir/disks/$1 layer=$dir/layers/$1 code=133
@@ -78,6 +88,7 @@ boot() {
 	network host0 "$address" >"$layer/new/etc/systemd/network/10-lan.network"
 	[ -z "$public" ] || network public0 "$public" >"$layer/new/etc/systemd/network/10-public.network"
 	mount -t overlay "$name" -o "lowerdir=$dir/tree,upperdir=$layer/new,workdir=$layer/work" "$root"
+	[ ! -e "$dir/$name.disk" ] || mount_disk "$name"
 	mkdir "$groups/$name"
 	echo "$BASHPID" >"$groups/$name/cgroup.procs"
 	while [ "$code" -eq 133 ]; do # systemd-nspawn exits with 133 on reboot.
@@ -87,6 +98,11 @@ boot() {
 			--register=no --keep-unit --system-call-filter=bpf --resolv-conf=off --timezone=off --link-journal=no \
 			--network-bridge="$bridge" ${public:+"--network-veth-extra=public-$name:public0"} \
 			</dev/null >>"$dir/$name.console" 2>&1 || code=$?
+		if rm "$dir/$name.cut" 2>/dev/null; then
+			while [ -e "$dir/$name.off" ]; do sleep 0.1; done
+			[ ! -e "$dir/$name.disk" ] || { umount "$root/var/lib/muster" && mount_disk "$name"; }
+			code=133
+		fi
 	done
 }
 
@@ -154,6 +170,22 @@ reboot() {
 	kill -INT "$pid" # systemd treats SIGINT as Ctrl-Alt-Del.
 	[ "${2:-}" != slow ] || starve "$1" "$pid"
 	timeout 120 tail --sleep-interval=0.1 --pid="$pid" --follow /dev/null
+}
+
+power_off() {
+	local name pid pids=()
+	for name in "$@"; do pids+=("$(first "$name")") && touch "$dir/$name.cut" "$dir/$name.off"; done
+	# Frozen processes cannot react to their disk's failure.
+	for name in "$@"; do echo 1 >"$(cat "$dir/groups")/$name/payload/cgroup.freeze"; done
+	for pid in "${pids[@]}"; do
+		[ -e "$dir/$1.disk" ] || break
+		# EXT4_IOC_SHUTDOWN with EXT4_GOING_FLAGS_NOLOGFLUSH discards what has not been written to the device.
+		perl -e 'open(my $disk, "<", shift) or die $!; ioctl($disk, 0x8004587d, my $how = pack("L", 2)) or die $!' \
+			"/proc/$pid/root/var/lib/muster"
+	done
+	kill -KILL "${pids[@]}"
+	for name in "$@"; do echo 0 2>/dev/null >"$(cat "$dir/groups")/$name/payload/cgroup.freeze" || true; done
+	for pid in "${pids[@]}"; do timeout 120 tail --sleep-interval=0.1 --pid="$pid" --follow /dev/null; done
 }
 
 destroy() {

@@ -51,16 +51,23 @@ export class SystemdHosts implements AsyncDisposable {
    * @param release A Debian codename. The default is `MUSTER_TEST_DEBIAN`, or this machine's release.
    * @param options.hasPublicNetwork Whether the hosts are also on a second network, `h1` at 203.0.113.1 and so on. The
    *   additional host `outside` is only on that network.
+   * @param options.dataDiskGib The size of a disk for each host's data directory. See `cutPower`.
    */
   static async boot(
     count: number,
     release?: string,
-    { hasPublicNetwork = false }: { readonly hasPublicNetwork?: boolean } = {},
+    {
+      hasPublicNetwork = false,
+      dataDiskGib = 0,
+    }: { readonly hasPublicNetwork?: boolean; readonly dataDiskGib?: number } = {},
   ): Promise<SystemdHosts> {
     const tree = await baseSystem(release);
     const dir = await mkdtemp("/var/tmp/muster-hosts-");
     await symlink(tree, join(dir, "tree"));
     writeFileSync(join(dir, "cgroup"), readFileSync("/proc/self/cgroup"));
+    if (dataDiskGib > 0)
+      for (let n = 1; n <= count; n += 1)
+        await promisify(execFile)("mkfs.ext4", ["-q", join(dir, `h${n}.disk`), `${dataDiskGib}G`]);
     const unshareFlags = ["--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
     const hold = [SCRIPT, "hold", dir, String(count), hasPublicNetwork ? "public" : ""];
     const holder = spawn("unshare", [...unshareFlags, ...hold], {
@@ -105,6 +112,17 @@ export class SystemdHosts implements AsyncDisposable {
   async reboot(host: string, { isSlow = false }: { readonly isSlow?: boolean } = {}): Promise<void> {
     await promisify(execFile)(SCRIPT, ["reboot", this.#dir, host, isSlow ? "slow" : ""]);
     await this.untilUp(host);
+  }
+
+  /** Cuts the power of hosts at once, and boots them again after `whileOff`. Only data disks lose unsynced writes. */
+  async cutPower(names: readonly string[], whileOff = async (): Promise<void> => {}): Promise<void> {
+    await promisify(execFile)(SCRIPT, ["power_off", this.#dir, ...names]);
+    try {
+      await whileOff();
+    } finally {
+      for (const name of names) await rm(join(this.#dir, `${name}.off`));
+    }
+    for (const name of names) await this.untilUp(name);
   }
 
   /** Cuts a host's power and deletes its disk. */
