@@ -7,6 +7,7 @@ import { Agent } from "./agent.ts";
 import { Cluster } from "./cluster.ts";
 import { CONTROL_PLANE_FAULTS, FAULTS, PORT_FAULTS, type Fault } from "./faults.ts";
 import { PORT, TICK_MS, World, type Machine } from "./models/machine.ts";
+import { POSTGRES_MODEL } from "./models/postgres.ts";
 import { REDIS_MODEL } from "./models/redis.ts";
 import { TARANTOOL_MODEL } from "./models/tarantool.ts";
 import { Oracle } from "./oracle.ts";
@@ -23,6 +24,9 @@ const STATUS_EVERY_MS = 20_000;
 const STEADY_MS = 2000;
 /** Seeds from here on also use `CONTROL_PLANE_FAULTS`. */
 export const CONTROL_PLANE_SEEDS_FROM = 1_000_000;
+/** Seeds from here on run PostgreSQL. `CONTROL_PLANE_SEEDS_FROM` counts from here for them. */
+export const POSTGRES_SEEDS_FROM = 2_000_000;
+const MODELS = { redis: REDIS_MODEL, tarantool: TARANTOOL_MODEL, postgres: POSTGRES_MODEL };
 
 interface Options {
   readonly level?: number;
@@ -52,11 +56,12 @@ export class FailoverSimulation implements Disposable {
   #faultsEndMs = 0;
 
   constructor(seed: number, { level = 6, size }: Options = {}) {
-    this.#failsControlPlane = seed >= CONTROL_PLANE_SEEDS_FROM;
+    this.#failsControlPlane = seed % POSTGRES_SEEDS_FROM >= CONTROL_PLANE_SEEDS_FROM;
     this.#blocksPorts = seed % 7 === 4;
-    this.engine = seed % 2 === 0 ? "redis" : "tarantool";
+    const olderEngine = seed % 2 === 0 ? "redis" : "tarantool";
+    this.engine = seed >= POSTGRES_SEEDS_FROM ? "postgres" : olderEngine;
     this.durability = seed % 4 < 2 ? "fast" : "safe";
-    const world = new World(seed, this.engine === "redis" ? REDIS_MODEL : TARANTOOL_MODEL);
+    const world = new World(seed, MODELS[this.engine]);
     const [hosts, replicas] =
       size ??
       world.prng.pick([

@@ -108,7 +108,7 @@ export class Promotion {
       timeoutMs,
       async () => {
         this.#opening ??= this.#open()
-          .catch(() => {})
+          .catch(() => this.#replica.clock.sleep(POLL_MS))
           .finally(() => (this.#opening = null));
         await Promise.race([this.#opening, this.#replica.clock.sleep(POLL_MS)]);
         return this.#replica.isOpen || null;

@@ -1,6 +1,7 @@
 import { engineSuite, type EngineHarness, type TestInstance } from "#test/support/suites/database-engines.ts";
 import type { EngineModel } from "./engine-model.ts";
 import { AgentProcess, TICK_MS, World, type Machine } from "./machine.ts";
+import { POSTGRES_MODEL } from "./postgres.ts";
 import { REDIS_MODEL } from "./redis.ts";
 import { TARANTOOL_MODEL } from "./tarantool.ts";
 
@@ -18,6 +19,12 @@ engineSuite("the Tarantool model", async () => ({
   ...harnessOf(TARANTOOL_MODEL),
   changeable: { name: "readahead", value: 32_640 },
   refused: { name: "checkpoint_count", value: 0 },
+}));
+
+engineSuite("the PostgreSQL model", async () => ({
+  ...harnessOf(POSTGRES_MODEL),
+  changeable: { name: "statement_timeout", value: 7 },
+  refused: { name: "statement_timeout", value: "plenty" },
 }));
 
 function harnessOf(model: EngineModel): Omit<EngineHarness, "changeable" | "refused"> {
