@@ -63,6 +63,8 @@ export interface DesiredEngineState {
     readonly inSync?: readonly string[];
     /** The primary's term, and a position that it has published in it. Absent while the role is vacant. */
     readonly epoch?: { readonly term: number; readonly at?: string };
+    /** See `Primary.timeline`. */
+    readonly timeline?: number;
     /** If set, writes are acknowledged only once enough replicas have them. */
     readonly promise?: "safe";
     /** The write quorum, while new replicas keep it below a majority. */

@@ -92,6 +92,7 @@ export function assignmentOf(
           ...(known?.node === uuidOfPrimary && {
             epoch: { term: known.term, ...(known.began && { at: known.began.at }) },
           }),
+          ...(known?.timeline !== undefined && { timeline: known.timeline }),
           ...(known?.node === uuid && inSync !== undefined && { inSync }),
           ...(set.promise === undefined ? {} : { promise: set.promise }),
           ...(hasQuorum && quorum < majorityOf(peers.length) && { quorum }),

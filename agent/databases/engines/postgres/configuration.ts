@@ -10,18 +10,27 @@ import {
   connectionStringOf,
   passwordFileOf,
   settingsOf,
+  standbyNameOf,
 } from "#shared/databases/engines/postgres/server-settings.ts";
 import { ENGINE_CALL_MS, ENGINE_RESPONSE_MS_MAX } from "#shared/lib/limits.ts";
 import { postgresOptionsOf } from "#shared/model/postgres-options.ts";
-import { ACCESS_FILE, PASSWORD_FILE } from "./guard/messages.ts";
+import { ACCESS_FILE, PASSWORD_FILE, type GuardState } from "./guard/messages.ts";
 import type { Replica } from "./replica.ts";
 import type { Snapshot } from "./status-report.ts";
 import { accessRulesOf } from "#shared/databases/engines/postgres/access.ts";
 
+interface Applied {
+  readonly desired: DesiredEngineState;
+  readonly upstream: Peer | null;
+  /** The replica's own timeline. */
+  readonly timeline: number;
+  readonly settings: Settings;
+}
+
 /** A replica's configuration files, and a primary's logins and database. */
 export class Configuration {
   /** What the server's configuration files were last written for. */
-  applied: { readonly desired: DesiredEngineState; readonly settings: Settings } | null = null;
+  applied: Applied | null = null;
   /** Why a promotion could not apply the logins and the database. */
   warning: string | null = null;
   readonly #replica: Replica;
@@ -47,9 +56,12 @@ export class Configuration {
 
   /** Returns the names of the parameters and files that have changed. */
   async write(desired: DesiredEngineState, upstream: Peer | null): Promise<readonly string[]> {
+    const timeline = (await this.#replica.state()).wal?.history.timeline ?? 0;
+    const name = standbyNameOf(desired.replicaSet, this.#replica.uuid, timeline);
     const settings = settingsOf(desired, {
+      timeline,
       listen: splitAddress(this.#replica.listen),
-      upstream: upstream && this.connectionStringTo(upstream, desired, "server"),
+      upstream: upstream && connectionStringOf(splitAddress(upstream.address), desired, { uuid: name, kind: "server" }),
       options: await this.checkedOptions(desired.cfg),
     });
     const files = {
@@ -61,16 +73,26 @@ export class Configuration {
       { type: "configure", settings, files },
       ENGINE_CALL_MS,
     );
-    this.applied = { desired, settings };
+    this.applied = { desired, upstream, timeline, settings };
     return changed;
   }
 
-  connectionStringTo(
-    { address }: Peer,
-    desired: DesiredEngineState,
-    kind: "server" | "program" = "program",
-  ): string {
-    return connectionStringOf(splitAddress(address), desired, { uuid: this.#replica.uuid, kind });
+  /** Whether a standby has reached another timeline than its name states. See `standbyNameOf`. */
+  isNameOutdated({ wal, primary }: GuardState): boolean {
+    const { applied } = this;
+    const hasName = applied?.upstream && applied.desired.replicaSet?.timeline !== undefined;
+    return hasName === true && primary === null && wal !== null && wal.history.timeline !== applied?.timeline;
+  }
+
+  async updateName(): Promise<void> {
+    const state = await this.#replica.state();
+    if (this.applied !== null && this.isNameOutdated(state))
+      await this.write(this.applied.desired, this.applied.upstream);
+  }
+
+  /** For `pg_basebackup` and `pg_rewind`. */
+  connectionStringTo({ address }: Peer, desired: DesiredEngineState): string {
+    return connectionStringOf(splitAddress(address), desired, { uuid: this.#replica.uuid, kind: "program" });
   }
 
   async applyToPrimary(desired: DesiredEngineState, { server }: Snapshot): Promise<readonly string[]> {

@@ -83,13 +83,14 @@ export class DataSetup {
   async start(): Promise<Snapshot> {
     const state = await this.#replica.state();
     if (state.task === null) this.#throwTaskFailure(state);
-    if (state.hasRewoundWal) await this.#replica.control.retainRewoundWal();
     if (state.server === null) await this.#replica.guard({ type: "start" }, ENGINE_CALL_MS);
     const snapshot = await this.#replica.poll(this.#waitMs, async () => {
       const now = await this.#replica.look();
       return now.server === null ? null : now;
     });
     if (snapshot === null) throw new StillLoading();
+    // Until then, the rewound WAL marks the data as possibly inconsistent.
+    if (snapshot.guard.hasRewoundWal) await this.#replica.control.retainRewoundWal();
     return snapshot;
   }
 }

@@ -42,6 +42,7 @@ export class PostgresEngine implements Engine {
   readonly #promotion: Promotion;
   #queue: Promise<unknown> = Promise.resolve();
   #isSilent = false;
+  #isRenaming = false;
   #rate = { atMs: -Infinity, transactions: 0, perSecond: 0 };
 
   constructor(deps: Deps, { waitMs = ENGINE_RESPONSE_MS_MAX, ...options }: Options) {
@@ -62,6 +63,7 @@ export class PostgresEngine implements Engine {
     });
     this.#isSilent = false;
     this.#following.watch(snapshot);
+    this.#keepNameCurrent(snapshot);
     return reportOf(snapshot, {
       uuid: this.#replica.uuid,
       desired: this.#configuration.applied?.desired ?? null,
@@ -130,6 +132,7 @@ export class PostgresEngine implements Engine {
   async resetDataState(): Promise<void> {
     this.#following.obstacle = null;
     this.#data.forgetTask();
+    await this.#replica.control.retainRewoundWal();
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -149,10 +152,9 @@ export class PostgresEngine implements Engine {
     const upstream = primary ?? (await this.#following.sourceToCatchUpFrom(desired, snapshot));
     const changed = [...(await this.#writeConfiguration(desired, upstream))];
     if (!snapshot.guard.hasData || snapshot.guard.task !== null) await this.#data.create(desired, primary);
-    snapshot = await this.#data.start();
+    snapshot = await (primary === null ? this.#data.start() : this.#following.start(desired, primary));
     await this.#replica.control.endForbiddenSessions(desired);
-    if (primary !== null && (await this.#following.rejoin(desired, primary, snapshot)))
-      changed.push("rewind");
+    if (primary !== null && (await this.#following.rejoin(desired, primary))) changed.push("rewind");
     if (set === null && snapshot.guard.primary === null) {
       await this.#promotion.promote({ after: null, timeoutMs: ENGINE_CALL_MS });
     } else if (snapshot.server?.isInRecovery === false && snapshot.guard.primary?.hasLapsed === false)
@@ -164,6 +166,15 @@ export class PostgresEngine implements Engine {
     const changed = await this.#configuration.write(desired, upstream);
     if (changed.includes("primary_conninfo")) this.#following.obstacle = null;
     return changed;
+  }
+
+  /** A standby that lags reaches its primary's timeline only after `configure` has returned. */
+  #keepNameCurrent({ guard }: Snapshot): void {
+    if (this.#isRenaming || !this.#configuration.isNameOutdated(guard)) return;
+    this.#isRenaming = true;
+    void this.#enqueue(() => this.#configuration.updateName())
+      .catch(() => {})
+      .finally(() => (this.#isRenaming = false));
   }
 
   #rateOf({ server }: Snapshot): number {

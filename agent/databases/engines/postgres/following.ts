@@ -1,7 +1,12 @@
-import { Diverged, type DesiredEngineState, type Peer } from "#agent/databases/engines/engine-interface.ts";
+import {
+  Diverged,
+  StillLoading,
+  type DesiredEngineState,
+  type Peer,
+} from "#agent/databases/engines/engine-interface.ts";
 import { majorOf } from "#shared/databases/engines/postgres/logic.ts";
-import { rejoinOf, type Rejoin } from "#shared/databases/engines/postgres/rejoin.ts";
-import { splitWalPosition, type History } from "#shared/databases/engines/postgres/timelines.ts";
+import { rejoinOf, type Rejoin, type WalExtent } from "#shared/databases/engines/postgres/rejoin.ts";
+import { splitWalPosition } from "#shared/databases/engines/postgres/timelines.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { TIMELINE_COMPARATOR } from "#shared/model/replication-positions.ts";
 import type { Configuration } from "./configuration.ts";
@@ -11,6 +16,8 @@ import { isStreamingFrom, positionOf, type Snapshot } from "./status-report.ts";
 
 /** How often a standby that does not stream asks its primary why. */
 const DIAGNOSE_EVERY_MS = 1000;
+/** How long `rejoin` waits for a standby to reach its primary's timeline. */
+const SWITCH_MS_MAX = 500;
 
 interface Deps {
   readonly replica: Replica;
@@ -20,7 +27,7 @@ interface Deps {
 
 type Diagnosis =
   | Exclude<Rejoin, { type: "rewind" }>
-  | { readonly type: "rewind"; readonly forkLsn: number; readonly history: History };
+  | { readonly type: "rewind"; readonly forkLsn: number; readonly source: WalExtent };
 
 /** Gets a standby to stream from another server. */
 export class Following {
@@ -30,6 +37,8 @@ export class Following {
   readonly #configuration: Configuration;
   readonly #data: DataSetup;
   #diagnoseAtMs = 0;
+  /** The primary's WAL at this driver's last rewind. */
+  #rewoundTo: WalExtent | null = null;
 
   constructor({ replica, configuration, data }: Deps) {
     this.#replica = replica;
@@ -52,22 +61,51 @@ export class Following {
     return peers.find((_, at) => statuses[at]?.endLsn === splitWalPosition(set.from ?? "").lsn) ?? null;
   }
 
+  /** Starts the standby. Rewound data needs more WAL to become consistent; throws `Diverged` if that may be gone. */
+  async start(desired: DesiredEngineState, primary: Peer): Promise<Snapshot> {
+    try {
+      return await this.#data.start();
+    } catch (error) {
+      if (!(error instanceof StillLoading) || !(await this.#replica.state()).hasRewoundWal) throw error;
+      const peer = await this.#replica.control.inspectPeer(primary.address, desired);
+      const needed = this.#rewoundTo;
+      if (
+        peer.isInRecovery ||
+        (needed?.history.timeline === peer.history.timeline && needed.endLsn >= peer.oldestLsn)
+      )
+        throw error;
+      throw new Diverged("the replica's rewind was interrupted");
+    }
+  }
+
   /** Rewinds a standby that cannot stream from its primary otherwise. Returns whether it did. Throws `Diverged`. */
-  async rejoin(desired: DesiredEngineState, primary: Peer, snapshot: Snapshot): Promise<boolean> {
-    const diagnosis = await this.#diagnose(desired, primary, snapshot);
+  async rejoin(desired: DesiredEngineState, primary: Peer): Promise<boolean> {
+    await this.#awaitTimeline(desired);
+    const diagnosis = await this.#diagnose(desired, primary, await this.#replica.look());
     if (diagnosis.type === "follow") return false;
     if (diagnosis.type === "resync") throw new Diverged(diagnosis.reason);
-    const { history, forkLsn } = diagnosis;
-    this.obstacle = null;
+    const { source, forkLsn } = diagnosis;
+    [this.obstacle, this.#rewoundTo] = [null, source];
     await this.#replica.control.checkpointPeer(primary.address, desired);
     await this.#data.runTask({
       type: "rewind",
       source: this.#configuration.connectionStringTo(primary, desired),
-      history,
+      history: source.history,
       forkLsn,
     });
+    await this.#configuration.updateName();
     await this.#data.start();
     return true;
+  }
+
+  /** Gives the standby a moment to reach its primary's timeline, since only then does it confirm writes. */
+  async #awaitTimeline({ replicaSet: set }: DesiredEngineState): Promise<void> {
+    if (set?.epoch === undefined) return;
+    await this.#replica.poll(SWITCH_MS_MAX, async () => {
+      const { wal } = await this.#replica.state();
+      return (wal?.history.timeline ?? 0) >= (set.timeline ?? 0) || null;
+    });
+    await this.#configuration.updateName();
   }
 
   /** Finds out why a standby does not stream, and notes that for the reports. */
@@ -89,7 +127,7 @@ export class Following {
     const rejoin = rejoinOf({ ...wal, ...server }, peer);
     if (rejoin.type === "follow") return note(null);
     if (rejoin.type === "resync") return note(rejoin.reason, rejoin);
-    return note("the replica has WAL that the primary lacks", { ...rejoin, history: peer.history });
+    return note("the replica has WAL that the primary lacks", { ...rejoin, source: peer });
   }
 
   /** A standby can get stuck at any time. Its report then says `diverged`, upon which it is configured again. */

@@ -130,5 +130,7 @@ export class Promotion {
         this.#configuration.warning = errorMessage(error);
       });
     [this.#replica.isOpen, this.isUnderWay] = [true, false];
+    // `pg_rewind` before version 16 can rewind only a timeline that has a checkpoint.
+    void this.#replica.control.checkpoint().catch(() => {});
   }
 }

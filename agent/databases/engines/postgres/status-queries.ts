@@ -36,7 +36,8 @@ const STATUS = `
         'port', sender_port, 'timeline', received_tli, 'lagS',
         CASE WHEN waits THEN 0 ELSE greatest(0, extract(epoch FROM now() - pg_last_xact_replay_timestamp())) END)
       FROM pg_stat_wal_receiver WHERE status = 'streaming' AND sender_host IS NOT NULL) AS upstream,
-    (SELECT coalesce(json_agg(json_build_object('uuid', application_name, 'confirms', sync_state = 'quorum',
+    (SELECT coalesce(json_agg(json_build_object('uuid', split_part(application_name, ':', 1),
+        'confirms', sync_state = 'quorum',
         'lagS', coalesce(extract(epoch FROM replay_lag), 0))), '[]')
       FROM pg_stat_replication WHERE state = 'streaming' AND flush_lsn IS NOT NULL) AS standbys,
     (SELECT json_object_agg(name, current_setting(name)) FROM unnest($1::text[]) name) AS settings,

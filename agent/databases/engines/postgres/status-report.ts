@@ -33,9 +33,14 @@ interface Context {
 }
 
 /** Null while it is unknown. What `initdb` has created counts as no data, because no client has written to it. */
-export function positionOf({ guard: { hasData, wal, task }, server }: Snapshot): Position | null {
+export function positionOf({
+  guard: { hasData, hasRewoundWal, wal, task },
+  server,
+}: Snapshot): Position | null {
   if (task?.type === "rewind") return null;
   if (!hasData || task !== null || wal?.history.timeline === INITIAL_TIMELINE) return NO_DATA;
+  // Rewound data may never become consistent without its primary, so no election may wait for it.
+  if (hasRewoundWal && server === null) return NO_DATA;
   return wal === null || server === null ? null : positionIn(wal.history, server.endLsn);
 }
 

@@ -28,9 +28,14 @@ interface Replica {
   readonly upstream: string | null;
   /** The operator's parameters. See `checkOptions`. */
   readonly options: Settings;
+  /** The newest timeline that the replica has WAL of. */
+  readonly timeline: number;
 }
 
-export function settingsOf(desired: DesiredEngineState, { listen, upstream, options }: Replica): Settings {
+export function settingsOf(
+  desired: DesiredEngineState,
+  { listen, upstream, options, timeline }: Replica,
+): Settings {
   const identity = `${CONFIG_FROM.server}/${TLS_FILES.identity}`;
   return {
     ...sizedSettingsOf(desired.cfg),
@@ -58,7 +63,7 @@ export function settingsOf(desired: DesiredEngineState, { listen, upstream, opti
     max_wal_senders: "40",
     // A failover is faster than crash recovery.
     restart_after_crash: "off",
-    synchronous_standby_names: synchronousStandbysOf(desired.replicaSet),
+    synchronous_standby_names: synchronousStandbysOf(desired.replicaSet, timeline),
     primary_conninfo: upstream ?? "",
     ...(desired.replicaSet?.tls !== undefined && {
       ssl: "on",
@@ -91,10 +96,19 @@ export function confirmationsOf(set: DesiredEngineState["replicaSet"]): number {
 }
 
 /** Every replica has the list, so that it applies from the first commit after a promotion. */
-function synchronousStandbysOf(set: DesiredEngineState["replicaSet"]): string {
+function synchronousStandbysOf(set: DesiredEngineState["replicaSet"], own: number): string {
   const count = confirmationsOf(set);
   if (set === null || count === 0) return "";
-  return `ANY ${count} (${set.peers.map(({ uuid }) => `"${uuid}"`).join(", ")})`;
+  const timeline = Math.max(own, set.timeline ?? 0);
+  return `ANY ${count} (${set.peers.map(({ uuid }) => `"${standbyNameOf(set, uuid, timeline)}"`).join(", ")})`;
+}
+
+/**
+ * Returns a standby's `application_name`. One that has diverged reports its own, higher LSN as flushed, which the primary
+ * would take for a confirmation. So the name has the standby's timeline, and a primary counts only those on its own.
+ */
+export function standbyNameOf(set: DesiredEngineState["replicaSet"], uuid: string, timeline: number): string {
+  return set?.timeline === undefined ? uuid : `${uuid}:${timeline}`;
 }
 
 /** Returns the connection string with which a replica reaches another. The password is in `passwordFileOf`. */

@@ -93,6 +93,8 @@ function controlOf(agent: AgentProcess): PostgresControl {
     checkpointPeer: async (address) => (await connect(address)).checkpoint(),
     checkpoint: () => inSession((server) => server.checkpoint()),
     endSessions: () => inSession(() => {}),
+    endForbiddenSessions: async () => {},
+    tlsFiles: async () => ({}),
     applyCatalog: ({ user }) =>
       inSession(({ login, role, directory }) => {
         if (login?.name === user?.name && login?.password === user?.password) return [];

@@ -103,10 +103,11 @@ export async function prepareStandby(): Promise<void> {
   await chmod(DATA_DIRECTORY, 0o700);
   await writeFile(join(DATA_DIRECTORY, "standby.signal"), "", { mode: 0o600 });
   await rm(join(DATA_DIRECTORY, "promote"), { force: true });
-  // Recovery aims at the highest history file, which an interrupted promotion may have left a placeholder.
-  const { target } = await readTimelines();
+  // Recovery aims at the highest history file, and fails if that is a placeholder, or one that a diverged standby has
+  // fetched. A standby fetches those that it needs again.
+  const { timeline } = (await readTimelines()).history;
   for (const name of await readdir(WAL_DIRECTORY))
-    if ((parseHistoryFileName(name) ?? 0) > target) await rm(join(WAL_DIRECTORY, name));
+    if ((parseHistoryFileName(name) ?? 0) > timeline) await rm(join(WAL_DIRECTORY, name));
 }
 
 /** Returns the size of the files under a directory. They may vanish meanwhile. */
