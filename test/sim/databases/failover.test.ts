@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 
 import { selectSeeds } from "#test/sim/seeds.ts";
-import { FailoverSimulation } from "./simulation.ts";
+import { CONTROL_PLANE_SEEDS_FROM, FailoverSimulation, POSTGRES_SEEDS_FROM } from "./simulation.ts";
 
 // Goal: under any mix of faults a replica set keeps the promises in oracle.ts, resumes writes and converges.
 // Method: the agent's real database code, drivers and election run in virtual time, over the engines in models/.
@@ -27,12 +27,19 @@ const RARE_SEEDS = [
   16_577, // A restarted Tarantool has replicated since, while another with more data is still loading.
 ];
 
+const POSTGRES_SEEDS =
+  process.env["SIM_SEED"] === undefined
+    ? selectSeeds(500).flatMap((n) =>
+        [0, CONTROL_PLANE_SEEDS_FROM].map((from) => POSTGRES_SEEDS_FROM + from + n),
+      )
+    : [];
+
 async function simulate(seed: number) {
   using sim = new FailoverSimulation(seed);
   return { violations: await sim.run(), trace: sim.world.trace };
 }
 
-test.each([...new Set([...selectSeeds(1000), ...RARE_SEEDS])])(
+test.each([...new Set([...selectSeeds(1000), ...POSTGRES_SEEDS, ...RARE_SEEDS])])(
   "a replica set survives faults (SIM_SEED=%i)",
   async (seed) => {
     const { violations, trace } = await simulate(seed);
@@ -40,6 +47,6 @@ test.each([...new Set([...selectSeeds(1000), ...RARE_SEEDS])])(
   },
 );
 
-test.each([1, 2, 3, 4])("seed %i gives the same trace every time", async (seed) => {
+test.each([1, 2, 3, 4, POSTGRES_SEEDS_FROM + 2])("seed %i gives the same trace every time", async (seed) => {
   expect(await simulate(seed)).toEqual(await simulate(seed));
 });

@@ -61,7 +61,9 @@ export class Configuration {
     const settings = settingsOf(desired, {
       timeline,
       listen: splitAddress(this.#replica.listen),
-      upstream: upstream && connectionStringOf(splitAddress(upstream.address), desired, { uuid: name, kind: "server" }),
+      upstream:
+        upstream &&
+        connectionStringOf(splitAddress(upstream.address), desired, { uuid: name, kind: "server" }),
       options: await this.checkedOptions(desired.cfg),
     });
     const files = {

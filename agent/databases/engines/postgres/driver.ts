@@ -90,6 +90,7 @@ export class PostgresEngine implements Engine {
         if (error instanceof EngineUnreachable) return null;
         throw error;
       });
+      if (state?.primary) await this.#promotion.endFormerRole(desired);
       if (state?.hasData !== true || state.server !== null || state.task !== null || state.isRestarting)
         return;
       await this.#writeConfiguration(desired, null);
@@ -145,9 +146,8 @@ export class PostgresEngine implements Engine {
     const primary = set === null || set.master.uuid === this.#replica.uuid ? null : set.master;
     checkLogins(desired);
     await this.#configuration.checkedOptions(desired.cfg);
+    await this.#promotion.endFormerRole(desired);
     let snapshot = await this.#replica.look();
-    if (snapshot.guard.primary !== null && (primary !== null || set?.isOff === true))
-      await this.fenceWrites();
     outdated?.throwIfAborted();
     const upstream = primary ?? (await this.#following.sourceToCatchUpFrom(desired, snapshot));
     const changed = [...(await this.#writeConfiguration(desired, upstream))];

@@ -2,6 +2,7 @@ import {
   EngineUnreachable,
   NotCaughtUp,
   rethrowIfUnreachable,
+  type DesiredEngineState,
   type Engine,
   type Lease,
   type Position,
@@ -58,6 +59,14 @@ export class Promotion {
     if (state.primary?.term !== lease.term || state.primary.isEnding) return false;
     if (!this.#replica.isOpen) await this.#awaitOpen(OPEN_MS_MAX);
     return true;
+  }
+
+  /** Fences a server whose term as primary is over. Asks only the guard, as a lapsed server accepts no session. */
+  async endFormerRole({ replicaSet: set }: DesiredEngineState): Promise<void> {
+    const { primary } = await this.#replica.state();
+    if (primary === null || set === null) return;
+    const isOutdated = primary.hasLapsed && set.timeline !== undefined && primary.term !== set.epoch?.term;
+    if (isOutdated || set.isOff === true || set.master.uuid !== this.#replica.uuid) await this.fence();
   }
 
   /** Returns the final position. Only a clean shutdown has sent all WAL to the replicas. */

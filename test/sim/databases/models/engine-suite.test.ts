@@ -24,7 +24,7 @@ engineSuite("the Tarantool model", async () => ({
 engineSuite("the PostgreSQL model", async () => ({
   ...harnessOf(POSTGRES_MODEL),
   changeable: { name: "statement_timeout", value: 7 },
-  refused: { name: "statement_timeout", value: "plenty" },
+  refused: { name: "lock_timeout", value: "plenty" },
 }));
 
 function harnessOf(model: EngineModel): Omit<EngineHarness, "changeable" | "refused"> {

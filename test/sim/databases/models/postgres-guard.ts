@@ -16,7 +16,7 @@ import { DATA_PATH, REWOUND_WAL_PATH, runTask } from "./postgres-tasks.ts";
 
 const CONFIG_PATH = `${WORK_DIR}/config`;
 /** The parameters that the model lets operators set, with their defaults. Their values are numbers. */
-const DEFAULTS: Settings = { statement_timeout: "0" };
+const DEFAULTS: Settings = { statement_timeout: "0", lock_timeout: "0" };
 
 interface Promotion {
   readonly term: number | null;
@@ -235,7 +235,7 @@ export class PostgresGuard implements EngineProcess {
   async #stop(): Promise<void> {
     const { server } = this;
     this.#fence();
-    while (server?.isRunning === true) await this.clock.sleep(TICK_MS);
+    while (this.server?.isRunning === true) await this.clock.sleep(TICK_MS);
     if (server !== null)
       this.#stoppedCleanly = server.directory.wasShutDown && this.#primary?.hasLapsed !== true;
     [this.server, this.#primary] = [null, null];

@@ -80,7 +80,8 @@ export class PostgresServer {
 
   get acceptsSessions(): boolean {
     const { directory, machine } = this;
-    const isConsistent = directory.lsnAfter(this.#replayed) >= directory.minRecovery.lsn;
+    const isConsistent =
+      this.role === "primary" || directory.lsnAfter(this.#replayed) >= directory.minRecovery.lsn;
     return this.isRunning && !this.isStopping && machine.world.nowMs >= this.#opensMs && isConsistent;
   }
 
