@@ -7,7 +7,7 @@ import { endOf, type DataDirectory } from "./postgres-data.ts";
 import { seemsOpen, WalReceiver, type Stream } from "./postgres-replication.ts";
 
 export const MAJOR = 15;
-/** How many clients write at once. Each waits for its commit. */
+/** How many commits can wait for replicas, as each holds up its client. */
 const CLIENTS = 20;
 const CHECKPOINT_EVERY_MS = 10_000;
 
@@ -109,16 +109,14 @@ export class PostgresServer {
     const { primary_conninfo: conninfo = "", synchronous_standby_names: standbys = "" } = settings;
     if (conninfo !== this.settings["primary_conninfo"]) this.receiver.restart();
     this.settings = settings;
-    const part = (name: string): string => new RegExp(`${name}='(.*?)'`).exec(conninfo)?.[1] ?? "";
-    this.upstream =
-      conninfo === "" ? null : { address: `${part("host")}:${part("port")}`, name: part("application_name") };
+    this.upstream = conninfo === "" ? null : parseConnection(conninfo);
     const names = [...standbys.matchAll(/"(.+?)"/g)].map(([, name = ""]) => name);
     this.#quorum = { count: Number(/^ANY (\d+)/.exec(standbys)?.[1] ?? 0), names };
   }
 
   write(write: Write, acknowledge: () => void): boolean {
     const { directory, machine } = this;
-    if (!this.isWritable || this.#commits.length >= CLIENTS) return false;
+    if (!this.isWritable || (this.#quorum.count > 0 && this.#commits.length >= CLIENTS)) return false;
     // Most records fit into a segment that exists already.
     if (machine.disk.isFull && machine.world.prng.chance(0.1)) this.fatal = "PANIC: no space left on device";
     directory.log({ write });
@@ -280,4 +278,9 @@ export class PostgresServer {
 
 export function versionOn({ hasNewerEngine }: Machine): string {
   return `${MAJOR}.${hasNewerEngine ? 15 : 14}`;
+}
+
+export function parseConnection(text: string): { readonly address: string; readonly name: string } {
+  const part = (name: string): string => new RegExp(`\\b${name}='(.*?)'`).exec(text)?.[1] ?? "";
+  return { address: `${part("hostaddr") || part("host")}:${part("port")}`, name: part("application_name") };
 }

@@ -7,7 +7,7 @@ import {
 import { TICK_MS, WORK_DIR } from "./machine.ts";
 import { DataDirectory, endOf } from "./postgres-data.ts";
 import type { PostgresGuard } from "./postgres-guard.ts";
-import type { PostgresServer } from "./postgres-server.ts";
+import { parseConnection, type PostgresServer } from "./postgres-server.ts";
 
 // The programs that the guard runs on the data directory. It is absent while they do, so a crash leaves no data.
 
@@ -32,8 +32,7 @@ export async function runTask(guard: PostgresGuard, task: DataTask): Promise<Fai
     disk.files.set(DATA_PATH, directory);
     return null;
   }
-  const [, host, port] = /host='(.*?)' port='(.*?)'/.exec(task.source) ?? [];
-  const source = guard.reach(`${host}:${port}`);
+  const source = guard.reach(parseConnection(task.source).address);
   if (source === null) return failure("could not connect to server");
   return task.type === "rewind" ? rewind(guard, source, task) : clone(guard, source);
 }
