@@ -181,7 +181,7 @@ power_off() {
 		[ -e "$dir/$1.disk" ] || break
 		# EXT4_IOC_SHUTDOWN with EXT4_GOING_FLAGS_NOLOGFLUSH discards what has not been written to the device.
 		perl -e 'open(my $disk, "<", shift) or die $!; ioctl($disk, 0x8004587d, my $how = pack("L", 2)) or die $!' \
-			"/proc/$pid/root/var/lib/muster"
+			"/proc/$pid/root"/var/lib/muster
 	done
 	kill -KILL "${pids[@]}"
 	for name in "$@"; do echo 0 2>/dev/null >"$(cat "$dir/groups")/$name/payload/cgroup.freeze" || true; done
