@@ -12,7 +12,8 @@ type Rule = (name: string, value: string, majority: number) => boolean;
 
 const VOIDS_SAFE: Readonly<Record<EngineKind, Rule>> = {
   redis: (name, value) => Object.hasOwn(DURABLE_REDIS_OPTIONS, name) && value !== DURABLE_REDIS_OPTIONS[name],
-  postgres: (name, value) => name === "synchronous_commit" && !["on", "yes", "remote_apply"].includes(value),
+  postgres: (name, value) =>
+    name === "synchronous_commit" && !["on", "yes", "true", "1", "remote_apply"].includes(value),
   tarantool: (name, value, majority) => {
     // Setting Tarantool's `wal_mode` to `write` also turns off muster's own syncing of the journal.
     if (name === "wal_mode") return value !== "fsync";

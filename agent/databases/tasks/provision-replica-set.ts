@@ -27,6 +27,7 @@ import { databaseOf, nodeOf, type Database } from "#shared/registry/queries/data
 import type { SetSettings } from "#shared/registry/reducers/replica-set.ts";
 import { commitChange, type ClearPatch, type CommitDeps } from "./commit-change.ts";
 import { storageFieldsIn } from "#shared/model/storage-fields.ts";
+import { ENGINES } from "#shared/model/engine-kinds.ts";
 
 const POLL_MS = 100;
 
@@ -138,20 +139,24 @@ export class ReplicaSetCreator {
         .catch((error: unknown) => refuse(source, errorMessage(error))));
     // Of a backup's or a source's options, only those that every replica accepts are used. A later step reports the rest.
     const saved = new Map(Object.entries({ ...spec.saved_cfg, ...(settings && carriedOptions(settings)) }));
+    const fields = { replicaset, ...(memory !== null && { memory }), ...storageFieldsIn(spec) };
+    // Whether an option is valid may depend on the memory and the major version.
+    const context = ENGINES[engine].hasStorageFields ? cfgAfter({}, fields, engine) : {};
     for (const { uuid, peer } of saved.size + Object.keys(required).length === 0 ? [] : nodes) {
       // An engine cannot validate options while it starts.
       await this.#reportOf({ uuid, peer }, signal);
-      const [error] = await engines.validate(peer, [{ uuid, cfg: required }]);
+      const [error] = await engines.validate(peer, [{ uuid, cfg: { ...required, ...context } }]);
       if (error !== undefined)
         throw new AppError("cfg_error", { where: `the options of ${name}`, reason: error.reason });
       for (const [option, value] of saved) {
-        const errors = await engines.validate(peer, [{ uuid, cfg: { [option]: value } }]).catch(() => []);
+        const errors = await engines
+          .validate(peer, [{ uuid, cfg: { [option]: value, ...context } }])
+          .catch(() => []);
         if (errors.length > 0) saved.delete(option);
       }
     }
     const base = { ...Object.fromEntries(saved), ...spec.cfg };
-    const fields = { ...(memory !== null && { memory }), ...storageFieldsIn(spec) };
-    return cfgAfter(base, { replicaset, options, ...fields }, engine);
+    return cfgAfter(base, { ...fields, options }, engine);
   }
 
   /** Rejects with `change_refused` if the new replicas could not follow the source, or would get other data than the rest. */

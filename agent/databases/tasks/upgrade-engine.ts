@@ -4,7 +4,8 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { canRead } from "#shared/databases/data-formats.ts";
-import { PROMOTION_MS } from "#shared/databases/ha/timing.ts";
+import { hasCaughtUp } from "#shared/databases/ha/readiness.ts";
+import { PROMOTION_MS, RETRY_MS, STABLE_MS } from "#shared/databases/ha/timing.ts";
 import { readyMajorityOf } from "#shared/databases/ha/write-quorum.ts";
 import { ReplicaUpgradeParams } from "#shared/databases/plans/upgrade-engine.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -14,6 +15,7 @@ import { awaitOthers, readinessCheck, requireReady, type ReadinessParts } from "
 import type { Reinitializer } from "#agent/databases/data/replica-reinitializer.ts";
 import { awaitReport, switchOver } from "./switchover.ts";
 import { hostnameOfNode } from "#shared/registry/queries/databases.ts";
+import { ENGINES } from "#shared/model/engine-kinds.ts";
 
 interface Parts extends ReadinessParts {
   readonly registry: Pick<Registry, "state" | "submit" | "watch">;
@@ -66,6 +68,8 @@ async function upgradeReplica(
     new AppError("change_refused", { what: `upgrade the replica on ${host}`, reason });
   if (!reinitializer.isManaged)
     throw refused("muster does not manage this replica's process; restart it manually");
+  const inheritsLimits = ENGINES[parts.kind].hasStorageFields && before?.pendingOptions !== undefined;
+  if (inheritsLimits) await awaitPrimaryLimits(replicaset, task, parts);
   const obstacle = await awaitRedundancy(node, task, parts);
   if (warning !== undefined) appendLog(warning);
   else if (obstacle !== null) throw refused(obstacle);
@@ -75,7 +79,12 @@ async function upgradeReplica(
   }
   await reinitializer.restart();
   await requireReady(node, task, parts);
-  const running = (await report())?.version ?? version;
+  const after = await report();
+  const running = after?.version ?? version;
+  if (inheritsLimits && after?.pendingOptions !== undefined)
+    appendLog(
+      `The replica on ${host} still has the former ${after.pendingOptions.join(", ")}; \`muster databases upgrade\` restarts it again.`,
+    );
   if (version !== null && running !== version)
     throw refused(`the replica runs version ${running} after its restart instead of ${version}`);
   const former = before?.version ?? running;
@@ -85,6 +94,24 @@ async function upgradeReplica(
       : `The replica on ${host} now runs version ${running} (previously ${former}).`,
   );
   return { restarted: true, version: running };
+}
+
+/**
+ * A primary lowers its limits by restarting in place, and a replica starts with the old ones until it has replayed
+ * that. Waits for both, but not for long: a replica that cannot catch up may need the restart.
+ */
+async function awaitPrimaryLimits(replicaset: string, { signal }: HostTask, parts: Parts): Promise<void> {
+  const { registry, clock, kind, neighbours, report } = parts;
+  const deadlineMs = clock.monotonicMs() + STABLE_MS;
+  let target: EngineReport | null = null;
+  while (clock.monotonicMs() < deadlineMs) {
+    const writer = registry.state.masters.get(replicaset)?.node ?? null;
+    if (target?.takesWrites !== true) target = writer === null ? null : await neighbours.reportOf(writer);
+    const hasReceived = target?.takesWrites === true && hasCaughtUp(kind, await report(), target);
+    // A position counts what a replica has received, so it needs another moment to replay.
+    await clock.sleep(RETRY_MS, signal);
+    if (hasReceived) return;
+  }
 }
 
 /** Waits for the replicas that are syncing. Returns why a restart of this one would still stop writes, or null. */

@@ -18,6 +18,7 @@ import { ACCESS_FILE, PASSWORD_FILE, type GuardState } from "./guard/messages.ts
 import type { Replica } from "./replica.ts";
 import type { Snapshot } from "./status-report.ts";
 import { accessRulesOf } from "#shared/databases/engines/postgres/access.ts";
+import { INITIAL_TIMELINE } from "#shared/databases/engines/postgres/timelines.ts";
 
 interface Applied {
   readonly desired: DesiredEngineState;
@@ -26,6 +27,9 @@ interface Applied {
   readonly timeline: number;
   readonly settings: Settings;
 }
+
+/** A trial without data runs `initdb`. */
+const TRIAL_MS_MAX = 60_000;
 
 /** A replica's configuration files, and a primary's logins and database. */
 export class Configuration {
@@ -39,6 +43,22 @@ export class Configuration {
 
   constructor(replica: Replica) {
     this.#replica = replica;
+  }
+
+  /** Throws `CfgRefused` for options that a change must not store, such as those that the server would not start with. */
+  async validate(cfg: DesiredEngineState["cfg"]): Promise<void> {
+    const options = await this.checkedOptions(cfg);
+    if (Object.keys(options).length === 0) return;
+    const { major, memoryBytes } = postgresOptionsOf(cfg);
+    const settings = settingsOf(
+      { cfg, user: null, replUser: null, replicaSet: null },
+      { listen: splitAddress(this.#replica.listen), upstream: null, options, timeline: INITIAL_TIMELINE },
+    );
+    const { refused } = await this.#replica.guard(
+      { type: "tryStart", major, settings, memoryBytes },
+      TRIAL_MS_MAX,
+    );
+    if (refused !== undefined) throw new CfgRefused(refused.option, refused.reason);
   }
 
   /** Returns the operator's parameters. Throws `CfgRefused`. */

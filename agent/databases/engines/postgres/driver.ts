@@ -76,7 +76,7 @@ export class PostgresEngine implements Engine {
   }
 
   async validateOptions(cfg: DesiredEngineState["cfg"]): Promise<void> {
-    await this.#configuration.checkedOptions(cfg);
+    await this.#configuration.validate(cfg);
   }
 
   configure(desired: DesiredEngineState, outdated?: AbortSignal): Promise<readonly string[]> {

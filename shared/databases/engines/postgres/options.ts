@@ -32,8 +32,29 @@ const RESERVED: readonly (readonly [RegExp, string])[] = [
     /^(?:listen_addresses|port|hot_standby|cluster_name|synchronous_standby_names|restart_after_crash)$/,
     MANAGED,
   ],
-  [/^(?:logging_collector|log_destination|lc_messages|password_encryption|max_wal_senders)$/, MANAGED],
+  [
+    /^(?:logging_collector|log_destination|lc_messages|db_user_namespace|password_encryption|max_wal_senders)$/,
+    MANAGED,
+  ],
 ];
+
+/** The values that PostgreSQL accepts, but with which a replica would fail. `isSafe` gets the value in lower case. */
+const RESTRICTED: Readonly<
+  Record<string, { readonly isSafe: (value: string) => boolean; readonly reason: string }>
+> = {
+  huge_pages: {
+    isSafe: (value) => ["try", "off"].includes(value),
+    reason: "must be try or off, because a host without enough huge pages could not start the server",
+  },
+  superuser_reserved_connections: {
+    isSafe: (value) => Number(value) >= 5,
+    reason: "must be at least 5, because the agent needs these connections",
+  },
+  wal_receiver_status_interval: {
+    isSafe: (value) => Number.parseFloat(value) >= 1 && !/[mu]s/.test(value),
+    reason: "must be at least 1s, or replicas would not confirm commits",
+  },
+};
 
 export type CheckedOptions =
   | { readonly settings: Settings }
@@ -51,6 +72,8 @@ export function checkOptions(cfg: Cfg): CheckedOptions {
     if (reason !== undefined) return { option, reason };
     const text = textOf(value);
     if (text === null) return { option, reason: "must be a number, true, false or one line of text" };
+    const restriction = Object.hasOwn(RESTRICTED, name) ? RESTRICTED[name] : undefined;
+    if (restriction?.isSafe(text.toLowerCase()) === false) return { option, reason: restriction.reason };
     settings[name] = text;
   }
   return { settings };

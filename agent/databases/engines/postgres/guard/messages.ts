@@ -29,6 +29,13 @@ export type GuardRequest =
   | { readonly type: "state" }
   /** Has PostgreSQL check the parameters, without applying them. */
   | { readonly type: "validate"; readonly major: number | null; readonly settings: Settings }
+  /** Checks that a server would start with these settings, and within this much memory. */
+  | {
+      readonly type: "tryStart";
+      readonly major: number | null;
+      readonly settings: Settings;
+      readonly memoryBytes: number;
+    }
   /** Replaces the configuration files, and has a running server reload them. */
   | {
       readonly type: "configure";
@@ -95,7 +102,7 @@ export interface GuardReply {
   readonly closed?: ClosedStandby;
   /** The parameters and files that `configure` has changed. */
   readonly changed?: readonly string[];
-  /** A parameter that `validate` refuses. */
+  /** A parameter that `validate` or `tryStart` refuses. */
   readonly refused?: { readonly option: string; readonly reason: string };
   /** Why the request has failed. */
   readonly error?: string;

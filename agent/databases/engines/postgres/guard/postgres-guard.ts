@@ -28,6 +28,7 @@ import {
 } from "./messages.ts";
 import { startReaper } from "./server-processes.ts";
 import { Server } from "./server.ts";
+import { tryStart } from "./start-trial.ts";
 
 // The guard: the main process of a PostgreSQL replica's unit, running as the same user as the server. It starts the
 // server, works on its files, and enforces its lease even if every other process of muster's is gone. The agent's
@@ -153,6 +154,10 @@ async function execute(request: GuardRequest): Promise<Omit<GuardReply, "state">
       break;
     case "validate": {
       const refused = await validateSettings(request.major, request.settings);
+      return refused === undefined ? {} : { refused };
+    }
+    case "tryStart": {
+      const refused = await tryStart(request);
       return refused === undefined ? {} : { refused };
     }
     case "configure": {
