@@ -153,6 +153,7 @@ export const WALLS: Walls = {
     SUPERVISION,
     OUTBOUND,
     "#agent/databases/engines/engine-interface.ts",
+    "#agent/databases/engines/archive-interface.ts",
     "#agent/databases/engines/untrusted-paths.ts",
     "#agent/databases/engines/supported-engines.ts",
     BACKUP_STORE,

@@ -4,15 +4,14 @@ import { Value } from "typebox/value";
 
 import { BackupDirectory } from "#agent/lib/files/mount-checked-backup-directory.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import type { DatabaseBackupSetting } from "#agent/ports/database-backups.ts";
+import type { DatabaseBackupSetting, SetBackupStatus } from "#agent/ports/database-backups.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { DATABASE_BACKUPS, type MeshDatabaseBackups } from "./backups/peer-transfer.ts";
+import { FLUSH_MS_MAX, type MeshDatabaseBackups, type OfferedBatch } from "./backups/peer-transfer.ts";
 import { ReplicaSetBackups } from "./backups/replica-set-backups.ts";
-import type { BackupStore } from "#agent/lib/backup-store/store-interface.ts";
 import type { Database } from "./local-database-runtime.ts";
 import type { PeerDatabases } from "#agent/databases/ha/peer-status.ts";
 import type { Secrets } from "#agent/ports/database-logins.ts";
@@ -20,10 +19,11 @@ import type { ImageFiles } from "#agent/ports/images.ts";
 import type { RestoreSources } from "#agent/databases/tasks/restore-backup.ts";
 import { ExportParams } from "#shared/databases/plans/backup-restore-reinitialize.ts";
 import { DumpTransfer } from "./backups/dump-transfer.ts";
-import { openStore } from "#agent/lib/backup-store/open-store.ts";
-import type { DatabaseBackup } from "#shared/model/database-backups.ts";
+import { HostArchives } from "./backups/host-archives.ts";
+import { openDatabaseStore, type DatabaseStore as Store } from "./backups/log-store.ts";
 import { refusingOnError } from "#agent/lib/task-errors.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
+import { adoptBatch } from "./backups/remote-log.ts";
 
 const LIST_MS_MAX = 4000;
 
@@ -39,7 +39,6 @@ interface Deps {
   readonly neighbours: Pick<PeerDatabases, "statusOf">;
 }
 
-type Store = BackupStore<DatabaseBackup>;
 type Setting = DatabaseBackupSetting & { readonly dataDir: string };
 
 /** Schedules this host's database backups and gives access to the backup store. */
@@ -48,6 +47,7 @@ export class BackupManager implements Disposable {
   /** The database backup settings. Null if backups are disabled. */
   #setting: Setting | null;
   #scheduler: ReplicaSetBackups | null = null;
+  #archives: HostArchives | null = null;
   #store: Promise<Store> | null = null;
   readonly dumps: DumpTransfer;
   readonly #stack = new DisposableStack();
@@ -70,36 +70,57 @@ export class BackupManager implements Disposable {
     const source = {
       readChunk: async (...args: Parameters<Store["readChunk"]>) => (await store()).readChunk(...args),
     };
-    const statuses = () => this.#scheduler?.setStatuses ?? new Map<string, never>();
+    const statuses = () =>
+      new Map([...(this.#scheduler?.setStatuses ?? []), ...(this.#archives?.setStatuses ?? [])]);
+    const flushLog = (node: string) => this.#flushLog(node);
+    const adopt = async (batch: OfferedBatch, from: MemberId, signal: AbortSignal) =>
+      adoptBatch({ ...setting, store: await store(), source: backups.sourceAt(from) }, batch, signal);
     // Peers can list an S3 bucket themselves, so a host without databases does not list it for them.
     const listsForPeers = () => this.#setting?.bucket === undefined || hasDatabases();
-    this.#stack.use(backups.serve({ list, source, statuses, listsForPeers }));
+    this.#stack.use(backups.serve({ list, source, statuses, flushLog, adoptBatch: adopt, listsForPeers }));
   }
 
-  /** Starts scheduled backups of `databases`. Returns the scheduler, or null if backups are disabled. */
-  async startScheduler(databases: readonly Database[]): Promise<ReplicaSetBackups | null> {
+  /** Starts scheduled backups of `databases`. Returns what stops them, or null if backups are disabled. */
+  async startSchedulers(databases: readonly Database[]): Promise<AsyncDisposable | null> {
     const { registry, self, clock, log, neighbours } = this.#deps;
     const setting = this.#setting;
     if (setting === null) return null;
     const store = await this.#storeOf(setting);
-    if (setting !== this.#setting) return this.startScheduler(databases);
+    if (setting !== this.#setting) return this.startSchedulers(databases);
     const statusOf = (uuid: string) => neighbours.statusOf(uuid);
     const deps = { registry, self, clock, log, store, statusOf };
     const scheduler = new ReplicaSetBackups(deps, databases, setting);
     scheduler.start();
-    this.#scheduler = scheduler;
-    return scheduler;
+    const archives = new HostArchives({ ...deps, peers: this.#deps.backups }, databases);
+    archives.start(store, setting);
+    [this.#scheduler, this.#archives] = [scheduler, archives];
+    const stop = async (): Promise<void> => {
+      await Promise.all([scheduler, archives].map((one) => one[Symbol.asyncDispose]()));
+    };
+    return { [Symbol.asyncDispose]: stop };
+  }
+
+  /** Returns the backup status of a node's replica set, or undefined if the set needs no backups. */
+  backupStatusOf(node: string): SetBackupStatus | undefined {
+    return this.#archives?.ofNode(node)?.status ?? this.#scheduler?.backupStatusOf(node);
   }
 
   configure(setting: Setting): void {
     [this.#setting, this.#store] = [setting, null];
     recordMount(setting);
     this.#scheduler?.configure(this.#storeOf(setting), setting);
+    if (this.#archives === null) return;
+    // The scheduler reports a store that cannot be opened.
+    this.#storeOf(setting).then(
+      (store) => setting === this.#setting && this.#archives?.configure(store, setting),
+      () => {},
+    );
   }
 
   take({ uuid }: Database, { job, signal }: HostTask): Promise<unknown> {
     return refusingOnError("back up the database", signal, async () => {
-      const backup = await this.#scheduler?.take(uuid, job, signal);
+      const backup = await (this.#archives?.ofNode(uuid)?.take(job, signal) ??
+        this.#scheduler?.take(uuid, job, signal));
       return { id: backup?.id, bytes: backup?.bytes, checked: backup?.checked };
     });
   }
@@ -121,19 +142,25 @@ export class BackupManager implements Disposable {
   }
 
   /** Returns where a restore reads from. `peer` is a host that can reach the backup. */
-  restoreSources(peer: MemberId): RestoreSources {
+  restoreSources(peer: MemberId, { uuid }: Database): RestoreSources {
     const { backups } = this.#deps;
     if (backups === undefined) throw new AppError("not_found", { what: "a backup location on this host" });
     const encryptionKeyFile = this.#setting?.encryptionKeyFile;
-    return { source: backups.sourceAt(peer), encryptionKeyFile, dumps: this.dumps };
+    const flushLog = () => this.#flushLog(uuid);
+    return { source: backups.sourceAt(peer), encryptionKeyFile, flushLog, dumps: this.dumps };
   }
 
   [Symbol.dispose](): void {
     this.#stack.dispose();
   }
 
+  async #flushLog(node: string): Promise<string | null> {
+    const archive = this.#archives?.ofNode(node);
+    return archive === undefined ? "the replica has no archive" : archive.flush(FLUSH_MS_MAX);
+  }
+
   #storeOf(setting: Setting): Promise<Store> {
-    this.#store ??= openStore(this.#deps, setting, DATABASE_BACKUPS);
+    this.#store ??= openDatabaseStore(this.#deps, setting);
     return this.#store;
   }
 }

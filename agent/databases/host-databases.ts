@@ -365,9 +365,11 @@ export class Databases implements AsyncDisposable {
       await Promise.all(this.#entries.map((one) => this.#stopProcesses(one)));
       await this.#stopWatchdog();
     });
-    const scheduler = this.#stack.use(await this.#backups.startScheduler(running));
+    this.#stack.use(await this.#backups.startSchedulers(running));
     const statuses = (node?: string) =>
-      Promise.all(running.filter(({ uuid }) => uuid === (node ?? uuid)).map((one) => one.status(scheduler)));
+      Promise.all(
+        running.filter(({ uuid }) => uuid === (node ?? uuid)).map((one) => one.status(this.#backups)),
+      );
     this.#stack.use(reports.serve(statuses, (cfgs) => collectOptionErrors(running, cfgs)));
     this.#stack.use(
       failsafeLeases.serve(async ({ node, ...serving }) => {
@@ -591,7 +593,7 @@ export class Databases implements AsyncDisposable {
   async #restore(task: HostTask): Promise<unknown> {
     const { from } = task.params as RestoreParams;
     const database = this.#databaseFor(task);
-    const sources = this.#backups.restoreSources(from);
+    const sources = this.#backups.restoreSources(from, database);
     const result = await database.restore(task, { ...sources, neighbours: this.#neighbours });
     // The restore cannot be undone any more, so a replica that fails to sync does not fail it.
     for (const fault of await awaitOthers(database.uuid, task, this.#partsFor(task)))

@@ -239,7 +239,12 @@ export class Database implements AsyncDisposable {
   }
 
   restore(task: HostTask, sources: RestoreDeps): Promise<unknown> {
-    return runRestoreTask(task, { ...this.parts, ...sources, uuid: this.uuid, data: this.#hosted.data });
+    const { data, archive } = this.#hosted;
+    return runRestoreTask(task, { ...this.parts, ...sources, uuid: this.uuid, data, archive });
+  }
+
+  get archive(): HostedEngine["archive"] {
+    return this.#hosted.archive;
   }
 
   get parts(): TaskParts {

@@ -16,6 +16,8 @@ export type SetBackupStatus = NonNullable<EngineStatus["backup"]>;
 export interface DatabaseBackups extends BackupListing<DatabaseBackup> {
   /** Returns the hosts' backups, deduplicated and newest first. Skips hosts that time out. Never rejects. */
   of(peers: readonly MemberId[]): Promise<readonly FoundBackup[]>;
+  /** Has a primary store its log up to now, for a continuous archive. Returns why it has not, or null. Never rejects. */
+  flushLog(peer: MemberId, node: string): Promise<string | null>;
   /** Backup status of each replica set that this host is part of and backs up. */
   readonly statuses: ReadonlyMap<string, SetBackupStatus>;
 }

@@ -6,7 +6,7 @@ import { Nullable } from "#shared/model/nullable.ts";
 const NewestBackup = Type.Object({
   id: Type.String(),
   at_ms: Type.Integer(),
-  /** By the clock of the queried agent. */
+  /** By the clock of the queried agent. For a continuous archive, the age of its last restorable moment. */
   age_ms: Type.Integer(),
   bytes: Type.Integer(),
   /** Whether the backup key vouches for the backup. Absent without a key. */
@@ -39,6 +39,8 @@ const CoveredData = Type.Object({
   interval_h: Nullable(Type.Number()),
   /** The newest backup of this cluster that can be restored. */
   newest: Nullable(NewestBackup),
+  /** The spans of time that a continuous archive can restore, oldest first. There is a gap between any two. */
+  spans: Type.Optional(Type.Array(Type.Object({ from_ms: Type.Integer(), until_ms: Type.Integer() }))),
   /** Doubts about that backup, and why a newer one was passed over. */
   warnings: Type.Array(Type.String()),
   /** `lost`: no host of the cluster has the data. `unreachable`: all hosts that have it are down. */

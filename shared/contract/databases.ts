@@ -78,6 +78,8 @@ export const BackupList = Type.Object({
       node: Type.String(),
       host: Type.String(),
       at_ms: Type.Integer(),
+      /** For a continuous archive: every moment from `at_ms` to this one can be restored. */
+      until_ms: Type.Optional(Type.Integer()),
       position: Type.String(),
       bytes: Type.Integer(),
       sha256: Type.String(),
@@ -92,6 +94,11 @@ export const BackupList = Type.Object({
   not_reached: Type.Optional(Type.Array(Type.String())),
 });
 export type BackupList = Type.Static<typeof BackupList>;
+
+const Moment = Type.Union([Type.Integer({ minimum: 0, maximum: 2 ** 45 }), Type.Literal("latest")], {
+  description:
+    "For PostgreSQL: the moment to restore, in epoch milliseconds. Default: a backup's own time, or a database's latest.",
+});
 
 const REPLICA_COUNT = { minimum: 1, maximum: REPLICA_SET_NODES_MAX };
 
@@ -156,6 +163,7 @@ export const NewDatabase = Type.Object({
     Type.String({ maxLength: 512, description: "The password for the URL in `from`." }),
   ),
   from_file: Type.Optional(UploadedDump),
+  at: Type.Optional(Moment),
   options: Type.Optional(Options),
   ...ShardingFields,
   tls: Type.Optional(Tls),
@@ -357,8 +365,9 @@ export const ReinitializeRequest = Type.Union([
 
 /** Body of POST databases/{node}/restore, which restores a database from a backup. */
 export const RestoreRequest = Type.Object({
-  /** Backup ID from GET databases/backups. Required unless `file` is given. */
+  /** Backup ID from GET databases/backups. Required unless `file` or `at` is given. */
   backup: Type.Optional(Type.String({ minLength: 1, maxLength: 512 })),
+  at: Type.Optional(Moment),
   file: Type.Optional(UploadedDump),
   /** If true, the restore is refused unless the backup key authenticates the backup. Since 0.6. */
   authenticated: Type.Optional(Type.Boolean()),

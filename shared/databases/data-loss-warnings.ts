@@ -29,6 +29,8 @@ import { shardingFieldsIn } from "#shared/model/sharding.ts";
 import { isLoading } from "./ha/readiness.ts";
 import { databaseOf, hostnameOfNode, nodeOf } from "#shared/registry/queries/databases.ts";
 import { databaseToChange } from "#shared/databases/plans/legacy/staged-changes.ts";
+import { epochMs, isoSeconds } from "#shared/lib/time.ts";
+import type { LogTarget } from "#shared/model/log-archive.ts";
 
 /** The state of the databases before a proposed change. */
 export interface DatabaseFacts {
@@ -260,10 +262,13 @@ function upgradeLosses(
   return restarts ? [requestedLoss("writes", warning)] : [];
 }
 
-function restoreLosses(facts: DatabaseFacts, { node, backup, dump }: Params): Loss[] {
+function restoreLosses(facts: DatabaseFacts, { node, backup, dump, log }: Params): Loss[] {
   const set = appliedSetOf(facts.registry, String(node));
   if (set === undefined) return [];
-  const text = `The data of database ${nameOf(set)}${sizeOf(facts, set)} is replaced by ${dump === undefined ? "backup " : ""}${String(backup)}, and writes stop during the restore. Each replica keeps its former files.`;
+  const { atMs } = (log ?? {}) as Partial<LogTarget>;
+  const replay =
+    log === undefined ? "" : ` and its log${atMs === undefined ? "" : ` up to ${isoSeconds(epochMs(atMs))}`}`;
+  const text = `The data of database ${nameOf(set)}${sizeOf(facts, set)} is replaced by ${dump === undefined ? "backup " : ""}${String(backup)}${replay}, and writes stop during the restore. Each replica keeps its former files.`;
   return [
     identifiedBy(requestedLoss("data", text), "restore", set.uuid, backup),
     ...rewindBucketLosses(facts, set),

@@ -39,3 +39,9 @@ export function isoMilliseconds(at: EpochMs): string {
   const clock = `${pad(Math.floor(seconds / 3600))}:${pad(Math.floor(seconds / 60) % 60)}:${pad(seconds % 60)}`;
   return `${pad(year, 4)}-${pad(month)}-${pad(day)}T${clock}.${pad(ms % 1000, 3)}Z`;
 }
+
+/** Formats a span in whole seconds. It is rounded inward, so that both ends are within it. */
+export function formatTimeSpan(fromMs: number, untilMs: number): string {
+  const first = Math.min(Math.ceil(fromMs / 1000) * 1000, untilMs);
+  return `from ${isoSeconds(epochMs(first))} to ${isoSeconds(epochMs(untilMs))}`;
+}

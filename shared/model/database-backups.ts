@@ -3,6 +3,7 @@ import { Type, type Static } from "typebox";
 import { EngineRelease } from "./engine-status.ts";
 import { Nullable } from "./nullable.ts";
 import { StoredBackup } from "./stored-backups.ts";
+import { LogSpan, LogStart } from "./log-archive.ts";
 
 const Text = Type.String({ maxLength: 4096 });
 const Limit = Nullable(Type.Number());
@@ -43,5 +44,9 @@ export const DatabaseBackup = Type.Object({
   checked: Type.Enum(["opened", "read"]),
   /** The replica set's settings. Absent in backups from before 0.4; those versions ignore the field. */
   settings: Type.Optional(BackupSettings),
+  /** Set for an engine without the trait `hasDumps`. */
+  log: Type.Optional(LogStart),
+  /** Set by a listing, and never stored, if batches of the log follow the backup. */
+  span: Type.Optional(LogSpan),
 });
 export type DatabaseBackup = Readonly<Static<typeof DatabaseBackup>>;

@@ -29,6 +29,8 @@ import { JOB_NOTE } from "./jobs.ts";
 import type { NativeDeps } from "./native-deps.ts";
 import { defineRoutes, READ_CLUSTER, WRITE } from "./route-access.ts";
 import { databaseOf } from "#shared/registry/queries/databases.ts";
+import { restorableSpans } from "#shared/databases/restore-moments.ts";
+import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 
 const BARRIER_MS_MAX = 10_000;
 
@@ -61,7 +63,7 @@ async function restoreSpecOf(
 ): Promise<JobSpec> {
   const { queries } = deps;
   if (!queries.registry.instances.has(uuid))
-    return databaseRestoreSpec(queries, deps.imageFiles, uuid, source);
+    return databaseRestoreSpec(queries, deps.imageFiles, uuid, { ...source, at: "latest" });
   const backup = await pickStoredBackup(queries, deps.instanceBackups, source.backup);
   requireStillAuthenticated(backup, source.authenticated);
   const instance = requireInstance(queries, uuid);
@@ -110,7 +112,7 @@ async function coverageOf({ queries, instanceBackups, clock }: NativeDeps): Prom
       uuid,
       hosts,
     }: { readonly name: string; readonly uuid: string; readonly hosts: readonly MemberId[] },
-    { backup: newest, warnings }: BackupChoice<Found<StoredBackup>>,
+    { backup: newest, warnings }: BackupChoice<Found<StoredBackup> & Pick<DatabaseBackup, "span">>,
   ): Pick<CoveredData, "name" | "uuid" | "state" | "restore_job" | "newest" | "warnings"> => {
     const isUnreachable = hosts.length > 0 && !hosts.some((peer) => membership.isAlive(peer));
     return {
@@ -125,7 +127,7 @@ async function coverageOf({ queries, instanceBackups, clock }: NativeDeps): Prom
           : {
               id: newest.id,
               at_ms: newest.at,
-              age_ms: Math.max(0, Math.round(clock.now() - newest.at)),
+              age_ms: Math.max(0, Math.round(clock.now() - (newest.span?.untilMs ?? newest.at))),
               bytes: newest.bytes,
               ...(newest.authenticated !== undefined && { authenticated: newest.authenticated }),
               place: storeOf(newest.peer)?.place ?? null,
@@ -137,8 +139,12 @@ async function coverageOf({ queries, instanceBackups, clock }: NativeDeps): Prom
     const { set, hosts, uuid } = database;
     const choice = backupToRestore(registry, byDatabase.get(uuid) ?? []);
     const [usual] = [...hosts, queries.agent.peer].flatMap((peer) => storeOf(peer)?.databaseIntervalH ?? []);
+    const spans = restorableSpans(registry, byDatabase.get(uuid) ?? []);
     return {
       kind: "database",
+      ...(spans.length > 0 && {
+        spans: spans.map((one) => ({ from_ms: one.fromMs, until_ms: one.untilMs })),
+      }),
       ...common(database, choice),
       group: null,
       disks: [],

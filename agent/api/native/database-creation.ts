@@ -15,7 +15,7 @@ import { membersByUid } from "#shared/registry/queries/members.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
 import { warningsOf } from "./backup-lookup.ts";
-import { requireBackup, uploadedDump } from "./database-list-and-backups.ts";
+import { uploadedDump } from "./database-list-and-backups.ts";
 import { jobStarter } from "./database-lookup.ts";
 import { requireShardingLevel, requireStorageFields, withStoredNames } from "./database-replica-sets.ts";
 import { JOB_NOTE } from "./jobs.ts";
@@ -26,6 +26,7 @@ import { databaseOf } from "#shared/registry/queries/databases.ts";
 import { isClaimed } from "#shared/registry/queries/database-claims.ts";
 import { splitStorage } from "#shared/model/storage-fields.ts";
 import { sqlImportOf } from "./database-imports.ts";
+import { requireRestorePoint } from "./restore-moments.ts";
 
 const MIB = 2 ** 20;
 
@@ -55,7 +56,11 @@ export const databaseCreationRoutes = defineRoutes("Databases", (route, deps) =>
       if (from !== undefined && checksum !== undefined)
         throw invalid("from_file", "cannot be combined with from");
       const backup =
-        from === undefined || (source ?? sql) !== null ? null : await requireBackup(queries, from);
+        from === undefined || (source ?? sql) !== null
+          ? null
+          : await requireRestorePoint(queries, from, body.at);
+      if (backup === null && body.at !== undefined)
+        throw invalid("at", "needs from, with a database or a backup");
       const base = setSpecOf(queries, { ...body, ...(sql && { engine: sql.engine }) }, backup);
       if (importsRdb && !ENGINES[base.engine].hasRdbFormat)
         throw invalid("engine", "must be redis for data from a Redis");

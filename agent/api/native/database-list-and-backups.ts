@@ -1,4 +1,5 @@
 import type { FastifyContextConfig } from "fastify";
+import type { Static } from "typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
 import type { FoundBackup } from "#agent/ports/database-backups.ts";
@@ -6,14 +7,13 @@ import type { JobSpec } from "#shared/jobs/job-spec.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EngineStatus } from "#shared/model/engine-status.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
-import type { BackupList, DatabaseList } from "#shared/contract/databases.ts";
+import type { BackupList, DatabaseList, RestoreRequest } from "#shared/contract/databases.ts";
 import { isSharded } from "#shared/databases/sharding/status-view.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 import { requireRulesLevel, requireRulesLevelFor } from "#shared/registry/rules-level-requirements.ts";
 import { authenticationOf, standingOf } from "#shared/registry/queries/usable-backups.ts";
-import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import { mergeBackupStatuses } from "#shared/databases/backup-policy.ts";
 import {
   backupJobSpec,
@@ -30,18 +30,16 @@ import { JOB_NOTE } from "./jobs.ts";
 import type { ImageFiles } from "#agent/ports/images.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { BACKUPS_FEATURE } from "#shared/model/settings.ts";
-import {
-  chooseFromAllHosts,
-  listAllBackups,
-  requireStillAuthenticated,
-  type Chosen,
-} from "./backup-lookup.ts";
+import { chooseFromAllHosts, listAllBackups, requireStillAuthenticated } from "./backup-lookup.ts";
 import { isSyncing } from "#shared/databases/ha/readiness.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
-import { DEFAULT_ENGINE } from "#shared/model/engine-kinds.ts";
+import { traitsOf, DEFAULT_ENGINE } from "#shared/model/engine-kinds.ts";
 import { databaseOf, databaseOfReplica } from "#shared/registry/queries/databases.ts";
 import { ENGINE_LOGIC } from "#shared/databases/engines/engine-logic.ts";
 import { sqlImportJobSpec } from "./database-imports.ts";
+import { logTargetOf, type Moment } from "#shared/databases/restore-moments.ts";
+import { requireRestorePoint } from "./restore-moments.ts";
+import { enginesByUuid } from "#shared/registry/queries/database-nodes.ts";
 
 /** Route config for reads that include live data reported by hosts, which is not in the registry. */
 const READ_LIVE: FastifyContextConfig = {
@@ -98,8 +96,8 @@ export const databaseRoutes = defineRoutes("Databases", (route, deps) => {
     .describe("restoreDatabase", "Restore a database from a backup or a dump file")
     .about(`A file from pg_dump is loaded only into a database without tables. ${JOB_NOTE}`)
     .handle(async (request, reply) => {
-      const { backup, file } = request.body;
-      if ((backup === undefined) === (file === undefined))
+      const { backup, file, at } = request.body;
+      if (((backup ?? at) === undefined) === (file === undefined))
         throw new AppError("bad_request", {
           field: "backup",
           rule: "is required, unless file is given instead",
@@ -140,7 +138,7 @@ export const databaseRoutes = defineRoutes("Databases", (route, deps) => {
     });
 });
 
-type RestoreSource = { readonly backup?: string; readonly file?: string; readonly authenticated?: boolean };
+type RestoreSource = Readonly<Static<typeof RestoreRequest>>;
 
 /** Plans the restore of a database or of one of its nodes, on new replicas if it has none left. */
 export function databaseRestoreSpec(
@@ -159,7 +157,7 @@ async function restoreInPlace(
   queries: Queries,
   files: ImageFiles,
   text: string,
-  { backup = "", file, authenticated }: RestoreSource,
+  { backup, file, authenticated, at }: RestoreSource,
 ): Promise<JobSpec> {
   const { registry } = queries;
   const node = resolvePrimary(queries, text);
@@ -175,8 +173,12 @@ async function restoreInPlace(
       what: "restore the database",
       reason: `its replica is on ${name}, which is down; start, replace or remove that host first`,
     });
+  const find = () =>
+    backup === undefined || typeof at === "number"
+      ? requireRestorePoint(queries, backup ?? set.uuid, at)
+      : storedBackup(queries, backup, peer, authenticated);
   const data = await (file === undefined
-    ? storedBackup(queries, backup, peer, authenticated).then((found) => backupSource(found, authenticated))
+    ? find().then((found) => backupSource(found, authenticated, at))
     : uploadedDump(queries, files, file));
   return restoreJobSpec(peer, set.uuid, { node, ...data });
 }
@@ -185,13 +187,12 @@ async function restoreOnNewReplicas(
   queries: Queries,
   files: ImageFiles,
   { uuid: replicaset, name = replicaset, nodes, copies: replicaCount = nodes.length }: ReplicaSet,
-  { backup = "", file, authenticated }: RestoreSource,
+  { backup, file, authenticated, at }: RestoreSource,
 ): Promise<JobSpec> {
   requireRulesLevel(queries.registry, SINCE.lostDatabases, "restoring a database that has no replica left");
-  const found =
-    file === undefined ? await chooseFromAllHosts(queries, queries.databaseBackups, backup) : null;
+  const found = file === undefined ? await requireRestorePoint(queries, backup ?? replicaset, at) : null;
   const data =
-    found === null ? await uploadedDump(queries, files, file ?? "") : backupSource(found, authenticated);
+    found === null ? await uploadedDump(queries, files, file ?? "") : backupSource(found, authenticated, at);
   const uuids = Array.from({ length: replicaCount }, () => crypto.randomUUID());
   const replicas = { engine: found?.engine ?? DEFAULT_ENGINE, uuids };
   return databaseJobSpec({ what: "restore_database", replicaset, ...data, replicas }, name);
@@ -210,9 +211,13 @@ async function storedBackup(
   return chooseFromAllHosts(queries, queries.databaseBackups, backup);
 }
 
-function backupSource(found: FoundBackup, mustBeAuthenticated?: boolean): Omit<RestoreParams, "node"> {
+function backupSource(
+  found: FoundBackup,
+  mustBeAuthenticated?: boolean,
+  at?: Moment,
+): Omit<RestoreParams, "node"> {
   requireStillAuthenticated(found, mustBeAuthenticated);
-  return { backup: found.id, from: found.peer, ...authenticationOf(found) };
+  return { backup: found.id, from: found.peer, ...authenticationOf(found), ...logTargetOf(found, at) };
 }
 
 /** Describes an uploaded RDB file for a restore. Rejects with `not_found` if no host has it. */
@@ -228,7 +233,13 @@ export async function uploadedDump(
 }
 
 export async function backupJobOnBestNode(queries: Queries, node: string): Promise<JobSpec> {
-  const { peer, uuid } = await bestNodeToDump(queries, node);
+  const { registry } = queries;
+  // Only the primary can back up a continuous archive.
+  const primary = registry.masters.get(setOf(registry, node)?.uuid ?? "")?.node;
+  const archiver = activeSetReplicas(registry, node).find(
+    ({ uuid }) => uuid === primary && traitsOf(enginesByUuid(registry).get(uuid))?.hasDumps === false,
+  );
+  const { peer, uuid } = archiver ?? (await bestNodeToDump(queries, node));
   return backupJobSpec(peer, uuid);
 }
 
@@ -254,18 +265,6 @@ async function bestNodeToDump({ registry, engines, membership }: Queries, node: 
   if (best === undefined)
     throw new AppError("not_found", { what: `a replica set with the database ${node}` });
   return best;
-}
-
-/** Finds a backup by id, or the newest one of a named, possibly deleted, database. Rejects with `not_found`. */
-export function requireBackup(queries: Queries, text: string): Promise<Chosen<DatabaseBackup>> {
-  const set = setOf(queries.registry, text)?.uuid ?? text;
-  // A replica keeps its name when its database is renamed.
-  const isNamed = ({ settings, node }: FoundBackup): boolean => (settings?.name ?? node) === text;
-  return chooseFromAllHosts(queries, queries.databaseBackups, text, [
-    ({ replicaset }) => replicaset === set,
-    isNamed,
-    ({ node }) => node === text,
-  ]);
 }
 
 function setOf(registry: Queries["registry"], text: string) {
@@ -308,6 +307,7 @@ function toWire(registry: Queries["registry"], found: FoundBackup): BackupList["
   };
   return {
     ...what,
+    ...(found.span && { until_ms: found.span.untilMs }),
     bytes,
     sha256,
     checked,

@@ -8,6 +8,7 @@ import type { BackupCoverage, CoveredData } from "#shared/contract/backup-covera
 import { placeText, rowsOf, type CoverageRow } from "#shared/contract/coverage-rows.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { formatDuration } from "#shared/lib/human-readable-format.ts";
+import { formatTimeSpan } from "#shared/lib/time.ts";
 
 export function coverageCommand(backup: Command): void {
   clientCommand(backup, "list", "list every database, volume and disk with its newest backup").action(
@@ -21,6 +22,11 @@ function formatCoverage(coverage: BackupCoverage): string {
   const isRestorable = data.some(({ state, newest }) => state === "lost" && newest !== null);
   return [
     coverageTable(data, coverage),
+    ...data.flatMap(({ name, spans = [] }) =>
+      spans.map((one) =>
+        escapeControls(`${name} can be restored to any moment ${formatTimeSpan(one.from_ms, one.until_ms)}`),
+      ),
+    ),
     ...[...unreachableHostWarnings(coverage), ...data.flatMap(({ warnings }) => warnings)].map(
       escapeControls,
     ),

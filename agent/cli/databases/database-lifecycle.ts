@@ -34,6 +34,7 @@ import {
 } from "./database-client.ts";
 import { chosenPassword } from "./database-logins.ts";
 import { formatDatabase } from "./format-database.ts";
+import { momentOption } from "./parse-moment.ts";
 
 const SETTLE_POLLS_MAX = 20;
 const POLL_INTERVAL_MS = 300;
@@ -55,6 +56,7 @@ interface CreateOptions extends Settings, NewPassword {
   readonly engine?: string;
   readonly engineVersion?: number;
   readonly from?: string;
+  readonly at?: number | "latest";
   readonly fromPasswordFile?: string;
 }
 
@@ -116,6 +118,7 @@ export function databaseLifecycleCommands(databases: Command): void {
       "--from <source>",
       "start with the data of a backup, a database's latest backup, a file (RDB or pg_dump), a Redis to follow (redis://HOST:PORT), or a PostgreSQL to copy (postgresql://USER@HOST/DATABASE)",
     )
+    .addOption(momentOption())
     .option("--from-password-file <file>", "file with the password for the URL of --from")
     .action(async (name: string, options: ConnectionOptions & CreateOptions) => {
       const target = await targetOf(options);
@@ -134,6 +137,7 @@ export function databaseLifecycleCommands(databases: Command): void {
         body: {
           ...settings,
           name,
+          at: options.at,
           engine,
           version: options.engineVersion,
           password,

@@ -31,6 +31,9 @@ import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { fetchDatabaseAccess, isDumpFile, uploadDump } from "./database-client.ts";
 import { databaseLifecycleCommands } from "./database-lifecycle.ts";
 import { databaseLoginCommands } from "./database-logins.ts";
+import { momentOption } from "./parse-moment.ts";
+
+type Moment = number | "latest";
 
 const DATABASE_OR_NODE_HELP = `database name, or one replica (${NODE_HELP})`;
 
@@ -86,37 +89,44 @@ export function databaseCommands(program: Command): void {
       "[backup]",
       "backup ID from `muster databases backups`, an RDB file, or a pg_dump file for a PostgreSQL without tables (default: the database's latest backup)",
     )
+    .addOption(momentOption())
     .option("--force", "confirm the operation without a prompt")
-    .action(async (text: string, id: string | undefined, options: ForceOptions) => {
-      const target = await targetOf(options);
-      const { uuid, name, isSet } = await resolveDatabaseOrNode(target, text);
-      const { databases: known } = await listDatabases(target);
-      const replicaset = isSet ? uuid : (known.find((one) => one.uuid === uuid)?.replicaset ?? null);
-      if (replicaset === null)
-        throw new CliError(
-          `${name} is not in a replica set of the applied topology; run \`muster replicasets create ${name}\`, then \`muster topology apply\``,
-        );
-      const set = known.filter((one) => one.replicaset === replicaset);
-      const { body, from, warnings } = await dataToRestore(target, id, { name, replicaset });
-      const request = nativeRequest("POST /databases/:node/restore", { node: uuid, body });
-      // An engine without RDB files loads a file only into an empty database, so nothing needs confirming.
-      const isImport = "file" in body && traitsOf(set[0]?.engine)?.hasRdbFormat === false;
-      const force = options.force ?? options.yes ?? (isImport || undefined);
-      if (!(await reviewLosses(target, options, { ...request, force, notes: warnings })))
-        throw new CliError(
-          [
-            ...warnings,
-            `this would restore ${isSet ? name : set.map((one) => one.name).join(", ")} from ${from} and roll back all later writes; each replica would retain its previous data on disk; use --force to confirm`,
-          ].join("; "),
-        );
-      const job = await runJob(target, request);
-      const lines = [
-        ...job.log.map((line) => line.text),
-        `${name} was restored from ${from} and accepts writes`,
-        ...warnings,
-      ];
-      print(options, job, () => lines.map(escapeControls).join("\n"));
-    });
+    .action(
+      async (text: string, id: string | undefined, options: ForceOptions & { readonly at?: Moment }) => {
+        const target = await targetOf(options);
+        const { uuid, name, isSet } = await resolveDatabaseOrNode(target, text);
+        const { databases: known } = await listDatabases(target);
+        const replicaset = isSet ? uuid : (known.find((one) => one.uuid === uuid)?.replicaset ?? null);
+        if (replicaset === null)
+          throw new CliError(
+            `${name} is not in a replica set of the applied topology; run \`muster replicasets create ${name}\`, then \`muster topology apply\``,
+          );
+        const set = known.filter((one) => one.replicaset === replicaset);
+        const { body, from, warnings } = await dataToRestore(target, id, {
+          name,
+          replicaset,
+          at: options.at,
+        });
+        const request = nativeRequest("POST /databases/:node/restore", { node: uuid, body });
+        // An engine without RDB files loads a file only into an empty database, so nothing needs confirming.
+        const isImport = "file" in body && traitsOf(set[0]?.engine)?.hasRdbFormat === false;
+        const force = options.force ?? options.yes ?? (isImport || undefined);
+        if (!(await reviewLosses(target, options, { ...request, force, notes: warnings })))
+          throw new CliError(
+            [
+              ...warnings,
+              `this would restore ${isSet ? name : set.map((one) => one.name).join(", ")} from ${from} and roll back all later writes; each replica would retain its previous data on disk; use --force to confirm`,
+            ].join("; "),
+          );
+        const job = await runJob(target, request);
+        const lines = [
+          ...job.log.map((line) => line.text),
+          `${name} was restored from ${from} and accepts writes`,
+          ...warnings,
+        ];
+        print(options, job, () => lines.map(escapeControls).join("\n"));
+      },
+    );
 
   clientCommand(databases, "resync", "resync a replica from its primary, retaining its previous data on disk")
     .argument("<node>", NODE_HELP)
@@ -198,8 +208,14 @@ function databasesTable({ databases, late }: DatabaseList): string {
 async function dataToRestore(
   target: Target,
   text: string | undefined,
-  { name, replicaset }: { readonly name: string; readonly replicaset: string },
+  {
+    name,
+    replicaset,
+    at,
+  }: { readonly name: string; readonly replicaset: string; readonly at: Moment | undefined },
 ) {
+  if (typeof at === "number")
+    return { body: { backup: text, at }, from: `its archive as of ${formatTime(at)}`, warnings: [] };
   if (text !== undefined && isDumpFile(text))
     return { body: { file: await uploadDump(target, text) }, from: text, warnings: [] };
   const listed = await listBackups(target);
@@ -216,8 +232,14 @@ async function dataToRestore(
     throw new CliError([what, ...warnings, ...unreached, advice].join("; "));
   }
   for (const warning of warnings) printError(`warning: ${warning}`);
+  if (text === undefined && backup.until_ms !== undefined)
+    return {
+      body: { at: "latest" as const },
+      from: `its archive (complete up to ${formatTime(backup.until_ms)} or later)`,
+      warnings: unreached,
+    };
   return {
-    body: restoreBodyOf(backup),
+    body: { ...restoreBodyOf(backup), at },
     from: `backup ${backup.id} (taken ${formatTime(backup.at_ms)})`,
     warnings: text === undefined ? unreached : [],
   };
@@ -225,17 +247,28 @@ async function dataToRestore(
 
 function backupsTable(listed: BackupList): string {
   const { backups, late } = listed;
+  const hasSpans = backups.some((one) => one.until_ms !== undefined);
   const rows = backups.map((one) => [
     one.id,
     one.called ?? one.replicaset,
     `${one.engine} ${one.engine_version}`,
     formatTime(one.at_ms),
+    ...(hasSpans ? [formatTime(one.until_ms ?? null)] : []),
     bytes(one.bytes),
     one.checked,
     one.found_at,
   ]);
   const missing = late.map((set) => `LATE  ${formatOverdueBackup(set)}`);
-  const head = ["BACKUP", "REPLICASET", "ENGINE", "TIME", "SIZE", "CHECKED", "HOST"];
+  const head = [
+    "BACKUP",
+    "REPLICASET",
+    "ENGINE",
+    "TIME",
+    ...(hasSpans ? ["UNTIL"] : []),
+    "SIZE",
+    "CHECKED",
+    "HOST",
+  ];
   const warnings = unreachableHostWarnings(listed).map(escapeControls);
   const none = warnings.length === 0 ? "no backups" : "no backups on the reachable hosts";
   const known =

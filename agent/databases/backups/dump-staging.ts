@@ -28,12 +28,14 @@ export async function chooseStagingDirectory(
   bytes: number,
 ): Promise<WorkloadPath> {
   const root = managed || (await protectsAgentEntries(workDir)) ? workDir : agentDir;
-  for (const directory of new Set([workDir, root])) {
-    const missing = bytes + SPARE_BYTES - (await readDiskSpace(directory)).freeBytes;
-    if (missing > 0)
-      throw new Error(`${directory} needs another ${Math.ceil(missing / 2 ** 20)} MiB of free space`);
-  }
+  for (const directory of new Set([workDir, root])) await requireFreeSpace(directory, bytes);
   return new WorkloadPath(root).below(STAGE);
+}
+
+export async function requireFreeSpace(directory: string, bytes: number): Promise<void> {
+  const missing = bytes + SPARE_BYTES - (await readDiskSpace(directory)).freeBytes;
+  if (missing > 0)
+    throw new Error(`${directory} needs another ${Math.ceil(missing / 2 ** 20)} MiB of free space`);
 }
 
 async function protectsAgentEntries(directory: string): Promise<boolean> {

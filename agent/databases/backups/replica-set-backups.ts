@@ -10,7 +10,7 @@ import {
   type EngineDump,
 } from "#agent/databases/engines/engine-interface.ts";
 import { raceTimeout } from "#agent/lib/timeouts.ts";
-import type { EngineKind } from "#shared/model/engine-kinds.ts";
+import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import type { EngineStatus } from "#shared/model/engine-status.ts";
@@ -78,7 +78,7 @@ interface Options extends Omit<BackupStoreSetting, "place" | "bucket"> {
 type StagedDump = EngineDump & Pick<DatabaseBackup, "at" | "checked">;
 type BackupStatus = NonNullable<EngineStatus["backup"]>;
 
-/** Backs up the replica sets with a node on this host, one at a time, on schedule or on request. */
+/** Dumps the replica sets with a node on this host, one at a time, on schedule or on request. */
 export class ReplicaSetBackups implements AsyncDisposable {
   #deps: Deps;
   #options: Options;
@@ -102,7 +102,10 @@ export class ReplicaSetBackups implements AsyncDisposable {
     this.#options = options;
     this.#scheduler = new BackupScheduler(deps, {
       kind: "database",
-      subjects: () => (this.#options.isProvisional === true ? [] : sources.map(({ uuid }) => uuid)),
+      subjects: () =>
+        this.#options.isProvisional === true
+          ? []
+          : sources.flatMap(({ uuid, kind }) => (ENGINES[kind].hasDumps ? [uuid] : [])),
       isDue: (node) => this.#isDue(node),
       backUp: (node, signal) => this.take(node, null, signal),
       checkIntervalMs: () =>

@@ -10,6 +10,7 @@ import type { ImportDriver, SqlDumpDriver } from "./import-interface.ts";
 import type { EngineRelease } from "#shared/model/engine-status.ts";
 import type { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { EngineInstallation } from "#shared/model/engine-installations.ts";
+import type { ArchiveDriver } from "./archive-interface.ts";
 
 export interface HostingDeps {
   readonly clock: Clock;
@@ -43,6 +44,8 @@ export interface HostedEngine {
   readonly leaseRecipient: LeaseRecipient;
   /** Does the slow part of a primary's demotion while it still accepts writes. Absent if there is none. */
   readonly prepareSwitchover?: () => Promise<void>;
+  /** Absent if the engine has the trait `hasDumps`. */
+  readonly archive?: ArchiveDriver;
   /** Null if the engine has no sharding. */
   readonly sharding: ShardingDriver | null;
   /** Upgrades stored data to the running version's format; primary only. Null if the engine needs no such step. */

@@ -39,6 +39,8 @@ import type { DumpTransfer } from "#agent/databases/backups/dump-transfer.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import { DATABASE_BACKUPS } from "#agent/databases/backups/peer-transfer.ts";
 import { hostnameOfNode } from "#shared/registry/queries/databases.ts";
+import { replayLog } from "#agent/databases/backups/replay-log.ts";
+import type { ArchiveDriver } from "#agent/databases/engines/archive-interface.ts";
 
 const POLL_INTERVAL_MS = 500;
 const VERIFY_DIRECTORY = "open";
@@ -49,6 +51,8 @@ export interface RestoreSources {
   /** Reads backups from the source host that the restore task names. */
   readonly source: BackupSource;
   readonly encryptionKeyFile: string | undefined;
+  /** Stores the log of a primary with a continuous archive, if it can. */
+  readonly flushLog: () => Promise<unknown>;
   readonly dumps: Pick<DumpTransfer, "read">;
 }
 
@@ -71,6 +75,7 @@ interface Parts extends RestoreDeps {
   readonly clock: Clock;
   readonly loop: Pick<DatabaseLoop, "error">;
   readonly reinitializer: Pick<Reinitializer, "staged" | "copies" | "requireSpaceFor" | "isManaged">;
+  readonly archive: ArchiveDriver | undefined;
   readonly data: () => Promise<DataFiles>;
   readonly report: () => Promise<EngineReport | null>;
   readonly installed: () => Promise<string | null>;
@@ -99,6 +104,8 @@ export async function runRestoreTask(task: HostTask, parts: Parts): Promise<obje
       if (error instanceof AppError) throw error;
       throw refused(errorMessage(error));
     });
+    // A later restore can then return to the time just before this one.
+    await parts.flushLog();
     appendLog("The backup is verified. Replacing the database's data with it.");
     // The command stays pending through an election. If it could commit later, no rerun may touch the staged files.
     const { result } = await registry.submit(
@@ -130,7 +137,7 @@ export async function runRestoreTask(task: HostTask, parts: Parts): Promise<obje
 /** Downloads, verifies and stages a backup. Rejects, leaving the data unchanged, if it cannot be restored here. */
 async function stageBackup(task: HostTask, replicaset: string, parts: Parts): Promise<void> {
   const { job, params, signal, appendLog } = task;
-  const { uuid, kind, registry, reinitializer, data } = parts;
+  const { uuid, kind, registry, reinitializer, data, archive } = parts;
   const { dump: location } = params as RestoreParams;
   if (!reinitializer.isManaged)
     throw new Error(
@@ -153,10 +160,14 @@ async function stageBackup(task: HostTask, replicaset: string, parts: Parts): Pr
       ? backup && releaseOfBackup(backup)
       : (await imports.describeDump(staged.below(file)))?.format;
   await requireReadable(format ?? null, parts);
-  const scratch = join(directory, "..", VERIFY_DIRECTORY);
-  await verifyDump({ engine: kind, directory, files, memoryBytes, cfg }, { scratch, signal });
-  const loaded = { directory, files, memoryBytes: memoryBytesToLoad(memoryBytes), signal };
-  await DRIVERS[kind].rewriteIdentity(loaded, { uuid, replicaset });
+  if (archive !== undefined && backup !== undefined)
+    await replayLog(task, backup, directory, { ...parts, archive });
+  else {
+    const scratch = join(directory, "..", VERIFY_DIRECTORY);
+    await verifyDump({ engine: kind, directory, files, memoryBytes, cfg }, { scratch, signal });
+    const loaded = { directory, files, memoryBytes: memoryBytesToLoad(memoryBytes), signal };
+    await DRIVERS[kind].rewriteIdentity(loaded, { uuid, replicaset });
+  }
   if (dump !== undefined && file !== dump.name) await staged.below(file).moveTo(staged.below(dump.name));
   await reinitializer.staged.finish(job);
   const settings = settingsOf(registry.state, uuid, kind);

@@ -35,6 +35,7 @@ export function authenticatingStore<M extends StoredBackup>(
   return {
     location: store.location,
     list,
+    listIds: (...args) => store.listIds(...args),
     readChunk: (...args) => store.readChunk(...args),
     save: (...args) => store.save(...args),
     remove: (...args) => store.remove(...args),

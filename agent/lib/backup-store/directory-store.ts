@@ -40,11 +40,15 @@ export class DirectoryStore<M extends StoredBackup> implements BackupStore<M> {
     this.#directory = new BackupDirectory({ path: directory, dataDir });
   }
 
-  async list(): Promise<readonly M[]> {
-    const names = await readdir(this.location).catch((error: unknown) => {
+  listIds(): Promise<readonly string[]> {
+    return readdir(this.location).catch((error: unknown) => {
       if (errorCode(error) === "ENOENT") return [];
       throw error;
     });
+  }
+
+  async list(): Promise<readonly M[]> {
+    const names = await this.listIds();
     const found = await Promise.all(
       names.map(async (name) => {
         if (name.endsWith(UNFINISHED_SUFFIX)) return null;
@@ -101,6 +105,9 @@ export class DirectoryStore<M extends StoredBackup> implements BackupStore<M> {
   async remove(id: string): Promise<void> {
     // Delete the manifest first, so that a partly deleted backup is never listed.
     await rm(join(this.location, id, MANIFEST_FILE), { force: true });
+    const { attachments } = this.#kind;
+    if (attachments !== undefined)
+      await rm(join(this.location, attachments, id), { recursive: true, force: true });
     await rm(join(this.location, id), { recursive: true, force: true });
   }
 

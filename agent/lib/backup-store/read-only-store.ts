@@ -7,6 +7,7 @@ export function readOnlyStore<M extends StoredBackup>(store: BackupStore<M>, rea
   return {
     location: store.location,
     list: (...args) => store.list(...args),
+    listIds: (...args) => store.listIds(...args),
     readChunk: (...args) => store.readChunk(...args),
     ...(store.readFile && { readFile: store.readFile.bind(store) }),
     save: refuse,

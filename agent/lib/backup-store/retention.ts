@@ -79,7 +79,7 @@ async function sweep<M extends StoredBackup>(
     .catch((err: unknown) => log.warn({ err }, "failed to delete unfinished backups"));
 }
 
-async function bytesOf({ directory, files }: Pick<NewBackup<StoredBackup>, "directory" | "files">) {
+export async function bytesOf({ directory, files }: Pick<NewBackup<StoredBackup>, "directory" | "files">) {
   const found = await Promise.all(files.map((name) => new WorkloadPath(directory).below(name).stat()));
   return found.reduce((sum, file) => sum + (file?.size ?? 0), 0);
 }

@@ -61,7 +61,7 @@ export class S3Store<M extends StoredBackup> implements BackupStore<M> {
 
   async list(signal: AbortSignal): Promise<readonly M[]> {
     const found: M[] = [];
-    const ids = await this.#listIds(signal);
+    const ids = await this.listIds(signal);
     const objects = await this.#inventory.objectsOf(ids, signal);
     const read = async (id: string): Promise<M | null> => {
       const listed = objects.get(`${id}/${MANIFEST_FILE}`);
@@ -113,8 +113,10 @@ export class S3Store<M extends StoredBackup> implements BackupStore<M> {
   async remove(id: string, signal: AbortSignal): Promise<void> {
     // Delete the manifest first, so that a partly deleted backup is never listed.
     await this.#request("DELETE", `${id}/${MANIFEST_FILE}`, {}, signal);
-    for (const { name } of await this.#listObjects(`${id}/`, signal))
-      await this.#request("DELETE", name, {}, signal);
+    const { attachments } = this.#kind;
+    for (const directory of attachments === undefined ? [id] : [`${attachments}/${id}`, id])
+      for (const { name } of await this.#listObjects(`${directory}/`, signal))
+        await this.#request("DELETE", name, {}, signal);
     this.#manifestCache.delete(id);
   }
 
@@ -151,7 +153,7 @@ export class S3Store<M extends StoredBackup> implements BackupStore<M> {
   }
 
   /** Names of all directories under the S3 bucket's backup prefix, including those of other programs. */
-  async #listIds(signal: AbortSignal): Promise<readonly string[]> {
+  async listIds(signal: AbortSignal): Promise<readonly string[]> {
     const pages = await this.#listPages({ prefix: this.#prefix, delimiter: "/" }, signal);
     return pages.flatMap((xml) =>
       [...xml.matchAll(/<CommonPrefixes>(.*?)<\/CommonPrefixes>/gs)].flatMap(([, inner = ""]) =>
@@ -254,7 +256,7 @@ export class S3Store<M extends StoredBackup> implements BackupStore<M> {
       if (isAbandoned(id) && !isRecent(atMs))
         await this.#request("DELETE", name, { query: { uploadId } }, signal);
     }
-    for (const id of await this.#listIds(signal)) {
+    for (const id of await this.listIds(signal)) {
       if (!isAbandoned(id) || this.#manifestCache.has(id)) continue;
       const objects = await this.#listObjects(`${id}/`, signal);
       // A backup with backup.json is complete, even if this version cannot read it.

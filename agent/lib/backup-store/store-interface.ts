@@ -10,6 +10,8 @@ import { signManifest } from "./authentication.ts";
 export interface BackupKind<M extends StoredBackup> {
   /** The directory's name, or "" for the store's top directory. */
   readonly directory: string;
+  /** A directory in that one, in which a backup may have more files under its id. They are deleted with it. */
+  readonly attachments?: string;
   readonly manifest: TSchema & { readonly properties: Readonly<Record<keyof M, TSchema>> };
 }
 
@@ -37,6 +39,8 @@ export interface BackupStore<M extends StoredBackup> extends BackupSource {
   /** The backup store's path or URL, for messages. */
   readonly location: string;
   list(signal: AbortSignal): Promise<readonly M[]>;
+  /** Lists names without reading manifests, so it includes unfinished backups and foreign directories. */
+  listIds(signal: AbortSignal): Promise<readonly string[]>;
   /** Uploads a backup and resolves once it is durable. Rejects if the store is full. */
   save(backup: NewBackup<M>, signal: AbortSignal): Promise<M>;
   remove(id: string, signal: AbortSignal): Promise<void>;

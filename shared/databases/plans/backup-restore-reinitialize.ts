@@ -2,6 +2,7 @@ import { Type, type Static } from "typebox";
 
 import type { JobSpec, StepSpec } from "#shared/jobs/job-spec.ts";
 import { Peer, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
+import { LogTarget } from "#shared/model/log-archive.ts";
 
 // Jobs that reinitialize, back up, restore and export databases.
 
@@ -50,7 +51,22 @@ export const RestoreSpec = Type.Object({
   authenticated: Type.Optional(Type.Boolean()),
   /** An RDB file to restore instead. `backup` is then its name for messages. Needs rules level 4. */
   dump: Type.Optional(DumpLocation),
+  /** How far to replay the log that follows the backup of a continuous archive. Absent: not at all. */
+  log: Type.Optional(LogTarget),
 });
+
+/** Picks the fields of a restore task out of an order. */
+export function restoreParamsOf(node: string, order: Static<typeof RestoreSpec>): RestoreParams {
+  const { backup, from, dump, authenticated, log } = order;
+  return {
+    node,
+    backup,
+    from,
+    ...(dump && { dump }),
+    ...(authenticated && { authenticated }),
+    ...(log && { log }),
+  };
+}
 
 export const COPY_MS_MAX = 6 * 3_600_000;
 

@@ -13,9 +13,13 @@ import { usedPorts } from "./port-allocation.ts";
 import type { SetSpec } from "./provision-replica-set.ts";
 import { authenticationOf } from "#shared/registry/queries/usable-backups.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
+import type { LogTarget } from "#shared/model/log-archive.ts";
 
-/** A backup and a host that can read it. */
-type Backup = Omit<DatabaseBackup, "files"> & { readonly peer: MemberId };
+/** A backup, a host that can read it, and how far to replay its log. */
+type Backup = Omit<DatabaseBackup, "files"> & {
+  readonly peer: MemberId;
+  readonly target?: { readonly log?: LogTarget };
+};
 
 const MIB = 2 ** 20;
 /** The memory limit, as a multiple of the data's size, where the recorded or default limit is too small. */
@@ -36,7 +40,13 @@ export function createFromBackup(state: Readonly<RegistryState>, request: SetSpe
     memory: memoryFor(request, backup),
     port: request.port ?? former,
   };
-  const restore = { replicaset, backup: backup.id, from: backup.peer, ...authenticationOf(backup) };
+  const restore = {
+    replicaset,
+    backup: backup.id,
+    from: backup.peer,
+    ...authenticationOf(backup),
+    ...backup.target,
+  };
   // Older agents can neither validate a backup's engine options nor roll back a failed database creation.
   if (state.level < SINCE.rollbackSteps)
     return databaseJobSpec({ what: "create_database", set }, name, {

@@ -14,7 +14,7 @@ import {
   SetSpec,
   type Plan,
 } from "./provision-replica-set.ts";
-import { lockOf, restoreStep, RestoreSpec } from "./backup-restore-reinitialize.ts";
+import { lockOf, restoreParamsOf, restoreStep, RestoreSpec } from "./backup-restore-reinitialize.ts";
 import { NewReplicas, restoreLostSteps } from "./restore-lost-database.ts";
 import { hasNoHost, nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { switchoverSteps, SwitchoverRequest } from "./switchover.ts";
@@ -126,20 +126,11 @@ export function databaseSteps(view: ClusterView, order: DatabaseOrder): Plan {
 function restoreSteps(
   { registry }: ClusterView,
   { lastPrimary: node }: Database,
-  { backup, from, dump, authenticated }: Static<typeof RestoreSpec>,
+  order: Static<typeof RestoreSpec>,
 ): Plan {
   const location = nodeLocationsOf(registry).get(node);
-  const steps =
-    location === undefined
-      ? []
-      : [
-          restoreStep(location.peer, {
-            node,
-            backup,
-            from,
-            ...(dump && { dump }),
-            ...(authenticated && { authenticated }),
-          }),
-        ];
-  return steps.length > 0 ? { steps, log: [] } : refused(`restore ${backup}`, "no host runs the database");
+  const steps = location === undefined ? [] : [restoreStep(location.peer, restoreParamsOf(node, order))];
+  return steps.length > 0
+    ? { steps, log: [] }
+    : refused(`restore ${order.backup}`, "no host runs the database");
 }

@@ -4,7 +4,7 @@ import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { EngineKind } from "#shared/model/engine-kinds.ts";
 import { REPLICA_SET_NODES_MAX } from "#shared/registry/limits.ts";
 import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
-import { restoreStep, type RestoreSpec } from "./backup-restore-reinitialize.ts";
+import { restoreParamsOf, restoreStep, type RestoreSpec } from "./backup-restore-reinitialize.ts";
 import { oldestFirst } from "./engine-versions.ts";
 import { hostStep, joinStep, refused, type Plan } from "./provision-replica-set.ts";
 import { byFewestPrimaries, hostsFor, memoryOf } from "./replica-placement.ts";
@@ -25,12 +25,12 @@ export const NewReplicas = Type.Object({
 export function restoreLostSteps(
   view: ClusterView,
   { record: set, replicas, lastPrimary }: Database,
-  { backup, from, dump, authenticated }: Static<typeof RestoreSpec>,
+  order: Static<typeof RestoreSpec>,
   { engine, uuids }: Static<typeof NewReplicas>,
 ): Plan {
   const { registry } = view;
   const former = replicas.find(({ uuid }) => uuid === lastPrimary);
-  const what = `restore ${backup}`;
+  const what = `restore ${order.backup}`;
   if (former === undefined) return refused(what, "the database's nodes are not registered");
   if (set.source !== undefined) return refused(what, `the database follows ${set.source}`);
   const other = engineOfOptions(former.cfg) ?? engine;
@@ -51,7 +51,7 @@ export function restoreLostSteps(
   if ("reasons" in found) return refused(what, found.reasons.join("; "));
   // The host that has found the backup is the most likely to have its key.
   const preferred = byFewestPrimaries(registry, found.hosts).toSorted(
-    (a, b) => Number(b.peer === from) - Number(a.peer === from),
+    (a, b) => Number(b.peer === order.from) - Number(a.peer === order.from),
   );
   const hosts = oldestFirst(view, engine, preferred);
   const nodes = hosts.map(({ peer }, i) => ({ uuid: uuids[i] ?? "", peer, port: portOfNode(former) }));
@@ -61,13 +61,7 @@ export function restoreLostSteps(
     steps: [
       hostStep(registry, spec, nodes),
       joinStep({ ...spec, nodes }, peer),
-      restoreStep(peer, {
-        node,
-        backup,
-        from,
-        ...(dump && { dump }),
-        ...(authenticated && { authenticated }),
-      }),
+      restoreStep(peer, restoreParamsOf(node, order)),
     ],
     log: [
       `placing replicas of ${name} on ${hosts.map((host) => host.name).join(", ")}`,

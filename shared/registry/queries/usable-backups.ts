@@ -7,6 +7,7 @@ import {
 import type { StoredBackup } from "#shared/model/stored-backups.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { isOwnBackup, ownerOfBackup, type BackupOrigin } from "./backup-ids.ts";
+import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 
 // Which backups of one database or instance the cluster relies on.
 
@@ -18,9 +19,13 @@ export function newestUsableBackup<B extends Listed>(state: State, backups: read
   return chooseBackup(newestFirst(backups.filter((one) => isOwnBackup(state, one)))).backup;
 }
 
-/** Chooses the backup for a restore by name: `newestUsableBackup`, or else another cluster's. */
-export function backupToRestore<B extends Listed>(state: State, backups: readonly B[]): BackupChoice<B> {
-  return chooseBackup(newestFirst(backups).map((one) => ({ ...one, owner: ownerOfBackup(state, one) })));
+/** Chooses the backup for a restore by name: `newestUsableBackup`, or else another cluster's. Its log counts as part of it. */
+export function backupToRestore<B extends Listed & Pick<DatabaseBackup, "span">>(
+  state: State,
+  backups: readonly B[],
+): BackupChoice<B> {
+  const latestFirst = backups.toSorted((a, b) => (b.span?.untilMs ?? b.at) - (a.span?.untilMs ?? a.at));
+  return chooseBackup(latestFirst.map((one) => ({ ...one, owner: ownerOfBackup(state, one) })));
 }
 
 /** Returns the backup that an earlier attempt of a job has saved. Job numbers repeat in other incarnations. */

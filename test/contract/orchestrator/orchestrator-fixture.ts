@@ -227,6 +227,7 @@ export class OrchestratorFixture {
         clock,
       }),
       databaseBackups: {
+        flushLog: async () => null,
         of: async (peers) => this.backups.filter(({ peer }) => peers.includes(peer)),
         survey: async (peers) => ({
           backups: this.backups.filter(

@@ -125,7 +125,7 @@ export class PostgresEngine implements Engine {
   }
 
   dump(): Promise<EngineDump | null> {
-    return Promise.reject(new Error("PostgreSQL has no backups yet"));
+    return Promise.reject(new Error("PostgreSQL is backed up to a continuous archive"));
   }
 
   async releaseDump(): Promise<void> {}

@@ -99,6 +99,11 @@ export class LocalControl implements PostgresControl {
     return applyCatalog((database, settings) => this.#open(database, settings), desired);
   }
 
+  /** Opens a session of the superuser. */
+  openSession(): Promise<Session> {
+    return this.#open();
+  }
+
   retainRewoundWal(): Promise<void> {
     return this.#deps.retainRewoundWal();
   }

@@ -21,6 +21,7 @@ import { loadClientLibrary } from "./session.ts";
 import { exportDump } from "./transfer/export-dump.ts";
 import { importDump } from "./transfer/import-dump.ts";
 import { describeInstallations } from "./describe-installations.ts";
+import { PostgresArchive } from "./archive/postgres-archive.ts";
 
 export const GUARD_COMMAND = [
   ...SMALL_NODE,
@@ -29,7 +30,8 @@ export const GUARD_COMMAND = [
 
 const REWOUND_REASON = "this WAL was not on the new primary; `pg_waldump` shows its records";
 
-const noDump = (): Promise<never> => Promise.reject(new Error("PostgreSQL has no backups yet"));
+const noDump = (): Promise<never> =>
+  Promise.reject(new Error("PostgreSQL is backed up to a continuous archive"));
 
 export const POSTGRES: EngineDriver = {
   findProgram: async () => {
@@ -94,6 +96,7 @@ async function hostPostgres(
     leaseRecipient: { engine: "postgres", workDir },
     // The shutdown's own checkpoint then has little left to write.
     prepareSwitchover: () => control.checkpoint(),
+    archive: new PostgresArchive({ clock, control }, { workDir, port: listen.port }),
     sharding: null,
     completeUpgrade: null,
   };

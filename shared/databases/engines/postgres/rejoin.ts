@@ -45,7 +45,7 @@ export function rejoinOf(
 const stagesOf = ({ timeline, ancestors }: History) => [...ancestors, { timeline, endLsn: Infinity }];
 
 /** Returns the LSN up to which two histories are the same. */
-function forkOf(one: History, other: History): number {
+export function forkOf(one: History, other: History): number {
   const theirs = stagesOf(other);
   let forkLsn = 0;
   for (const [at, { timeline, endLsn }] of stagesOf(one).entries()) {

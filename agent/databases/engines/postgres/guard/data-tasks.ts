@@ -134,7 +134,7 @@ async function copyWalFrom(lsn: number): Promise<void> {
 }
 
 /** PostgreSQL renames old segments for future use. The first page of each states the LSN that it was written for. */
-async function isInUse(name: string, lsn: number): Promise<boolean> {
+export async function isInUse(name: string, lsn: number): Promise<boolean> {
   await using file = await open(join(WAL_DIRECTORY, name));
   const { buffer } = await file.read(Buffer.alloc(16), 0, 16, 0);
   return buffer.readBigUInt64LE(8) === BigInt(lsn);

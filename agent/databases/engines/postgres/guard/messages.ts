@@ -1,6 +1,7 @@
 import type { Lease } from "#agent/databases/engines/engine-interface.ts";
 import type { Settings } from "#shared/databases/engines/postgres/options.ts";
 import type { History } from "#shared/databases/engines/postgres/timelines.ts";
+import type { ArchiveWork } from "./archive-messages.ts";
 
 // The agent sends the guard one line of JSON on each connection, and gets one back. A guard keeps running when muster
 // is upgraded, so only add to these messages.
@@ -27,6 +28,7 @@ export type DataTask =
 
 export type GuardRequest =
   | { readonly type: "state" }
+  | { readonly type: "archive"; readonly work: ArchiveWork }
   /** Has PostgreSQL check the parameters, without applying them. */
   | { readonly type: "validate"; readonly major: number | null; readonly settings: Settings }
   /** Checks that a server would start with these settings, and within this much memory. */

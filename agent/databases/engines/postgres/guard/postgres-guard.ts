@@ -29,6 +29,7 @@ import {
 import { startReaper } from "./server-processes.ts";
 import { Server } from "./server.ts";
 import { tryStart } from "./start-trial.ts";
+import { runArchiveWork } from "./archive-tasks.ts";
 
 // The guard: the main process of a PostgreSQL replica's unit, running as the same user as the server. It starts the
 // server, works on its files, and enforces its lease even if every other process of muster's is gone. The agent's
@@ -151,6 +152,9 @@ async function stateAfter({ type }: GuardRequest): Promise<GuardState> {
 async function execute(request: GuardRequest): Promise<Omit<GuardReply, "state">> {
   switch (request.type) {
     case "state":
+      break;
+    case "archive":
+      await runArchiveWork(request.work);
       break;
     case "validate": {
       const refused = await validateSettings(request.major, request.settings);

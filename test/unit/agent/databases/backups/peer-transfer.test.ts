@@ -18,6 +18,8 @@ test("distinguishes a host without backups from one that is unreachable or fails
     list: () => Promise.reject(new Error("EIO")),
     source: backups.sourceAt("empty"),
     statuses: () => new Map(),
+    adoptBatch: async () => {},
+    flushLog: async () => null,
     listsForPeers: () => true,
   });
   const { silent } = await backups.survey(["own", "empty", "strange", "gone"]);

@@ -43,6 +43,7 @@ async function setUp({
 
   const stored = new Map<string, DatabaseBackup>();
   const store: BackupStore<DatabaseBackup> = {
+    listIds: async () => [],
     location: "memory",
     list: async () => [...stored.values()],
     save: async ({ manifest }) => {
