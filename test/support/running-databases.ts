@@ -4,6 +4,7 @@ import type { Command } from "#shared/registry/command-catalog.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import { ADMIN } from "#test/support/fakes/fake-api.ts";
 import { ManifestCluster } from "#test/support/instances/manifest-cluster.ts";
+import type { EngineKind } from "#shared/model/engine-kinds.ts";
 
 const idOf = (n: number): string => `00000000-0000-4000-8000-00000000000${n}`;
 
@@ -27,7 +28,9 @@ export const SETS = {
 
 interface SetSpec {
   readonly id: string;
-  readonly engine: "redis" | "tarantool";
+  readonly engine: EngineKind;
+  /** By default, a memory limit of the engine. */
+  readonly cfg?: Record<string, unknown>;
   readonly replicas: number;
   readonly fields: object;
 }
@@ -61,9 +64,11 @@ export class RunningDatabases implements AsyncDisposable {
   }
 
   /** Declares, registers and stages a replica set as muster does: every replica has the database's name. */
-  async stageSet(name: string, { id, engine, replicas, fields }: SetSpec, prefix = name): Promise<void> {
+  async stageSet(name: string, spec: SetSpec, prefix = name): Promise<void> {
+    const { id, engine, replicas, fields } = spec;
     const hosts = membersByUid(this.state).slice(-replicas);
-    const cfg = engine === "redis" ? { maxmemory: 2 ** 26, timeout: 5 } : { memtx_memory: 2 ** 27 };
+    const cfg =
+      spec.cfg ?? (engine === "redis" ? { maxmemory: 2 ** 26, timeout: 5 } : { memtx_memory: 2 ** 27 });
     for (const [i, { peer, addr, engines = [] }] of hosts.entries()) {
       const uuid = `${prefix}-${i + 1}`;
       const uri = `${addr}:${(this.#nextPort += 1)}`;

@@ -31,7 +31,8 @@ describe.each(["before it has data", "while it runs"])("a replica, %s,", (when) 
     [{ session_preload_libraries: "absent" }, /^session_preload_libraries: the library absent is not/],
     [{ shared_buffers: "600MB" }, /^memory: .* but the database has 512 MiB/],
     [{ max_connections: 100_000 }, /^memory: /],
-    [{ max_connections: 3 }, /would not start: .*max_connections/],
+    [{ max_connections: 9 }, /must be at least 10/],
+    [{ superuser_reserved_connections: 100 }, /would not start: .*max_connections/],
     [{ min_wal_size: "2MB" }, /would not start: .*min_wal_size/],
   ])("refuses %j", async (cfg, reason) => {
     await expect(one.engine.validateOptions(cfg)).rejects.toThrow(reason);

@@ -31,6 +31,7 @@ import {
   effectiveConfiguration,
   stagedConfiguration,
 } from "#shared/registry/queries/staged-configuration.ts";
+import { requireChangeableSet } from "./native-only-databases.ts";
 
 const VERSIONS: Target = { topic: "configVersions", id: "" };
 
@@ -139,6 +140,7 @@ function scopeOf(
     if (set === undefined) throw new AppError("not_found", { what: `the database ${text}` });
     return set.uuid;
   });
+  for (const uuid of included) requireChangeableSet(registry, uuid);
   const spared = preservedSets(target, current, included)
     .map(({ uuid, name = uuid }) => name)
     .toSorted();

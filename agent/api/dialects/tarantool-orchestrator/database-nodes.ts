@@ -27,6 +27,7 @@ import {
 } from "./response-views.ts";
 import { byUuid, enveloped, NO_DATA, withLogins } from "./operation-docs.ts";
 import { detectedNodes, nodesByUuid } from "#shared/registry/queries/staged-configuration.ts";
+import { requireChangeableNode } from "./native-only-databases.ts";
 
 // The records that If-Match is checked against.
 const NODES: Target = { topic: "nodes", id: "" };
@@ -53,6 +54,7 @@ export const nodeRoutes = defineRoutes("Nodes", (route, { commands, queries }, a
     .describe("registerNode", "Register a detected node", NO_DATA)
     .handle(async (request) => {
       const { uuid, zone_id, uri, user, repl_user, cfg } = request.body;
+      requireChangeableNode(queries.registry, uuid);
       const logins = { ...(user !== undefined && { user }), ...(repl_user !== undefined && { repl_user }) };
       await commands.submit(
         { type: "node.register", uuid, zone_id, uri, ...logins, cfg: cfg ?? {} },
@@ -66,6 +68,7 @@ export const nodeRoutes = defineRoutes("Nodes", (route, { commands, queries }, a
     .handle(async (request) => {
       const { zone_id, uri, user, repl_user, cfg } = request.body;
       const uuid = request.params.node;
+      requireChangeableNode(queries.registry, uuid);
       const stored = queries.registry.nodes.get(uuid);
       // A masked login that is written back leaves the real one as it is.
       const view = stored && (user ?? repl_user) !== undefined ? maskLogins(stored) : undefined;
@@ -110,6 +113,7 @@ export const nodeRoutes = defineRoutes("Nodes", (route, { commands, queries }, a
     .describe("unregisterNode", "Unregister a node", NO_DATA)
     .handle(async (request) => {
       const uuid = request.params.node;
+      requireChangeableNode(queries.registry, uuid);
       await commands.submit({ type: "node.unregister", uuid }, writeContext(request, node(uuid)));
       return DONE;
     });

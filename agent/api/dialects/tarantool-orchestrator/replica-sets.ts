@@ -19,6 +19,7 @@ import { DONE, ok, nodeViewerFor, toWireReplicas, ReplicaView } from "./response
 import { byUuid, enveloped, NO_DATA, withLogins } from "./operation-docs.ts";
 import { shardingFieldsIn } from "#shared/model/sharding.ts";
 import { replicaSetsByUuid } from "#shared/registry/queries/staged-configuration.ts";
+import { requireChangeableSet } from "./native-only-databases.ts";
 
 const SETS: Target = { topic: "replicaSets", id: "" };
 const set = (uuid: string): Target => ({ topic: "replicaSets", id: uuid });
@@ -86,6 +87,7 @@ export const replicaSetRoutes = defineRoutes("Replica sets", (route, { commands,
     .describe("changeReplicaSet", "Replace the nodes of a replica set", NO_DATA)
     .handle(async (request) => {
       const uuid = request.params.replicaset;
+      requireChangeableSet(queries.registry, uuid);
       const { replicaset: nodes } = request.body;
       await commands.submit(
         { type: "replicaset.update", uuid, nodes, ...extensionsOf(request.body) },
@@ -98,6 +100,7 @@ export const replicaSetRoutes = defineRoutes("Replica sets", (route, { commands,
     .describe("deleteReplicaSet", "Delete a replica set; its nodes stay registered", NO_DATA)
     .handle(async (request) => {
       const uuid = request.params.replicaset;
+      requireChangeableSet(queries.registry, uuid);
       await commands.submit({ type: "replicaset.delete", uuid }, writeContext(request, set(uuid)));
       return DONE;
     });
@@ -117,6 +120,7 @@ export const replicaSetRoutes = defineRoutes("Replica sets", (route, { commands,
     .about(NODE_NAMED)
     .handle(async (request) => {
       const uuid = request.params.replicaset;
+      requireChangeableSet(queries.registry, uuid);
       const { master, off } = request.body;
       const role = { ...(master !== undefined && { master }), ...(off !== undefined && { off }) };
       await commands.submit(

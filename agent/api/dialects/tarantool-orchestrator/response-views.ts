@@ -25,6 +25,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 
 import { byUuid } from "./operation-docs.ts";
 import { CONFIG_PROGRESS } from "./database-node-health.ts";
+import { shownOptions } from "./native-only-databases.ts";
 
 export interface Envelope<T> {
   readonly error: { readonly code: 0; readonly message: "ok" };
@@ -77,7 +78,7 @@ export function toWireNode(node: DecryptedNode): WireNode {
     uri,
     zone_id: zoneId,
     name,
-    cfg,
+    cfg: shownOptions(cfg),
     zone: zoneId,
   };
 }

@@ -7,6 +7,7 @@ import { NodePath, RouterBody } from "./body-schemas.ts";
 import { DONE, ok } from "./response-views.ts";
 import { enveloped, NO_DATA } from "./operation-docs.ts";
 import { routersByUuid } from "#shared/registry/queries/staged-configuration.ts";
+import { requireChangeableNode } from "./native-only-databases.ts";
 
 const ROUTERS: Target = { topic: "routers", id: "" };
 
@@ -20,6 +21,7 @@ export const routerRoutes = defineRoutes("Nodes", (route, { commands, queries })
     .describe("addRouter", "Make a node a router", NO_DATA)
     .handle(async (request) => {
       const { uuid } = request.body;
+      requireChangeableNode(queries.registry, uuid);
       await commands.submit({ type: "router.assign", uuid }, writeContext(request, ROUTERS));
       return DONE;
     });

@@ -46,6 +46,10 @@ const RESTRICTED: Readonly<
     isSafe: (value) => ["try", "off"].includes(value),
     reason: "must be try or off, because a host without enough huge pages could not start the server",
   },
+  max_connections: {
+    isSafe: (value) => Number(value) >= 10,
+    reason: "must be at least 10, because the agent and the replicas need some of the connections",
+  },
   superuser_reserved_connections: {
     isSafe: (value) => Number(value) >= 5,
     reason: "must be at least 5, because the agent needs these connections",
