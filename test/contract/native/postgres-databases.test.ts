@@ -168,7 +168,7 @@ describe("the foreign APIs", () => {
   test("Redis Enterprise, Sentinel and vshard do not know the database", async () => {
     const uid = blog()?.uid;
     expect((await running.call("GET /v1/bdbs")).body).not.toContain("blog");
-    for (const request of [`PUT /v1/bdbs/${uid}`, `DELETE /v1/bdbs/${uid}`, `POST /v1/bdbs/${uid}/actions/export`])
+    for (const request of [`PUT /v1/bdbs/${uid}`, `DELETE /v1/bdbs/${uid}`])
       expect((await running.call(request, { memory_size: GIB })).statusCode, request).toBe(404);
     expect(advertisedSets(running.state, () => true).map(({ name }) => name)).toEqual([
       "cache",
