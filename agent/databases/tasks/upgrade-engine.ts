@@ -68,7 +68,10 @@ async function upgradeReplica(
     new AppError("change_refused", { what: `upgrade the replica on ${host}`, reason });
   if (!reinitializer.isManaged)
     throw refused("muster does not manage this replica's process; restart it manually");
-  const inheritsLimits = ENGINES[parts.kind].hasStorageFields && before?.pendingOptions !== undefined;
+  const { hasStorageFields } = ENGINES[parts.kind];
+  if (hasStorageFields && version === null)
+    throw refused("its data's major version is no longer installed; `muster status` names the package");
+  const inheritsLimits = hasStorageFields && before?.pendingOptions !== undefined;
   if (inheritsLimits) await awaitPrimaryLimits(replicaset, task, parts);
   const obstacle = await awaitRedundancy(node, task, parts);
   if (warning !== undefined) appendLog(warning);

@@ -8,6 +8,8 @@ import { membersByUid } from "#shared/registry/queries/members.ts";
 import { shardsOf } from "#shared/registry/queries/sharding.ts";
 import { BOOKWORM, GIB, installation, TRIXIE } from "#test/support/postgres-hosts.ts";
 import { RunningDatabases } from "#test/support/running-databases.ts";
+import type { Member } from "#shared/registry/records/member.ts";
+import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 
 const ID = "00000000-0000-4000-8000-000000000009";
 const NATIVE = "/muster/v1";
@@ -130,6 +132,19 @@ describe("status", () => {
         kind: "database_lacks_package",
         summary: expect.stringContaining(text),
       })),
+    );
+  });
+
+  test("says why a lost replica is not replaced", async () => {
+    const [, lost] = membersByUid(running.state).slice(-2);
+    running.state.members.set(lost?.peer ?? "", { ...lost, failedAt: 0 } as Member);
+    running.state.masters.set(ID, { replicaset: ID, node: "blog-1", former: null, term: 1 } as Primary);
+    install([installation("17.6")], PG15, []);
+    expect(await issues()).toContainEqual(
+      expect.objectContaining({
+        kind: "database_not_replaced",
+        summary: expect.stringContaining("does not have postgres 15 (install postgresql-15)"),
+      }),
     );
   });
 

@@ -8,6 +8,7 @@ import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import { connectToPostgres } from "#test/integration/engines/postgres-fixture.ts";
 import { MusterCommand } from "#test/support/clients/muster-command.ts";
 import { TestFleet, untilSupportedLevel, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
+import { mentioned } from "#test/support/manual/doc-commands.ts";
 
 // Changes of a PostgreSQL on three agents, while a client writes.
 
@@ -97,11 +98,12 @@ test("the memory rolls", async () => {
   await expectNoWriteLost();
 }, 120_000);
 
-test("the disk, an extension and an option that the server reloads restart nothing", async () => {
+test("the disk, an extension, an option that the server reloads and a needless upgrade restart nothing", async () => {
   const before = await onReplicas("SELECT pg_postmaster_start_time()");
   await cli.databases("change", "shop", "--disk", "2G", "--extensions", "pg_trgm,hstore", "work_mem=7MB");
   const query = "SELECT current_setting('work_mem'), similarity('a', 'a'), 'a=>1'::hstore -> 'a'";
   const row = ["7MB", 1, "1"];
   await vi.waitFor(async () => expect(await onReplicas(query)).toEqual([row, row, row]), LONG);
+  await cli.runJson(...mentioned("muster databases upgrade shop").split(" ").slice(1));
   expect(await onReplicas("SELECT pg_postmaster_start_time()")).toEqual(before);
 }, 120_000);

@@ -177,6 +177,15 @@ test.each([
   expect(parts.reinitializer.restart).toHaveBeenCalledTimes(restarts);
 });
 
+test("a rolling restart leaves a PostgreSQL running whose major version is no longer installed", async () => {
+  await start();
+  const parts = { ...partsOf("b"), kind: "postgres" as const, installed: async () => null };
+  const job = track(runUpgradeTask(TASK, parts));
+  await clock.advance(15_000);
+  expect(job.outcome).toMatch("no longer installed");
+  expect(parts.reinitializer.restart).not.toHaveBeenCalled();
+});
+
 test("a rolling restart refuses to stop writes unannounced", async () => {
   await start();
   await observe({ c: null });
