@@ -5,7 +5,7 @@ import { Type, type Static } from "typebox";
 const Name = Type.String({ maxLength: 64 });
 export const Collation = Type.String({ maxLength: 128 });
 export const INSTALLATIONS_MAX = 8;
-export const OTHER_EXTENSIONS_MAX = 256;
+const OTHER_EXTENSIONS_MAX = 256;
 
 /** One major version. */
 export const EngineInstallation = Type.Object({
