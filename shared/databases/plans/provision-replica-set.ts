@@ -90,6 +90,8 @@ export function createDatabaseSteps(
     hostStep(view.registry, { name, engine }, nodes),
     joinStep({ ...spec, ...found.recorded, port, nodes }, nodes[0]?.peer ?? ""),
     ...(spec.source === undefined ? [] : [sourceStep(nodes, "synced"), ...readySteps(view.registry, nodes)]),
+    // Such replicas start by copying the primary's files, and commits wait until enough of them have.
+    ...(ENGINES[engine].hasStorageFields && restore === undefined ? readySteps(view.registry, nodes) : []),
     { do: "answer", result: { replicaset, name } },
     ...(restore === undefined ? [] : [restore]),
   ];

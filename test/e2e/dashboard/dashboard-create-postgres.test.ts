@@ -1,7 +1,12 @@
 import { expect, test } from "vitest";
 
 import { auditPage, CHROMIUM, logIn, nextNotice, press, TestBrowser } from "#test/support/clients/browser.ts";
-import { TestFleet, untilSupportedLevel, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
+import {
+  ADMIN,
+  TestFleet,
+  untilSupportedLevel,
+  type AgentProcess,
+} from "#test/support/fleet/agent-processes.ts";
 
 test.skipIf(CHROMIUM === null)(
   "the form creates a safe PostgreSQL with its disk and extensions",
@@ -11,7 +16,7 @@ test.skipIf(CHROMIUM === null)(
     await untilSupportedLevel(agent);
     await using browser = await TestBrowser.start();
     const page = await browser.open(agent.url);
-    await logIn(page);
+    await logIn(page, ADMIN);
     await page.getByRole("navigation").getByRole("link", { name: "Databases" }).click();
     await press(page, "Create database");
     await page.getByLabel("Name").fill("shop");

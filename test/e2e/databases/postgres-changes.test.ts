@@ -51,6 +51,7 @@ beforeAll(async () => {
   );
   await cli.runJson("apply", "-f", manifest, "--yes");
   shop = await cli.databases("show", "shop");
+  expect(shop.writes?.state).toBe("accepted");
   await rowsOf(shop.urls[0] ?? "", "CREATE TABLE entries (key text PRIMARY KEY)");
   const writing = new AbortController();
   const writer = writeUntil(writing.signal);
