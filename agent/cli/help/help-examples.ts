@@ -25,7 +25,7 @@ muster databases logins remove shop grafana
 muster databases export shop shop.rdb
 muster databases backup shop
 muster databases backups
-muster databases restore shop --dry-run
+muster databases restore shop --at 14:05 --dry-run
 muster databases resync host2:shop
 muster databases delete shop --dry-run
 

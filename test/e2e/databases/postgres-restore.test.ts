@@ -32,7 +32,13 @@ async function startShop(stack: AsyncDisposableStack) {
   await writeFile(key, newKey());
   await writeFile(s3Key, "S3RVER:S3RVER\n");
   const port = await freePort();
-  const bucket = new S3rver({ address: "127.0.0.1", port, silent: true, directory, configureBuckets: [{ name: "backups" }] });
+  const bucket = new S3rver({
+    address: "127.0.0.1",
+    port,
+    silent: true,
+    directory,
+    configureBuckets: [{ name: "backups" }],
+  });
   await bucket.run();
   stack.defer(() => bucket.close());
   const endpoint = `http://127.0.0.1:${port}`;
@@ -68,7 +74,8 @@ function clientOf(host: AgentProcess) {
     connect,
     backups: async (name = "shop") =>
       (await json<BackupList>("databases backups")).backups.filter(({ called }) => called === name),
-    spans: async () => (await json<BackupCoverage>("backup list")).data.find(({ name }) => name === "shop")?.spans ?? [],
+    spans: async () =>
+      (await json<BackupCoverage>("backup list")).data.find(({ name }) => name === "shop")?.spans ?? [],
     async read(name?: string): Promise<string | null> {
       await using session = await connect(name);
       return await session.read("key");
@@ -98,7 +105,9 @@ test.runIf(HAS_TOOLS)(
     await appendFile(key, newKey());
     const second = await write("second");
     await write("a secret");
-    await expect(run("muster databases restore shop --at '1h ago' --force")).rejects.toThrow("cover only the time from");
+    await expect(run("muster databases restore shop --at '1h ago' --force")).rejects.toThrow(
+      "cover only the time from",
+    );
     expect(await read()).toBe("a secret");
 
     expect(await run(printed("POSTGRESQL", "muster backup list", { "14:05": second }))).toContain(
@@ -118,7 +127,9 @@ test.runIf(HAS_TOOLS)(
     await run(`muster databases restore shop --at ${restoredOnce} --force`);
     expect(await read()).toBe("after the restore");
     expect(await filesUnder(join(stored, "wal", original))).toEqual(archived);
-    const objects = archived.filter((name) => name.endsWith("S3rver_object") && !name.includes("backup.json"));
+    const objects = archived.filter(
+      (name) => name.endsWith("S3rver_object") && !name.includes("backup.json"),
+    );
     expect(objects).not.toEqual([]);
     for (const name of objects)
       expect(await readFile(join(stored, "wal", original, name), "latin1")).toMatch(/^age-encryption/);
@@ -137,11 +148,18 @@ test.runIf(HAS_TOOLS)(
     const { run, read, write, connect, spans, bucket, host } = await startShop(stack);
     await bucket.close();
     await write("unarchived");
-    await expect.poll(() => run("muster status"), LONG).toMatch(/its writes since \S+ are not archived: .*ECONNREFUSED/);
+    await expect
+      .poll(() => run("muster status"), LONG)
+      .toMatch(/its writes since \S+ are not archived: .*ECONNREFUSED/);
 
     await using session = await connect();
-    await session.client.query("CREATE TABLE filler (text text); ALTER TABLE filler ALTER text SET STORAGE EXTERNAL");
-    const fill = { text: "TRUNCATE filler; INSERT INTO filler VALUES (repeat('x', 100000000))", query_timeout: LONG.timeout };
+    await session.client.query(
+      "CREATE TABLE filler (text text); ALTER TABLE filler ALTER text SET STORAGE EXTERNAL",
+    );
+    const fill = {
+      text: "TRUNCATE filler; INSERT INTO filler VALUES (repeat('x', 100000000))",
+      query_timeout: LONG.timeout,
+    };
     for (let round = 0; round < 6; round += 1) await session.client.query(fill);
     await session.client.query("DROP TABLE filler");
     await expect.poll(() => run("muster status"), LONG).toContain("its archive has a gap from");
@@ -152,7 +170,9 @@ test.runIf(HAS_TOOLS)(
     await bucket.run();
     await expect.poll(spans, LONG).toHaveLength(2);
     await expect.poll(() => run("muster status"), LONG).not.toContain("Backup of database");
-    await expect(run(`muster databases restore shop --at ${inGap} --force`)).rejects.toThrow(/from .* to .*, and from/);
+    await expect(run(`muster databases restore shop --at ${inGap} --force`)).rejects.toThrow(
+      /from .* to .*, and from/,
+    );
     await run("muster databases create copy --from shop");
     expect(await read("copy")).toBe("in the gap");
   },
@@ -175,7 +195,9 @@ test.runIf(HAS_TOOLS)(
     const rehearsalHost = await addHost();
     const rehearsal = clientOf(rehearsalHost);
     await rehearsal.run(`${recover} --rehearsal`);
-    await expect.poll(() => rehearsal.run(`muster databases restore shop --at ${early} --force`), LONG).toContain("was restored");
+    await expect
+      .poll(() => rehearsal.run(`muster databases restore shop --at ${early} --force`), LONG)
+      .toContain("was restored");
     expect(await rehearsal.read()).toBe("early");
     await rehearsal.write("rehearsed");
     await rehearsal.run("muster databases create copy --from shop");
@@ -187,7 +209,9 @@ test.runIf(HAS_TOOLS)(
 
     const recovered = clientOf(await addHost());
     await recovered.run(recover);
-    await expect.poll(() => recovered.run("muster backup restore-lost --force"), LONG).toContain("restored database shop");
+    await expect
+      .poll(() => recovered.run("muster backup restore-lost --force"), LONG)
+      .toContain("restored database shop");
     expect(await recovered.read()).toBe("last");
     await expect.poll(recovered.spans, LONG).toHaveLength(2);
     const [own, inherited] = await recovered.backups();

@@ -21,7 +21,9 @@ describe.skipIf(deb === "" || !HAS_SEAWEED)("a PostgreSQL in its own unit", { ti
   const muster = (args: string) => hosts.run("h1", `muster ${args}`);
   const backups = async () => (JSON.parse(await muster("databases backups --json")) as BackupList).backups;
   async function sql(query: string, name = "shop"): Promise<string> {
-    const { user, password, port } = JSON.parse(await muster(`databases show ${name} --json`)) as DatabaseAccess;
+    const { user, password, port } = JSON.parse(
+      await muster(`databases show ${name} --json`),
+    ) as DatabaseAccess;
     const psql = `psql postgresql://${user}:${password}@127.0.0.1:${port}/${name} -Atqc "${query}"`;
     return (await hosts.run("h1", until(psql))).trim();
   }
@@ -77,13 +79,16 @@ describe.skipIf(deb === "" || !HAS_SEAWEED)("a PostgreSQL in its own unit", { ti
       `config set database.backup_s3_endpoint=${ENDPOINT} database.backup_s3_bucket=backups database.backup_s3_key_file=/etc/muster/s3.key database.backup_encryption_key_file=/etc/muster/backup.key`,
     );
     await hosts.run("h1", until("muster backup list | grep 'shop .* bucket'"));
-    await expect.poll(async () => (await backups())[0], { timeout: 180_000 }).toMatchObject({ authenticated: true });
+    await expect
+      .poll(async () => (await backups())[0], { timeout: 180_000 })
+      .toMatchObject({ authenticated: true });
     const moment = await write("in the bucket");
     await write("later");
     await muster(`databases restore shop --at ${moment} --force`);
     expect(await sql("SELECT note FROM notes")).toBe("in the bucket");
     for (const host of MEMBERS) {
-      const processes = "$(sed 's|.*|/proc/&/environ /proc/&/cmdline|' /sys/fs/cgroup/system.slice/muster-database-shop.service/cgroup.procs)";
+      const processes =
+        "$(sed 's|.*|/proc/&/environ /proc/&/cmdline|' /sys/fs/cgroup/system.slice/muster-database-shop.service/cgroup.procs)";
       const search = `grep -rlsaF -D skip -e ${key} -e ${S3_SECRET} /var/lib/muster/databases/shop ${processes} || true`;
       expect(await hosts.run(host, search)).toBe("");
     }
