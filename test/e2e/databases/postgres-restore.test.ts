@@ -32,15 +32,15 @@ async function startShop(stack: AsyncDisposableStack) {
   await writeFile(key, newKey());
   await writeFile(s3Key, "S3RVER:S3RVER\n");
   const port = await freePort();
-  const bucket = new S3rver({
-    address: "127.0.0.1",
-    port,
-    silent: true,
-    directory,
-    configureBuckets: [{ name: "backups" }],
-  });
+  const configureBuckets = [{ name: "backups" }];
+  let server: S3rver | null = null;
+  const bucket = {
+    run: () =>
+      (server = new S3rver({ address: "127.0.0.1", port, silent: true, directory, configureBuckets })).run(),
+    close: async () => server?.close(),
+  };
   await bucket.run();
-  stack.defer(() => bucket.close());
+  stack.defer(bucket.close);
   const endpoint = `http://127.0.0.1:${port}`;
   const addHost = async (): Promise<AgentProcess> => {
     const host = await fleet.add({
@@ -134,9 +134,14 @@ test.runIf(HAS_TOOLS)(
     for (const name of objects)
       expect(await readFile(join(stored, "wal", original, name), "latin1")).toMatch(/^age-encryption/);
 
+    const [{ replicaset } = expect.unreachable()] = await backups();
     await write("final");
     await run("muster databases delete shop --force; muster databases create shop --from shop");
     expect(await read()).toBe("final");
+    await run(`muster backup delete-leftovers database/${replicaset} --force`);
+    expect(
+      (await filesUnder(stored)).filter((name) => name.includes(original) && name.includes("S3rver")),
+    ).toEqual([]);
   },
   900_000,
 );

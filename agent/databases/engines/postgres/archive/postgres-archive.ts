@@ -120,13 +120,17 @@ export class PostgresArchive implements ArchiveDriver {
       ...segments,
       ...(isNearFork ? realHistoryFilesOf(end.history).slice(-HISTORY_FILES_MAX) : []),
     ];
-    return this.#spool({ type: "pack", port: this.#port, names }, end, signal);
+    return this.#spool({ type: "pack", port: this.#port, names }, { ...end, lsn: fromLsn }, signal);
   }
 
   async backUp(signal: AbortSignal): Promise<Spool> {
     const { end } = await this.#requirePrimary();
     const fromLsn = segmentStartOf(end.lsn);
-    return this.#spool({ type: "backUp", port: this.#port, history: end.history, fromLsn }, end, signal);
+    return this.#spool(
+      { type: "backUp", port: this.#port, history: end.history, fromLsn },
+      { ...end, lsn: fromLsn },
+      signal,
+    );
   }
 
   async recover({ directory, engineVersion, end, stop }: Replay, signal: AbortSignal): Promise<void> {
@@ -155,17 +159,17 @@ export class PostgresArchive implements ArchiveDriver {
     return state;
   }
 
-  /** Runs work that fills a repository, and links its files into a directory where the server cannot replace them. */
+  /** Runs work that fills a repository with WAL `from` a position, and links its files into a directory where the server cannot replace them. */
   async #spool(
     work: Extract<ArchiveWork, { type: keyof typeof TAKEN }>,
-    primary: LogPosition,
+    from: LogPosition,
     signal: AbortSignal,
   ): Promise<Spool> {
     const [repository, stage] = [this.#root.below(ARCHIVE_DIRECTORIES[work.type]), this.#stageOf(work.type)];
     try {
       await this.#run(work, signal);
       // A rewind replaces WAL files.
-      if ((await this.#requirePrimary()).end.history.timeline !== primary.history.timeline)
+      if ((await this.#requirePrimary()).end.history.timeline !== from.history.timeline)
         throw new Error("the primary has changed meanwhile");
       const [directory, files] = [await stage.makePrivate(), [] as string[]];
       for await (const { path } of repository.files()) {
@@ -176,8 +180,10 @@ export class PostgresArchive implements ArchiveDriver {
         await path.linkTo(join(directory, name));
       }
       const starts = files.flatMap((name) => parseSegmentName(basename(name).slice(0, 24))?.lsn ?? []);
-      if (starts.length === 0) throw new Error("pgBackRest has packed no WAL");
-      const end = { ...primary, lsn: starts.reduce((a, b) => Math.max(a, b)) + SEGMENT_BYTES };
+      const packed = new Set(starts);
+      if (packed.size === 0 || starts.some((_, at) => !packed.has(from.lsn + at * SEGMENT_BYTES)))
+        throw new Error("pgBackRest has not packed all WAL");
+      const end = { ...from, lsn: from.lsn + starts.length * SEGMENT_BYTES };
       await repository.remove();
       return { directory, files, end, [Symbol.asyncDispose]: () => stage.remove() };
     } catch (error) {
