@@ -18,12 +18,8 @@ export function parseMoment(text: string, nowMs: number): number | "latest" {
   const words = text.trim().toLowerCase();
   if (words === "now" || words === "latest") return "latest";
   const [, count, unit = ""] = AGO.exec(words) ?? [];
-  const atMs =
-    count === undefined
-      ? parseClockTime(words, nowMs)
-      : nowMs - Number(count) * (UNIT_MS[unit.charAt(0)] ?? 0);
-  if (atMs > nowMs) throw new InvalidArgumentError(`That is in the future: ${new Date(atMs).toISOString()}.`);
-  return atMs;
+  if (count === undefined) return parseClockTime(words, nowMs);
+  return nowMs - Number(count) * (UNIT_MS[unit.charAt(0)] ?? 0);
 }
 
 function parseClockTime(words: string, nowMs: number): number {

@@ -76,12 +76,12 @@ function clientOf(host: AgentProcess) {
       (await json<BackupList>("databases backups")).backups.filter(({ called }) => called === name),
     spans: async () =>
       (await json<BackupCoverage>("backup list")).data.find(({ name }) => name === "shop")?.spans ?? [],
-    async read(name?: string): Promise<string | null> {
+    read: async (name?: string): Promise<string | null> => {
       await using session = await connect(name);
       return await session.read("key");
     },
     /** Returns a time between this write and the next. */
-    async write(value: string, name?: string): Promise<string> {
+    write: async (value: string, name?: string): Promise<string> => {
       await using session = await connect(name);
       await session.write("key", value);
       return new Date(Date.now() + 1).toISOString();

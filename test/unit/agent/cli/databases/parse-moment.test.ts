@@ -9,6 +9,7 @@ beforeAll(() => void vi.stubEnv("TZ", "Europe/Berlin"));
 afterAll(() => void vi.unstubAllEnvs());
 
 test.each([
+  ["14:05", "2026-11-02T13:05:00.000Z"],
   ["0:05", "2026-11-01T23:05:00.000Z"],
   ["Yesterday 14:05:30", "2026-11-01T13:05:30.000Z"],
   ["14:05 UTC", "2026-11-01T14:05:00.000Z"],
@@ -28,7 +29,6 @@ test("now is left to the cluster, whose clock may differ", () => {
 });
 
 test.each([
-  ["14:05", "in the future"],
   ["2026-10-25 02:30", "clocks were changed"],
   ["2026-03-29 02:30", "clocks were changed"],
   ["2026-02-30 10:00", "no such date"],
