@@ -111,6 +111,8 @@ function whyHostIneligible(
   const report = liveReportOf(view, host.peer);
   if (report?.engines?.includes(engine) !== true)
     return `does not have ${engine} (install ${ENGINES[engine].package}${version === undefined ? "" : `-${version}`})`;
+  if (ENGINES[engine].hasStorageFields && report.installations?.[engine] === undefined)
+    return `has not inspected its ${engine} yet`;
   const namesake = host.engines?.find((one) => one.name === name);
   // The replica of a renamed database keeps its former name on its host, which must not block that name.
   if (

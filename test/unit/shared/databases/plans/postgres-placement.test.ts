@@ -79,6 +79,13 @@ describe("a new database", () => {
     expect(create([pg15, pg15], { extensions: ["constructor"] })).toContain("does not have the extension");
   });
 
+  test("waits for hosts to describe what they have, or it would record no version", () => {
+    const { view } = clusterOf([pg15, pg15]);
+    for (const peer of ["peer-1", "peer-2"])
+      Object.assign(view.membership.view(peer).report ?? {}, { installations: {} });
+    expect(outcomeOf(createDatabaseSteps(view, SHOP))).toContain("has not inspected its postgres yet");
+  });
+
   test("needs its disk and its memory, also at their defaults", () => {
     expect(create([pg15, { ...pg15, freeGib: 1 }])).toContain(
       "too little disk space: 1024 MiB free, 2048 MiB needed",
