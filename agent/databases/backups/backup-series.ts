@@ -55,7 +55,9 @@ export class BackupSeries {
   }
 
   get newest(): Omit<DatabaseBackup, "files"> | undefined {
-    return newestUsableBackup(this.#deps.registry.state, [...this.#local, ...this.#remote]);
+    const { state } = this.#deps.registry;
+    const remote = this.#remote.filter(({ peer }) => state.members.get(peer)?.failedAt === null);
+    return newestUsableBackup(state, [...this.#local, ...remote]);
   }
 
   get newestLocal(): DatabaseBackup | undefined {

@@ -134,6 +134,7 @@ export class ContinuousArchive implements AsyncDisposable {
     this.#loop.wake();
     while ((this.#shipper?.untilMs ?? 0) < neededMs) {
       if (this.#failure !== null && this.#failure.atMs > neededMs) return this.#failure.error;
+      if (this.#lacksBackup && this.#cause !== null) return this.#cause;
       if (clock.monotonicMs() >= deadlineMs || this.#stop.signal.aborted)
         return this.#cause ?? "the archive is behind";
       await clock.sleep(FLUSH_POLL_MS);
