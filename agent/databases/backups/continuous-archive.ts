@@ -123,8 +123,12 @@ export class ContinuousArchive implements AsyncDisposable {
     });
   }
 
-  /** Waits until the store has every commit so far. Returns why it has not, or null. Never rejects. */
-  async flush(timeoutMs: number): Promise<string | null> {
+  /**
+   * Waits until the store has every commit so far. Returns why it has not, or null. Never rejects.
+   *
+   * @param awaitsBackup Whether to wait for a new backup too, if no log can be continued.
+   */
+  async flush(timeoutMs: number, awaitsBackup = true): Promise<string | null> {
     const { clock } = this.#deps;
     const [neededMs, deadlineMs] = [clock.now(), clock.monotonicMs() + timeoutMs];
     if (this.#intervalMs === 0) return "the database has no scheduled backups";
@@ -134,7 +138,8 @@ export class ContinuousArchive implements AsyncDisposable {
     this.#loop.wake();
     while ((this.#shipper?.untilMs ?? 0) < neededMs) {
       if (this.#failure !== null && this.#failure.atMs > neededMs) return this.#failure.error;
-      if (this.#lacksBackup && this.#cause !== null) return this.#cause;
+      if (this.#lacksBackup && (!awaitsBackup || this.#cause !== null))
+        return this.#cause ?? "it has no backup";
       if (clock.monotonicMs() >= deadlineMs || this.#stop.signal.aborted)
         return this.#cause ?? "the archive is behind";
       await clock.sleep(FLUSH_POLL_MS);
@@ -256,7 +261,7 @@ export class ContinuousArchive implements AsyncDisposable {
     const { version: engineVersion, position, generation, dataBytes = 0 } = await this.#requireReport();
     await using spool = await driver.backUp(signal);
     const [at, host] = [clock.now(), nameOf(registry.state, self)];
-    if (this.#shipper?.ended === null) await this.flush(OVERLAP_MS_MAX);
+    if (this.#shipper?.ended === null) await this.flush(OVERLAP_MS_MAX, false);
     const id = newBackupId(registry.state, { at, host, node: name }, taken);
     const settings = settingsOf(registry.state, uuid, kind);
     const origin = { version: 1, id, replicaset, job, node: name, host, at, position } as const;
