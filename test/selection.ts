@@ -38,6 +38,7 @@ const DRIVERS = [
   "integration/engines/{redis-driver,redis-lease-guard,redis-proxy,managed-redis,tarantool-driver,managed-tarantool}",
   "integration/engines/tarantool-{program,shard*}",
   "integration/engines/{engine-conformance,instance-drivers,process-supervisor,proxy-process}",
+  "integration/engines/postgres-archive",
   "integration/mesh/{transport-suite,byte-streams}",
   "integration/programs/{acme-orders,container-network,disk-copy,write-pause}",
 ];

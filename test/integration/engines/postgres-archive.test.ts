@@ -17,6 +17,7 @@ import { logTargetOf, type Moment } from "#shared/databases/restore-moments.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import type { LogBatch } from "#shared/model/log-archive.ts";
 import { POSTGRES_OPTIONS } from "#shared/model/postgres-options.ts";
+import { IS_EXTENDED } from "#test/support/extended.ts";
 import type { PostgresReplica } from "./postgres-fixture.ts";
 import { PostgresSet } from "./postgres-set-fixture.ts";
 
@@ -180,25 +181,28 @@ describe.runIf(HAS_TOOLS)("PostgreSQL's archive", { timeout: 180_000 }, () => {
     expect([...histories].toSorted()).toEqual(["00000002.history", "00000005.history"]);
   });
 
-  test("commits that only a former primary had archived are not part of the latest data", async () => {
-    set.durability = "fast";
-    const [first, second] = await set.form(2);
-    await backUp(first);
-    await write(first, "replicated");
-    await expect.poll(() => second.read("key"), { timeout: 30_000 }).toBe("replicated");
-    await second.kill();
-    await write(first, "lost");
-    await (
-      await shipperAt(first)
-    )();
-    await first.kill();
-    await second.restart();
-    await set.promote(second);
-    await (
-      await shipperAt(second)
-    )();
-    expect(await restored("latest")).toBe("replicated");
-  });
+  test.runIf(IS_EXTENDED)(
+    "commits that only a former primary had archived are not part of the latest data",
+    async () => {
+      set.durability = "fast";
+      const [first, second] = await set.form(2);
+      await backUp(first);
+      await write(first, "replicated");
+      await expect.poll(() => second.read("key"), { timeout: 30_000 }).toBe("replicated");
+      await second.kill();
+      await write(first, "lost");
+      await (
+        await shipperAt(first)
+      )();
+      await first.kill();
+      await second.restart();
+      await set.promote(second);
+      await (
+        await shipperAt(second)
+      )();
+      expect(await restored("latest")).toBe("replicated");
+    },
+  );
 
   test("a store that is down holds no WAL back, and the gap is noticed", async () => {
     const [primary] = await set.form(1);
@@ -224,36 +228,42 @@ describe.runIf(HAS_TOOLS)("PostgreSQL's archive", { timeout: 180_000 }, () => {
     expect(await restored("latest")).toBe("before");
   });
 
-  test("a commit is archived within a minute, and an idle database's span grows without WAL", async () => {
-    const [primary] = await set.form(1);
-    await write(primary, "in the backup");
-    await backUp(primary);
-    const ship = await shipperAt(primary);
-    const { untilMs } = await ship();
-    const writtenMs = await write(primary, "last");
-    expect((await ship(untilMs + 59_000)).untilMs).toBe(untilMs);
-    expect((await ship(untilMs + 60_000)).untilMs).toBeGreaterThan(writtenMs);
-    const idleMs = clock.now() + 600_000;
-    await ship(idleMs);
-    expect(await store.lastBatchOf(await listed(), signal)).toMatchObject({ at: idleMs, files: [] });
-    expect(await restored(idleMs - 1000)).toBe("last");
-    expect(await restored()).toBe("in the backup");
-  });
+  test.runIf(IS_EXTENDED)(
+    "a commit is archived within a minute, and an idle database's span grows without WAL",
+    async () => {
+      const [primary] = await set.form(1);
+      await write(primary, "in the backup");
+      await backUp(primary);
+      const ship = await shipperAt(primary);
+      const { untilMs } = await ship();
+      const writtenMs = await write(primary, "last");
+      expect((await ship(untilMs + 59_000)).untilMs).toBe(untilMs);
+      expect((await ship(untilMs + 60_000)).untilMs).toBeGreaterThan(writtenMs);
+      const idleMs = clock.now() + 600_000;
+      await ship(idleMs);
+      expect(await store.lastBatchOf(await listed(), signal)).toMatchObject({ at: idleMs, files: [] });
+      expect(await restored(idleMs - 1000)).toBe("last");
+      expect(await restored()).toBe("in the backup");
+    },
+  );
 
-  test("a batch that was changed or removed fails the restore, and the backup takes its batches along", async () => {
-    const [primary] = await set.form(1);
-    await backUp(primary);
-    const ship = await shipperAt(primary);
-    for (const value of ["first", "second"]) await write(primary, value).then(() => ship());
-    const log = join(root, "store/wal/base");
-    const [oldest = ""] = (await readdir(log)).toSorted();
-    const manifest = join(log, oldest, "backup.json");
-    await writeFile(
-      manifest,
-      (await readFile(manifest, "utf8")).replace('"reachedLsn": ', '"reachedLsn": 1'),
-    );
-    await expect(restored("latest")).rejects.toThrow(`the batch ${oldest} is missing, or has changed`);
-    await store.remove("base", signal);
-    expect(await readdir(join(root, "store"), { recursive: true })).toEqual(["wal"]);
-  });
+  test.runIf(IS_EXTENDED)(
+    "a batch that was changed or removed fails the restore, and the backup takes its batches along",
+    async () => {
+      const [primary] = await set.form(1);
+      await backUp(primary);
+      const ship = await shipperAt(primary);
+      for (const value of ["first", "second"]) await write(primary, value).then(() => ship());
+      const log = join(root, "store/wal/base");
+      const [oldest = ""] = (await readdir(log)).toSorted();
+      const manifest = join(log, oldest, "backup.json");
+      await writeFile(
+        manifest,
+        (await readFile(manifest, "utf8")).replace('"reachedLsn": ', '"reachedLsn": 1'),
+      );
+      await expect(restored("latest")).rejects.toThrow(`the batch ${oldest} is missing, or has changed`);
+      await store.remove("base", signal);
+      expect(await readdir(join(root, "store"), { recursive: true })).toEqual(["wal"]);
+    },
+  );
 });
