@@ -8,6 +8,7 @@ import { runFaultScenario } from "./databases/fault-scenario.ts";
 import type { DurabilityMode } from "./databases/harness.ts";
 import { cleanUpOnExit, removeOrphans } from "./cleanup.ts";
 import { netnsSkipReason } from "./requirements.ts";
+import type { TrialKind } from "./databases/trial-engines.ts";
 
 // Tests replica sets under load while hosts, processes, links and disks fail. `npm run test:databases -- --seeds 100`
 // injects random faults.
@@ -15,7 +16,7 @@ import { netnsSkipReason } from "./requirements.ts";
 // Each of three hosts runs Redis, Tarantool and a client that writes to the primary and records which writes were
 // acknowledged and where they were read. After all faults are healed, writes must resume, all replicas must be equal,
 // no primary may have written after its successor, and no replicated write may be lost unless no disk had time to sync
-// it. With `-- --promise safe`, no acknowledged write may be lost.
+// it. With `-- --promise safe`, no acknowledged write may be lost. `-- --engine postgres` runs PostgreSQL instead.
 //
 // Meanwhile every agent's status is compared with what clients get: see databases/status-check.ts.
 //
@@ -30,7 +31,7 @@ if (reason === null) {
 
 const DURABILITY_MODES: readonly DurabilityMode[] = ["fast", "safe"];
 const chosen = process.env["DATABASES_PROMISE"] as DurabilityMode | undefined;
-const engine = process.env["DATABASES_ENGINE"] as Kind | undefined;
+const engine = process.env["DATABASES_ENGINE"] as TrialKind | undefined;
 const kinds = engine === undefined ? KINDS : [engine];
 /** Each seed takes minutes, so seeded runs are opt-in. */
 const requestedSeeds = process.env["DATABASES_SEEDS"];
@@ -75,6 +76,25 @@ test.skipIf(reason !== null || requestedSeeds !== undefined).each(DURABILITY_MOD
     await runFaultScenario(`common-faults-${durability}`, new Prng(1), {
       kinds: KINDS,
       promise: durability,
+      steps,
+    });
+  },
+);
+
+test.skipIf(reason !== null || requestedSeeds !== undefined)(
+  "a safe PostgreSQL survives each common fault on the primary's host",
+  async () => {
+    const step = {
+      kind: "postgres",
+      waits: true,
+      afterMs: FAULT_DURATION_MS,
+      role: 0,
+      lastsMs: FAULT_DURATION_MS,
+    } as const;
+    const steps = COMMON_FAULTS.map((fault): Step => ({ ...step, fault }));
+    await runFaultScenario("common-faults-postgres", new Prng(1), {
+      kinds: ["postgres"],
+      promise: "safe",
       steps,
     });
   },

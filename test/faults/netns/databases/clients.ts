@@ -6,13 +6,13 @@ import { TarantoolProcess } from "#test/integration/engines/tarantool-fixture.ts
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 import type { Kind } from "#test/support/database-hosts.ts";
 
-const RESPONSE_TIMEOUT_MS = 1500;
+export const RESPONSE_TIMEOUT_MS = 1500;
 
 /**
  * Outcome of a database call. `refused`: definitely not applied. `unknown`: possibly applied. `away`: the
  * connection failed, so nothing was sent.
  */
-type CallResult<T> =
+export type CallResult<T> =
   | { readonly type: "done"; readonly value: T }
   | { readonly type: "refused" | "unknown" | "away"; readonly message: string };
 
@@ -303,7 +303,7 @@ function byKey([one]: readonly [string, string], [other]: readonly [string, stri
   return one < other ? -1 : 1;
 }
 
-async function withTimeout<T>(response: Promise<T>): Promise<T> {
+export async function withTimeout<T>(response: Promise<T>): Promise<T> {
   const over = new AbortController();
   const late = new Promise<never>((_, reject) => {
     const timer = setTimeout(() => reject(new Error("no answer in time")), RESPONSE_TIMEOUT_MS);

@@ -1,12 +1,12 @@
 import { expect } from "vitest";
 
 import type { Prng } from "#shared/lib/prng.ts";
-import type { Kind } from "#test/support/database-hosts.ts";
 
 import { injectFaults, type Step } from "./faults.ts";
 import { checkReplicaSets } from "./consistency-check.ts";
 import { DatabaseFaultHarness, type DurabilityMode } from "./harness.ts";
 import { StatusWatch } from "./status-watch.ts";
+import type { TrialKind } from "./trial-engines.ts";
 
 /**
  * Injects faults into replica sets and applications under load. Fails on forbidden data loss, split brain, a
@@ -19,7 +19,11 @@ export async function runFaultScenario(
     kinds,
     promise: durability = "fast",
     steps,
-  }: { readonly kinds: readonly Kind[]; readonly promise?: DurabilityMode; readonly steps: readonly Step[] },
+  }: {
+    readonly kinds: readonly TrialKind[];
+    readonly promise?: DurabilityMode;
+    readonly steps: readonly Step[];
+  },
 ): Promise<number> {
   await using world = await DatabaseFaultHarness.create(random);
   try {

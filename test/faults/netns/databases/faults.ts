@@ -1,11 +1,12 @@
 import type { Prng } from "#shared/lib/prng.ts";
 import { AUTH } from "#test/support/fleet/agent-processes.ts";
-import { killDatabase, KINDS, pidIn, type Kind } from "#test/support/database-hosts.ts";
+import { killProcessIn, KINDS, pidIn } from "#test/support/database-hosts.ts";
 
 import type { DatabaseHost } from "./host.ts";
 import type { Member } from "./replica-set-load.ts";
 import type { StatusWatch } from "./status-watch.ts";
 import type { DatabaseFaultHarness } from "./harness.ts";
+import type { TrialKind } from "./trial-engines.ts";
 
 /** Reverts an injected fault. */
 type Heal = () => Promise<void>;
@@ -15,7 +16,7 @@ type Role = 0 | 1 | 2;
 
 interface Target {
   readonly world: DatabaseFaultHarness;
-  readonly kind: Kind;
+  readonly kind: TrialKind;
   /** All hosts, with the fault's target first. */
   readonly hosts: readonly [DatabaseHost, DatabaseHost, DatabaseHost];
 }
@@ -36,7 +37,7 @@ const wait = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms));
 const WRITES_TIMEOUT_MS = 15_000;
 
 /** Waits until the replica set accepts writes again or the timeout expires. */
-async function waitForWrites(world: DatabaseFaultHarness, kind: Kind): Promise<boolean> {
+async function waitForWrites(world: DatabaseFaultHarness, kind: TrialKind): Promise<boolean> {
   const writes = world.sets
     .get(kind)
     ?.untilMore(10)
@@ -70,12 +71,12 @@ function signal(pid: number | null, name: NodeJS.Signals): void {
   }
 }
 
-function memberOn(world: DatabaseFaultHarness, kind: Kind, { agent }: DatabaseHost): Member | undefined {
+function memberOn(world: DatabaseFaultHarness, kind: TrialKind, { agent }: DatabaseHost): Member | undefined {
   return world.sets.get(kind)?.members.find((member) => member.host === agent);
 }
 
 /** Requests a switchover of the engine's replica set to the given host. */
-async function switchTo(world: DatabaseFaultHarness, kind: Kind, host: DatabaseHost): Promise<void> {
+async function switchTo(world: DatabaseFaultHarness, kind: TrialKind, host: DatabaseHost): Promise<void> {
   // Naming a primary while a set has none forces the promotion, whatever it loses.
   if (!(await waitForWrites(world, kind)))
     return world.record("no switchover, because nothing accepts writes");
@@ -117,7 +118,7 @@ const FAULTS = {
     weight: 3,
     begin: async ({ hosts: [host], kind }) => {
       for (const database of host.databases)
-        if (database.kind === kind) await killDatabase(database).catch(ignoreIfPoweredOff(host));
+        if (database.kind === kind) await killProcessIn(database.workDir).catch(ignoreIfPoweredOff(host));
       return nothing;
     },
   },
@@ -140,6 +141,9 @@ const FAULTS = {
       const pids = await Promise.all(
         directories.map((directory) => pidIn(directory).catch(ignoreIfPoweredOff(host))),
       );
+      // PostgreSQL's processes are not the one that the agent supervises.
+      if (kind === "postgres")
+        for (const directory of directories) pids.push(...(await host.pidsIn(directory)));
       for (const pid of pids) signal(pid, "SIGSTOP");
       return async () => pids.forEach((pid) => signal(pid, "SIGCONT"));
     },
@@ -250,7 +254,7 @@ export interface Step {
   /** Delay after the start of the previous fault. */
   readonly afterMs: number;
   readonly fault: keyof typeof FAULTS;
-  readonly kind: Kind;
+  readonly kind: TrialKind;
   readonly role: Role;
   readonly lastsMs: number;
 }
@@ -263,9 +267,13 @@ const LONG_MS = [3000, 12_000] as const;
 const OUTAGE_MS = [18_000, 30_000] as const;
 
 /** Generates a random fault schedule from the seeded generator. */
-export function randomSteps(random: Prng, kinds: readonly Kind[] = KINDS): readonly Step[] {
+export function randomSteps(random: Prng, kinds: readonly TrialKind[] = KINDS): readonly Step[] {
   const names = (Object.keys(FAULTS) as (keyof typeof FAULTS)[]).flatMap((name) =>
-    Array.from({ length: FAULTS[name].weight }, () => name),
+    // PostgreSQL's data need not fit in memory.
+    Array.from(
+      { length: name === "full memory" && kinds.includes("postgres") ? 0 : FAULTS[name].weight },
+      () => name,
+    ),
   );
   return Array.from({ length: random.between(...STEPS) }, () => ({
     waits: random.chance(0.6),

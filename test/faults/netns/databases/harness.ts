@@ -10,6 +10,7 @@ import {
   waitForDetection,
   KINDS,
   stageSet,
+  type Database,
   type Kind,
 } from "#test/support/database-hosts.ts";
 import { pause } from "#test/faults/netns/load-generator.ts";
@@ -23,11 +24,15 @@ import { Applications } from "./applications.ts";
 import { createClientFactory } from "./clients.ts";
 import { DatabaseHost } from "./host.ts";
 import { ReplicaSetLoad } from "./replica-set-load.ts";
+import { createPostgres, POSTGRES_CLIENTS } from "./postgres.ts";
+import type { TrialKind } from "./trial-engines.ts";
 
 const PORTS = { tarantool: 3301, redis: 6379 };
 /** Port on every host that proxies to the Redis primary. */
 const SET_PORT = 10_000;
 const SIZE = 3;
+/** Disk size for the agent and its databases, including their on-disk copies of the data. */
+const DISK_MIB = { usual: 320, withPostgres: 900 };
 /** Time allowed, after all other faults end, for writes to resume or the status to report why they fail. */
 const STATUS_TIMEOUT_MS = 60_000;
 /** Number of new acknowledged writes that shows that writing has resumed. */
@@ -43,7 +48,7 @@ const CFG: Readonly<Record<Kind, object>> = {
 export type DurabilityMode = "fast" | "safe";
 
 export interface DatabaseFaultOptions {
-  readonly kinds?: readonly Kind[];
+  readonly kinds?: readonly TrialKind[];
   /** Durability mode of all replica sets. */
   readonly promise?: DurabilityMode;
 }
@@ -51,7 +56,7 @@ export interface DatabaseFaultOptions {
 /** Three hosts on an isolated network with one replica set per engine under load, applications, and an event timeline. */
 export class DatabaseFaultHarness implements AsyncDisposable {
   readonly hosts: DatabaseHost[] = [];
-  readonly sets = new Map<Kind, ReplicaSetLoad>();
+  readonly sets = new Map<TrialKind, ReplicaSetLoad>();
   readonly applications: Applications;
   /** Number of active faults that heal after a fixed time. */
   faults = 0;
@@ -100,7 +105,7 @@ export class DatabaseFaultHarness implements AsyncDisposable {
   }
 
   /** Returns the primary's host for role 0, or one of the other hosts for roles 1 and 2. */
-  hostOf(kind: Kind, role: 0 | 1 | 2): DatabaseHost {
+  hostOf(kind: TrialKind, role: 0 | 1 | 2): DatabaseHost {
     const primary = this.sets.get(kind)?.master.host;
     const order = this.hosts.toSorted((a, b) => Number(b.agent === primary) - Number(a.agent === primary));
     return order[role] as DatabaseHost;
@@ -147,21 +152,29 @@ export class DatabaseFaultHarness implements AsyncDisposable {
   /** Starts the cluster and resolves once clients are writing to all replica sets. */
   async start({ kinds = KINDS, promise: durability = "fast" }: DatabaseFaultOptions): Promise<void> {
     const { network } = this.#harness;
+    const declared = kinds.filter((kind) => kind !== "postgres");
+    const hasPostgres = kinds.includes("postgres");
+    const databases: Database[] = [];
     for (let number = 1; number <= SIZE; number += 1) {
       const agent = await this.#harness.add();
       await this.applications.offerOn(agent);
-      const databases = declareDatabases(agent, agent.address, PORTS, kinds);
-      const host = new DatabaseHost({ network, record: this.record }, { agent, number, databases });
+      const own = declareDatabases(agent, agent.address, PORTS, declared);
+      databases.push(...own);
+      const host = new DatabaseHost({ network, record: this.record }, { agent, number, databases: own });
       this.hosts.push(this.#stack.use(host));
     }
-    const databases = this.hosts.flatMap((host) => host.databases);
-    const addresses = databases.map(({ address }) => address);
     const portOf = ({ agent }: DatabaseHost): string => `${agent.address}:${SET_PORT}`;
-    await Promise.all(this.hosts.map((host) => host.start([...addresses, portOf(host)])));
+    await Promise.all(
+      this.hosts.map((host) => host.start(hasPostgres ? DISK_MIB.withPostgres : DISK_MIB.usual)),
+    );
     await formCluster(this.agents);
     const [apiAgent] = this.agents as [AgentProcess];
+    const created = hasPostgres ? await createPostgres(this.agents, durability) : [];
+    const addresses = [...databases, ...created].map(({ address }) => address);
+    await Promise.all(this.hosts.map((host) => host.relayTo([...addresses, portOf(host)])));
+    if (hasPostgres) this.#addPostgres(created, durability);
     await apiAgent.post("/api/v1/zone", { name: "zone" });
-    for (const kind of kinds) {
+    for (const kind of declared) {
       const own = databases.filter((database) => database.kind === kind);
       const uuids = await waitForDetection(apiAgent, own);
       await stageSet(apiAgent, own, uuids, { cfg: CFG[kind], promise: durability });
@@ -181,7 +194,8 @@ export class DatabaseFaultHarness implements AsyncDisposable {
       );
     }
     const applied = await apiAgent.post("/api/v1/version", undefined);
-    if (applied.status !== 200) throw new Error(`the version was not applied: ${applied.text}`);
+    if (applied.status !== 200 && declared.length > 0)
+      throw new Error(`the version was not applied: ${applied.text}`);
     const redis = this.sets.get("redis");
     if (redis?.promise === "safe") await openPort(apiAgent, redis);
     await Promise.all([...this.sets.values()].map((set) => set.start(() => this.#meetsDurability(set))));
@@ -211,6 +225,16 @@ export class DatabaseFaultHarness implements AsyncDisposable {
       await pause(200);
     }
     this.record("writes go on");
+  }
+
+  #addPostgres(replicas: Awaited<ReturnType<typeof createPostgres>>, promise: DurabilityMode): void {
+    const members = replicas.map((replica, at) => {
+      this.hosts[at]?.databases.push(replica);
+      const clients = this.hosts.map((host) => POSTGRES_CLIENTS.open(host.socketFor(replica.address)));
+      return { ...replica, clients };
+    });
+    const load = new ReplicaSetLoad(POSTGRES_CLIENTS, members, { record: this.record, promise });
+    this.sets.set("postgres", this.#stack.use(load));
   }
 
   async #meetsDurability({ promise: durability, members }: ReplicaSetLoad): Promise<boolean> {

@@ -1,18 +1,16 @@
 import { spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
-import { mkdir, rm } from "node:fs/promises";
+import { mkdir, readlink, rm } from "node:fs/promises";
 import { join } from "node:path";
 
 import type { AgentProcess } from "#test/support/fleet/agent-processes.ts";
-import type { Database } from "#test/support/database-hosts.ts";
 import { fill } from "#test/faults/netns/full-disk.ts";
 import { pause } from "#test/faults/netns/load-generator.ts";
 import type { Network } from "#test/faults/netns/network.ts";
 
 import { Disk } from "./power-loss-disk.ts";
+import type { TrialDatabase } from "./trial-engines.ts";
 
-/** Disk size for the agent and its databases, including their on-disk copies of the data. */
-const DISK_MIB = 320;
 /** Delay before restarting an exited agent, as a service manager would. */
 const RESTART_MS = 500;
 
@@ -22,7 +20,7 @@ type Heal = () => Promise<void>;
 /** A test host with databases, an automatically restarted agent, and a client relay that host faults do not affect. */
 export class DatabaseHost implements AsyncDisposable {
   readonly agent: AgentProcess;
-  readonly databases: readonly Database[];
+  readonly databases: TrialDatabase[];
   /** Host number in the test network. */
   readonly number: number;
   /** Times of the host's power failures, in milliseconds since the epoch. */
@@ -45,19 +43,24 @@ export class DatabaseHost implements AsyncDisposable {
     options: {
       readonly agent: AgentProcess;
       readonly number: number;
-      readonly databases: readonly Database[];
+      readonly databases: readonly TrialDatabase[];
     },
   ) {
     this.#network = deps.network;
     this.#record = deps.record;
     this.agent = options.agent;
     this.number = options.number;
-    this.databases = options.databases;
+    this.databases = [...options.databases];
   }
 
-  /** @param addresses Addresses that clients on this host can connect to. */
-  async start(addresses: readonly string[]): Promise<void> {
-    this.#disk = this.#stack.use(await Disk.create(this.agent.dir, DISK_MIB));
+  async start(diskMib: number): Promise<void> {
+    this.#disk = this.#stack.use(await Disk.create(this.agent.dir, diskMib));
+    await this.agent.start();
+    this.#supervision = this.#superviseAgent();
+  }
+
+  /** Lets clients on this host connect to the addresses. Call once. */
+  async relayTo(addresses: readonly string[]): Promise<void> {
     await mkdir(this.#socketDir);
     const relay = new URL("relay.ts", import.meta.url).pathname;
     const launch = [
@@ -70,8 +73,13 @@ export class DatabaseHost implements AsyncDisposable {
     const [program, ...args] = launch as [string, ...string[]];
     this.#relay = spawn(program, args, { stdio: ["ignore", "pipe", "inherit"] });
     await once(this.#relay.stdout as NodeJS.ReadableStream, "data");
-    await this.agent.start();
-    this.#supervision = this.#superviseAgent();
+  }
+
+  /** Returns the host's processes that work in a directory, or below it. */
+  async pidsIn(directory: string): Promise<readonly number[]> {
+    const pids = await this.#network.pidsOn(this.number);
+    const paths = await Promise.all(pids.map((pid) => readlink(`/proc/${pid}/cwd`).catch(() => "")));
+    return pids.filter((_, at) => `${paths[at]}/`.startsWith(`${directory}/`));
   }
 
   get hasFreeDisk(): boolean {

@@ -1,10 +1,9 @@
 import { basename } from "node:path";
 
-import type { Database } from "#test/support/database-hosts.ts";
-
 import type { DatabaseClient, ClientFactory, ProxyClient } from "./clients.ts";
 import type { DurabilityMode } from "./harness.ts";
 import { pause } from "#test/faults/netns/load-generator.ts";
+import type { TrialDatabase } from "./trial-engines.ts";
 
 /** A client's pause after a successful write. */
 const PAUSE_MS = 20;
@@ -37,7 +36,7 @@ interface FailedWrite {
 }
 
 /** A database with one client per host, in host order. */
-export interface Member extends Database {
+export interface Member extends TrialDatabase {
   readonly uuid: string;
   readonly clients: readonly DatabaseClient[];
 }
@@ -84,10 +83,12 @@ export class ReplicaSetLoad implements AsyncDisposable {
 
   /** Starts the clients once the first primary accepts writes and the durability mode is in effect. */
   async start(meetsDurability: () => Promise<boolean>): Promise<void> {
-    const [primary] = this.members as [Member];
     let message = "";
     const isReady = async (): Promise<boolean> => {
-      const result = await this.#clientFactory.prepare(primary.clients[0] as DatabaseClient);
+      const clients = this.members.map(({ clients: [client] }) => client as DatabaseClient);
+      const roles = await Promise.all(clients.map((client) => client.isPrimary()));
+      const at = roles.findIndex((role) => role.type === "done" && role.value);
+      const result = await this.#clientFactory.prepare(clients[Math.max(0, at)] as DatabaseClient);
       if (result.type !== "done") message = result.message;
       return result.type === "done";
     };

@@ -1,8 +1,8 @@
 import { spawnSync } from "node:child_process";
 import { parseArgs } from "node:util";
 
-// `npm run test:databases -- --seeds 100` runs 100 random seeds. `--engine redis` selects one engine, `--promise safe`
-// selects one durability mode, and `--seed 4711` replays a seed.
+// `npm run test:databases -- --seeds 100` runs 100 random seeds. `--engine postgres` selects one engine, instead of Redis
+// and Tarantool. `--promise safe` selects one durability mode, and `--seed 4711` replays a seed.
 
 const { values } = parseArgs({
   options: {
