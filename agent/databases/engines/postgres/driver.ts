@@ -70,6 +70,7 @@ export class PostgresEngine implements Engine {
       settings: this.#configuration.applied?.settings ?? null,
       isOpen: snapshot.server?.isInRecovery === false && !this.#promotion.isUnderWay,
       obstacle: this.#following.obstacle,
+      hasStreamed: this.#following.streamedServer === snapshot.guard.server,
       transactionsPerSecond: this.#rateOf(snapshot),
       warning: this.#configuration.warning,
     });

@@ -18,6 +18,8 @@ import { isStreamingFrom, positionOf, type Snapshot } from "./status-report.ts";
 const DIAGNOSE_EVERY_MS = 1000;
 /** How long `rejoin` waits for a standby to reach its primary's timeline. */
 const SWITCH_MS_MAX = 500;
+/** After this many diagnoses in a row that find no reason why a standby stays on an old timeline, it is restarted. */
+const STALLS_MAX = 3;
 
 interface Deps {
   readonly replica: Replica;
@@ -36,7 +38,10 @@ export class Following {
   readonly #replica: Replica;
   readonly #configuration: Configuration;
   readonly #data: DataSetup;
+  /** The run of the server that was last seen streaming from a primary. */
+  streamedServer: string | null = null;
   #diagnoseAtMs = 0;
+  #stalls = 0;
   /** The primary's WAL at this driver's last rewind. */
   #rewoundTo: WalExtent | null = null;
 
@@ -119,13 +124,18 @@ export class Following {
         this.obstacle = reason === null ? null : { reason, mustRejoin: diagnosis.type !== "follow" };
       return diagnosis;
     };
+    const stalls = this.#stalls;
+    this.#stalls = 0;
     if (wal === null || server === null || isStreamingFrom(snapshot, primary.address)) return note(null);
     const peer = await this.#replica.control.inspectPeer(primary.address, desired).catch(errorMessage);
     if (typeof peer === "string") return note(peer);
     if (peer.isInRecovery) return note("the primary does not accept writes yet");
     if (peer.major !== majorOf(server.version)) return note(`the primary runs PostgreSQL ${peer.major}`);
     const rejoin = rejoinOf({ ...wal, ...server }, peer);
-    if (rejoin.type === "follow") return note(null);
+    if (rejoin.type === "follow") {
+      if (server.isReplayed && wal.history.timeline < peer.history.timeline) this.#stalls = stalls + 1;
+      return note(null);
+    }
     if (rejoin.type === "resync") return note(rejoin.reason, rejoin);
     return note("the replica has WAL that the primary lacks", { ...rejoin, source: peer });
   }
@@ -134,8 +144,13 @@ export class Following {
   watch(snapshot: Snapshot): void {
     const desired = this.#configuration.applied?.desired;
     const primary = desired?.replicaSet?.master;
+    if (desired?.replicaSet?.epoch !== undefined && isStreamingFrom(snapshot, primary?.address ?? ""))
+      this.streamedServer = snapshot.guard.server;
     if (this.#replica.clock.monotonicMs() < this.#diagnoseAtMs) return;
-    if (snapshot.server?.isPaused === true)
+    // Recovery never gives up a timeline that it has begun to aim at, even if the next primary's history skips it.
+    const isStalled = this.#stalls >= STALLS_MAX && primary?.uuid !== this.#replica.uuid;
+    if (isStalled) this.#stalls = 0;
+    if (isStalled || snapshot.server?.isPaused === true)
       void this.#replica.guard({ type: "restartStandby" }).catch(() => {});
     if (desired === undefined || primary === undefined || primary.uuid === this.#replica.uuid) return;
     this.#diagnoseAtMs = Infinity;

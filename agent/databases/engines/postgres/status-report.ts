@@ -28,6 +28,8 @@ interface Context {
   readonly isOpen: boolean;
   /** Why a standby does not stream. `mustRejoin`: waiting does not help. */
   readonly obstacle: { readonly reason: string; readonly mustRejoin: boolean } | null;
+  /** Whether the server has streamed from a primary since it started. */
+  readonly hasStreamed: boolean;
   readonly transactionsPerSecond: number;
   readonly warning: string | null;
 }
@@ -70,6 +72,7 @@ export function reportOf(snapshot: Snapshot, context: Context): EngineReport {
         sync: { phase: "receiving", bytes: task.bytes, totalBytes: task.totalBytes || null },
       }),
     ...(obstacle?.mustRejoin === true && server?.isInRecovery === true && { diverged: true }),
+    ...(server?.isInRecovery === true && !context.hasStreamed && { reloaded: true }),
     ...(takesWrites && confirming < confirmationsOf(desired?.replicaSet ?? null) && { lacksQuorum: true }),
     ...(desired?.replicaSet?.promise === "safe" && { promise: "safe" }),
     ...(pendingOptions.length > 0 && { pendingOptions }),
