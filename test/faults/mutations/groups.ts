@@ -4,6 +4,7 @@ import { DURABILITY } from "./durability.ts";
 import { FAILOVER, FAILSAFE } from "./failover.ts";
 import type { MutationGroup } from "./mutation.ts";
 import { PERMISSIONS } from "./permissions.ts";
+import { POSTGRES_FAILOVER } from "./postgres-failover.ts";
 import { STALE_INPUTS } from "./stale-inputs.ts";
 import { STATUS } from "./status.ts";
 import { SHARDING } from "./sharding.ts";
@@ -14,6 +15,7 @@ export const MUTATION_GROUPS: readonly MutationGroup[] = [
   DURABILITY,
   FAILOVER,
   FAILSAFE,
+  POSTGRES_FAILOVER,
   PERMISSIONS,
   STALE_INPUTS,
   STATUS,

@@ -114,6 +114,14 @@ export class Oracle {
     this.acknowledged.set(write, this.#lastAcknowledgedMs);
   }
 
+  /** Checks that a write which a `safe` primary acknowledges right now is on another replica too. */
+  checkConfirmed(write: Write, by: EngineProcess): void {
+    const { readiness, formerQuorum = Infinity } = this.#record ?? {};
+    if (!this.#isSafe || Math.min(readiness?.quorum ?? 1, formerQuorum) < 2) return;
+    const has = ({ engine }: Machine): boolean => engine !== by && engine?.data.findLast((one) => one === write) !== undefined;
+    if (!this.#cluster.world.machines.some(has)) this.fail(`unconfirmed write: no replica has ${write.key}`);
+  }
+
   checkFinalData(): void {
     const writer = this.observe();
     if (writer?.engine && this.violations.length === 0) this.#checkNewWriter(writer.name, writer.engine);

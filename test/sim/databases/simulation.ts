@@ -222,6 +222,8 @@ export class FailoverSimulation implements Disposable {
     engine.write(write, () => {
       this.#acknowledgedMs = this.world.nowMs;
       this.oracle.acknowledge(write, engine);
+      // Only this model acknowledges at the very moment of a replica's confirmation.
+      if (this.engine === "postgres") this.oracle.checkConfirmed(write, engine);
     });
   }
 

@@ -172,7 +172,8 @@ export class PostgresServer {
     for (const stream of this.senders) if (!seemsOpen(stream)) this.senders.delete(stream);
     if (this.#shutdown !== null) return this.#shutDown(this.#shutdown);
     if (nowMs < this.#loadedMs) return;
-    if (this.role === "primary" || this.receiver.stream === null) directory.sync();
+    // A standby flushes what it has received within a tick.
+    directory.sync();
     if (!this.#hasRequestedWal || this.role === "primary" || prng.chance(0.8))
       this.#replayed = directory.flushed;
     this.#hasRequestedWal = true;
