@@ -10,23 +10,49 @@ export const POSTGRES_FAILOVER: MutationGroup = {
   mutations: [
     {
       name: "PostgreSQL's timelines follow from the primary's own, not from the registry's",
-      edits: [{ file: "shared/registry/reducers/replica-set-primary.ts", find: "existing?.timeline ?? 1", put: "1" }],
+      edits: [
+        {
+          file: "shared/registry/reducers/replica-set-primary.ts",
+          find: "existing?.timeline ?? 1",
+          put: "1",
+        },
+      ],
     },
     {
       name: "PostgreSQL's lease never lapses",
-      edits: [{ file: `${DRIVER}/promotion.ts`, find: "lease: lease ?? null", put: "lease: lease ? { ...lease, untilMs: Infinity } : null" }],
+      edits: [
+        {
+          file: `${DRIVER}/promotion.ts`,
+          find: "lease: lease ?? null",
+          put: "lease: lease ? { ...lease, untilMs: Infinity } : null",
+        },
+      ],
     },
     {
       name: "a diverged PostgreSQL is not rewound",
-      edits: [{ file: `${DRIVER}/following.ts`, find: 'if (diagnosis.type === "follow") return false;', put: 'if (diagnosis.type !== "resync") return false;' }],
+      edits: [
+        {
+          file: `${DRIVER}/following.ts`,
+          find: 'if (diagnosis.type === "follow") return false;',
+          put: 'if (diagnosis.type !== "resync") return false;',
+        },
+      ],
     },
     {
       name: "PostgreSQL waits for one replica too few",
-      edits: [{ file: SETTINGS, find: "const count = confirmationsOf(set);", put: "const count = Math.max(0, confirmationsOf(set) - 1);" }],
+      edits: [
+        {
+          file: SETTINGS,
+          find: "const count = confirmationsOf(set);",
+          put: "const count = Math.max(0, confirmationsOf(set) - 1);",
+        },
+      ],
     },
     {
       name: "a diverged PostgreSQL counts toward the write quorum",
-      edits: [{ file: SETTINGS, find: "set?.timeline === undefined ? uuid", put: "set !== undefined ? uuid" }],
+      edits: [
+        { file: SETTINGS, find: "set?.timeline === undefined ? uuid", put: "set !== undefined ? uuid" },
+      ],
     },
   ],
 };

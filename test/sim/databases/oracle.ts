@@ -118,7 +118,8 @@ export class Oracle {
   checkConfirmed(write: Write, by: EngineProcess): void {
     const { readiness, formerQuorum = Infinity } = this.#record ?? {};
     if (!this.#isSafe || Math.min(readiness?.quorum ?? 1, formerQuorum) < 2) return;
-    const has = ({ engine }: Machine): boolean => engine !== by && engine?.data.findLast((one) => one === write) !== undefined;
+    const has = ({ engine }: Machine): boolean =>
+      engine !== by && engine?.data.findLast((one) => one === write) !== undefined;
     if (!this.#cluster.world.machines.some(has)) this.fail(`unconfirmed write: no replica has ${write.key}`);
   }
 
