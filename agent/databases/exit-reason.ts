@@ -1,8 +1,10 @@
 import { readOutputTail } from "#agent/host/supervision/output-log.ts";
 import type { Log } from "#agent/ports/log.ts";
+import type { EngineDriver } from "./engines/engine-hosting-interface.ts";
 
 const LINES_MAX = 8;
 const CHARS_MAX = 300;
+const CAUSES_MAX = 5;
 /** A database that exits this often without responding in between is crash-looping. */
 const CRASH_LOOP_EXITS = 3;
 
@@ -19,13 +21,20 @@ const DIAGNOSES: readonly (readonly [RegExp, string])[] = [
   [/No space left on device|Disk quota exceeded/, "the disk is full"],
   [/Permission denied/, "access to a file or port was denied"],
   [/Out of memory|Failed to allocate|Cannot allocate memory/i, "out of memory"],
-  [/FATAL CONFIG FILE ERROR|Incorrect value for option/, "the configuration is invalid"],
+  [
+    /FATAL CONFIG FILE ERROR|Incorrect value for option|configuration file .* contains errors/,
+    "the configuration is invalid",
+  ],
   [/Can't handle RDB format version/, "a data file is from a newer engine version"],
   [
     /Bad file format|Wrong signature|Unexpected (?:EOF|end of file)|RDB (?:CRC error|checksum)|error in RDB reading|\[offset \d+\]/,
     "a data file is corrupt",
   ],
+  [/database files are incompatible/, "the data is from another engine version"],
+  [/invalid page|valid checkpoint record|incorrect checksum/, "a data file is corrupt"],
   [/checksum mismatch|XlogError|invalid (?:xlog|magic)|has no EOF marker/i, "a data file is corrupt"],
+  [/was terminated by signal 9/, "one of its processes was killed, perhaps for lack of memory"],
+  [/was terminated by signal/, "one of its processes crashed"],
 ];
 
 /** Returns the errors at the end of an engine's log as one line; empty if there are none. */
@@ -50,10 +59,12 @@ function describeCause(reason: string): string {
 export class ExitReason {
   readonly #directory: string;
   readonly #log: Log;
+  readonly #causesIn: EngineDriver["exitCausesIn"];
   #reason: string | null = null;
   #exits = 0;
 
-  constructor(directory: string, log: Log) {
+  constructor(directory: string, log: Log, causesIn?: EngineDriver["exitCausesIn"]) {
+    this.#causesIn = causesIn;
     this.#directory = directory;
     this.#log = log;
   }
@@ -91,6 +102,12 @@ export class ExitReason {
   }
 
   async #readErrors(): Promise<string> {
-    return extractLogErrors(await readOutputTail(this.#directory));
+    const output = await readOutputTail(this.#directory);
+    return (
+      this.#causesIn?.(output)
+        .slice(-CAUSES_MAX)
+        .map((one) => one.slice(0, CHARS_MAX))
+        .join("; ") ?? extractLogErrors(output)
+    );
   }
 }

@@ -49,7 +49,7 @@ interface Deps {
   readonly clock: Clock;
   readonly uptimeMs: () => number;
   readonly log: Log;
-  readonly driver: Pick<EngineDriver, "host">;
+  readonly driver: Pick<EngineDriver, "host" | "exitCausesIn">;
   readonly supervisor: Supervisor;
   readonly certificates?: ReplicaCertificates | undefined;
   readonly leaseManager: LeaseManager;
@@ -191,7 +191,7 @@ export class Database implements AsyncDisposable {
     const { setting, ...paths } = options;
     // Process events can arrive before the components that handle them are constructed.
     const ready = Promise.withResolvers<Database>();
-    const exitReason = new ExitReason(setting.workDir, deps.log);
+    const exitReason = new ExitReason(setting.workDir, deps.log, deps.driver.exitCausesIn);
     const hosted = await deps.driver.host(deps, setting, {
       uuid: deps.localState.current.uuid,
       ...paths,

@@ -281,6 +281,9 @@ export const DatabaseAccess = Type.Object({
       /** Replication lag: `lag` in `unit`, and `lag_s` in seconds as the engine reports it. Null if unknown. */
       lag: Nullable(Type.Number()),
       lag_s: Nullable(Type.Number()),
+      /** PostgreSQL only: the size of the replica's WAL, and how much of it a replica has yet to replay. */
+      wal_bytes: Type.Optional(Type.Number()),
+      unreplayed_bytes: Type.Optional(Type.Number()),
       data_bytes: Nullable(Type.Number()),
       version: Nullable(Type.String()),
       /** The database engine version installed on the host, if it differs from the running one. */
@@ -298,6 +301,9 @@ export const DatabaseAccess = Type.Object({
   no_failover: Type.Optional(Nullable(Type.String())),
   /** The database's role in sharding, and a shard's weight. Absent from agents before version 0.5.0. */
   ...ShardingFields,
+  /** PostgreSQL only: the disk space that each replica reserves, and the extensions that muster creates. */
+  disk_bytes: Type.Optional(Type.Number()),
+  extensions: Type.Optional(Type.Array(Type.String())),
   promise: Type.Enum(["fast", "safe"]),
   /** Number of set members that the cluster maintains automatically; null if the operator manages them. */
   copies: Nullable(Type.Integer()),

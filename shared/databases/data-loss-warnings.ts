@@ -1,6 +1,6 @@
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import { formatBytes, formatNameList } from "#shared/lib/human-readable-format.ts";
-import type { EngineKind } from "#shared/model/engine-kinds.ts";
+import { ENGINES, traitsOf, type EngineKind } from "#shared/model/engine-kinds.ts";
 import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts";
 import { identifiedBy, requestedLoss, sideEffectLoss, type Loss } from "#shared/model/data-loss-warning.ts";
 import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/database-config.ts";
@@ -120,7 +120,8 @@ function memoryLosses(facts: DatabaseFacts, set: ReplicaSet, nodes: readonly Reg
   const applied = appliedConfiguration(facts.registry)?.nodes ?? [];
   const lowered = set.nodes.flatMap(({ uuid }) => {
     const engine = facts.places.get(uuid)?.engine;
-    if (engine === undefined) return [];
+    // Data on disk need not fit in memory.
+    if (engine === undefined || ENGINES[engine].hasStorageFields) return [];
     const limit = limitOf(nodes, uuid, engine);
     return limit < limitOf(applied, uuid, engine) ? [limit] : [];
   });
@@ -198,7 +199,7 @@ function changeLosses(facts: DatabaseFacts, change: SetChange): Loss[] {
 }
 
 function accessLosses(
-  { isInGrace }: DatabaseFacts,
+  { isInGrace, places }: DatabaseFacts,
   set: ReplicaSet,
   { login, tls, cutover }: SetChange,
 ): Loss[] {
@@ -207,6 +208,7 @@ function accessLosses(
     return [
       requestedLoss("data", `Writes that ${database} has not yet received from ${set.source} are lost.`),
     ];
+  const isRelayed = traitsOf(places.get(set.master)?.engine)?.relayedTls;
   const texts = [
     login?.action === "rotate" &&
       isInGrace(set.master, login.name) &&
@@ -217,7 +219,10 @@ function accessLosses(
       `Clients of ${database} that use the former password of ${login.name} can no longer connect.`,
     tls === "required" && set.tls !== tls && `Clients of ${database} without TLS can no longer connect.`,
     tls === "off" && set.tls !== undefined && `Clients of ${database} that use TLS can no longer connect.`,
-    tls === "optional" && set.tls === undefined && `Clients of ${database} reconnect, and must use its port.`,
+    tls === "optional" &&
+      set.tls === undefined &&
+      !isRelayed &&
+      `Clients of ${database} reconnect, and must use its port.`,
   ];
   return texts.flatMap((text) => (text === false ? [] : requestedLoss("writes", text)));
 }

@@ -10,6 +10,7 @@ import { keepsDirectWrites } from "#shared/registry/queries/direct-writes.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 
 import { observedSets, type ReplicaInfo, type SetInfo } from "./database-observations.ts";
+import { storageIssues } from "./database-storage.ts";
 import { writeOutageOf } from "./database-write-outages.ts";
 import { hasIssue } from "./issue-tracking.ts";
 import { lostDatabases } from "./lost-data.ts";
@@ -35,6 +36,7 @@ export function databaseIssues(context: IssueContext): DetectedIssue[] {
       return [
         ...(outage === null ? failoverIssues(context, setInfo) : [outage]),
         ...replicaIssues(context, setInfo, outage === null),
+        ...storageIssues(setInfo),
         ...ignoredOptionIssues(setInfo),
         ...safeWithoutPortIssues(setInfo),
         ...directWriteIssues(context, setInfo),
@@ -194,10 +196,16 @@ function ignoredOptionIssues({ set, name, cliName, replicas }: SetInfo): Detecte
 function describeFull(name: string, { uuid }: ReplicaSet, { node, engine, host }: ReplicaInfo, why: string) {
   const { option, defaultBytes } = ENGINES[engine].memory;
   const limit = parseMemorySize(node.cfg[option]) ?? defaultBytes ?? 0;
-  const issue = {
-    summary: `Database ${name} refuses writes on ${host}: ${why}`,
-    meaning: "Applications can only read and delete data.",
-  };
+  const issue = ENGINES[engine].hasStorageFields
+    ? {
+        summary: `Database ${name} is about to stop on ${host}: ${why}`,
+        meaning:
+          "The replica crashes once the disk is full. Its role moves to a ready replica that has space, if there is one.",
+      }
+    : {
+        summary: `Database ${name} refuses writes on ${host}: ${why}`,
+        meaning: "Applications can only read and delete data.",
+      };
   if (limit === 0 || !/memory/.test(why))
     return {
       ...issue,

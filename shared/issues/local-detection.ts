@@ -12,6 +12,7 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
+import { detectStorageIssues } from "./database-storage.ts";
 import { EXITED, hasIssue, type IssueObservation } from "./issue-tracking.ts";
 import { REGISTRY_AGE_MS_MAX } from "./rule-types.ts";
 import { isLoading, whyNotReady } from "#shared/databases/ha/readiness.ts";
@@ -137,6 +138,8 @@ export function detectDatabaseIssues(
     if (set === undefined) return [];
     const fault = databaseIssueOf(registry, set, status);
     const seen: IssueObservation[] = fault === null ? [] : [{ ...fault, of }];
+    if (status.report !== null)
+      seen.push(...detectStorageIssues(registry, status.report).map((one) => ({ ...one, of })));
     const newestMs = backup?.newestMs ?? manualBackups?.get(set.uuid) ?? null;
     const since = newestMs === null ? {} : { since: newestMs };
     if (isEmptyAndVacant(registry, set, status)) seen.push({ kind: "database_empty", of, why: "" });

@@ -134,6 +134,14 @@ export function raiseMemoryLimit(set: Named, mebibytes: number): Remedy {
   );
 }
 
+export function raiseDiskReservation(set: Named, gibibytes: number): Remedy {
+  return remedy(
+    `databases change ${cliName(set)} --disk ${gibibytes}G`,
+    { label: `Reserve ${gibibytes} GiB`, done: `${set.name} reserves ${gibibytes} GiB`, role: "admin" },
+    { method: "PATCH", path: setPath(set), body: { disk_mb: gibibytes * 1024 } },
+  );
+}
+
 export function backUp(set: Named): Remedy {
   return remedy(
     `databases backup ${cliName(set)}`,

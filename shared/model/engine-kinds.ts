@@ -34,6 +34,8 @@ type ProtocolTraits =
  * Decisions are in shared/databases/engines/engine-logic.ts, and drivers in agent/databases/engines/supported-engines.ts.
  */
 interface EngineKindTraits {
+  /** The product's name in a text. */
+  readonly title: string;
   readonly comparator: PositionComparator;
   /** Unit of the engine's replication positions. */
   readonly unit: "bytes" | "changes";
@@ -96,6 +98,7 @@ interface EngineKindTraits {
 
 export const ENGINES: Readonly<Record<EngineKind, EngineKindTraits & ProtocolTraits>> = {
   tarantool: {
+    title: "Tarantool",
     comparator: VCLOCK_COMPARATOR,
     unit: "changes",
     hasTimelines: false,
@@ -127,6 +130,7 @@ export const ENGINES: Readonly<Record<EngineKind, EngineKindTraits & ProtocolTra
     hasRdbFormat: false,
   },
   redis: {
+    title: "Redis",
     comparator: OFFSET_COMPARATOR,
     unit: "bytes",
     hasTimelines: false,
@@ -158,6 +162,7 @@ export const ENGINES: Readonly<Record<EngineKind, EngineKindTraits & ProtocolTra
     hasRdbFormat: true,
   },
   postgres: {
+    title: "PostgreSQL",
     comparator: TIMELINE_COMPARATOR,
     unit: "bytes",
     hasTimelines: true,

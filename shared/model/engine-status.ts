@@ -93,7 +93,7 @@ const CommonReport = Type.Object({
   stuck: Type.Optional(Type.Literal(true)),
   /** The backup restore that the database's data derives from. Absent if there was none. */
   generation: Type.Optional(Generation),
-  /** Why a writable database still rejects writes: its memory or disk is full. */
+  /** Why a writable database still rejects writes: its memory or disk is full. With `storage`, it is only about to. */
   refuses: Type.Optional(Text),
   /** Set if the cause of `refuses` is the memory limit. */
   isMemoryFull: Type.Optional(Type.Literal(true)),
@@ -124,8 +124,24 @@ const CommonReport = Type.Object({
   refusesBelow: Type.Optional(Type.Integer({ minimum: 0 })),
   /** Absent if the database has no buckets and does not run vshard. */
   sharding: Type.Optional(ShardingReport),
-  /** Memory used by the database's data. */
+  /** The size of the database's data: in memory, or on disk with the trait `hasStorageFields`. */
   dataBytes: Type.Optional(Type.Number()),
+  /** Set with the trait `hasStorageFields`, while the server responds. */
+  storage: Type.Optional(
+    Type.Object({
+      walBytes: Type.Number(),
+      /** The database's `disk`, which the data and the WAL share. */
+      reservedBytes: Type.Number(),
+      /** The free space of its file system. */
+      freeBytes: Type.Number(),
+      /** WAL that a replica has received, but not replayed. */
+      unreplayedBytes: Type.Number(),
+      /** The age of the oldest transaction or multixact ID that is not frozen. */
+      transactionIdAge: Type.Number(),
+      /** How many transactions have ended. */
+      transactions: Type.Number(),
+    }),
+  ),
   /** The database's counters since process start, and current gauges. Absent if the engine reports none. */
   counts: Type.Optional(
     Type.Object({

@@ -1,4 +1,4 @@
-import type { DatabaseAccess } from "#shared/contract/databases.ts";
+import { traitsOf, type DatabaseAccess } from "#shared/contract/databases.ts";
 import { nativeRequest } from "#shared/contract/native-request.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
 import { useQuery, useWatched } from "#web/data/query-hooks.ts";
@@ -61,7 +61,7 @@ export function Database({ name }: { readonly name: string }) {
       title={set.name}
       under={PARENT_PAGE}
       badge={<Badge tone={tone}>{headline}</Badge>}
-      about={`${capitalize(set.engine ?? "database")} ${primary?.version ?? ""} · ${set.promise === "safe" ? "Writes are acknowledged once a quorum of replicas has them" : "Writes are acknowledged immediately"}`}
+      about={`${traitsOf(set.engine)?.title ?? capitalize(set.engine ?? "database")} ${primary?.version ?? ""} · ${set.promise === "safe" ? "Writes are acknowledged once a quorum of replicas has them" : "Writes are acknowledged immediately"}`}
       actions={<Actions {...set} />}
     >
       {query.error !== null && <p class="note warn">{capitalize(query.error)}</p>}
@@ -72,7 +72,13 @@ export function Database({ name }: { readonly name: string }) {
           value={`${healthy} of ${set.copies ?? set.nodes.length}`}
           about={primary ? `primary on ${primary.host}` : "no primary"}
         />
-        <Stat label="Data" value={bytes(primary?.data_bytes)} about="per replica" />
+        <Stat
+          label="Data"
+          value={bytes(primary?.data_bytes)}
+          about={
+            set.disk_bytes === undefined ? "per replica" : `per replica, of ${bytes(set.disk_bytes)} reserved`
+          }
+        />
         <Stat
           label="Data at risk"
           value={amount(set.at_risk, set.unit, set.promise === "safe" ? "None" : "Latest writes")}
@@ -180,6 +186,9 @@ function Replica({ set, node }: { readonly set: DatabaseAccess; readonly node: N
           <p class="muted small under">
             {address}
             {state === "follows" && lag !== null && ` · ${amount(lag, set.unit, "no")} lag`}
+            {state === "follows" &&
+              Boolean(node.unreplayed_bytes) &&
+              ` · ${bytes(node.unreplayed_bytes)} to replay`}
             {sync && ` · ${sync.summary}`}
           </p>
         </div>
@@ -203,7 +212,7 @@ function Replica({ set, node }: { readonly set: DatabaseAccess; readonly node: N
   );
 }
 
-function Connect({ urls, sentinels, password, port, read_port, user }: DatabaseAccess) {
+function Connect({ urls, sentinels, password, port, read_port, user, dbname }: DatabaseAccess) {
   const masked = (url: string) => url.replace(/(:\/\/[^:/@]*:|^[^:/@]+:(?!\/\/)).*@/, "$1••••••@");
   return (
     <Card title="Connect" aside={port !== null && "Every host proxies connections to the primary"}>
@@ -214,6 +223,7 @@ function Connect({ urls, sentinels, password, port, read_port, user }: DatabaseA
       </div>
       <DefinitionList
         of={{
+          Database: dbname,
           User: user,
           Password: password === null ? null : "Included when you copy a connection string",
           "Read port": read_port,

@@ -87,7 +87,7 @@ function Tile({ id, replicas, isNameUnique }: TileProps) {
         <Badge tone={tone}>{{ bad: "Not accepting writes", warn: "Degraded", good: "Serving" }[tone]}</Badge>
       </div>
       <p class="muted small">
-        {capitalize(engine)} {version} · {bytes(primary?.data_bytes)}
+        {traitsOf(engine)?.title ?? capitalize(engine)} {version} · {bytes(primary?.data_bytes)}
       </p>
       <div class="row chips">
         {replicas.map(({ uuid, host, takes_writes }) => (

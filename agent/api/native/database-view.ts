@@ -16,6 +16,7 @@ import { syncStatusOf } from "#shared/databases/sync-status.ts";
 import { keepsDirectWrites } from "#shared/registry/queries/direct-writes.ts";
 import { shardsOf, weightOf } from "#shared/registry/queries/sharding.ts";
 import { hostnameOfNode, type Database } from "#shared/registry/queries/databases.ts";
+import { postgresOptionsOf } from "#shared/model/postgres-options.ts";
 
 type NodeView = DatabaseAccess["nodes"][number];
 
@@ -72,6 +73,10 @@ export async function databaseView(
         ...(sync !== null && { sync }),
         lag: isPrimary || off ? null : lagOf(report),
         lag_s: isPrimary || off ? null : (link?.lagS ?? null),
+        ...(report?.storage && {
+          wal_bytes: report.storage.walBytes,
+          unreplayed_bytes: report.storage.unreplayedBytes,
+        }),
         data_bytes: report?.dataBytes ?? null,
         version: report?.version ?? null,
         installed: status?.installed ?? null,
@@ -115,6 +120,7 @@ export async function databaseView(
     writes: writesOf(nodes, refusal, queries.status().quorum),
     no_failover: failoverGapOf(registry, set, queries.status().config.voters.length)?.reason ?? null,
     ...shardingView(registry, set),
+    ...(traitsOf(engine)?.hasStorageFields === true && storageView(first?.cfg ?? {})),
     unit: engine === null ? null : ENGINES[engine].unit,
     at_risk:
       durability === "safe" && engine !== null && supportsWriteQuorum(engine, set) && !hasOwnTls
@@ -161,6 +167,11 @@ export async function databaseView(
       ? views.flatMap(({ report }) => report?.sentinel ?? [])
       : [],
   };
+}
+
+function storageView(cfg: RegisteredNode["cfg"]): Pick<DatabaseAccess, "disk_bytes" | "extensions"> {
+  const { diskBytes, extensions } = postgresOptionsOf(cfg);
+  return { disk_bytes: diskBytes, extensions: [...extensions] };
 }
 
 /** A database without an explicit role can be a shard only while sharding is on. */

@@ -29,8 +29,10 @@ export function formatDatabase(access: DatabaseAccess, nowMs: number): string {
         ] as const)
       : [["follows", `${source}; to accept writes, run \`muster databases cutover ${name}\``] as const]),
     ...shardingRows(access),
+    ...storageRows(access, primary),
     ["last backup", backupText(access, nowMs)],
   ];
+  const naming = traitsOf(engine)?.relayedTls ? " with sslmode=verify-ca" : "";
   const connectionRows: (readonly [string, string])[] = [
     ...(port === null ? [] : [["port", `${port} on every host proxies to the primary`] as const]),
     ...(access.private_port === true
@@ -51,7 +53,9 @@ export function formatDatabase(access: DatabaseAccess, nowMs: number): string {
               .join(", ")}; see \`muster databases logins ${name}\``,
           ] as const,
         ]),
-    ...(tls === "off" ? [] : [["TLS", `${tls}; \`muster ca\` prints the certificate to trust`] as const]),
+    ...(tls === "off"
+      ? []
+      : [["TLS", `${tls}; \`muster ca\` prints the certificate to trust${naming}`] as const]),
     ...urls.map((url, i) => [i === 0 ? "connect" : "", url] as const),
     ...(sentinels.length === 0
       ? []
@@ -103,6 +107,19 @@ function shardingRows({ sharding = "none", weight }: DatabaseAccess): (readonly 
   return [["sharding", weight === undefined ? sharding : `${sharding}, weight ${weight}`]];
 }
 
+function storageRows(
+  { disk_bytes: reserved, extensions = [] }: DatabaseAccess,
+  primary: DatabaseNode | undefined,
+): (readonly [string, string])[] {
+  if (reserved === undefined) return [];
+  const { data_bytes: data = null, wal_bytes: wal } = primary ?? {};
+  const used = wal === undefined ? "" : `, ${bytes(data)} of data and ${bytes(wal)} of WAL`;
+  return [
+    ["disk", `${bytes(reserved)} reserved${used}`],
+    ...(extensions.length === 0 ? [] : [["extensions", extensions.join(", ")] as const]),
+  ];
+}
+
 function failoverRows({ no_failover: gap }: DatabaseAccess): (readonly [string, string])[] {
   if (gap === undefined) return [];
   return [
@@ -121,10 +138,10 @@ function stateText({ state, sync, is_primary: isPrimary, unseen_s: unseenS }: Da
 }
 
 function nodesTable({ nodes, unit }: DatabaseAccess): string {
-  const behind = ({ lag, lag_s: seconds }: DatabaseNode): string => {
+  const behind = ({ lag, lag_s: seconds, unreplayed_bytes: unreplayed = 0 }: DatabaseNode): string => {
     if (lag === null) return "-";
-    if (lag === 0) return "0";
-    const amount = unit === "bytes" ? bytes(lag) : `${lag} ${unit}`;
+    if (lag + unreplayed === 0) return "0";
+    const amount = unit === "bytes" ? bytes(lag + unreplayed) : `${lag} ${unit}`;
     return seconds === null ? amount : `${amount}, ${seconds.toFixed(1)} s`;
   };
   return table(

@@ -76,6 +76,8 @@ export interface EngineDriver {
     /** Returns the installed release of a major version, or null if there is none. */
     readonly versionOf: (major: number) => Promise<string | null>;
   };
+  /** Picks the messages that explain an exit from a log that may quote data. Absent: all its errors may be logged. */
+  readonly exitCausesIn?: (output: string) => readonly string[];
   /** Preloads slow modules, so that loading does not block the agent while other hosts wait for it. */
   readonly load: () => Promise<unknown>;
   /** Returns the database uuid recorded in a directory's data, or null if there is none. */

@@ -26,12 +26,37 @@ type MetricReader = (status: EngineStatus) => number | boolean | undefined;
 const DATABASE_METRICS: readonly (readonly [name: string, help: string, read: MetricReader])[] = [
   ["up", "1 while a database of this host answers.", ({ report }) => report !== null],
   ["takes_writes", "1 while it takes the writes of its replica set.", ({ report }) => report?.takesWrites],
-  ["data_bytes", "Memory that its data takes.", ({ report }) => report?.dataBytes],
+  [
+    "data_bytes",
+    "The size of its data: in memory, or on disk for PostgreSQL.",
+    ({ report }) => report?.dataBytes,
+  ],
+  ["wal_bytes", "The size of a PostgreSQL's WAL.", ({ report }) => report?.storage?.walBytes],
+  [
+    "disk_reserved_bytes",
+    "The space that a PostgreSQL reserves for data and WAL.",
+    ({ report }) => report?.storage?.reservedBytes,
+  ],
+  [
+    "disk_free_bytes",
+    "The free space of a PostgreSQL's file system.",
+    ({ report }) => report?.storage?.freeBytes,
+  ],
+  [
+    "unreplayed_bytes",
+    "WAL that a PostgreSQL replica has yet to replay.",
+    ({ report }) => report?.storage?.unreplayedBytes,
+  ],
+  [
+    "transaction_id_age",
+    "The age of a PostgreSQL's oldest unfrozen transaction or multixact ID.",
+    ({ report }) => report?.storage?.transactionIdAge,
+  ],
   ["connections", "Its connections.", ({ report }) => report?.connections],
   [
     "requests_total",
-    "Requests since its start, where its engine counts them.",
-    ({ report }) => report?.counts?.requests,
+    "Requests since its start, where its engine counts them. Transactions for PostgreSQL.",
+    ({ report }) => report?.counts?.requests ?? report?.storage?.transactions,
   ],
   [
     "replication_lag_seconds",

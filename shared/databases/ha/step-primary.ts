@@ -203,7 +203,7 @@ function serve(now: Step, held: Held, tenure: Tenure): void {
   // replica holds the same data, and would refuse writes too.
   if (own.refuses === undefined) tenure.refusesSinceMs = null;
   else {
-    tenure.error = `the primary refuses writes: ${own.refuses}`;
+    tenure.error = `the primary ${own.storage === undefined ? "refuses" : "is about to refuse"} writes: ${own.refuses}`;
     const isLasting = nowMs - (tenure.refusesSinceMs ??= nowMs) >= WRITE_ERROR_MS;
     const mayHelp = held.hasOthers && own.isMemoryFull !== true;
     if (isLasting && mayHelp && start({ type: "handOver", reason: tenure.error }))

@@ -103,6 +103,7 @@ beforeEach(async () => {
     reinitializeReplica: remedies.reinitializeReplica(copy, { uuid: copy.uuid, name: "shop" }),
     switchPrimary: remedies.switchPrimary(shop),
     raiseMemoryLimit: remedies.raiseMemoryLimit(shop, 64),
+    raiseDiskReservation: remedies.raiseDiskReservation(shop, 4),
     refuseDirectWrites: remedies.refuseDirectWrites(shop),
     backUp: remedies.backUp(shop),
     recreateDisks: remedies.recreateDisks(web),

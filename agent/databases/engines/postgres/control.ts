@@ -1,6 +1,7 @@
 import type { DesiredEngineState, Lease } from "#agent/databases/engines/engine-interface.ts";
 import type { WalExtent } from "#shared/databases/engines/postgres/rejoin.ts";
 import type { GuardReply, GuardRequest } from "./guard/messages.ts";
+import type { DiskSpace } from "#agent/lib/files/disk-space.ts";
 
 /** What a running server says about itself. */
 export interface ServerStatus {
@@ -27,6 +28,8 @@ export interface ServerStatus {
   /** How many transactions have ended, ever. */
   readonly transactions: number;
   readonly uptimeS: number;
+  /** Absent for a standby that accepts no sessions. See `storage` of `EngineReport`. */
+  readonly storage?: DiskSpace & { readonly unreplayedBytes: number; readonly transactionIdAge: number };
 }
 
 /** What a replica can find out about another with the replication login. */

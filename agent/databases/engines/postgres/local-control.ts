@@ -19,6 +19,7 @@ import { queryPeerStatus, queryStatus } from "./status-queries.ts";
 import { clientOptionsOf } from "#agent/lib/database-socket.ts";
 import type { Settings } from "#shared/databases/engines/postgres/options.ts";
 import type { TlsFiles } from "./cluster-tls.ts";
+import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
 
 interface Deps {
   readonly clock: Clock;
@@ -56,7 +57,8 @@ export class LocalControl implements PostgresControl {
       const { isOpen, closed, state } = await this.guard({ type: "inspectClosed" });
       if (isOpen !== true) return closed === undefined ? null : statusOfClosed(closed, state.version);
     }
-    return this.#inStatusSession(queryStatus);
+    const space = await readDiskSpace(this.#workDir);
+    return this.#inStatusSession((session) => queryStatus(session, space));
   }
 
   async inspectPeer(address: string, desired: DesiredEngineState): Promise<PeerStatus> {

@@ -22,6 +22,7 @@ import { exportDump } from "./transfer/export-dump.ts";
 import { importDump } from "./transfer/import-dump.ts";
 import { describeInstallations } from "./describe-installations.ts";
 import { PostgresArchive } from "./archive/postgres-archive.ts";
+import { exitCausesIn } from "#shared/databases/engines/postgres/server-log.ts";
 
 export const GUARD_COMMAND = [
   ...SMALL_NODE,
@@ -51,6 +52,7 @@ export const POSTGRES: EngineDriver = {
     versionOf: async (major) =>
       (await findInstallations()).find((one) => one.major === major)?.version ?? null,
   },
+  exitCausesIn,
   load: loadClientLibrary,
   uuidOf: async () => null,
   host: hostPostgres,

@@ -12,6 +12,7 @@ import {
 import { Nullable } from "#shared/model/nullable.ts";
 import type { PeerStatus, ServerStatus } from "./control.ts";
 import type { Session } from "./session.ts";
+import type { DiskSpace } from "#agent/lib/files/disk-space.ts";
 
 const Text = Type.String({ maxLength: 4096 });
 
@@ -46,6 +47,9 @@ const STATUS = `
       AS connections,
     (SELECT coalesce(sum(pg_stat_get_db_xact_commit(oid) + pg_stat_get_db_xact_rollback(oid)), 0)::float8
       FROM pg_database WHERE datname <> current_database()) AS transactions,
+    CASE WHEN pg_is_in_recovery() AND NOT waits THEN greatest(0, pg_last_wal_receive_lsn() - pg_last_wal_replay_lsn())
+      ELSE 0 END::float8 AS "unreplayedBytes",
+    (SELECT max(greatest(age(datfrozenxid), mxid_age(datminmxid))) FROM pg_database) AS "transactionIdAge",
     extract(epoch FROM now() - pg_postmaster_start_time())::float8 AS "uptimeS"
   FROM startup`;
 
@@ -67,12 +71,18 @@ const StatusRow = Type.Object({
   pendingRestart: Type.Array(Text),
   connections: Type.Number(),
   transactions: Type.Number(),
+  unreplayedBytes: Type.Number(),
+  transactionIdAge: Type.Number(),
   uptimeS: Type.Number(),
 });
 
-export async function queryStatus(session: Session): Promise<ServerStatus> {
+export async function queryStatus(session: Session, space: DiskSpace): Promise<ServerStatus> {
   const [row] = await session.query(STATUS, [[...SHARED_LIMITS, "synchronous_standby_names"]]);
-  const { upstream, ...status }: Static<typeof StatusRow> = Value.Parse(StatusRow, row);
+  const { upstream, unreplayedBytes, transactionIdAge, ...rest }: Static<typeof StatusRow> = Value.Parse(
+    StatusRow,
+    row,
+  );
+  const status = { ...rest, storage: { ...space, unreplayedBytes, transactionIdAge } };
   if (upstream === null) return { ...status, upstream };
   const { host, port, ...link } = upstream;
   return { ...status, upstream: { ...link, address: joinAddress(host, String(port)) } };

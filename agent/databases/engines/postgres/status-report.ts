@@ -9,8 +9,11 @@ import { confirmationsOf } from "#shared/databases/engines/postgres/server-setti
 import { INITIAL_TIMELINE, positionIn } from "#shared/databases/engines/postgres/timelines.ts";
 import type { ServerStatus } from "./control.ts";
 import type { GuardState } from "./guard/messages.ts";
+import { postgresOptionsOf } from "#shared/model/postgres-options.ts";
 
 const NO_DATA: Position = "0:0";
+/** PostgreSQL crashes if it cannot write WAL. Below both limits, the space lasts for a switchover under heavy writes. */
+const NEARLY_FULL = { bytes: 512 * 2 ** 20, share: 0.2 };
 
 /** A replica at one moment. */
 export interface Snapshot {
@@ -77,11 +80,35 @@ export function reportOf(snapshot: Snapshot, context: Context): EngineReport {
     ...(desired?.replicaSet?.promise === "safe" && { promise: "safe" }),
     ...(pendingOptions.length > 0 && { pendingOptions }),
     ...(warning !== null && { warning }),
+    ...storageOf(snapshot, desired),
     dataBytes: guard.dataBytes,
     requestsPerSecond: context.transactionsPerSecond,
     connections: server?.connections ?? 0,
     uptimeS: server?.uptimeS ?? 0,
     replication: linksOf(snapshot, context),
+  };
+}
+
+function storageOf(
+  { guard, server }: Snapshot,
+  desired: DesiredEngineState | null,
+): Pick<EngineReport, "storage" | "refuses"> {
+  if (server?.storage === undefined) return {};
+  const { totalBytes, freeBytes, unreplayedBytes, transactionIdAge } = server.storage;
+  const reservedBytes = desired === null ? totalBytes : postgresOptionsOf(desired.cfg).diskBytes;
+  const { walBytes } = guard;
+  return {
+    storage: {
+      walBytes,
+      reservedBytes,
+      freeBytes,
+      unreplayedBytes,
+      transactionIdAge,
+      transactions: server.transactions,
+    },
+    ...(freeBytes < Math.min(NEARLY_FULL.bytes, totalBytes * NEARLY_FULL.share) && {
+      refuses: "its disk is nearly full",
+    }),
   };
 }
 

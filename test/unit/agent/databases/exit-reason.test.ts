@@ -7,6 +7,7 @@ import { expect, test } from "vitest";
 import { ExitReason, extractLogErrors } from "#agent/databases/exit-reason.ts";
 import { outputLogPath } from "#agent/host/supervision/output-log.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
+import { exitCausesIn } from "#shared/databases/engines/postgres/server-log.ts";
 
 test.each([
   [
@@ -64,3 +65,30 @@ test.each([
   reason.clear();
   expect(await reason.describe()).toBeNull();
 });
+
+test.each([
+  ['PANIC:  could not write to file "pg_wal/xlogtemp.7": No space left on device', " (the disk is full)"],
+  ['LOG:  could not bind IPv4 address "10.0.0.1": Address already in use', " (the port is in use)"],
+  ["PANIC:  could not locate a valid checkpoint record", " (a data file is corrupt)"],
+  [
+    "LOG:  client backend (PID 9) was terminated by signal 11: Segmentation fault",
+    " (one of its processes crashed)",
+  ],
+  ['LOG:  invalid value for parameter "a.key": "hidden"', ""],
+  ['FATAL:  invalid input syntax for type integer: "hidden"', ""],
+  ["ERROR:  could not extend file hidden: No space left on device", ""],
+  ["DETAIL:  Failed process was running: SELECT 'hidden LOG:  could not open hidden'", ""],
+  ["STATEMENT:  SELECT '\n\tPANIC:  could not write hidden'", ""],
+])(
+  "PostgreSQL's message %j is described as %j, and nothing that it quotes is logged",
+  async (message, expected) => {
+    await using dir = await mkdtempDisposable(join(tmpdir(), "muster-exit-"));
+    const lines = ["FATAL:  out of memory", "LOG:  starting PostgreSQL 15.8", message];
+    const log = lines.map((line) => `2027-01-04 23:00:00.000 UTC [7] ${line}\n`).join("");
+    await writeFile(outputLogPath(dir.path), log);
+    const reason = new ExitReason(dir.path, new RecordingLog(), exitCausesIn);
+    reason.record("exit code 1");
+    expect(await reason.describe()).toBe(`exited with code 1${expected}`);
+    expect(exitCausesIn(log).join()).not.toContain("hidden");
+  },
+);

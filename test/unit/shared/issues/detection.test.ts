@@ -474,6 +474,63 @@ describe("a host", () => {
   });
 });
 
+describe("a database on disk", () => {
+  const GIB = 2 ** 30;
+  const STORAGE = {
+    walBytes: GIB / 2,
+    reservedBytes: 2 * GIB,
+    freeBytes: GIB,
+    unreplayedBytes: 0,
+    transactionIdAge: 2e8,
+    transactions: 0,
+  };
+  const link = (host: string, lagS: number) => ({
+    uuid: `on-${host}`,
+    address: `${host}:1`,
+    state: "",
+    lagS,
+    error: null,
+  });
+
+  test.each([
+    ["that is healthy", { replication: [link("b", 29)] }, []],
+    [
+      "with a late replica",
+      { replication: [link("c", 31), link("b", 0)] },
+      [["database_lagging", "replica on c", "databases show shop"]],
+    ],
+    [
+      "whose WAL no longer fits",
+      { dataBytes: 1.6 * GIB },
+      [["database_outgrown", "more disk space", "change shop --disk 4G"]],
+    ],
+    [
+      "with old rows",
+      { storage: { ...STORAGE, transactionIdAge: 1.1e9 } },
+      [["database_wraparound", "billion", "pg_stat_activity"]],
+    ],
+    [
+      "with little space",
+      { refuses: "its disk is nearly full" },
+      [["database_full", "about to stop on a", "switchover shop"]],
+    ],
+  ])("%s has its issue and a remedy", (_, more, expected) => {
+    for (const [host, peer] of Object.entries(PEERS))
+      change(peer, { engines: [{ uuid: `on-${host}`, name: "shop", engine: "postgres" }] });
+    const report = { takesWrites: true, dataBytes: GIB, storage: STORAGE, replication: [], ...more };
+    const status = { uuid: "on-a", applied: 1, error: null, report: report as unknown as EngineReport };
+    const seen = detectDatabaseIssues(api.registry.state, [status], { manualBackups: null, now: NOW });
+    reportFrom(A, { troubles: withStartTimes(seen, [], NOW) });
+    expect(issuesOf(known()).filter(({ subject }) => subject.startsWith("shop"))).toMatchObject(
+      expected.map(([kind, summary = "", command = ""]) => ({
+        kind,
+        summary: expect.stringContaining(summary),
+        command: expect.stringContaining(command),
+      })),
+    );
+  });
+});
+
 test("doctor distinguishes a one-way blocked port from a DNS failure and needs only one working address", () => {
   const probe = (what: string, host: string, error: string | null) => ({ what, host, port: 9444, error });
   const there = [

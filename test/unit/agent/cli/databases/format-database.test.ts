@@ -97,3 +97,20 @@ test("shows a sync's progress, and why it restarts", () => {
   expect(lines).toContainEqual(expect.stringMatching(/^db2 .* loading, 50% of 2 B /));
   expect(lines).toContain("db2: the buffer is full");
 });
+
+test("shows a PostgreSQL's disk, its database's name, and WAL that waits for its replay as lag", () => {
+  const nodes = [
+    makeNode(1, { takes_writes: true, state: "writes", lag: null, wal_bytes: 16 * MIB }),
+    makeNode(2, { unreplayed_bytes: 5 * MIB, lag_s: 12 }),
+  ];
+  const text = render({
+    engine: "postgres",
+    nodes,
+    disk_bytes: 2048 * MIB,
+    extensions: ["vector"],
+    dbname: "shop",
+  }).join("\n");
+  expect(text).toMatch(/^disk +2.0 GiB reserved, 3.0 MiB of data and 16.0 MiB of WAL\nextensions +vector$/m);
+  expect(text).toMatch(/replicating +5.0 MiB, 12.0 s/);
+  expect(text).toMatch(/^dbname +shop$/m);
+});
