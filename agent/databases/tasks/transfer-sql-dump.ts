@@ -1,4 +1,3 @@
-import { lookup } from "node:dns/promises";
 // oxlint-disable-next-line no-restricted-imports -- works in a private directory
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
@@ -7,26 +6,20 @@ import { Value } from "typebox/value";
 
 import type { DumpTransfer } from "#agent/databases/backups/dump-transfer.ts";
 import type { Reinitializer } from "#agent/databases/data/replica-reinitializer.ts";
-import type { ServerToCopy } from "#agent/databases/engines/import-interface.ts";
 import { DRIVERS } from "#agent/databases/engines/supported-engines.ts";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
-import { outboundAddressFilter } from "#agent/lib/outbound/address-filter.ts";
 import { refusingOnError } from "#agent/lib/task-errors.ts";
 import type { Secrets } from "#agent/ports/database-logins.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { ENGINE_LOGIC } from "#shared/databases/engines/engine-logic.ts";
 import { assignmentOf } from "#shared/databases/ha/desired-replication-role.ts";
-import { DUMP_URL_CONTEXT } from "#shared/databases/plans/backup-restore-reinitialize.ts";
 import { ImportParams } from "#shared/databases/plans/import-sql-dump.ts";
 import { ENGINE_CALL_MS, ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
-import { errorCode } from "#shared/lib/system-error-code.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
 import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
-import { databaseOfReplica, databases } from "#shared/registry/queries/databases.ts";
-import { isRehearsal } from "#shared/registry/queries/rehearsal.ts";
-import type { RegistryState } from "#shared/registry/state.ts";
+import { databaseOfReplica } from "#shared/registry/queries/databases.ts";
 import { awaitOthers, type ReadinessParts } from "./await-ready.ts";
+import { serverToCopy } from "./server-to-copy.ts";
 
 const POLL_MS = 200;
 const SPACE_CHECK_MS = 1000;
@@ -122,32 +115,4 @@ async function inScratch<T>(
     ended.abort();
     await directory.remove();
   }
-}
-
-async function serverToCopy(encryptedUrl: string, { kind, registry, secrets }: Parts): Promise<ServerToCopy> {
-  const { state } = registry;
-  if (isRehearsal(state))
-    throw new Error("this cluster is a rehearsal, which calls no other server; use a dump file");
-  const url = secrets.open(encryptedUrl, DUMP_URL_CONTEXT);
-  if (url === null) throw new Error("this host lacks the key to decrypt the URL");
-  const { host = "", port = 0 } = ENGINE_LOGIC[kind].sqlDumps?.endpointOf(url) ?? {};
-  const found = await lookup(host, { all: true, order: "ipv4first" }).catch((error: unknown) => {
-    throw new Error(`the name ${host} cannot be resolved (${errorCode(error)})`);
-  });
-  const isAllowed = outboundAddressFilter([]);
-  const { address } =
-    found.find((one) => isAllowed(one.address) || isOwnDatabase(state, one.address, port)) ?? {};
-  if (address === undefined)
-    throw new Error(
-      `${host} is a local or reserved address; use the server's network address, or a dump file`,
-    );
-  return { url, address, authority: state.cluster?.authority?.certificate };
-}
-
-/** A cluster on one machine has its databases on loopback. */
-function isOwnDatabase(state: Readonly<RegistryState>, address: string, port: number): boolean {
-  return (
-    state.members.values().some(({ addr }) => addr === address) &&
-    databases(state).some((one) => [one.port, one.readPort].includes(port))
-  );
 }

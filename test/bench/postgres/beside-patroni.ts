@@ -9,7 +9,7 @@ import { EtcdCluster } from "#test/bench/etcd-cluster.ts";
 import type { Report } from "#test/bench/report.ts";
 import { median } from "#test/bench/statistics.ts";
 import type { TestFleet } from "#test/support/fleet/agent-processes.ts";
-import { postmasterOf, queryOnce, signalAll, type Deployment } from "./deployment.ts";
+import { connect, postmasterOf, queryOnce, signalAll, type Deployment } from "./deployment.ts";
 import { deployWithMuster } from "./muster-deployment.ts";
 import { DEFAULT_TIMING, FASTEST_TIMING, PatroniCluster } from "./patroni-cluster.ts";
 
@@ -23,13 +23,14 @@ const PARAMETERS = [
   "work_mem",
   "max_wal_size",
   "wal_keep_size",
+  "wal_retrieve_retry_interval",
   "max_connections",
   "synchronous_commit",
   "fsync",
 ];
 const [SCALE, CLIENTS] = [10, 8];
 const WORKLOADS = { "read and write": "tpcb-like", "read only": "select-only" };
-/** Attempts to write overlap, so that one that hangs on a silent host does not delay the next. */
+/** Attempts to connect overlap, so that one that hangs on a silent host does not delay the next. */
 const ATTEMPT_EVERY_MS = 50;
 const ATTEMPT_MS_MAX = 2000;
 const OUTAGE_MS_MAX = 180_000;
@@ -143,12 +144,17 @@ async function gapsOf(
 }
 
 async function untilCommit(url: string): Promise<void> {
-  const committed = Promise.withResolvers<unknown>();
-  const attempt = (): void =>
-    void queryOnce(url, "INSERT INTO pgbench_history (tid) VALUES (0)", ATTEMPT_MS_MAX).then(
-      committed.resolve,
-      () => {},
-    );
+  const committed = Promise.withResolvers<void>();
+  let isWriting = false;
+  // Commits that wait for a standby would use up the server's connections, so only one is under way.
+  const write = async (): Promise<void> => {
+    using client = await connect(url, ATTEMPT_MS_MAX);
+    if (isWriting) return;
+    isWriting = true;
+    await client.query("INSERT INTO pgbench_history (tid) VALUES (0)").finally(() => (isWriting = false));
+    committed.resolve();
+  };
+  const attempt = (): void => void (isWriting || write().catch(() => {}));
   const timer = setInterval(attempt, ATTEMPT_EVERY_MS);
   const deadline = setTimeout(() => committed.reject(new Error("writes did not resume")), OUTAGE_MS_MAX);
   await committed.promise.finally(() => {

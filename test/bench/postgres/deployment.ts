@@ -42,17 +42,17 @@ export function signalAll(pids: readonly number[], signal: NodeJS.Signals): void
     }
 }
 
-/** Runs one statement on a connection of its own, which is cut after the timeout. */
-export async function queryOnce<Row>(url: string, text: string, timeoutMs = 10_000): Promise<Row[]> {
-  const client = new Client(url).on("error", () => {});
-  const timer = setTimeout(() => client.connection.stream.destroy(), timeoutMs);
-  try {
-    await client.connect();
-    return (await client.query(text)).rows as Row[];
-  } finally {
-    clearTimeout(timer);
-    void client.end().catch(() => {});
-  }
+export async function connect(url: string, timeoutMs = WAIT_MS_MAX): Promise<Client & Disposable> {
+  const timeouts = { connectionTimeoutMillis: timeoutMs, query_timeout: WAIT_MS_MAX };
+  const client = new Client({ connectionString: url, ...timeouts }).on("error", () => {});
+  await client.connect();
+  return Object.assign(client, { [Symbol.dispose]: () => void client.end().catch(() => {}) });
+}
+
+/** Runs one statement on a connection of its own. */
+export async function queryOnce<Row>(url: string, text: string): Promise<Row[]> {
+  using client = await connect(url);
+  return (await client.query(text)).rows as Row[];
 }
 
 /** Returns the first result of `check` that is not null. A rejection counts as null. */

@@ -82,8 +82,8 @@ export class PatroniCluster implements Deployment, AsyncDisposable {
       await poll("Patroni has a primary", () => cluster.#get(members[0], "primary"));
     }
     const admin = urlOf("postgres", (await cluster.#whole()).port);
-    await queryOnce(admin, `CREATE ROLE shop LOGIN PASSWORD '${PASSWORD}'`, 60_000);
-    await queryOnce(admin, "CREATE DATABASE shop OWNER shop", 60_000);
+    await queryOnce(admin, `CREATE ROLE shop LOGIN PASSWORD '${PASSWORD}'`);
+    await queryOnce(admin, "CREATE DATABASE shop OWNER shop");
     stack.move();
     return cluster;
   }
@@ -99,6 +99,8 @@ export class PatroniCluster implements Deployment, AsyncDisposable {
     const primary = await this.#whole();
     const url = urlOf("shop", this.#proxyPort);
     await poll("HAProxy has found the primary", () => queryOnce(url, "SELECT pg_current_wal_lsn()"));
+    // This is the best case for a restart in place, which replays the WAL since the last checkpoint.
+    await queryOnce(urlOf("postgres", primary.port), "CHECKPOINT");
     const directory = join(this.#root, primary.name);
     return {
       url,

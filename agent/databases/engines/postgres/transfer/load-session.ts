@@ -15,6 +15,12 @@ const OPTIONS = [
   "client_connection_check_interval=1s",
 ];
 
+/** A `COPY` that has begun. The server can end it early, with an error. */
+interface Copy {
+  readonly done: Promise<void>;
+  hasEnded: boolean;
+}
+
 const ignore = (): void => {};
 
 /** Sends bytes in one message of PostgreSQL's protocol. The library would convert text to UTF-8. */
@@ -33,8 +39,8 @@ function send({ stream }: Connection, type: "Q" | "d" | "c" | "f", bytes: string
 export class LoadSession implements Disposable {
   readonly #client: Client;
   readonly #signal: AbortSignal;
-  /** The outcome of the `COPY` that is under way. */
-  #copy: { readonly done: Promise<void>; hasEnded: boolean } | null = null;
+  #announced = "";
+  #copy: Copy | null = null;
   readonly #close = (): void => void this.#client.connection.stream.destroy();
 
   private constructor(client: Client, signal: AbortSignal) {
@@ -71,19 +77,16 @@ export class LoadSession implements Disposable {
     return this.#submit(statement, (connection) => send(connection, "f", "the dump has no rows for it\0"));
   }
 
-  async beginRows(statement: string): Promise<void> {
-    const begun = Promise.withResolvers<void>();
-    const copy = { done: this.#submit(statement, () => begun.resolve()), hasEnded: false };
-    const end = (): void => void (copy.hasEnded = true);
-    copy.done.then(end, end);
-    this.#copy = copy;
-    await Promise.race([begun.promise, copy.done]);
+  /** The `COPY` runs only if rows follow. A dump lists extensions' empty tables too, which the login cannot write. */
+  announceRows(statement: string): void {
+    [this.#announced, this.#copy] = [statement, null];
   }
 
   async sendRows(rows: string): Promise<void> {
-    if (this.#copy?.hasEnded !== false) return this.#copy?.done;
+    const { done, hasEnded } = (this.#copy ??= await this.#beginCopy());
+    if (hasEnded) return done;
     const { connection } = this.#client;
-    if (!send(connection, "d", rows)) await Promise.race([once(connection.stream, "drain"), this.#copy.done]);
+    if (!send(connection, "d", rows)) await Promise.race([once(connection.stream, "drain"), done]);
   }
 
   async endRows(): Promise<void> {
@@ -95,6 +98,15 @@ export class LoadSession implements Disposable {
     this.#signal.removeEventListener("abort", this.#close);
     void this.#client.end().catch(ignore);
     setImmediate(this.#close);
+  }
+
+  async #beginCopy(): Promise<Copy> {
+    const begun = Promise.withResolvers<void>();
+    const copy = { done: this.#submit(this.#announced, () => begun.resolve()), hasEnded: false };
+    const end = (): void => void (copy.hasEnded = true);
+    copy.done.then(end, end);
+    await Promise.race([begun.promise, copy.done]);
+    return copy;
   }
 
   /** The handlers are those of the library's interface for custom queries. */

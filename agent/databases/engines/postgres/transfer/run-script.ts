@@ -14,6 +14,7 @@ import type { LoadSession } from "./load-session.ts";
 
 /** Enough to show which object a statement is about. Its later words can be data or a password. */
 const QUOTED_WORDS = /^[^\n(']{0,80}/;
+const DUPLICATE_OBJECT = new Set(["42710", "42P06"]);
 /** Remedies by SQLSTATE. */
 const REMEDIES: Readonly<Record<string, string>> = {
   "42501": "the application's login, which loads the dump, is no superuser; remove this object from the dump",
@@ -38,6 +39,16 @@ export async function runScript(
 ): Promise<readonly string[]> {
   const review = new ScriptReview(major, script.format.mark !== null);
   const missing = new Map<string, string>();
+  const runStatement = async (text: string): Promise<void> => {
+    const extension = extensionCreatedBy(text);
+    if (extension !== undefined)
+      return runUnlessExisting(session, text).catch((error: unknown) => {
+        missing.set(extension, errorMessage(error));
+      });
+    if (isCopyFromScript(text)) return session.announceRows(text);
+    // An extension that muster has created may have brought the schema.
+    return /^CREATE\s+SCHEMA\s/i.test(text) ? runUnlessExisting(session, text) : session.run(text);
+  };
   let current: Statement | null = null;
   const explain = (error: unknown): never => {
     throw new Error(describeFailure(error, current, script), { cause: error });
@@ -47,17 +58,10 @@ export async function runScript(
       if (part.type === "rows") await session.sendRows(part.text).catch(explain);
       else if (part.type === "endOfRows") await session.endRows().catch(explain);
       else if (review.admits(part) && part.type === "statement") {
+        // pg_dump puts all extensions together, so the next statement finds them all tried.
+        if (extensionCreatedBy(part.text) === undefined) requireNone(missing);
         current = part;
-        const extension = extensionCreatedBy(part.text);
-        if (extension !== undefined)
-          await tryExtension(session, part.text, (why) => missing.set(extension, why));
-        else {
-          // pg_dump puts all extensions together, so they are all known by now.
-          requireNone(missing);
-          await (isCopyFromScript(part.text) ? session.beginRows(part.text) : session.run(part.text)).catch(
-            explain,
-          );
-        }
+        await runStatement(part.text).catch(explain);
       }
     }
   requireNone(missing);
@@ -81,16 +85,16 @@ async function* partsOf({ format, content }: Script): AsyncGenerator<readonly Sc
   yield scanner.end();
 }
 
-/** PostgreSQL lets a database's owner create the extensions that it trusts. */
-async function tryExtension(session: LoadSession, statement: string, onRefusal: (why: string) => void) {
-  await session.run("SAVEPOINT extension");
-  await session.run(statement).catch(async (error: unknown) => {
-    await session.run("ROLLBACK TO extension");
-    if (errorCode(error) !== "42710") onRefusal(errorMessage(error));
+/** The transaction stays usable after a failure. */
+async function runUnlessExisting(session: LoadSession, statement: string): Promise<void> {
+  await session.run("SAVEPOINT attempt");
+  await session.run(`${statement} RELEASE attempt`).catch(async (error: unknown) => {
+    await session.run("ROLLBACK TO attempt; RELEASE attempt");
+    if (!DUPLICATE_OBJECT.has(errorCode(error) ?? "")) throw error;
   });
-  await session.run("RELEASE extension");
 }
 
+/** PostgreSQL lets a database's owner create only the extensions that it trusts. */
 function requireNone(missing: ReadonlyMap<string, string>): void {
   if (missing.size === 0) return;
   const names = [...missing.keys()];

@@ -95,7 +95,8 @@ export class ScriptReview {
   /** pg_dump itself writes `\restrict`, and with `--create` it connects to the one database. */
   #checkCommand(text: string, line: number): void {
     const [command = ""] = /^\\[^\s\\]{0,20}/.exec(text) ?? [];
-    const isConnection = command === "\\connect" && text === (this.#connection ??= text);
+    const isConnection =
+      this.#framing === "begun" && command === "\\connect" && text === (this.#connection ??= text);
     if (isConnection || ["\\restrict", "\\unrestrict", "\\encoding"].includes(command)) return;
     throw new Error(
       `line ${line} has the psql command ${command}, but an import runs only SQL, in one database; remove the line`,
