@@ -40,6 +40,7 @@ import { benchEventLoopBlocks } from "#test/bench/event-loop-blocks.ts";
 import { benchTransfers } from "#test/bench/transfer-rate.ts";
 import { benchLoadBalancer } from "#test/bench/load-balancer.ts";
 import { benchBesidePatroni } from "#test/bench/postgres/beside-patroni.ts";
+import { benchMajorUpgrade } from "#test/bench/postgres/major-upgrade.ts";
 
 // `npm run bench`: benchmarks bundled agents as processes on loopback against etcd and Serf, without assertions.
 // Regenerates docs/reference/results/bench.md in about 90 minutes. `npm run bench -- --only commit,many` runs only the named
@@ -105,6 +106,7 @@ const CHAPTERS: Readonly<Record<string, () => Promise<void>>> = {
   clients: () => withFleet((fleet) => benchRedisClientFailover(report, fleet, Number(values.rounds))),
   postgres: () =>
     withFleet((fleet) => benchBesidePatroni(report, fleet, { runs, seconds: 2 * seconds }), ["setsid"]),
+  "postgres-copy": () => withFleet((fleet) => benchMajorUpgrade(report, fleet)),
   // A session of its own stands in for the CPU weight of the agent's systemd unit.
   busy: () => withFleet((fleet) => benchBusyHost(report, fleet, Number(values.minutes)), ["setsid"]),
   twenty: () =>

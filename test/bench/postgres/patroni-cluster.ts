@@ -195,9 +195,10 @@ function patroniConfigOf(
   };
 }
 
+/** Patroni's sample, except for `maxconn`: abandoned attempts at a silent server would use up its 100. */
 function haproxyConfigOf(members: readonly Member[], port: number, { check }: Timing): string {
   return `global
-  maxconn 100
+  maxconn 2000
 defaults
   mode tcp
   retries 2
@@ -210,5 +211,5 @@ listen primary
   option httpchk
   http-check expect status 200
   default-server ${check.schedule} on-marked-down shutdown-sessions
-${members.map((one) => `  server ${one.name} 127.0.0.1:${one.port} maxconn 100 check port ${one.apiPort}\n`).join("")}`;
+${members.map((one) => `  server ${one.name} 127.0.0.1:${one.port} maxconn 2000 check port ${one.apiPort}\n`).join("")}`;
 }
