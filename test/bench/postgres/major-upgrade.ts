@@ -33,7 +33,7 @@ export async function benchMajorUpgrade(report: Report, fleet: TestFleet): Promi
     `--scale=${SCALE}`,
     url,
   ]);
-  const [{ bytes = 0 } = {}] = await queryOnce<{ bytes: number }>(
+  const [size] = await queryOnce<{ bytes: number }>(
     url,
     "SELECT pg_database_size('old')::float AS bytes",
   );
@@ -44,6 +44,6 @@ export async function benchMajorUpgrade(report: Report, fleet: TestFleet): Promi
   const beganMs = performance.now();
   await create("new", newest.major, "--from", url);
   const seconds = (performance.now() - beganMs) / 1000;
-  report.row("size with indexes", bytes / 1e9, "GB");
+  report.row("size with indexes", Number(size?.bytes) / 1e9, "GB");
   report.row("`databases create --from URL`, until all replicas have the data", seconds, "s");
 }

@@ -159,7 +159,7 @@ describe.skipIf(installation === undefined)("PostgreSQL's dumps", () => {
   test("stock pg_restore loads an export in parallel, with the rows that row-level security hides", async () => {
     const security = (verb: string) => `ALTER TABLE entries ${verb} ROW LEVEL SECURITY;`;
     await query(source, security("ENABLE") + security("FORCE"));
-    const save = (login = APPLICATION.name as string) =>
+    const save = (login = APPLICATION.name) =>
       buffer(
         exportDump(
           { workDir: source.workDir, login: { name: login, password: "" } },

@@ -4,7 +4,7 @@ import { serverToCopy } from "#agent/databases/tasks/server-to-copy.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-// These addresses are only judged; nothing connects to them.
+// These addresses are only validated; nothing connects to them.
 
 const resolve = (host: string, state: RegistryState = emptyState()) =>
   serverToCopy(`postgresql://app@${host}/shop`, {
