@@ -10,12 +10,14 @@ import { CONTAINER_SKIP_REASON } from "#test/support/instances/container-image.t
 import { debianImages, OCI_SKIP_REASON } from "#test/support/instances/oci-images.ts";
 import { blocksIn, printed, readPage } from "#test/support/manual/doc-commands.ts";
 
+import { until } from "./bucket.ts";
 import { SystemdHosts } from "./hosts.ts";
 import { pushScript, serveImages } from "./image-registry.ts";
 import { uncompressedPackage } from "./package-setup.ts";
 import { NAMES, untilAlive } from "./wait-for-members.ts";
 
-// Runs the manual's Compose stack as it is printed, with full Debian images. A registry on h1 stands for the public ones.
+// Runs the manual's Compose stack as it is printed, with full Debian images. A registry on h1 stands for the public ones,
+// and h4 is a client.
 
 const deb = uncompressedPackage();
 const SHOP = new URL("../../support/instances/shop.py", import.meta.url).pathname;
@@ -28,8 +30,26 @@ const IMAGES = {
   2: "shop:2",
   broken: "shop:broken",
 };
+/** A database that muster does not manage, in a container. */
+const OWN_POSTGRES = `instances:
+  postgres:
+    image: docker://postgres:15
+    memory: 512M
+    container_port: 5432
+    volumes: { /var/lib/postgresql/data: 10G }
+    env: { POSTGRES_PASSWORD: { secret: postgres } }`;
+/** A test host has none of its own, also after a reboot. */
+const LOOP_DEVICES = `[Unit]
+Before=muster.service
+[Service]
+Type=oneshot
+ExecStart=bash -c 'mknod /dev/loop-control c 10 237; for n in {0..255}; do mknod /dev/loop$$n b 7 $$n; done'
+[Install]
+WantedBy=multi-user.target`;
 const curl = (host: string): string =>
   `curl -sS -m 30 --cacert ca.pem --connect-to ::${host}: https://shop.example.com`;
+const psql = (query: string): string =>
+  `muster instances exec postgres -- psql -U postgres -Atqc "${query}" 2>/dev/null`;
 const PIDS = "systemctl show --value --property=MainPID 'muster-instance-*' | sed /^0*$/d | sort";
 /** Places orders through each host in turn, and prints how often each status came. */
 const LOAD = `while [ ! -e stop ]; do for host in ${NAMES.join(" ")}; do
@@ -47,10 +67,9 @@ describe
     const run = async (script: string, host = "h1") => (await hosts.run(host, `cd /srv; ${script}`)).trim();
     const applyRelease = (tag: string) =>
       run(`sed -i 's/shop:[a-z0-9]*$/shop:${tag}/' shop.yaml; muster apply -f shop.yaml`);
-    const expectShop = (state: string) =>
-      expect
-        .poll(() => run(curl("h2")), { timeout: 60_000 })
-        .toBe(`${state}, orders ${orders}, shipped ${orders}`);
+    const shopText = (state: string) => `${state}, orders ${orders}, shipped ${orders}`;
+    const expectShop = (state: string, host = "h2") =>
+      expect.poll(() => run(curl(host), "h4"), { timeout: 120_000 }).toBe(shopText(state));
 
     /** Expects that no order fails during `work`. */
     async function underLoad(work: () => Promise<unknown>): Promise<void> {
@@ -79,13 +98,13 @@ describe
     }
 
     beforeAll(async () => {
-      hosts = await SystemdHosts.boot(NAMES.length, release);
+      hosts = await SystemdHosts.boot(NAMES.length + 1, release);
       const install = async (host: string): Promise<void> => {
         await hosts.put(host, deb, "/srv");
-        const devices =
-          "mknod /dev/loop-control c 10 237; for n in $(seq 0 255); do mknod /dev/loop$n b 7 $n; done";
         await run(
-          `${devices}; apt-get install -y ./${basename(deb)}; touch /etc/muster/allow-{containers,images}`,
+          `cat >/etc/systemd/system/loop-devices.service <<'END'\n${LOOP_DEVICES}\nEND
+          systemctl enable --now loop-devices
+          apt-get install -y ./${basename(deb)}; touch /etc/muster/allow-{containers,images}`,
           host,
         );
       };
@@ -106,13 +125,14 @@ describe
         "shop.yaml": MANIFEST,
         "nginx.conf": nginx,
       };
-      for (const [name, text] of Object.entries(files)) await run(`cat >${name} <<'END'\n${text}\nEND`);
+      for (const [name, text] of Object.entries(files))
+        for (const host of ["h1", "h4"]) await run(`cat >${name} <<'END'\n${text}\nEND`, host);
     }, 1_800_000);
     afterAll(() => hosts?.[Symbol.asyncDispose]());
 
     test("runs from one apply of at most 35 lines, and a second changes nothing", async () => {
       expect(MANIFEST.split("\n").length).toBeLessThanOrEqual(35);
-      expect(await run(printed("CONTAINERS", "openssl rand"))).not.toContain("has no volume");
+      expect(await run(printed("CONTAINERS", "muster secrets set shop-cert"))).not.toContain("has no volume");
       for (const host of NAMES) await run(`${curl(host)} --fail -X POST`);
       orders = NAMES.length;
       await expectShop("release 1, migrations 1");
@@ -133,30 +153,55 @@ describe
       expect(await applyRelease("2")).toContain("nothing to change");
     });
 
+    test("a container with a volume runs a database of its own", async () => {
+      await run(
+        `openssl rand -hex 16 | muster secrets set postgres; cat >postgres.yaml <<'END'\n${OWN_POSTGRES}\nEND`,
+      );
+      expect(await run("muster apply -f postgres.yaml")).not.toContain("has no volume");
+      await run(until(psql("CREATE TABLE kept AS SELECT 7")));
+    });
+
     test.each([
-      ["PostgreSQL", "s|docker://postgres:15|junk|"],
-      ["the worker", String.raw`s|^  worker:|&\n    image: junk|`],
+      ["PostgreSQL", "'s|docker://postgres:15|junk|' postgres.yaml"],
+      ["the worker", String.raw`'s|^  worker:|&\n    image: junk|' shop.yaml`],
     ])("an image that cannot be unpacked does not stop %s", async (_, edit) => {
       const pids = () => Promise.all(NAMES.map((host) => run(PIDS, host)));
       const before = await pids();
       await run("echo junk >junk; muster images add junk --kind container --file junk -- sleep");
-      await expect(run(`sed '${edit}' shop.yaml >junk.yaml; muster apply -f junk.yaml`)).rejects.toThrow(
+      await expect(run(`sed ${edit} >junk.yaml; muster apply -f junk.yaml`)).rejects.toThrow(
         "cannot be unpacked",
       );
       expect(await pids()).toEqual(before);
     });
 
-    test("PostgreSQL keeps its rows through a new image and a drain of its host", async () => {
-      await expectShop("release 2, migrations 1,2");
+    test("that database keeps its rows through a new image and a drain of its host", async () => {
       await run(`umoci insert --image layout:postgres --tag next nginx.conf /note
-        ${pushScript("next", IMAGES.postgres)}; muster apply -f shop.yaml`);
+        ${pushScript("next", IMAGES.postgres)}; muster apply -f postgres.yaml`);
       expect(await run("muster instances exec postgres -- cat /note")).toContain("proxy_pass");
-      await expectShop("release 2, migrations 1,2");
+      expect(await run(until(psql("TABLE kept")))).toBe("7");
       const hostOf = () => run("muster instances show postgres | sed -n 's/^host  *//p'");
       const host = await hostOf();
       await run(`muster drain ${host}`);
       expect(await hostOf()).not.toBe(host);
-      await expectShop("release 2, migrations 1,2");
+      expect(await run(until(psql("TABLE kept")))).toBe("7");
+    });
+
+    test.each(NAMES)("the shop takes orders without %s, and keeps all earlier ones", async (lost) => {
+      const others = NAMES.filter((host) => host !== lost);
+      await hosts.cutPower([lost], async () => {
+        for (const host of others) {
+          const health = () => run(`for _ in 1 2 3 4; do ${curl(host)} --fail; done`, "h4").catch(String);
+          await expect
+            .poll(health, { timeout: 120_000 })
+            .toBe(shopText("release 2, migrations 1,2").repeat(4));
+          await run(`${curl(host)} --fail -X POST`, "h4");
+          orders += 1;
+          await expectShop("release 2, migrations 1,2", host);
+        }
+      });
+      await untilAlive(hosts, NAMES.length);
+      await run(until("[ $(muster databases show shop | grep -c ' replicating ') = 2 ]"));
+      await run(until("[ $(muster databases show queue | grep -c ' replicating ') = 2 ]"));
     });
   },
 );

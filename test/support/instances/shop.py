@@ -14,7 +14,7 @@ queue = redis.from_url(os.environ["REDIS_URL"])
 
 
 def sql(statement, *values):
-    with closing(psycopg2.connect(f"postgresql://postgres@{os.environ['POSTGRES']}")) as connection:
+    with closing(psycopg2.connect(os.environ["DATABASE_URL"])) as connection:
         with connection, connection.cursor() as cursor:
             cursor.execute(statement, values)
             return cursor.fetchall() if cursor.description else None
