@@ -33,10 +33,7 @@ export async function benchMajorUpgrade(report: Report, fleet: TestFleet): Promi
     `--scale=${SCALE}`,
     url,
   ]);
-  const [size] = await queryOnce<{ bytes: number }>(
-    url,
-    "SELECT pg_database_size('old')::float AS bytes",
-  );
+  const [size] = await queryOnce<{ bytes: number }>(url, "SELECT pg_database_size('old')::float AS bytes");
 
   report.chapter(
     `copy of pgbench's tables from PostgreSQL ${oldest.major} to ${newest.major}, three replicas each`,
