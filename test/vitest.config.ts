@@ -5,7 +5,7 @@ import { matchesGlob, resolve } from "node:path";
 import { defineConfig, type TestProjectInlineConfiguration } from "vitest/config";
 
 import { selectTests } from "./selection.ts";
-import { EXTRA_REDIS_VERSIONS } from "./support/redis-versions.ts";
+import { EXTRA_POSTGRES_VERSIONS, EXTRA_REDIS_VERSIONS } from "./support/engine-versions.ts";
 import { IS_EXTENDED } from "./support/extended.ts";
 
 const SECONDS = 1000;
@@ -102,6 +102,20 @@ function selected({ test }: TestProjectInlineConfiguration): TestProjectInlineCo
   };
 }
 
+/** Repeats an engine's driver tests for each additional installed version. */
+function onVersions(engine: string, versions: typeof EXTRA_REDIS_VERSIONS, subjects: string) {
+  return (IS_EXTENDED ? versions : []).map(({ name, directory }) => ({
+    test: {
+      ...together,
+      name: `engines-${name}`,
+      include: [`test/integration/engines/{engine-conformance,${engine}-${subjects}}.test.ts`],
+      env: { PATH: `${directory}:${process.env["PATH"]}`, MUSTER_TEST_ENGINE: engine },
+      testTimeout: 60 * SECONDS,
+      hookTimeout: 60 * SECONDS,
+    },
+  }));
+}
+
 export default defineConfig({
   root: new URL("..", import.meta.url).pathname,
   test: {
@@ -152,25 +166,8 @@ export default defineConfig({
           hookTimeout: 60 * SECONDS,
         },
       },
-      // Repeats the Redis driver tests for each additional installed version.
-      ...(IS_EXTENDED ? EXTRA_REDIS_VERSIONS : []).map(({ name, directory }) => ({
-        test: {
-          ...together,
-          name: `engines-${name}`,
-          include: [
-            "test/integration/engines/engine-conformance.test.ts",
-            "test/integration/engines/redis-access.test.ts",
-            "test/integration/engines/redis-driver.test.ts",
-            "test/integration/engines/redis-durability.test.ts",
-            "test/integration/engines/redis-lease-guard.test.ts",
-            "test/integration/engines/redis-proxy.test.ts",
-            "test/integration/engines/redis-sizing.test.ts",
-          ],
-          env: { PATH: `${directory}:${process.env["PATH"]}`, MUSTER_TEST_ENGINE: "redis" },
-          testTimeout: 60 * SECONDS,
-          hookTimeout: 60 * SECONDS,
-        },
-      })),
+      ...onVersions("redis", EXTRA_REDIS_VERSIONS, "{access,driver,durability,lease-guard,proxy,sizing}"),
+      ...onVersions("postgres", EXTRA_POSTGRES_VERSIONS, "{access,failover,options,storage,transfer}"),
       { test: { ...agents, name: "cluster", include: [CLUSTER] } },
       {
         test: {

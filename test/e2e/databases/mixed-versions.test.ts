@@ -12,7 +12,7 @@ import {
   untilSupportedLevel,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
-import { EXTRA_REDIS_VERSIONS } from "#test/support/redis-versions.ts";
+import { EXTRA_REDIS_VERSIONS } from "#test/support/engine-versions.ts";
 
 // A safe database on three hosts, one of which has a newer Redis. Skipped where .ci/setup has not found both versions.
 

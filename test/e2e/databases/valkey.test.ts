@@ -8,7 +8,7 @@ import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import { RedisClient } from "#test/integration/engines/database-clients.ts";
 import { TestFleet, untilSupportedLevel, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { MusterCommand } from "#test/support/clients/muster-command.ts";
-import { EXTRA_REDIS_VERSIONS } from "#test/support/redis-versions.ts";
+import { EXTRA_REDIS_VERSIONS } from "#test/support/engine-versions.ts";
 
 // Hosts that have Valkey and no Redis. Skipped where .ci/setup has found no Valkey.
 

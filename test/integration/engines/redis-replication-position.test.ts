@@ -7,7 +7,7 @@ import type { Login, DesiredEngineState } from "#agent/databases/engines/engine-
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 import { RedisServer } from "./redis-server-fixture.ts";
-import { EXTRA_REDIS_VERSIONS } from "#test/support/redis-versions.ts";
+import { EXTRA_REDIS_VERSIONS } from "#test/support/engine-versions.ts";
 
 const REPLICATION: Login = { name: "copier", password: "kept-by-the-copier" };
 const NEWER = EXTRA_REDIS_VERSIONS.find(({ name }) => name.startsWith("redis-8"));

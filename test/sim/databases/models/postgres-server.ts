@@ -6,7 +6,7 @@ import type { Machine } from "./machine.ts";
 import { endOf, type DataDirectory } from "./postgres-data.ts";
 import { seemsOpen, WalReceiver, type Stream } from "./postgres-replication.ts";
 
-export const MAJOR = 15;
+const MAJOR = 15;
 /** How many commits can wait for replicas, as each holds up its client. */
 const CLIENTS = 20;
 const CHECKPOINT_EVERY_MS = 10_000;
