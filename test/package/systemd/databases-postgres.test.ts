@@ -2,7 +2,7 @@ import { basename } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
-import type { DatabaseAccess } from "#shared/contract/databases.ts";
+import type { BackupList, DatabaseAccess } from "#shared/contract/databases.ts";
 
 import { until } from "./bucket.ts";
 import { SystemdHosts } from "./hosts.ts";
@@ -129,7 +129,7 @@ describe.skipIf(deb === "")(`a pgbench database of scale ${SCALE} under load`, {
       cat >/srv/load <<'END'\n${LOAD}\nEND
       chmod +x /srv/load; touch /srv/acknowledged`,
     );
-    await sql("CREATE TABLE acknowledged (n bigint PRIMARY KEY)");
+    await sql("CREATE TABLE acknowledged (n bigint PRIMARY KEY, at timestamptz DEFAULT clock_timestamp())");
     report(
       `PostgreSQL ${await sql("SHOW server_version")}, ${await sql("SELECT pg_size_pretty(pg_database_size('shop'))")}`,
     );
@@ -167,6 +167,28 @@ describe.skipIf(deb === "")(`a pgbench database of scale ${SCALE} under load`, {
 
   test("every replica is intact", async () => {
     await hosts.run(CLIENT, "systemctl stop load");
+    await expectIntactReplicas();
+  });
+
+  test("a restore to a second has the commits before it, and none of those after it", async () => {
+    await hosts.run(CLIENT, `systemd-run --unit=load /srv/load '${url}'`);
+    const archivedUntilMs = async () => {
+      const { backups } = JSON.parse(await muster("databases backups --json")) as BackupList;
+      return Math.max(...backups.map(({ span }) => span?.untilMs ?? 0));
+    };
+    await expect.poll(archivedUntilMs, { timeout: 900_000, interval: 2000 }).toBeGreaterThan(Date.now());
+    const moment = new Date(Math.ceil(Date.now() / 1000) * 1000);
+    await expect.poll(async () => (await commits()).at(-1)?.[1]).toBeGreaterThan(moment.getTime() + 2000);
+    const start = new Date();
+    await muster(`databases restore shop --at ${moment.toISOString()} --force`);
+    await untilCommit();
+    await untilWhole(3);
+    report(`restore to a second: took ${Math.round((Date.now() - start.getTime()) / 1000)} s`);
+    await hosts.run(CLIENT, "systemctl stop load");
+    const stored = new Set((await sql("SELECT n FROM acknowledged")).split("\n").map(Number));
+    expect((await commits()).filter(([n, atMs]) => atMs < moment.getTime() && !stored.has(n))).toEqual([]);
+    const since = `at BETWEEN '${moment.toISOString()}' AND '${start.toISOString()}'`;
+    expect(await sql(`SELECT count(*) FROM acknowledged WHERE ${since}`)).toBe("0");
     await expectIntactReplicas();
   });
 });
