@@ -289,15 +289,18 @@ function lacksReport({ reportOf }: SetView, { node }: SetReplica): boolean {
 }
 
 /**
- * Returns whether to wait for a node's report. The former primary is awaited only if it confirmed its release. If a
- * crash erases its position, it is asked just once, and only if it left no final position.
+ * Returns whether to wait for a node's report. The former primary is awaited only if it confirmed its release. It is
+ * asked just once, and only if it left no final position, if a crash erases its position or its recovery is not needed.
  */
 function isAwaited(view: SetView, replica: SetReplica): boolean {
   const { master } = view;
   if (!isUp(view, replica)) return false;
   if (replica.node !== master?.former) return true;
   const mayBeAhead = master.position === null && view.isPending(replica.node);
-  return master.released && (ENGINES[replica.engine].comparator.survivesCrash || mayBeAhead);
+  const { comparator, hasTimelines } = ENGINES[replica.engine];
+  // The other replicas prove every acknowledged write, and a rewind undoes the rest.
+  const isNeeded = !hasTimelines || view.quorum === null;
+  return master.released && ((comparator.survivesCrash && isNeeded) || mayBeAhead);
 }
 
 function grant(view: SetView, node: string, position: Position | null, reason: string): PrimaryCommand {

@@ -767,6 +767,15 @@ describe("a replica set being restored from a backup", () => {
   });
 });
 
+test.each([
+  ["is not awaited if the replicas prove every acknowledged write", 2, grant("b", { position: "2:900" })],
+  ["is awaited if it may have acknowledged more", null, query("a")],
+])("a crashed PostgreSQL primary %s", (_, quorum, expected) => {
+  const reportOf = (node: string) =>
+    node === "a" ? null : { ...reportWith(LINK), product: "postgres" as const, position: "2:900" };
+  expect(decide({ engine: "postgres", master: FREE, quorum, reportOf })).toEqual(expected);
+});
+
 describe("a replica set with a write quorum", () => {
   const LOST: Case = {
     quorum: 2,
