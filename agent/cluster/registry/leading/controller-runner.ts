@@ -10,6 +10,8 @@ import type { MemberId } from "#shared/lib/ids.ts";
 const RUN_INTERVAL_MS = 200;
 /** After this long, the remaining controllers run in the next turn of the event loop. */
 const TURN_MS = 25;
+/** Delay of the run after a change of a database's primary, which an idle leader's next turn would find much later. */
+const AFTER_PRIMARY_CHANGE_MS = 20;
 
 interface Deps {
   readonly loop: Pick<ConsensusLoop, "status" | "ended" | "do">;
@@ -33,6 +35,8 @@ export class ControllerRunner {
   #wasLeader = false;
   /** The controller with which the next run begins. */
   #next = 0;
+  /** The version of the primaries' records at the last run. */
+  #primariesVersion = 0;
 
   constructor(deps: Deps, options: { readonly self: MemberId }) {
     this.#deps = deps;
@@ -82,8 +86,13 @@ export class ControllerRunner {
     }
     this.#wasLeader = true;
     const now = clock.monotonicMs();
-    if (now < this.#nextRunMs || machine.halted !== null) return;
-    this.#nextRunMs = now + RUN_INTERVAL_MS;
+    if (machine.halted !== null) return;
+    const primariesVersion = machine.state.topicVersions.masters;
+    if (now < this.#nextRunMs) {
+      if (primariesVersion !== this.#primariesVersion) this.#earlyRun.schedule(AFTER_PRIMARY_CHANGE_MS);
+      return;
+    }
+    [this.#nextRunMs, this.#primariesVersion] = [now + RUN_INTERVAL_MS, primariesVersion];
     const view = this.view();
     voterReconciler.run(view);
     for (const [i, controller] of [...controllers.entries()].slice(this.#next)) {

@@ -46,6 +46,20 @@ test("runs controllers five times a second regardless of the loop rate", async (
   expect(done.filter((what) => what === "second")).toHaveLength(5);
 });
 
+test("a change of a primary brings a run without another turn of the loop", async () => {
+  const views: ClusterView[] = [];
+  const runner = makeRunner((view) => views.push(view));
+  loop.do = () => runner.onTurn();
+  runner.onTurn();
+  runner.onTurn();
+  await clock.advance(50);
+  expect(views).toHaveLength(1);
+  runner.view().state.topicVersions.masters += 1;
+  runner.onTurn();
+  await clock.advance(5000);
+  expect(views).toHaveLength(2);
+});
+
 test("resets controllers once on losing leadership, and does not run them on a follower", () => {
   const runner = makeRunner();
   become("follower");
