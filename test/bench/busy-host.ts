@@ -5,6 +5,7 @@ import { createClient } from "redis";
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
+import { connect } from "#test/bench/postgres/deployment.ts";
 import { peakMegabytes } from "#test/bench/process-stats.ts";
 import type { Report } from "#test/bench/report.ts";
 import { percentile } from "#test/bench/statistics.ts";
@@ -20,12 +21,16 @@ const WRITE_INTERVAL_MS = 100;
 /** A write that waits longer counts as failed. */
 const WRITE_MS_MAX = 30_000;
 
-/** Counts failovers and failed writes of a `fast` and a `safe` Redis while other processes saturate all cores. */
+/** Counts failovers and failed writes of a `fast` and a `safe` Redis and a PostgreSQL while other processes saturate all cores. */
 export async function benchBusyHost(report: Report, fleet: TestFleet, minutes: number): Promise<void> {
   report.chapter(`three agents beside ${BUSY_PROCESSES} stress processes, ${minutes} minutes`);
   const [agent] = (await fleet.startCluster(3)) as [AgentProcess];
   await untilSupportedLevel(agent);
-  const databases = [await createDatabase(agent, "fast"), await createDatabase(agent, "safe")];
+  const databases = [
+    await createDatabase(agent, { name: "fast", durability: "fast" }),
+    await createDatabase(agent, { name: "safe", durability: "safe" }),
+    await createDatabase(agent, { name: "postgresql", engine: "postgres" }),
+  ];
   const writes = await besideStress(minutes, (endMs) =>
     Promise.all(databases.map(({ urls: [url = ""] }) => writeUntil(url, endMs))),
   );
@@ -43,15 +48,16 @@ export async function benchBusyHost(report: Report, fleet: TestFleet, minutes: n
   report.row("largest agent", Math.max(...peaks), "MB of memory (peak RSS)");
 }
 
-/** Creates a Redis with three replicas, named after its durability mode. */
-async function createDatabase(agent: AgentProcess, durability: string): Promise<DatabaseAccess> {
-  const request = { name: durability, durability, replicas: 3 };
-  await untilJobSucceeds(agent, await agent.post("/muster/v1/databases", request));
+async function createDatabase(
+  agent: AgentProcess,
+  fields: { readonly name: string; readonly engine?: string; readonly durability?: string },
+): Promise<DatabaseAccess> {
+  await untilJobSucceeds(agent, await agent.post("/muster/v1/databases", { ...fields, replicas: 3 }));
   await agent.until("the database accepts writes at its port", async () => {
-    const [url = ""] = (await accessOf(agent, durability)).urls;
+    const [url = ""] = (await accessOf(agent, fields.name)).urls;
     return (await writeUntil(url, performance.now() + WRITE_INTERVAL_MS)).failed === 0;
   });
-  return accessOf(agent, durability);
+  return accessOf(agent, fields.name);
 }
 
 async function accessOf(agent: AgentProcess, name: string): Promise<DatabaseAccess> {
@@ -77,13 +83,11 @@ async function besideStress<T>(minutes: number, work: (endMs: number) => Promise
 
 /** Writes on one connection, without retries, so that a closed connection counts as a failed write. */
 async function writeUntil(url: string, endMs: number): Promise<{ latenciesMs: number[]; failed: number }> {
-  const socket = { reconnectStrategy: false, socketTimeout: WRITE_MS_MAX } as const;
-  const client = createClient({ url, RESP: 2, socket }).on("error", () => {});
+  using writer = url.startsWith("postgres") ? postgresWriter(url) : redisWriter(url);
   const result = { latenciesMs: [] as number[], failed: 0 };
   for (let fromMs = performance.now(); fromMs < endMs; fromMs = performance.now()) {
     try {
-      if (!client.isOpen) await client.connect();
-      await client.sendCommand(["INCR", "counter"]);
+      await writer.write();
       result.latenciesMs.push(performance.now() - fromMs);
     } catch (error) {
       console.log(`  a write failed: ${errorMessage(error)}`);
@@ -91,6 +95,41 @@ async function writeUntil(url: string, endMs: number): Promise<{ latenciesMs: nu
     }
     await sleep(Math.max(0, fromMs + WRITE_INTERVAL_MS - performance.now()));
   }
-  if (client.isOpen) client.destroy();
   return result;
+}
+
+interface Writer extends Disposable {
+  /** Connects first, if the connection is closed. */
+  readonly write: () => Promise<unknown>;
+}
+
+function redisWriter(url: string): Writer {
+  const socket = { reconnectStrategy: false, socketTimeout: WRITE_MS_MAX } as const;
+  const client = createClient({ url, RESP: 2, socket }).on("error", () => {});
+  return {
+    async write() {
+      if (!client.isOpen) await client.connect();
+      await client.sendCommand(["INCR", "counter"]);
+    },
+    [Symbol.dispose]: () => client.isOpen && client.destroy(),
+  };
+}
+
+function postgresWriter(url: string): Writer {
+  let client: Awaited<ReturnType<typeof connect>> | null = null;
+  const close = (): void => {
+    client?.[Symbol.dispose]();
+    client = null;
+  };
+  return {
+    async write() {
+      client ??= await connect(url, WRITE_MS_MAX);
+      // Creating a large object is a write that needs no table.
+      await client.query("SELECT lo_create(0)").catch((error: unknown) => {
+        close();
+        throw error;
+      });
+    },
+    [Symbol.dispose]: close,
+  };
 }

@@ -144,7 +144,7 @@ const ROWS: readonly Row[] = [
     ["minimal HAProxy", ["HTTP/1.1, a minimal configuration", "µs"]],
   ],
   ["agent with 30 idle databases", "idle-databases", ["agent", "MB of memory (RSS)", "with 30 "]],
-  ["agent with 2 databases on an overloaded host", "busy", ["largest agent", "MB of memory (peak RSS)"]],
+  ["agent with 3 databases on an overloaded host", "busy", ["largest agent", "MB of memory (peak RSS)"]],
   ["applying one of 300 replica sets", "configuration", ["300 databases", "ms to apply one"]],
   [
     "migration of a 128 MiB VM with a 64 MiB disk",
@@ -186,6 +186,37 @@ const PROXY: readonly Row[] = [
   ],
 ];
 
+const [KILLED, LOST] = ["kill -9", "host stop"];
+
+const POSTGRES: readonly Row[] = [
+  [
+    "failover after the primary is killed",
+    "postgres",
+    ["muster, p50", "ms", KILLED],
+    ["defaults", ["Patroni, defaults, p50", "ms", KILLED]],
+  ],
+  [
+    "the same",
+    "postgres",
+    ["muster, p50", "ms", KILLED],
+    ["fastest", ["Patroni, fastest, restarting in place, p50", "ms", KILLED]],
+  ],
+  [
+    "failover after its host is lost",
+    "postgres",
+    ["muster, p50", "ms", LOST],
+    ["defaults", ["Patroni, defaults, p50", "ms", LOST]],
+  ],
+  ["the same", "postgres", ["muster, p50", "ms", LOST], ["fastest", ["Patroni, fastest, p50", "ms", LOST]]],
+  ...["read and write", "read only"].map((workload): Row => [
+    `pgbench, ${workload}`,
+    "postgres",
+    [`${workload}, muster's proxy`, "transactions/s"],
+    ["through HAProxy", [`${workload}, HAProxy to Patroni`, "transactions/s"]],
+  ]),
+];
+
+export const postgresRows = (): readonly (readonly string[])[] => cellsOf(POSTGRES);
 export const waitRows = (): readonly (readonly string[])[] => cellsOf(WAITS);
 export const measuredRows = (): readonly (readonly string[])[] => cellsOf(ROWS);
 export const proxyRows = (): readonly (readonly string[])[] => cellsOf(PROXY);

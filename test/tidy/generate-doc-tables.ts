@@ -3,7 +3,7 @@ import { join } from "node:path";
 
 import { read, ROOT } from "#test/tidy/repository-files.ts";
 import { DOCUMENTED_LIMITS } from "#test/support/manual/documented-limits.ts";
-import { measuredRows, proxyRows, waitRows, writeRows } from "#test/tidy/benchmark-table.ts";
+import { measuredRows, postgresRows, proxyRows, waitRows, writeRows } from "#test/tidy/benchmark-table.ts";
 
 // `node test/tidy/generate-doc-tables.ts` regenerates the documentation tables derived from code and benchmark results.
 
@@ -24,6 +24,11 @@ export const TABLES: readonly (readonly [page: string, head: string, rowsOf: () 
     "docs/reference/MEASURED.md",
     "| Operation | Duration | In the same run | Benchmark |\n|---|---|---|---|\n",
     waitRows,
+  ],
+  [
+    "docs/reference/MEASURED.md",
+    "| Measurement | Muster | Patroni | Benchmark |\n|---|---|---|---|\n",
+    postgresRows,
   ],
   [
     "docs/reference/MEASURED.md",

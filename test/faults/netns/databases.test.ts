@@ -100,16 +100,26 @@ test.skipIf(reason !== null || requestedSeeds !== undefined)(
   },
 );
 
-test.skipIf(reason !== null || requestedSeeds !== undefined).each(DURABILITY_MODES)(
-  "replica sets in %s mode and a scaling group keep serving without agents and without quorum",
-  async (durability) => {
-    const step = { kind: "redis", waits: true, afterMs: 0, role: 0, lastsMs: 20_000 } as const;
+test.skipIf(reason !== null || requestedSeeds !== undefined).each([
+  ["fast", KINDS],
+  ["safe", KINDS],
+  ["safe", ["postgres"]],
+] as const)(
+  "replica sets in %s mode (%j) and a scaling group keep serving without agents and without quorum",
+  async (durability, engines) => {
+    const step = {
+      kind: engines.includes("postgres") ? "postgres" : "redis",
+      waits: true,
+      afterMs: 0,
+      role: 0,
+      lastsMs: 20_000,
+    } as const;
     const steps: Step[] = [
       { ...step, fault: "all agents down" },
       { ...step, fault: "quorum lost", role: durability === "safe" ? 0 : 1 },
     ];
-    await runFaultScenario(`control-plane-${durability}`, new Prng(1), {
-      kinds: KINDS,
+    await runFaultScenario(`control-plane-${durability}-${step.kind}`, new Prng(1), {
+      kinds: engines,
       promise: durability,
       steps,
     });

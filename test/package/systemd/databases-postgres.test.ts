@@ -174,9 +174,9 @@ describe.skipIf(deb === "")(`a pgbench database of scale ${SCALE} under load`, {
     await hosts.run(CLIENT, `systemd-run --unit=load /srv/load '${url}'`);
     const archivedUntilMs = async () => {
       const { backups } = JSON.parse(await muster("databases backups --json")) as BackupList;
-      return Math.max(...backups.map(({ span }) => span?.untilMs ?? 0));
+      return Math.max(...backups.map((one) => one.until_ms ?? 0));
     };
-    await expect.poll(archivedUntilMs, { timeout: 900_000, interval: 2000 }).toBeGreaterThan(Date.now());
+    await expect.poll(archivedUntilMs, { timeout: 300_000, interval: 2000 }).toBeGreaterThan(Date.now());
     const moment = new Date(Math.ceil(Date.now() / 1000) * 1000);
     await expect.poll(async () => (await commits()).at(-1)?.[1]).toBeGreaterThan(moment.getTime() + 2000);
     const start = new Date();
