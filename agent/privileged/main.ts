@@ -160,7 +160,10 @@ async function handleRequest(request: PrivilegedRequest): Promise<PrivilegedResp
     case "signal": {
       const who = request.signal !== "SIGKILL" && state["KillMode"] === "mixed" ? "main" : "all";
       if (isRunning)
-        await run("systemctl", ["kill", `--signal=${request.signal}`, `--kill-who=${who}`, service]);
+        await run("systemctl", ["kill", `--signal=${request.signal}`, `--kill-who=${who}`, service]).catch(
+          // The unit may have ended since its state was read.
+          async (error: unknown) => isActive(await stateOf(service)) && Promise.reject(error),
+        );
       return {};
     }
     case "take":

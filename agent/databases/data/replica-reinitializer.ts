@@ -137,8 +137,12 @@ export class Reinitializer implements AsyncDisposable {
 
   restart(): Promise<void> {
     return this.#enqueue(async () => {
-      await this.#stop();
-      await this.#run();
+      try {
+        await this.#stop();
+      } finally {
+        // A failed stop has ended the supervision too.
+        await this.#run();
+      }
     });
   }
 

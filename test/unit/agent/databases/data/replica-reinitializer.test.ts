@@ -271,3 +271,9 @@ describe("a staged backup", () => {
     expect(await content()).toEqual(["1.snap"]);
   });
 });
+
+test("a database whose restart fails to stop it is supervised again", async () => {
+  failsToStop = true;
+  await expect(reinitializer.restart()).rejects.toThrow("does not end");
+  expect(events).toEqual(["runs"]);
+});
