@@ -138,7 +138,7 @@ export class ContinuousArchive implements AsyncDisposable {
     this.#loop.wake();
     while ((this.#shipper?.untilMs ?? 0) < neededMs) {
       if (this.#failure !== null && this.#failure.atMs > neededMs) return this.#failure.error;
-      if (this.#lacksBackup && (!awaitsBackup || this.#cause !== null))
+      if (this.#lacksBackup && (!awaitsBackup || !this.#isBackupDue() || this.#cause !== null))
         return this.#cause ?? "it has no backup";
       if (clock.monotonicMs() >= deadlineMs || this.#stop.signal.aborted)
         return this.#cause ?? "the archive is behind";
