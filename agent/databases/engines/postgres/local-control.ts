@@ -58,7 +58,7 @@ export class LocalControl implements PostgresControl {
       if (isOpen !== true) return closed === undefined ? null : statusOfClosed(closed, state.version);
     }
     const space = await readDiskSpace(this.#workDir);
-    return this.#inStatusSession((session) => queryStatus(session, space));
+    return this.inStatusSession((session) => queryStatus(session, space));
   }
 
   async inspectPeer(address: string, desired: DesiredEngineState): Promise<PeerStatus> {
@@ -88,7 +88,7 @@ export class LocalControl implements PostgresControl {
   }
 
   async endForbiddenSessions(desired: DesiredEngineState): Promise<void> {
-    await this.#inStatusSession((session) => endForbiddenSessions(session, desired));
+    await this.inStatusSession((session) => endForbiddenSessions(session, desired));
   }
 
   async tlsFiles({ replicaSet: set }: DesiredEngineState): ReturnType<TlsFiles> {
@@ -106,17 +106,8 @@ export class LocalControl implements PostgresControl {
     return this.#open();
   }
 
-  retainRewoundWal(): Promise<void> {
-    return this.#deps.retainRewoundWal();
-  }
-
-  async [Symbol.asyncDispose](): Promise<void> {
-    await this.#inspection;
-    this.#session?.[Symbol.dispose]();
-  }
-
-  /** Returns null while the server starts or stops. */
-  #inStatusSession<T>(work: (session: Session) => Promise<T>): Promise<T | null> {
+  /** For brief work. Returns null while the server starts or stops. */
+  inStatusSession<T>(work: (session: Session) => Promise<T>): Promise<T | null> {
     const result = this.#inspection.then(async () => {
       try {
         if (this.#session?.isOpen !== true) this.#session = await this.#open();
@@ -128,6 +119,15 @@ export class LocalControl implements PostgresControl {
     });
     this.#inspection = result.catch(() => {});
     return result;
+  }
+
+  retainRewoundWal(): Promise<void> {
+    return this.#deps.retainRewoundWal();
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#inspection;
+    this.#session?.[Symbol.dispose]();
   }
 
   #open(database = ADMIN_DATABASE, settings: Settings = {}): Promise<Session> {

@@ -96,6 +96,12 @@ export class Session implements Disposable {
     return (await this.#await(this.#client.query(text, [...values]), timeoutMs)).rows as Row[];
   }
 
+  /** Runs a query that the session repeats. It is planned only once, which saves most of its CPU time. */
+  async queryPrepared<Row>(name: string, text: string, values: readonly unknown[] = []): Promise<Row[]> {
+    const result = this.#client.query({ name, text, values: [...values] });
+    return (await this.#await(result, ENGINE_RESPONSE_MS_MAX)).rows as Row[];
+  }
+
   quoteName(name: string): string {
     return this.#client.escapeIdentifier(name);
   }

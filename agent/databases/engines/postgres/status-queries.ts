@@ -77,7 +77,9 @@ const StatusRow = Type.Object({
 });
 
 export async function queryStatus(session: Session, space: DiskSpace): Promise<ServerStatus> {
-  const [row] = await session.query(STATUS, [[...SHARED_LIMITS, "synchronous_standby_names"]]);
+  const [row] = await session.queryPrepared("status", STATUS, [
+    [...SHARED_LIMITS, "synchronous_standby_names"],
+  ]);
   const { upstream, unreplayedBytes, transactionIdAge, ...rest }: Static<typeof StatusRow> = Value.Parse(
     StatusRow,
     row,

@@ -50,7 +50,8 @@ const HISTORY_FILES_MAX = 2;
 const STATE_QUERY = `
   SELECT (SELECT system_identifier::text FROM pg_control_system()) AS "systemId",
     (pg_current_wal_flush_lsn() - '0/0')::float8 AS lsn, pg_walfile_name(pg_current_wal_flush_lsn() + 1) AS segment,
-    pg_current_snapshot()::text AS commits, pg_size_bytes(current_setting('wal_keep_size'))::float8 AS "keptBytes"`;
+    pg_current_snapshot()::text AS commits, pg_size_bytes(current_setting('wal_keep_size'))::float8 AS "keptBytes"
+  WHERE NOT pg_is_in_recovery()`;
 
 interface StateRow extends Pick<LogPosition, "systemId" | "lsn">, Pick<LogState, "commits"> {
   readonly segment: string;
@@ -59,7 +60,7 @@ interface StateRow extends Pick<LogPosition, "systemId" | "lsn">, Pick<LogState,
 
 interface Deps {
   readonly clock: Clock;
-  readonly control: Pick<LocalControl, "guard" | "inspect" | "openSession">;
+  readonly control: Pick<LocalControl, "guard" | "inStatusSession" | "openSession">;
 }
 
 type Kind = keyof typeof ARCHIVE_DIRECTORIES;
@@ -82,9 +83,11 @@ export class PostgresArchive implements ArchiveDriver {
     const { state } = await this.#deps.control.guard({ type: "state" });
     await this.#tidy();
     if (state.wal === null || state.isRestarting || state.primary?.hasLapsed !== false) return null;
-    if (state.primary.isEnding || (await this.#deps.control.inspect())?.isInRecovery !== false) return null;
-    using session = await this.#deps.control.openSession();
-    const [row] = await session.query<StateRow>(STATE_QUERY);
+    if (state.primary.isEnding) return null;
+    const [row] =
+      (await this.#deps.control.inStatusSession((session) =>
+        session.queryPrepared<StateRow>("archive", STATE_QUERY),
+      )) ?? [];
     const { history } = state.wal;
     // The guard's reply may be from before the promotion.
     if (row === undefined || parseSegmentName(row.segment)?.timeline !== history.timeline) return null;

@@ -35,7 +35,9 @@ import { runArchiveWork } from "./archive-tasks.ts";
 // server, works on its files, and enforces its lease even if every other process of muster's is gone. The agent's
 // driver decides; see ../driver.ts. If the server crashes, the guard exits, so that the agent sees one process fail.
 
-const MEASURE_EVERY_MS = 10_000;
+/** Measuring the data takes a call for each of its files, of which even an empty database has a thousand. */
+const MEASURE_EVERY_MS = { changing: 10_000, steady: 60_000 };
+const STEADY_BYTES_MAX = 2 ** 20;
 const OPENS_WITHIN_MS = 2000;
 
 type Files = Pick<GuardState, "version" | "hasData" | "wal" | "hasRewoundWal">;
@@ -53,7 +55,7 @@ let failure: GuardState["failure"] = null;
 let files: Files = { version: "", hasData: false, wal: null, hasRewoundWal: false };
 let sizes = { dataBytes: 0, walBytes: 0 };
 let inspection: Promise<ClosedStandby | null> | null = null;
-let measuredMs = -Infinity;
+let measureAtMs = 0;
 
 function exit(reason: string): void {
   console.error(`muster: ${reason}`);
@@ -114,14 +116,15 @@ async function inspectClosed(): Promise<ClosedStandby | null> {
 }
 
 async function measure(): Promise<void> {
-  measuredMs = Infinity;
+  measureAtMs = Infinity;
   const [all, walBytes] = [await bytesUnder(DATA_DIRECTORY), await bytesUnder(WAL_DIRECTORY)];
+  const isSteady = Math.abs(all - sizes.dataBytes - sizes.walBytes) <= STEADY_BYTES_MAX;
   sizes = { dataBytes: Math.max(0, all - walBytes), walBytes };
-  measuredMs = performance.now();
+  measureAtMs = performance.now() + MEASURE_EVERY_MS[isSteady ? "steady" : "changing"];
 }
 
 async function readFiles(): Promise<Files> {
-  const { version } = await installationOfData().catch(() => ({ version: "" }));
+  const version = server.version ?? (await installationOfData().catch(() => null))?.version ?? "";
   // While a rewind runs, its copy of the WAL may still be withdrawn.
   const hasRewoundWal =
     task === null && (await readdir(".")).some((name) => name.startsWith(REWOUND_WAL_PREFIX));
@@ -134,7 +137,7 @@ async function stateAfter({ type }: GuardRequest): Promise<GuardState> {
   // A task that ends meanwhile is reported only together with its result.
   const before = task;
   if (type !== "renew" && type !== "demote") files = await readFiles();
-  if (performance.now() - measuredMs > MEASURE_EVERY_MS) void measure();
+  if (performance.now() >= measureAtMs) void measure();
   const { id, primary, stoppedCleanly } = server;
   const isRestarting = restarts > 0 || isExiting;
   return {

@@ -34,6 +34,7 @@ interface Deps {
 interface Run {
   readonly id: string;
   readonly pid: number;
+  readonly version: string;
   readonly startedMs: number;
   /** Resolves with whether the shutdown was clean, once none of the server's processes is left. */
   readonly ended: Promise<boolean>;
@@ -54,6 +55,10 @@ export class Server {
 
   get id(): string | null {
     return this.#run?.id ?? null;
+  }
+
+  get version(): string | null {
+    return this.#run?.version ?? null;
   }
 
   get uptimeMs(): number {
@@ -187,7 +192,15 @@ export class Server {
       if (!run.isStopping) this.#deps.onCrash(killedBy ?? String(code));
       return code === 0 && this.primary?.hasLapsed !== true;
     });
-    const run: Run = { id: randomUUID(), pid, startedMs: performance.now(), ended, isStopping: false };
+    const { version } = installation;
+    const run: Run = {
+      id: randomUUID(),
+      pid,
+      version,
+      startedMs: performance.now(),
+      ended,
+      isStopping: false,
+    };
     this.#run = run;
   }
 
