@@ -38,14 +38,14 @@ const DRIVERS = [
   "integration/engines/{redis-driver,redis-lease-guard,redis-proxy,managed-redis,tarantool-driver,managed-tarantool}",
   "integration/engines/tarantool-{program,shard*}",
   "integration/engines/{engine-conformance,instance-drivers,process-supervisor,proxy-process}",
-  "integration/engines/postgres-archive",
+  "integration/engines/postgres-{archive,failover}",
   "integration/mesh/{transport-suite,byte-streams}",
   "integration/programs/{acme-orders,container-network,disk-copy,write-pause}",
 ];
 
 const JOURNEYS = [
   "e2e/clients/{bootstrap-scripts,orchestrator-api,ganeti-clients,openstack-clients}",
-  "e2e/databases/{sentinel,database-restore}",
+  "e2e/databases/{sentinel,database-restore,postgres-changes}",
   "e2e/instances/{rollouts,site-certificates,standalone-site,volume-backups}",
   "e2e/dashboard/dashboard",
   "e2e/upgrade/rolling-upgrade",
