@@ -103,6 +103,8 @@ describe("the fence", () => {
     await a.reopen();
     await Promise.all(ends);
     await expect(a.write("lapsed", "yes")).rejects.toThrow();
+    await a.reopen();
+    expect(await a.engine.report()).toMatchObject({ takesWrites: false });
     await vi.waitUntil(() => a.engine.renewLease(set.leaseFor(60_000)).catch(() => false), LONG);
     await a.write("renewed", "yes");
     expect([await a.read("lapsed"), await postmasterOf(a)]).toEqual([null, postmaster]);

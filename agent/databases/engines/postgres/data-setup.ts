@@ -86,9 +86,10 @@ export class DataSetup {
     if (state.server === null) await this.#replica.guard({ type: "start" }, ENGINE_CALL_MS);
     const snapshot = await this.#replica.poll(this.#waitMs, async () => {
       const now = await this.#replica.look();
-      return now.server === null ? null : now;
+      // A suspended server waits for a renewal or a fence, and the latter needs the driver's queue.
+      return now.server === null && now.guard.primary?.hasLapsed !== true ? null : now;
     });
-    if (snapshot === null) throw new StillLoading();
+    if (snapshot === null || snapshot.server === null) throw new StillLoading();
     // Until then, the rewound WAL marks the data as possibly inconsistent.
     if (snapshot.guard.hasRewoundWal) await this.#replica.control.retainRewoundWal();
     return snapshot;

@@ -48,7 +48,10 @@ export class Replica {
 
   async look(): Promise<Snapshot> {
     const guard = await this.state();
-    if (guard.server === null || guard.isRestarting || guard.task !== null) return { guard, server: null };
+    // A first session with a suspended server would hang.
+    const isSuspended = guard.primary?.hasLapsed === true && this.#loadedServer !== guard.server;
+    if (guard.server === null || guard.isRestarting || guard.task !== null || isSuspended)
+      return { guard, server: null };
     const server = await this.control.inspect();
     if (server?.isInRecovery === false || server?.hasRequestedWal === true) this.#loadedServer = guard.server;
     // The history file of a promotion may have appeared since the guard's reply.
