@@ -196,7 +196,7 @@ const POSTGRES: readonly Row[] = [
     ["defaults", ["Patroni, defaults, p50", "ms", KILLED]],
   ],
   [
-    "the same",
+    "the same failover",
     "postgres",
     ["muster, p50", "ms", KILLED],
     ["fastest", ["Patroni, fastest, restarting in place, p50", "ms", KILLED]],
@@ -207,7 +207,12 @@ const POSTGRES: readonly Row[] = [
     ["muster, p50", "ms", LOST],
     ["defaults", ["Patroni, defaults, p50", "ms", LOST]],
   ],
-  ["the same", "postgres", ["muster, p50", "ms", LOST], ["fastest", ["Patroni, fastest, p50", "ms", LOST]]],
+  [
+    "the same failover",
+    "postgres",
+    ["muster, p50", "ms", LOST],
+    ["fastest", ["Patroni, fastest, p50", "ms", LOST]],
+  ],
   ...["read and write", "read only"].map((workload): Row => [
     `pgbench, ${workload}`,
     "postgres",
