@@ -19,7 +19,7 @@ import {
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
-import { printed } from "#test/support/manual/doc-commands.ts";
+import { mentioned, printed } from "#test/support/manual/doc-commands.ts";
 
 // PostgreSQL's usual clients, through the proxies of real agents.
 
@@ -152,6 +152,13 @@ test.skipIf(!areInstalled)(
       "is reserved",
     );
     await expect(psql(urlAt(plain, own), "SELECT")).rejects.toThrow("password authentication failed");
+    await vi.waitFor(
+      async () =>
+        expect(await runShellOn(own, mentioned("muster logs shop"))).toContain(
+          "password authentication failed",
+        ),
+      LONG,
+    );
 
     await runShellOn(own, "echo 'databases: { shop: { tls: required } }' | muster apply -f -");
     const secure = await cli.databases("show", "shop");

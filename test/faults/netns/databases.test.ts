@@ -108,7 +108,7 @@ test.skipIf(reason !== null || requestedSeeds !== undefined).each([
   "replica sets in %s mode (%j) and a scaling group keep serving without agents and without quorum",
   async (durability, engines) => {
     const step = {
-      kind: engines.includes("postgres") ? "postgres" : "redis",
+      kind: engines[0],
       waits: true,
       afterMs: 0,
       role: 0,

@@ -7,10 +7,10 @@ const url = process.env.DATABASE_URL;
 const connectionString = url.includes("sslmode") ? `${url}&uselibpqcompat=true` : url;
 const pool = new Pool({ connectionString }).on("error", () => {});
 for await (const _ of createInterface(process.stdin)) {
-  const answer = await pool.query({ text: process.env.SQL, rowMode: "array" }).then(
+  const response = await pool.query({ text: process.env.SQL, rowMode: "array" }).then(
     ({ rows }) => rows[0][0],
     (error) => `failed ${error.message}`,
   );
-  process.stdout.write(`${answer}\n`);
+  process.stdout.write(`${response}\n`);
 }
 await pool.end();
