@@ -1,6 +1,6 @@
 import { join } from "node:path";
 
-import type { Page } from "playwright-core";
+import type { Locator, Page } from "playwright-core";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, onTestFinished, test } from "vitest";
 
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
@@ -52,8 +52,16 @@ beforeEach(({ skip }) => skip(CHROMIUM === null, "needs Chromium, which .ci/setu
 afterEach(() => expect(browser?.errors.splice(0) ?? []).toEqual([]));
 
 const heading = (at: Page, name: string | RegExp) => at.getByRole("heading", { level: 1, name }).waitFor();
-const go = (name: string) => page.getByRole("navigation").getByRole("link", { name }).click();
-const follow = (name: string | RegExp) => page.getByRole("main").getByRole("link", { name }).first().click();
+/** Clicks a link and waits until the previous page is gone, since it may have the same texts and buttons. */
+async function navigate(link: Locator): Promise<void> {
+  const route = async () => (await page.evaluate<string>("location.hash")).replace(/^#\/?/, "");
+  const [before, title] = await Promise.all([route(), page.locator("#title").elementHandle()]);
+  await link.click();
+  if ((await route()) !== before) await title?.waitForElementState("hidden");
+}
+const go = (name: string) => navigate(page.getByRole("navigation").getByRole("link", { name }));
+const follow = (name: string | RegExp) =>
+  navigate(page.getByRole("main").getByRole("link", { name }).first());
 const confirm = (name: string) => press(page.getByRole("dialog"), name);
 
 const expectNotice = async (text: string) => expect(await nextNotice(page)).toBe(text);
