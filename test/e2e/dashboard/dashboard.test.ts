@@ -219,7 +219,8 @@ async function switchByKeyboard(): Promise<void> {
     expect(await at.locator(":focus:not(dialog, dialog *)").count()).toBe(0);
   }
   await keyboard.press("Escape");
-  await dialog.waitFor({ state: "detached" });
+  // A dialog loses its role at once, but is unmounted only with its `close` event.
+  await at.locator("dialog").waitFor({ state: "detached" });
   await focused(opener).waitFor();
 
   await keyboard.press("Space");
