@@ -93,7 +93,6 @@ export class InstalledEngines implements Disposable {
       // A fork is listed too, because the original does not satisfy a request for it.
       return [engine, ...Object.keys(forks).filter((fork) => forks[fork] === name)];
     });
-    const taken = await takenPorts(this.#deps, suspectPort);
     const releases: Record<string, EngineRelease> = {};
     const installations: Record<string, readonly EngineInstallation[]> = {};
     for (const kind of EngineKind.enum) {
@@ -104,6 +103,9 @@ export class InstalledEngines implements Disposable {
       const described = (await describe?.().catch(() => this.installations?.[kind])) ?? [];
       if (described.length > 0) installations[kind] = described;
     }
+    // A port that was found occupied stays allocated until the failed job has rolled back.
+    const suspects = suspectPort === undefined ? this.takenPorts : [...this.takenPorts, suspectPort];
+    const taken = await takenPorts(this.#deps, suspects);
     const before = [this.found, this.releases, this.installations, this.takenPorts];
     if (isDeepStrictEqual([found, releases, installations, taken], before)) return;
     this.installations = installations;

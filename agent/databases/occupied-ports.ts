@@ -8,16 +8,16 @@ const RANGES = [SET_PORTS, NODE_PORTS];
 
 /**
  * Returns the next ports to allocate that other programs use, such as Webmin's 10000 and Usermin's 20000. Also checks
- * the already allocated `suspectPort`.
+ * `suspectPorts`, which may be allocated already.
  */
 export async function takenPorts(
   { registry: { state }, self }: { readonly registry: Pick<Registry, "state">; readonly self: MemberId },
-  suspectPort?: number,
+  suspectPorts: readonly number[],
 ): Promise<readonly number[]> {
   const address = state.members.get(self)?.addr;
   if (address === undefined) return [];
   const used = new Set(usedPorts(state));
-  if (suspectPort !== undefined) used.delete(suspectPort);
+  for (const port of suspectPorts) used.delete(port);
   const taken: number[] = [];
   for (const range of RANGES) {
     for (const port of freePorts(used, range).take(TAKEN_PORTS_MAX / RANGES.length)) {
