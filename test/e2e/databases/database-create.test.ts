@@ -184,21 +184,24 @@ test("a lost host's replica is recreated elsewhere, and the old one is retired w
   });
   const copy = (await accessTo(other, "kept")).nodes.find(({ host }) => host === spare.name);
   await vi.waitFor(() => expectReplicated(copy?.address), LONG);
+  // The list omits a host that has not reported yet, so it cannot show that the replica was retired.
+  const untilRetired = ({ dir }: AgentProcess) =>
+    vi.waitFor(async () => expect(await readdir(join(dir, "databases"))).toContain("kept.former"), LONG);
   await lost.start();
+  await untilRetired(lost);
   await other.until("the former one has ended", async () => {
     const { databases } = (await other.get("/muster/v1/databases")).json as { databases: { host: string }[] };
     return databases.length === 3 && databases.every(({ host }) => host !== lost.name);
   });
-  expect(await readdir(join(lost.dir, "databases"))).toContain("kept.former");
 
   // A host that is down while the replica set is deleted retires its replica when it returns.
   await spare.stop();
   const path = "/muster/v1/databases/sets/kept?backup=false";
   await untilJobSucceeds(other, await other.call(path, { method: "DELETE", auth: AUTH }));
   await spare.start();
+  await untilRetired(spare);
   await other.until("no host has it", async () => {
     const { databases } = (await other.get("/muster/v1/databases")).json;
     return databases.length === 0;
   });
-  expect(await readdir(join(spare.dir, "databases"))).toContain("kept.former");
 });
