@@ -71,7 +71,7 @@ export function authorityCommands(program: Command): void {
   );
 }
 
-async function waitForAuthority(target: Target) {
+export async function waitForAuthority(target: Target) {
   const deadlineMs = performance.now() + CA_WAIT_MS_MAX;
   for (;;) {
     const found = await callApi(target, "GET /authority");

@@ -3,6 +3,7 @@ import { hostname } from "node:os";
 
 import type { Command } from "commander";
 
+import { waitForAuthority } from "#agent/cli/administration/certificate-authority.ts";
 import { callApi, CliError, type Credentials, type Target } from "#agent/cli/client/api-client.ts";
 import {
   print,
@@ -62,10 +63,18 @@ export function upCommand(program: Command): void {
         for (let other = 1; other < options.hosts; other += 1) {
           tokens.push((await createToken(member, { note: "muster up" })).token);
         }
+        // A failed wait must not keep the generated password from being printed.
+        if (isNew) await untilTlsIsReady(member).catch(() => {});
         const generated = isNew && given === null ? admin : null;
         print(options, { is_new: isNew, admin: generated, tokens }, () => upText(generated, tokens, options));
       },
     );
+}
+
+/** Waits for a new cluster's CA, so that a script's next command can create a database with TLS. */
+async function untilTlsIsReady(target: Target): Promise<void> {
+  const { agent } = await readStatus(target);
+  if (agent.api_urls.some((url) => url.startsWith("https:"))) await waitForAuthority(target);
 }
 
 /**
