@@ -4,7 +4,7 @@ import { DURABILITY } from "./durability.ts";
 import { FAILOVER, FAILSAFE } from "./failover.ts";
 import type { MutationGroup } from "./mutation.ts";
 import { PERMISSIONS } from "./permissions.ts";
-import { POSTGRES_FAILOVER } from "./postgres-failover.ts";
+import { POSTGRES_FAILOVER, POSTGRES_TIMELINES } from "./postgres-failover.ts";
 import { STALE_INPUTS } from "./stale-inputs.ts";
 import { STATUS } from "./status.ts";
 import { SHARDING } from "./sharding.ts";
@@ -16,6 +16,7 @@ export const MUTATION_GROUPS: readonly MutationGroup[] = [
   FAILOVER,
   FAILSAFE,
   POSTGRES_FAILOVER,
+  POSTGRES_TIMELINES,
   PERMISSIONS,
   STALE_INPUTS,
   STATUS,

@@ -9,16 +9,6 @@ export const POSTGRES_FAILOVER: MutationGroup = {
   tests: ["test/sim/databases/failover.test.ts"],
   mutations: [
     {
-      name: "PostgreSQL's timelines follow from the primary's own, not from the registry's",
-      edits: [
-        {
-          file: "shared/registry/reducers/replica-set-primary.ts",
-          find: "existing?.timeline ?? 1",
-          put: "1",
-        },
-      ],
-    },
-    {
       name: "PostgreSQL's lease never lapses",
       edits: [
         {
@@ -52,6 +42,23 @@ export const POSTGRES_FAILOVER: MutationGroup = {
       name: "a diverged PostgreSQL counts toward the write quorum",
       edits: [
         { file: SETTINGS, find: "set?.timeline === undefined ? uuid", put: "set !== undefined ? uuid" },
+      ],
+    },
+  ],
+};
+
+export const POSTGRES_TIMELINES: MutationGroup = {
+  area: "failover",
+  tests: ["test/unit/shared/registry/primary-records.test.ts"],
+  mutations: [
+    {
+      name: "PostgreSQL's timelines follow from the primary's own, not from the registry's",
+      edits: [
+        {
+          file: "shared/registry/reducers/replica-set-primary.ts",
+          find: "existing?.timeline ?? 1",
+          put: "1",
+        },
       ],
     },
   ],

@@ -65,6 +65,21 @@ test("a former write quorum outlasts a failover, until a primary reports without
   expect(primary(log)).not.toHaveProperty("formerQuorum");
 });
 
+test("each PostgreSQL primary gets a timeline that neither the set nor its data has used", () => {
+  const log = withReplicaSet(["a", "b", "c"], { level: 6, engine: "postgres" });
+  log.must({ type: "master.grant", replicaset: SET, term: 0, node: "a", position: null, version: 1 });
+  const timelineAfterElecting = (node: string, position: string) => {
+    log.must({ type: "master.released", ...currentTerm(log), position: null });
+    log.must({ type: "master.grant", ...currentTerm(log), node, position, version: 1 });
+    return primary(log).timeline;
+  };
+  expect(timelineAfterElecting("b", "2:100")).toBe(3);
+  // c has received nothing of b's timeline, and would choose the same number by itself.
+  expect(timelineAfterElecting("c", "2:100")).toBe(4);
+  expect(timelineAfterElecting("a", "9:100")).toBe(10);
+  expect(primary(serving({ level: 6 }))).not.toHaveProperty("timeline");
+});
+
 test("a voluntary release leaves the set without a primary until the next grant", () => {
   const log = serving();
   log.must({ type: "master.released", ...currentTerm(log), position: null });
