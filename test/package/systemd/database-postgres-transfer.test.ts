@@ -25,7 +25,7 @@ describe.skipIf(deb === "")("a PostgreSQL's import and export under systemd", ()
        echo 'CREATE TABLE t AS SELECT generate_series(1, 1000) AS a;' >first.sql
        create() { muster databases create "$@" --new-password-file password >&2; }
        create first --engine postgres --from first.sql --port 5501 --tls required
-       create second --from 'postgresql://first@10.88.0.1:5501/first?sslmode=verify-full' --from-password-file password
+       create second --from 'postgresql://first@10.88.0.1:5501/first?sslmode=verify-ca' --from-password-file password
        muster databases export second second.dump >&2
        create third --from second.dump --port 5503
        psql -At postgresql://third@10.88.0.1:5503/third -c 'SELECT sum(a) FROM t'

@@ -14,6 +14,7 @@ import { whyTooNew } from "#shared/databases/engines/postgres/transfer/script-re
 import {
   parseServerUrl,
   sourceConnectionOf,
+  trustsHostCas,
 } from "#shared/databases/engines/postgres/transfer/source-url.ts";
 import type { Script } from "./run-script.ts";
 
@@ -61,7 +62,10 @@ export async function scriptOfServer(
   { scratch: cwd, signal }: Workplace,
 ): Promise<Script> {
   const server = parseServerUrl(url);
-  const authorities = [...getCACertificates(), ...getCACertificates("system"), authority ?? ""];
+  const hostAuthorities = trustsHostCas(server)
+    ? [...getCACertificates(), ...getCACertificates("system")]
+    : [];
+  const authorities = [...hostAuthorities, authority ?? ""];
   await writeFile(join(cwd, AUTHORITIES), authorities.join("\n"), { flag: "wx" });
   await writeFile(join(cwd, PASSWORD), server.password, { flag: "wx", mode: 0o600 });
   const command = [

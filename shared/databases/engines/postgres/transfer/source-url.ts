@@ -49,6 +49,11 @@ export function parseServerUrl(text: string): SourceServer {
   };
 }
 
+/** Anyone can get a public CA's certificate for a name of their own, so such a CA counts only if the name is checked. */
+export function trustsHostCas({ parameters }: SourceServer): boolean {
+  return parameters["sslmode"] === "verify-full";
+}
+
 /** Returns libpq's connection string without the password. `address` is the host's, which libpq then does not resolve. */
 export function sourceConnectionOf(
   { host, port, user, dbname, parameters }: SourceServer,

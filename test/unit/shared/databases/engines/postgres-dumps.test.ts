@@ -6,6 +6,7 @@ import { ScriptScanner } from "#shared/databases/engines/postgres/transfer/scrip
 import {
   parseServerUrl,
   sourceConnectionOf,
+  trustsHostCas,
 } from "#shared/databases/engines/postgres/transfer/source-url.ts";
 
 const HEADER = "--\n-- PostgreSQL database dump\n--\n";
@@ -119,6 +120,11 @@ describe("a server's URL", () => {
       String.raw`sslmode='verify-full' sslrootcert='ca.pem' host='db.example' hostaddr='192.0.2.7' port='5432' user='a@b' dbname='x\' host=y'`,
     );
     expect(text).not.toContain("secret");
+  });
+
+  test("trusts public CAs only if the server's name is checked", () => {
+    const trusts = (mode: string) => trustsHostCas(parseServerUrl(`postgres://a@db.example?sslmode=${mode}`));
+    expect(["verify-full", "verify-ca"].map(trusts)).toEqual([true, false]);
   });
 
   test.each([
