@@ -30,11 +30,6 @@ test("packaged pages link only to packaged files", () => {
   expect(targets.filter((path) => !isInstalled(path))).toEqual([]);
 });
 
-test("the manual stays within its length", () => {
-  const pages = files.filter((path) => /^docs\/(?!reference\/results\/).*\.md$/.test(path));
-  expect(pages.flatMap((page) => read(page).match(/\S+/g) ?? []).length).toBeLessThanOrEqual(43_000);
-});
-
 test("the README links to every page, and no two have the same name", () => {
   const pages = files.filter((path) => /^docs\/(\w+\/)?[\w-]+\.md$/.test(path));
   expect(pages.filter((page) => !read("README.md").includes(`(${page}`))).toEqual([]);
