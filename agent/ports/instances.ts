@@ -100,6 +100,11 @@ export interface LocalInstances {
 
 /** What this host's load balancer has passed to a workload since it last reloaded. */
 export interface BalancerTraffic {
+  /** The process that has counted, and its name for these counters. */
+  readonly worker: string | null;
+  readonly pool: string;
+  /** The ID of the scaling group or instance; null while an address has no target. */
+  readonly workload: string | null;
   readonly name: string;
   readonly entrance: string;
   readonly requests: number;

@@ -1,4 +1,5 @@
-import type { Curves, HostChanges, RoundTrips, Sizes } from "#shared/contract/dashboard.ts";
+import type { Curves, GroupMetrics, HostChanges, RoundTrips, Sizes } from "#shared/contract/dashboard.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { Finding, Issue } from "#shared/contract/issues-and-diagnostics.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
@@ -39,6 +40,8 @@ export interface RecentHistory {
   changes(host: MemberId): HostChanges;
   /** Returns the size history of the scaling group with this id. */
   sizes(cluster: string): Sizes;
+  /** Adds up what all hosts have recorded of a scaling group in the last hour. Never rejects. */
+  groupMetrics(group: Pick<ScalingGroup, "id" | "initAt">): Promise<GroupMetrics>;
   /** Returns round-trip times between the host and a sample of others. Never rejects. */
   roundTrips(host: MemberId): Promise<RoundTrips>;
 }

@@ -125,7 +125,7 @@ async function build(settings: LiveSettings, options: StartOptions, from?: Hando
   const firewall = stack.use(openFirewall(base, host, cluster, reports));
   const bounded = startBoundingData(base, cluster, { instances, databases });
   const served = { ...files, ...bounded, services, certificate, instances, reports, databases, firewall };
-  const api = await buildApi(base, host, cluster, served);
+  const api = await buildApi(base, host, cluster, { ...served, balancers });
 
   // Resume the previous agent run's bootstrap and cluster membership before accepting any request.
   await resumeAfterRestart(host, cluster, api.bootstrap);

@@ -6,10 +6,14 @@ import { CERTIFICATE_FILE } from "#agent/api/tls/load-or-create-certificate.ts";
 import type { Databases } from "#agent/databases/host-databases.ts";
 import type { WorkloadFirewall } from "#agent/host/firewall/workload-firewall.ts";
 import type { RegistryImages } from "#agent/instances/images/registry-images.ts";
+import type { Balancers } from "#agent/instances/balancers/host-balancers.ts";
+import type { InstanceManager } from "#agent/instances/instance-manager.ts";
 import type { ClusterComponents } from "./cluster.ts";
 import type { WiringContext, Host } from "./host.ts";
 import { MeshAgentLogs } from "#agent/telemetry/issues/agent-logs-rpc.ts";
 import { MeshDiagnostics } from "#agent/telemetry/issues/diagnostics-rpc.ts";
+import { GroupLoadSampler } from "#agent/telemetry/issues/group-load-sampler.ts";
+import { MeshGroupMetrics } from "#agent/telemetry/issues/group-metrics-rpc.ts";
 import { IssueList } from "#agent/telemetry/issues/issue-list.ts";
 import { LeasedPrimaries } from "#agent/telemetry/issues/leased-primaries.ts";
 import { HistoryRecorder } from "#agent/telemetry/issues/metric-history-recorder.ts";
@@ -26,6 +30,8 @@ import type { LeftoverMonitor } from "#agent/telemetry/issues/leftover-monitor.t
 export interface LocalWorkloads {
   readonly databases: Pick<Databases, "settingOf">;
   readonly reports: LocalInstances;
+  readonly instances: Pick<InstanceManager, "usage">;
+  readonly balancers: Pick<Balancers, "traffic">;
   readonly images: Pick<RegistryImages, "lostFiles">;
   readonly storeBackups: StoreBackupHealth;
   readonly firewall: Pick<WorkloadFirewall, "issues">;
@@ -117,7 +123,12 @@ export function openIssues(
   diagnostics.start();
   const agentLogs = new MeshAgentLogs({ ...known, transport: mesh, logBuffer });
   agentLogs.start();
-  const metricHistory = stack.use(new HistoryRecorder({ ...known, transport: mesh }));
+  const measured = { traffic: () => parts.balancers.traffic(), usage: () => parts.instances.usage };
+  const groupLoads = stack.use(new GroupLoadSampler({ ...known, ...measured, log: own.log }));
+  groupLoads.start();
+  const groups = new MeshGroupMetrics({ ...known, transport: mesh, own: groupLoads });
+  groups.start();
+  const metricHistory = stack.use(new HistoryRecorder({ ...known, transport: mesh, groups }));
   metricHistory.start();
   return { hostIssues, issues, diagnostics, agentLogs, metricHistory };
 }

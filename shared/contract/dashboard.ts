@@ -103,3 +103,25 @@ export type RoundTrips = Static<typeof RoundTrips>;
 /** `GET elastic-clusters/{id}/sizes`: the node count over time; the last entry is current. */
 export const Sizes = Type.Object({ at_ms: Type.Array(Type.Number()), nodes: Type.Array(Type.Integer()) });
 export type Sizes = Static<typeof Sizes>;
+
+const Amounts = Type.Array(Type.Number());
+
+/** A scaling group's last hour on all hosts: an average per minute, and the latest sample. The arrays have one length. */
+export const GroupMetrics = Type.Object({
+  at_ms: Amounts,
+  /** HTTP requests through the load balancers, or connections if the group does not speak HTTP. */
+  requests_per_s: Amounts,
+  /** Responses with a status of 500 or more, including the load balancers' own, or failed connections. */
+  errors_per_s: Amounts,
+  /** The time until the response headers, as each load balancer averages it over about 1,024 requests. */
+  response_ms: Samples,
+  /** What all instances use together. */
+  cpus: Amounts,
+  memory_bytes: Amounts,
+  /** The totals of the whole period. */
+  requests: Type.Integer(),
+  errors: Type.Integer(),
+  /** The hosts that are missing from the sums, because they did not respond or their agents are older than 0.6. */
+  not_reached: Type.Array(Type.String()),
+});
+export type GroupMetrics = Static<typeof GroupMetrics>;

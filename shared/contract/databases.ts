@@ -322,6 +322,10 @@ export const DatabaseAccess = Type.Object({
       }),
     ),
   ),
+  /** Each replica's memory limit, which may be the engine's default; null for none. Since 0.6. */
+  memory_limit_bytes: Type.Optional(Nullable(Type.Number())),
+  /** Hours between scheduled backups; null if none are scheduled. Since 0.6. */
+  backup_interval_h: Type.Optional(Nullable(Type.Number())),
   /** The database's backup status; null if backups are disabled or no host reports it. */
   backup: Nullable(
     Type.Object({ newest_ms: Nullable(Type.Number()), error: Nullable(Type.String()), late: Type.Boolean() }),

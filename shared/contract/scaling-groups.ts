@@ -93,6 +93,23 @@ export const ScalingGroupDetail = Type.Object({
   https_host: Type.Optional(Nullable(Text)),
   /** `HOST:PORT` of the group's load balancers. */
   addresses: Type.Array(Text),
+  /** The sizes of all instances together. Since 0.6, like `rollout`. */
+  memory_mb: Type.Optional(Type.Integer()),
+  vcpus: Type.Optional(Type.Number()),
+  /** Null unless instances are being replaced or restarted. */
+  rollout: Type.Optional(
+    Nullable(
+      Type.Object({
+        /** The instances of the desired release that are ready, those that are not yet, and those of other releases. */
+        ready: Type.Integer(),
+        starting: Type.Integer(),
+        outdated: Type.Integer(),
+        is_restart: Type.Boolean(),
+        /** Why the group is returning to its former release; null if it is not. */
+        failure: Nullable(Text),
+      }),
+    ),
+  ),
   instances: Type.Array(
     Type.Object({
       name: Text,
@@ -110,7 +127,15 @@ export const ScalingGroupDetail = Type.Object({
       ),
     }),
   ),
-  policies: Type.Array(Type.Object({ name: Text, type: Text, enabled: Type.Boolean() })),
+  policies: Type.Array(
+    Type.Object({
+      name: Text,
+      type: Text,
+      enabled: Type.Boolean(),
+      /** Set if the policy only stands for the group's `port`, so that a manifest does not list it. */
+      is_implied: Type.Optional(Type.Literal(true)),
+    }),
+  ),
   /** The group's `env` and `policies` as in a manifest, with secrets masked. */
   spec: Type.Record(Type.String(), Type.Unknown()),
 });

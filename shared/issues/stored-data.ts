@@ -11,6 +11,7 @@ import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import type { IssueContext } from "./rule-types.ts";
 
 // Everything in which users store data: what status and the listing of backups ask about.
 
@@ -30,6 +31,16 @@ export interface StoredDisks extends Stored {
   readonly group: ScalingGroup | undefined;
   /** See `backupIntervalOf`. */
   readonly intervalH: number | undefined;
+}
+
+/** Returns the hours between a database's backups, or null. The first of `hosts` that has reported gives the default. */
+export function backupIntervalOfSet(
+  { membership }: Pick<IssueContext, "membership">,
+  set: ReplicaSet,
+  hosts: readonly MemberId[],
+): number | null {
+  const [usual] = hosts.flatMap((peer) => membership.view(peer).report?.backupStore?.databaseIntervalH ?? []);
+  return (set.backupIntervalH ?? usual) || null;
 }
 
 /** Lists the databases by name, except the replica sets that muster has never run. */

@@ -9,7 +9,9 @@ import { compact, isSame, sortedMap } from "./section.ts";
 export type ShortGroup = DefinedGroup & { readonly port?: number };
 
 /** Replaces the load-balancing policy with the fields that stand for it, if they say all of it. */
-export function shortened(group: DefinedGroup): ShortGroup {
+export function shortened<G extends Pick<DefinedGroup, "policies" | "health" | "update">>(
+  group: G,
+): G & { readonly port?: number } {
   const { balance, ...policies } = group.policies;
   const { vip, health_monitor: monitor, lb_status_timeout: startTimeout } = balance?.properties ?? {};
   const port = isRecord(vip) ? vip["protocol_port"] : undefined;

@@ -49,6 +49,8 @@ const WATCHABLE: Readonly<Record<string, RefreshTriggers>> = {
     topics: [SCALING_GROUPS_TOPIC, GROUP_NODES_TOPIC],
     everyMs: 10_000,
   },
+  // This route queries every host.
+  "/muster/v1/elastic-clusters/*/metrics": { topics: [], everyMs: 5000 },
   "/muster/v1/logs/*?kind=agent&host=*&lines=100": { topics: [], logged: true, everyMs: 10_000 },
   "/muster/v1/logs/*?kind=database&host=*&lines=100": { topics: [], everyMs: 3000 },
   "/muster/v1/logs/*?kind=instance&host=*&lines=100": { topics: [], everyMs: 3000 },

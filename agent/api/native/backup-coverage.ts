@@ -7,7 +7,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { lockOf as instanceLockOf } from "#shared/instances/job-steps.ts";
 import { restoreInstance } from "#shared/instances/restore-plans.ts";
 import { lostDatabases, lostInstances } from "#shared/issues/lost-data.ts";
-import { storedDatabases, storedDisks } from "#shared/issues/stored-data.ts";
+import { backupIntervalOfSet, storedDatabases, storedDisks } from "#shared/issues/stored-data.ts";
 import type { JobSpec } from "#shared/jobs/job-spec.ts";
 import { jobSpecOf } from "#shared/jobs/operation-plan.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -138,7 +138,6 @@ async function coverageOf({ queries, instanceBackups, clock }: NativeDeps): Prom
   const databases = storedDatabases(registry).map((database): CoveredData => {
     const { set, hosts, uuid } = database;
     const choice = backupToRestore(registry, byDatabase.get(uuid) ?? []);
-    const [usual] = [...hosts, queries.agent.peer].flatMap((peer) => storeOf(peer)?.databaseIntervalH ?? []);
     const spans = restorableSpans(registry, byDatabase.get(uuid) ?? []);
     return {
       kind: "database",
@@ -149,7 +148,7 @@ async function coverageOf({ queries, instanceBackups, clock }: NativeDeps): Prom
       group: null,
       disks: [],
       needs_backup: set.backupIntervalH !== 0,
-      interval_h: (set.backupIntervalH ?? usual) || null,
+      interval_h: backupIntervalOfSet(queries, set, [...hosts, queries.agent.peer]),
     };
   });
   const instances = storedDisks(registry).map((stored): CoveredData => {

@@ -4,6 +4,7 @@ import { failoverGapOf, whyNotWritable } from "#shared/databases/availability.ts
 import { mergeBackupStatuses } from "#shared/databases/backup-policy.ts";
 import { supportsWriteQuorum } from "#shared/databases/ha/write-quorum.ts";
 import { nodeLocationsOf, priorityOf } from "#shared/databases/ha/set-replicas.ts";
+import { backupIntervalOfSet } from "#shared/issues/stored-data.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import { traitsOf, ENGINES } from "#shared/model/engine-kinds.ts";
 import { isStreaming, type EngineReport, type EngineStatus } from "#shared/model/engine-status.ts";
@@ -134,6 +135,8 @@ export async function databaseView(
       event,
       reason,
     })),
+    memory_limit_bytes: database.memory ?? (engine && ENGINES[engine].memory.defaultBytes),
+    backup_interval_h: backupIntervalOfSet(queries, set, [...peers, queries.agent.peer]),
     backup:
       backups === null && backupMs === null
         ? null

@@ -3,6 +3,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 
 import { READ_CLUSTER, defineRoutes } from "./route-access.ts";
 import { findMember } from "./name-lookup.ts";
+import { GROUP_PATH, requireGroup } from "./scaling-groups.ts";
 
 const config = { ...READ_CLUSTER, routine: "probe" } as const;
 
@@ -39,4 +40,13 @@ export const metricHistoryRoutes = defineRoutes("Dashboard", (route, { queries, 
       if (queries.registry.scalingGroups.has(id)) return metricHistory.sizes(id);
       throw new AppError("not_found", { what: `the scaling group ${id}` });
     });
+
+  route("GET /elastic-clusters/:id/metrics", config)
+    .describe(
+      "getScalingGroupMetrics",
+      "Get a scaling group's requests, errors, response time, CPU and memory for the last hour",
+      GROUP_PATH,
+    )
+    .about("The values are sums over all hosts. A result is reused for 0.1 s per host of the cluster.")
+    .handle(async ({ params }) => metricHistory.groupMetrics(requireGroup(queries, params.id)));
 });

@@ -48,6 +48,8 @@ import { describeHealth } from "#shared/model/health.ts";
 import { groupStartSteps } from "#shared/instances/start-by-name.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 import { SCALING_GROUPS_TOPIC, GROUP_NODES_TOPIC } from "#shared/registry/tables.ts";
+import { shortened } from "#shared/manifest/group-shorthand.ts";
+import { rolloutProgressOf } from "#shared/scaling-groups/rollout-progress.ts";
 import { submitJob } from "./submit-job.ts";
 
 const READ_GROUPS: FastifyContextConfig = {
@@ -56,7 +58,7 @@ const READ_GROUPS: FastifyContextConfig = {
 };
 /** A shorter start of an ID can be a name, such as `db`, and would select another group once that one is deleted. */
 const ID_PREFIX_CHARS_MIN = 8;
-const GROUP_PATH = {
+export const GROUP_PATH = {
   pathParams: {
     id: `Name or ID of a scaling group, or at least ${ID_PREFIX_CHARS_MIN} leading characters of the ID.`,
   },
@@ -206,7 +208,7 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
     });
 });
 
-function requireGroup({ registry: { scalingGroups } }: Queries, text: string): ScalingGroup {
+export function requireGroup({ registry: { scalingGroups } }: Queries, text: string): ScalingGroup {
   const all = [...scalingGroups.values()];
   const named = all.filter(({ id, name }) => id === text || name === text);
   const isPrefix = named.length === 0 && text.length >= ID_PREFIX_CHARS_MIN;
@@ -280,12 +282,14 @@ function toDetail(queries: Queries, group: ScalingGroup): ScalingGroupDetail {
       ...(view && { observed: toObserved(queries, view) }),
     };
   });
+  const spec = editableMapsOf(queries, group);
+  const written = shortened(spec).policies;
   const policies = [...namedBindings(queries, group)].map(([name, { policy, enabled }]) => ({
     name,
     type: policy.type,
     enabled,
+    ...(!Object.hasOwn(written, name) && { is_implied: true as const }),
   }));
-  const spec = editableMapsOf(queries, group);
   return {
     ...toSummary(queries, group, nodes, runningInstances(queries)),
     image: imageOf(queries, registry.profiles.get(group.profile)),
@@ -297,6 +301,9 @@ function toDetail(queries: Queries, group: ScalingGroup): ScalingGroupDetail {
     addresses: balancerAddressesOf(queries, group).map(
       ({ address, port }) => `${hostInUrl(address)}:${port}`,
     ),
+    memory_mb: own.reduce((sum, { memory }) => sum + memory.max, 0),
+    vcpus: Math.round(own.reduce((sum, { vcpus }) => sum + vcpus, 0) * 100) / 100,
+    rollout: rolloutProgressOf(registry, group, nodes),
     instances,
     policies,
     spec,

@@ -66,7 +66,7 @@ export class BalancerStatus {
     this.#publish({ blocked: [], unserved: [], ...this.#report, failure });
   }
 
-  trafficOf(rows: readonly Statistics[]): readonly BalancerTraffic[] {
+  trafficOf(worker: string | null, rows: readonly Statistics[]): readonly BalancerTraffic[] {
     const byPool = new Map(rows.map((row) => [row["pxname"], row]));
     return this.#pools.flatMap(({ name, workload, entrance }) => {
       const row = byPool.get(name);
@@ -74,6 +74,9 @@ export class BalancerStatus {
       const of = (column: string): number => Number(row[column] ?? 0);
       const isHttp = row["mode"] === "http";
       return {
+        worker,
+        pool: name,
+        workload: workload.id,
         name: workload.name,
         entrance,
         requests: of("stot"),

@@ -114,11 +114,9 @@ export class Balancers implements AsyncDisposable {
 
   /** Returns each pool's counters since the last reload. Never rejects. */
   async traffic(): Promise<readonly BalancerTraffic[]> {
-    const worker = this.#mayRun ? this.#haproxy.currentWorker() : undefined;
-    const rows = await Promise.resolve(worker)
-      .then((one) => one?.poolStatistics())
-      .catch(() => []);
-    return this.#status.trafficOf(rows ?? []);
+    const worker = this.#mayRun ? await this.#haproxy.currentWorker().catch(() => undefined) : undefined;
+    if (worker === undefined) return [];
+    return this.#status.trafficOf(worker.pid, await worker.poolStatistics().catch(() => []));
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

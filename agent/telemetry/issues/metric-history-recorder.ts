@@ -5,7 +5,7 @@ import type { RecentHistory } from "#agent/ports/issues-and-diagnostics.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
-import type { Curves, HostChanges, RoundTrips, Sizes } from "#shared/contract/dashboard.ts";
+import type { Curves, GroupMetrics, HostChanges, RoundTrips, Sizes } from "#shared/contract/dashboard.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import {
@@ -16,6 +16,8 @@ import {
 } from "#shared/lib/limits.ts";
 import type { StaticFacts } from "#shared/model/host-facts.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
+import type { MeshGroupMetrics } from "./group-metrics-rpc.ts";
 import { queryHost, RPC } from "./host-rpcs.ts";
 
 const MINUTE_MS = 60_000;
@@ -44,6 +46,7 @@ interface Deps {
   readonly membership: Pick<Membership, "view" | "isAlive">;
   readonly inventory: Pick<Inventory, "current">;
   readonly clock: Clock;
+  readonly groups: Pick<MeshGroupMetrics, "of">;
 }
 
 /**
@@ -106,6 +109,10 @@ export class HistoryRecorder implements RecentHistory, Disposable {
       at_ms: all.map(({ ms }) => this.#toWallClock(Math.max(ms, nowMs - DAY_MS))),
       nodes: all.map(({ nodes }) => nodes),
     };
+  }
+
+  groupMetrics(group: Pick<ScalingGroup, "id" | "initAt">): Promise<GroupMetrics> {
+    return this.#deps.groups.of(group);
   }
 
   async roundTrips(host: MemberId): Promise<RoundTrips> {

@@ -3,6 +3,7 @@ import { Type } from "typebox";
 import { AuditList, AuditQuery } from "#shared/contract/audit.ts";
 import {
   Curves,
+  GroupMetrics,
   HostChanges,
   PolledSnapshot,
   RoundTrips,
@@ -54,6 +55,7 @@ export const DIAGNOSTIC_ROUTES = {
     params: Type.Object({ id: HostParams.properties.name }),
     response: { 200: Sizes },
   },
+  "GET /elastic-clusters/:id/metrics": { response: { 200: GroupMetrics } },
   "GET /dashboard": {},
   "GET /dashboard/:file": {},
   "GET /live": {},

@@ -1,6 +1,7 @@
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
 import { formatDatabase } from "#agent/cli/databases/format-database.ts";
+import type { HostReport } from "#agent/ports/membership.ts";
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
 import { ADMIN, FakeApi } from "#test/support/fakes/fake-api.ts";
@@ -68,4 +69,16 @@ test("a replica that accepts writes is the primary, although the registry lags",
     writers: ["c"],
     text: expect.stringMatching(/^writes +accepted\nprimary +c$/m) as string,
   });
+});
+
+test("a database has its backup interval before any host has reported a backup, and its memory limit", async () => {
+  const read = async () =>
+    (await api.app.inject({ url: "/muster/v1/databases/sets/shop", headers: ADMIN })).json<DatabaseAccess>();
+  const { report: own } = api.membership.view(PEERS.a);
+  api.membership.receive({ ...(own as HostReport), backupStore: { place: "host", databaseIntervalH: 24 } });
+  expect(await read()).toMatchObject({ backup: null, backup_interval_h: 24, memory_limit_bytes: null });
+  changeDatabase(api, { backupIntervalH: 6 });
+  expect((await read()).backup_interval_h).toBe(6);
+  changeDatabase(api, { backupIntervalH: 0 });
+  expect((await read()).backup_interval_h).toBeNull();
 });

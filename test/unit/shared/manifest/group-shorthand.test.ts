@@ -3,6 +3,7 @@ import { expect, test } from "vitest";
 import { policiesWith } from "#shared/contract/scaling-group-policies.ts";
 import type { ScalingGroupSpec } from "#shared/contract/scaling-groups.ts";
 import { asPolicies, shortened } from "#shared/manifest/group-shorthand.ts";
+import type { DefinedGroup } from "#shared/manifest/group-template.ts";
 import { defineScalingGroup, patchedScalingGroup } from "#shared/manifest/scaling-group-spec.ts";
 import { DEFAULT_BEHAVIOR, SCRIPTED_BEHAVIOR } from "#shared/registry/queries/group-behavior.ts";
 import { clusterViewOf, makeHostView, withHosts } from "#test/support/instances/instance-builders.ts";
@@ -22,7 +23,7 @@ function defined(
 interface Options {
   readonly level?: 4 | 5 | 6;
   readonly software?: number;
-  readonly before?: Parameters<typeof shortened>[0] | null;
+  readonly before?: DefinedGroup | null;
   readonly reconciles?: boolean;
 }
 

@@ -14,6 +14,7 @@ function recordOf({ clock, registry, membership }: FakeApi, facts = seedFacts())
     registry,
     membership,
     transport,
+    groups: {} as never,
     inventory: { current: () => facts },
   });
   record.start();
