@@ -5,6 +5,7 @@ import type { InstanceBackup } from "#shared/model/instance-backups.ts";
 import { isOwnBackup } from "#shared/registry/queries/backup-ids.ts";
 import { findImageVersion } from "#shared/registry/queries/images.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
+import { storedReleasesOf } from "#shared/registry/queries/releases.ts";
 import { usersOfImages, usersOfSecrets } from "#shared/registry/queries/workload-references.ts";
 import type { ClusterView } from "./cluster-view.ts";
 
@@ -26,8 +27,13 @@ export function findReferences({
   const seen = new Set<string>();
   const add = ([table, text]: Needed, reference: Reference): void => {
     const id = table === "images" ? findImageVersion(state, text)?.id : text;
-    // A group that runs a version needs no second mention for its rollback.
-    const key = JSON.stringify([table, id, reference.kind.replace("rollback", "workload"), reference.name]);
+    // A group that runs a version needs no second mention for its rollback or its history.
+    const key = JSON.stringify([
+      table,
+      id,
+      reference.kind.replace(/rollback|history/, "workload"),
+      reference.name,
+    ]);
     if (id === undefined || seen.has(key)) return;
     seen.add(key);
     if (!found[table].has(id)) found[table].set(id, []);
@@ -64,6 +70,8 @@ function* storedSpecs(state: Readonly<RegistryState>): Generator<readonly [Refer
       { kind: "rollback", name },
       [previous?.spec, profiles.get(desiredState?.stable?.profile ?? "")?.spec],
     ];
+  for (const { id, name } of groups)
+    yield [{ kind: "history", name }, storedReleasesOf(state, id).map(({ profile }) => profile.spec)];
   const ofGroups = new Set(groups.map(({ profile }) => profile));
   const ofNodes = new Set(
     groupNodes.values().flatMap(({ cluster, profile }) => (cluster === null ? [profile] : [])),

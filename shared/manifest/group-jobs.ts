@@ -10,7 +10,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import type { JobSpec } from "#shared/jobs/job-spec.ts";
 import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
-import { neededBy } from "#shared/instances/image-and-secret-references.ts";
+import { releasesOf } from "#shared/registry/queries/releases.ts";
 import { isReconcilable, isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
@@ -18,6 +18,7 @@ import { SINCE } from "#shared/lib/rules-levels.ts";
 import { beforeReleaseSteps } from "./before-release.ts";
 import type { DefinedGroup } from "./group-template.ts";
 import { definitionSteps, shrinksByScript, type GroupRequest } from "./reconciled-group-steps.ts";
+import { whyNotRestorable } from "./release-history.ts";
 import { groupCreation, previousProfileCreation } from "./scaling-group-spec.ts";
 import { ScriptedGroupPlan } from "./scripted-group-steps.ts";
 import { stepsOf } from "./section.ts";
@@ -83,11 +84,12 @@ export function restartJob({ registry }: ClusterView, action: ActionRequest, gro
 }
 
 export function rollbackJob(
-  { registry }: ClusterView,
+  view: ClusterView,
   action: ActionRequest,
   group: ScalingGroup,
   by: string,
 ): JobSpec {
+  const { registry } = view;
   requireRulesLevel(registry, SINCE.rollouts, "rollbacks");
   const { desiredState, previous } = group;
   if (desiredState === undefined && group.action !== null)
@@ -95,7 +97,8 @@ export function rollbackJob(
   const isMixed = nodesOfCluster(registry, group.id).some(({ profile }) => profile !== group.profile);
   if (previous === undefined && !isMixed && !(desiredState?.rollout && desiredState.stable))
     throw refused(`scaling group ${group.name} has no earlier version`);
-  if (!isMixed && !desiredState?.rollout) requireRestorable(registry, group);
+  if (!isMixed && !desiredState?.rollout)
+    requireRestorable(view, `the earlier version of scaling group ${group.name}`, previous);
   if (desiredState !== undefined)
     return changeJob(action, "CLUSTER_UPDATE", group, { type: "scalinggroup.roll_back", by });
   const creation =
@@ -110,16 +113,30 @@ export function rollbackJob(
   );
 }
 
-/** Throws if an image version or a secret of the group's previous release has been removed. */
-function requireRestorable(registry: ClusterView["registry"], { name, previous }: ScalingGroup): void {
-  for (const [table, id] of neededBy(previous?.spec)) {
-    const isRemoved = table === "images" ? registry.removedImages.has(id) : !registry.secrets.has(id);
-    const [what, remedy] = table === "images" ? ["image", "add"] : ["secret", "set"];
-    if (isRemoved)
-      throw refused(
-        `the earlier version of scaling group ${name} needs the ${what} ${id}, which was removed; ${remedy} it again first`,
-      );
-  }
+/** Returns the job that rolls out a release of the group's history again. */
+export function restoreJob(
+  view: ClusterView,
+  action: ActionRequest,
+  group: ScalingGroup,
+  { by, to }: { readonly by: string; readonly to: number },
+): JobSpec {
+  requireRulesLevel(view.registry, SINCE.releaseHistory, "rollbacks to a chosen release");
+  const what = `release ${to} of scaling group ${group.name}`;
+  const history = releasesOf(view.registry, group);
+  if (history.length === 0)
+    throw refused(`scaling group ${group.name} is managed by Senlin's actions, and has no release history`);
+  const release = history.find(({ number }) => number === to);
+  if (release === undefined)
+    throw refused(
+      `${what} is not in its history, which has ${history.map(({ number }) => number).join(", ")}`,
+    );
+  requireRestorable(view, what, release.profile);
+  return changeJob(action, "CLUSTER_UPDATE", group, { type: "scalinggroup.roll_back", by, to });
+}
+
+function requireRestorable(view: ClusterView, what: string, profile: ScalingGroup["previous"]): void {
+  const obstacle = profile === undefined ? null : whyNotRestorable(view, profile);
+  if (obstacle !== null) throw refused(`${what} ${obstacle}`);
 }
 
 type Request<C> = C extends unknown ? Omit<C, "id" | "action"> : never;

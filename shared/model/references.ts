@@ -2,9 +2,9 @@ import { Type, type Static } from "typebox";
 
 /** Something that needs an image version or a secret. */
 export const Reference = Type.Object({
-  kind: Type.Enum(["workload", "rollback", "profile", "job", "export"], {
+  kind: Type.Enum(["workload", "rollback", "history", "profile", "job", "export"], {
     description:
-      "An instance or scaling group, a group's earlier release, a profile of the Senlin API, an unfinished job, or an instance's export.",
+      "An instance or scaling group, a group's last release or an older one in its history, a profile of the Senlin API, an unfinished job, or an instance's export.",
   }),
   name: Type.String({ description: "The name of the instance, scaling group or profile, or the job's ID." }),
 });
@@ -15,6 +15,7 @@ export function describeReference({ kind, name }: Reference): string {
   return {
     workload: name,
     rollback: `the rollback of ${name}`,
+    history: `the release history of ${name}`,
     profile: `profile ${name}`,
     job: `job ${name}`,
     export: `the export of ${name}`,

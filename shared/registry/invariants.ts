@@ -132,6 +132,8 @@ function checkScalingGroups(state: Readonly<RegistryState>, out: string[]): void
     if (taken.has(`${cluster} ${index}`)) out.push(`two nodes of ${cluster} have the number ${index}`);
     taken.add(`${cluster} ${index}`);
   }
+  for (const { id, group } of state.releases.values())
+    if (!scalingGroups.has(group)) out.push(`the release ${id} has a missing scaling group`);
   for (const { id, cluster } of state.departures.values())
     if (!scalingGroups.has(cluster)) out.push(`the departure ${id} has the missing cluster ${cluster}`);
   for (const { key, cluster } of receivers.values())

@@ -85,6 +85,10 @@ export const PROFILE_SPEC_CHARS_MAX = 160 * 1024;
 /** Maximum timeout of a scaling group action, and maximum wait for a node. */
 export const GROUP_TIMEOUT_S_MAX = 7 * 86_400;
 
+/** Maximum releases in a scaling group's history, and the encoded size of their specs that all groups share equally. */
+export const RELEASES_MAX = 10;
+export const ALL_RELEASES_CHARS_MAX = 8 * 1024 * 1024;
+
 /** Maximum stored join tokens, including used and expired ones. */
 export const TOKENS_MAX = 1024;
 export const TOKEN_TTL_MS_MAX = 30 * 86_400_000;

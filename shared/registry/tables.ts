@@ -7,6 +7,7 @@ import { ConfigVersion } from "#shared/registry/records/database-config.ts";
 import { PendingNodeRemoval } from "#shared/registry/records/pending-group-node-removal.ts";
 import { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import { GroupNode } from "#shared/registry/records/group-node.ts";
+import { GroupRelease } from "#shared/registry/records/group-release.ts";
 import { HostGroup } from "#shared/registry/records/host-group.ts";
 import { Instance } from "#shared/registry/records/instance.ts";
 import { Job, JobStages } from "#shared/registry/records/job.ts";
@@ -154,6 +155,7 @@ const TABLES = {
   addresses: { record: WorkloadAddress, key: "name", unique: ["port"], since: SINCE.addresses },
   acmeAccounts: { record: AcmeAccount, key: "id", unique: [], since: SINCE.sites },
   siteCertificates: { record: SiteCertificate, key: "name", unique: [], since: SINCE.sites },
+  releases: { record: GroupRelease, key: "id", unique: [], since: SINCE.releaseHistory },
 } as const satisfies Record<string, Table>;
 
 type Tables = typeof TABLES;

@@ -59,7 +59,7 @@ export class ImageRetention implements Disposable {
     const { state } = registry;
     if (registry.status().leader !== self || imageRetentionOf(state) !== "on") return [];
     // Finding the references reads all instances, which most clusters can skip.
-    if (expiredImageVersions(state, new Set()).length === 0) return [];
+    if (expiredImageVersions(state, new Map()).length === 0) return [];
     // A host's exports are known only from its report.
     const isUnknown = (peer: MemberId): boolean =>
       membership.view(peer).report === null && state.members.get(peer)?.failedAt === null;

@@ -2,6 +2,7 @@ import { IMAGE_VERSIONS_MAX } from "#shared/registry/limits.ts";
 import type { ImageVersion } from "#shared/registry/records/image.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
+import type { Reference } from "#shared/model/references.ts";
 import { allImageVersions } from "./images.ts";
 import { CLUSTER_SCOPE, settingId } from "./settings.ts";
 
@@ -24,23 +25,31 @@ export function imageRetentionOf({ level, settings, cluster }: State): "on" | "o
 /**
  * Selects the versions to remove, among those that a manifest added. An image's newest version always stays.
  *
- * @param used The versions that anything in the cluster needs, which do not count as unused.
+ * A version that only a release history needs counts as unused, but stays unless the registry is crowded.
+ *
+ * @param references What needs each version.
  * @param backedUp The versions that backups name.
  */
 export function expiredImageVersions(
   state: State,
-  used: { has(id: string): boolean },
+  references: ReadonlyMap<string, readonly Reference[]>,
   backedUp: ReadonlySet<string> = new Set(),
 ): string[] {
   const images = [...Map.groupBy(allImageVersions(state), ({ name }) => name).values()];
+  const isUsed = (id: string): boolean => references.get(id)?.some(({ kind }) => kind !== "history") === true;
   const [expired, spare]: [ImageVersion[], ImageVersion[]] = [[], []];
   for (const versions of images) {
-    const unused = versions.filter(({ id, expires }) => expires && !used.has(id)).toReversed();
+    const unused = versions.filter(({ id, expires }) => expires && !isUsed(id)).toReversed();
     for (const [age, one] of unused.entries())
       if (one !== versions.at(-1) && !backedUp.has(one.id))
-        (age < UNUSED_VERSIONS_KEPT ? spare : expired).push(one);
+        (age < UNUSED_VERSIONS_KEPT || references.has(one.id) ? spare : expired).push(one);
   }
   const excess = Math.max(0, state.images.size - expired.length - CROWDED_VERSIONS);
-  const oldestSpare = spare.toSorted((a, b) => a.createdAt - b.createdAt || a.version - b.version);
+  const oldestSpare = spare.toSorted(
+    (a, b) =>
+      Number(references.has(a.id)) - Number(references.has(b.id)) ||
+      a.createdAt - b.createdAt ||
+      a.version - b.version,
+  );
   return [...expired, ...oldestSpare.slice(0, excess)].map(({ id }) => id);
 }

@@ -1,5 +1,6 @@
 import { Type } from "typebox";
 
+import { recordScriptedRelease, removeReleases } from "./release-history.ts";
 import { updateAddresses } from "./address-ports.ts";
 import {
   GROUP_POLICIES_MAX,
@@ -137,7 +138,8 @@ const set = ruleSince(
     max_size: Type.Optional(MaxSize),
     desired_capacity: Type.Optional(Count),
   },
-  (state, { id, name, profile, metadata, config, timeout_s, ...sizes }, { at }) => {
+  (state, { id, name, profile, metadata, config, timeout_s, ...sizes }, entry) => {
+    const { at } = entry;
     const existing = state.scalingGroups.get(id);
     if (existing === undefined) return clusterNotFound(id);
     if (profile !== undefined && !state.profiles.has(profile))
@@ -160,7 +162,8 @@ const set = ruleSince(
     const error = checkFreeFormSize({ metadata, config }) ?? validateSizes(next);
     if (error !== null) return error;
     const stored = isUpdate ? withProfileFromScript(state, existing, next) : next;
-    return done([putCluster(state, stored), ...refreshClusterStatus(state, id, at)]);
+    const released = isUpdate && isReconciled(stored) ? recordScriptedRelease(state, stored, entry) : [];
+    return done([...released, putCluster(state, stored), ...refreshClusterStatus(state, id, at)]);
   },
 );
 
@@ -269,6 +272,7 @@ const remove = ruleSince(2, { id: Uuid }, (state, { id }) => {
   return done([
     recordDeleted(SCALING_GROUPS_TOPIC, id),
     ...updateAddresses(state, [existing.name], []),
+    ...removeReleases(state, existing),
     ...receivers.map(({ key }) => recordDeleted("receivers", key)),
     ...departures.map((one) => recordDeleted("departures", one.id)),
   ]);

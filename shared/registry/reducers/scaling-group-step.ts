@@ -37,6 +37,7 @@ import {
   voidPlannedSteps,
 } from "./scaling-group-updates.ts";
 import { done, type Outcome, type Touched } from "./result-types.ts";
+import { recordRolloutEnd, type RolloutEnd } from "./release-history.ts";
 import { changeableGroup } from "./scaling-group.ts";
 import { renewNodeInstance } from "./group-node-instance.ts";
 import { valuesSince } from "./level-gated-values.ts";
@@ -96,15 +97,15 @@ const step = ruleSince(
       detail,
       retries: stored.desiredState.retries + Number(isRetry),
     });
-    if (abandoned !== undefined)
-      return done([...touched, ...putGroup(state, abandon(group, abandoned), entry)]);
-    if (failure !== undefined) return done([...touched, ...putGroup(state, fail(group, failure), entry)]);
-    if (!isAtEnd(reason)) return done([...touched, ...putGroup(state, group, entry)]);
-    return done([
+    if (!endsWait) return done([...touched, ...putGroup(state, group, entry)]);
+    const end = (next: ReconciledGroup, how: RolloutEnd) => [
       ...touched,
-      ...putGroup(state, settle(state, group), entry),
-      ...removeUnusedSpecs(state, id),
-    ]);
+      ...recordRolloutEnd(state, next, how, entry),
+      ...putGroup(state, next, entry),
+    ];
+    if (abandoned !== undefined) return done(end(abandon(group, abandoned), "abandoned"));
+    if (failure !== undefined) return done(end(fail(group, failure), { failure }));
+    return done([...end(settle(state, group), "settled"), ...removeUnusedSpecs(state, id)]);
   },
 );
 

@@ -43,6 +43,8 @@ import { GatedHttps, validateSite } from "./site-rules.ts";
 import { Health, HealthPath } from "#shared/model/health.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 import { relaxedSince } from "./level-gated-values.ts";
+import { contentOf, isSameContent, releasesOf } from "#shared/registry/queries/releases.ts";
+import { beginRelease } from "./release-history.ts";
 import { changeBackupIntervals, getsFirstDisks } from "./group-backups.ts";
 
 // Users' changes of a native scaling group. Each only records the desired state, and that a job waits for it.
@@ -200,32 +202,40 @@ const restart = ruleSince(SINCE.reconciledGroups, Change, (state, { id, action }
   const group = changeableGroup(state, id);
   if ("ok" in group) return group;
   const release = { ...releaseOf(group), since: entry.index };
-  return done(request(state, group, { action, kind: "update", release }, entry));
+  return done(request(state, group, { action, kind: "update", cause: "restart", release }, entry));
 });
 
-/** Returns to the stable release if a rollout is unfinished, and else to the release before it. */
+/** Returns to the release `to`. The default is the stable one if a rollout is unfinished, and else the one before it. */
 const rollBack = ruleSince(
   SINCE.reconciledGroups,
-  { ...Change, by: UserName },
-  (state, { id, action, by }, entry) => {
+  { ...Change, by: UserName, to: newSince(SINCE.releaseHistory, Type.Optional(Count)) },
+  (state, { id, action, by, to }, entry) => {
     const group = changeableGroup(state, id);
     if ("ok" in group) return group;
     const { name, previous, desiredState } = group;
-    const { stable, rollout, previousHealth: health } = desiredState;
-    const rollOut = (release: Release) => request(state, group, { action, kind: "update", release }, entry);
+    const { stable, rollout, previousHealth } = desiredState;
+    const change = { action, kind: "update", cause: "rollback", restores: to } as const;
+    const rollOut = (release: Release) => request(state, group, { ...change, release }, entry);
     const isMixed = nodesOfCluster(state, id).some(
       (one) => one.work !== "delete" && one.profile !== group.profile,
     );
-    if (stable !== null && (rollout !== null || isMixed)) return done(rollOut(stable));
-    if (previous === undefined)
+    const isUnfinished = rollout !== null || isMixed;
+    const chosen = releasesOf(state, group).find(({ number }) => number === to);
+    if (to !== undefined && chosen === undefined)
+      return refuse("not_found", { what: `release ${to} of scaling group ${name}` });
+    const wantsStable = chosen ? stable && isSameContent(chosen, contentOf(state, stable)) : isUnfinished;
+    if (stable !== null && wantsStable)
+      return done(isUnfinished ? rollOut(stable) : request(state, group, change, entry));
+    const target = chosen ?? (previous && { profile: previous, health: previousHealth });
+    if (target === undefined)
       return refuse("elastic_refused", { reason: `scaling group ${name} has no earlier version` });
-    const { type: kind, spec } = previous;
+    const { type: kind, spec } = target.profile;
     const profile = ownedId(id, { name, spec });
     const creation = state.profiles.has(profile)
       ? done([])
       : createProfile.reduce(state, { id: profile, name, kind, spec, metadata: {}, by }, entry);
     return creation.ok
-      ? done([...creation.touched, ...rollOut({ ...releaseOf(group), profile, health })])
+      ? done([...creation.touched, ...rollOut({ ...releaseOf(group), profile, health: target.health })])
       : creation;
   },
 );
@@ -287,13 +297,16 @@ interface Request {
   /** The release to roll out. It supersedes a running rollout of another. */
   readonly release?: Release;
   readonly prunesVolumes?: true | undefined;
+  /** What the history says about the release, if it is no plain creation or update. */
+  readonly cause?: "restart" | "rollback";
+  readonly restores?: number | undefined;
 }
 
 /** Stores a changed group, and lets the action's job wait for it. */
 function request(
   state: RegistryState,
   changed: ReconciledGroup,
-  { action, kind, release, prunesVolumes }: Request,
+  { action, kind, release, prunesVolumes, cause, restores }: Request,
   entry: EntryContext,
 ): readonly Touched[] {
   const group = release === undefined ? changed : withRollout(changed, release, prunesVolumes);
@@ -301,7 +314,11 @@ function request(
   // A change of size leaves the status of a running rollout as it is.
   const shown = rollout !== null && release === undefined ? {} : ACTIONS[kind];
   const waiter = { action, wantsRelease: release !== undefined };
+  const start = { action, cause: cause ?? (kind === "create" ? "create" : "update"), restores } as const;
   return [
+    ...(release === undefined || joinsRollout(changed, release)
+      ? []
+      : beginRelease(state, group, start, entry)),
     ...(release === undefined ? [] : changeBackupIntervals(state, group, entry)),
     ...putGroup(
       state,
@@ -309,6 +326,11 @@ function request(
       entry,
     ),
   ];
+}
+
+/** Whether a release is already being rolled out, so that a further request only waits for it. */
+function joinsRollout(group: ReconciledGroup, release: Release): boolean {
+  return group.desiredState.rollout?.failure === null && isSameRelease(release, releaseOf(group));
 }
 
 function withRollout(group: ReconciledGroup, release: Release, prunesVolumes?: true): ReconciledGroup {

@@ -30,6 +30,8 @@ const EMPTY_TABLES: readonly { table: TableName; until?: string }[] = [
   // These need a CA. test/e2e/instances/site-certificates.test.ts fills them.
   { table: "acmeAccounts" },
   { table: "siteCertificates" },
+  // An older group's history is stored with its next release.
+  { table: "releases", until: "0.5.0" },
   // Only the Keystone API, which is off by default, issues login tokens in this release.
   { table: "loginTokens", until: "0.2.0" },
 ];

@@ -64,6 +64,17 @@ test("a new cluster keeps ten unused versions, and those that are run, backed up
   expect(cluster.advice()).toEqual([]);
 });
 
+test("a version that only a release history needs stays, and counts among the ten", async () => {
+  await using cluster = await start();
+  const { scalingGroups, releases } = cluster.state;
+  scalingGroups.set("g", { id: "g", name: "web", policies: [] } as never);
+  for (const number of [2, 15]) {
+    const spec = { properties: { system: `app+${number}` } };
+    releases.set(`g/${number}`, { group: "g", number, profile: { spec } } as never);
+  }
+  expect(await cluster.remaining()).toEqual([1, 2, ...range(7, 16)]);
+});
+
 test("an upgraded cluster removes nothing, and advises of that until the operator decides", async () => {
   await using cluster = await start({ level: 5 });
   expect(await cluster.remaining()).toEqual(range(1, 16));
@@ -88,7 +99,7 @@ test("close to the limit, fewer unused versions stay, but each image's newest do
       const id = `app${image}+${version}`;
       images.set(id, { ...template, id, name: `app${image}`, version });
     }
-  const expired = expiredImageVersions(cluster.state, new Set());
+  const expired = expiredImageVersions(cluster.state, new Map());
   expect(images.size - expired.length).toBe(CROWDED_VERSIONS);
   expect(expired.filter((id) => /\d\+10$|\+16$/.test(id))).toEqual([]);
 });
