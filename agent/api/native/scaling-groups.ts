@@ -41,7 +41,15 @@ import { applyManifest } from "./manifest-applier.ts";
 import { defineRoutes, OPERATE, READ_CLUSTER, WRITE } from "./route-access.ts";
 import { healthCheckOf } from "#shared/scaling-groups/health-check.ts";
 import { groupReasonOf, nodeReasonOf } from "#shared/scaling-groups/plain-reasons.ts";
-import { creationJob, recoveryJob, resizeJob, restartJob, rollbackJob } from "#shared/manifest/group-jobs.ts";
+import {
+  creationJob,
+  recoveryJob,
+  resizeJob,
+  restartJob,
+  restoreJob,
+  rollbackJob,
+} from "#shared/manifest/group-jobs.ts";
+import { describeReleases } from "#shared/manifest/release-history.ts";
 import { isLeaving, isReconcilable, isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import { namesOf } from "#shared/model/https.ts";
 import { describeHealth } from "#shared/model/health.ts";
@@ -55,6 +63,10 @@ import { submitJob } from "./submit-job.ts";
 const READ_GROUPS: FastifyContextConfig = {
   ...READ_CLUSTER,
   shows: { topics: [SCALING_GROUPS_TOPIC, GROUP_NODES_TOPIC, "instances", "policies", "members"] },
+};
+const READ_RELEASES: FastifyContextConfig = {
+  ...READ_CLUSTER,
+  shows: { topics: ["releases", SCALING_GROUPS_TOPIC, "images", "secrets"], hasLiveData: true },
 };
 /** A shorter start of an ID can be a name, such as `db`, and would select another group once that one is deleted. */
 const ID_PREFIX_CHARS_MIN = 8;
@@ -97,6 +109,13 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
     .describe("getScalingGroup", "Get a scaling group with its instances", GROUP_PATH)
     .handle(async ({ params }) => toDetail(queries, requireGroup(queries, params.id)));
 
+  route("GET /elastic-clusters/:id/releases", READ_RELEASES)
+    .describe("listReleases", "List a scaling group's releases", GROUP_PATH)
+    .about("A group that Senlin's actions manage has none.")
+    .handle(async ({ params }) => ({
+      releases: describeReleases(queries, requireGroup(queries, params.id)),
+    }));
+
   route("POST /elastic-clusters", { ...WRITE, validatesDryRun: true })
     .describe("createScalingGroup", "Create a scaling group, with the fields of a manifest")
     .about(JOB_NOTE)
@@ -135,13 +154,16 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
 
   route("POST /elastic-clusters/:id/rollback", WRITE)
     .describe("rollBackScalingGroup", "Undo the last update, or an unfinished one", GROUP_PATH)
-    .about(JOB_NOTE)
+    .about(`With \`to\`, rolls out that release of the group's history instead. ${JOB_NOTE}`)
     .handle(async (request, reply) => {
       const group = requireGroup(queries, request.params.id);
       const { name: by } = writeContext(request).by;
-      return submit(request, reply, group, (action) => rollbackJob(queries, action, group, by), {
-        rollback: true,
-      });
+      const to = request.body?.to;
+      const specOf = (action: ActionRequest) =>
+        to === undefined
+          ? rollbackJob(queries, action, group, by)
+          : restoreJob(queries, action, group, { by, to });
+      return submit(request, reply, group, specOf, { rollback: true });
     });
 
   route("POST /elastic-clusters/:id/start", OPERATE)

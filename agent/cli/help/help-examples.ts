@@ -59,7 +59,8 @@ muster scaling-groups list
 muster scaling-groups create workers --image worker --size 3 --max 10
 muster scaling-groups show workers
 muster scaling-groups update workers --image worker --port 8080 --health-path /health
-muster scaling-groups rollback workers
+muster scaling-groups releases workers
+muster scaling-groups rollback workers --to 3
 muster scaling-groups restart workers
 muster scaling-groups start workers --without-data
 muster scaling-groups resize workers 5

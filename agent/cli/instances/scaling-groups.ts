@@ -38,10 +38,12 @@ import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import { isRecord } from "#shared/lib/json.ts";
 
 import { patchAsManifest } from "./instance-changes.ts";
+import { releasesCommand } from "./releases.ts";
 import { certificatesOfSite } from "./certificates.ts";
 
 const GROUP_HELP = "scaling group name or ID";
 const size = wholeNumber(0, 1000);
+const releaseNumber = wholeNumber(1, 1_000_000_000);
 
 /** A request that starts a job on a scaling group. */
 type GroupRequest = NativeRequest<EndpointReturning<{ job: number; id: string; action: string }>>;
@@ -197,14 +199,23 @@ export function scalingGroupCommands(program: Command): void {
       await show(target, id, options);
     });
 
+  releasesCommand(scalingGroups);
+
   clientCommand(scalingGroups, "rollback", "undo the last update, or an unfinished one")
     .argument("<group>", GROUP_HELP)
+    .option("--to <release>", "return to this release of `muster scaling-groups releases`", releaseNumber)
     .option("--force", FORCE_HELP)
-    .action((group: string, options: ConnectionOptions) =>
-      runAction(nativeRequest("POST /elastic-clusters/:id/rollback", { id: group }), options, {
-        promptsInDoubt: true,
-      }),
-    );
+    .action(async (id: string, options: ConnectionOptions & { to?: number }) => {
+      const { to } = options;
+      const target = await targetOf(options);
+      // An older agent would ignore `to`, but lacks this route.
+      if (to !== undefined) await callApi(target, "GET /elastic-clusters/:id/releases", { id });
+      const request = nativeRequest("POST /elastic-clusters/:id/rollback", {
+        id,
+        ...(to && { body: { to } }),
+      });
+      await runReviewed(target, request, options, { promptsInDoubt: true });
+    });
 
   clientCommand(scalingGroups, "restart", "restart the instances batch by batch, with the current secrets")
     .argument("<group>", GROUP_HELP)
@@ -266,12 +277,16 @@ async function run(target: Target, request: GroupRequest): Promise<string> {
   return id;
 }
 
-async function runAction(
+async function runAction(request: GroupRequest, options: ForceOptions): Promise<void> {
+  await runReviewed(await targetOf(options), request, options);
+}
+
+async function runReviewed(
+  target: Target,
   request: GroupRequest,
   options: ForceOptions,
   { promptsInDoubt = false } = {},
 ): Promise<void> {
-  const target = await targetOf(options);
   const isAccepted = await reviewLosses(target, options, {
     ...request,
     force: options.force,

@@ -8,6 +8,7 @@ import {
   ScalingGroupList,
   ScalingGroupSpec,
 } from "#shared/contract/scaling-groups.ts";
+import { ReleaseList, RollbackRequest } from "#shared/contract/releases.ts";
 import { StartedJob } from "#shared/contract/databases.ts";
 import { StartRequest } from "#shared/contract/workloads.ts";
 
@@ -17,13 +18,14 @@ const started = { response: { 202: ScalingGroupJob } };
 export const SCALING_GROUP_ROUTES = {
   "GET /elastic-clusters": { response: { 200: ScalingGroupList } },
   "GET /elastic-clusters/:id": { response: { 200: ScalingGroupDetail } },
+  "GET /elastic-clusters/:id/releases": { response: { 200: ReleaseList } },
   "POST /elastic-clusters": { ...started, body: NewScalingGroup },
   "PATCH /elastic-clusters/:id": {
     querystring: ForceQuery,
     body: ScalingGroupSpec,
     response: { 200: AppliedManifest },
   },
-  "POST /elastic-clusters/:id/rollback": { ...started, querystring: ForceQuery },
+  "POST /elastic-clusters/:id/rollback": { ...started, querystring: ForceQuery, body: RollbackRequest },
   "POST /elastic-clusters/:id/resize": { ...started, body: ResizeRequest },
   "POST /elastic-clusters/:id/start": { body: StartRequest, response: { 202: StartedJob } },
   "POST /elastic-clusters/:id/restart": started,

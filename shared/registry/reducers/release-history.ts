@@ -73,7 +73,7 @@ export function recordRolloutEnd(
       how === "abandoned"
         ? ({ status: "canceled" } as const)
         : ({ status: "failed", ...how, ...failedInstanceOf(state, id, how.failure) } as const);
-    return history.with(-1, { ...newest, ...end, endedAt: entry.at });
+    return [...history.slice(0, -1), { ...newest, ...end, endedAt: entry.at }];
   });
 }
 
@@ -116,9 +116,10 @@ function withNewestLive(history: History, { at }: EntryContext): History {
   const newest = history.at(-1);
   if (newest === undefined) return history;
   const { failure: _failure, failedInstance: _instance, ...recovered } = newest;
-  return history
-    .map((one) => (one.status === "live" ? { ...one, status: statusAfter(newest, one) } : one))
-    .with(-1, { ...recovered, status: "live", wasLive: true, endedAt: at });
+  const earlier = history
+    .slice(0, -1)
+    .map((one) => (one.status === "live" ? { ...one, status: statusAfter(newest, one) } : one));
+  return [...earlier, { ...recovered, status: "live", wasLive: true, endedAt: at }];
 }
 
 function statusAfter({ cause, restores }: GroupRelease, replaced?: GroupRelease): GroupRelease["status"] {

@@ -111,6 +111,10 @@ const ROUTES: Readonly<Record<string, { readonly path: string; readonly woken: r
   "/muster/v1/instances/:instance": { path: "/muster/v1/instances/i-1", woken: ["instance", "member"] },
   "/muster/v1/elastic-clusters": { path: "/muster/v1/elastic-clusters", woken: GROUP_CHANGES },
   "/muster/v1/elastic-clusters/:id": { path: "/muster/v1/elastic-clusters/farm-1", woken: GROUP_CHANGES },
+  "/muster/v1/elastic-clusters/:id/releases": {
+    path: "/muster/v1/elastic-clusters/farm-1/releases",
+    woken: ["scalingGroup"],
+  },
   "/muster/v1/images": { path: "/muster/v1/images", woken: ["instance", "scalingGroup", "profile", "job"] },
   "/muster/v1/secrets": {
     path: "/muster/v1/secrets",
