@@ -67,7 +67,7 @@ test("a cleanup keeps the version that a rollback needs, until the group is dele
   expect(await removeUnused()).toEqual(["web+1"]);
 });
 
-test("--prune keeps the version that a rollback needs, and says so", async () => {
+test("--prune keeps the versions that rollbacks need, and says so", async () => {
   await releaseTwice();
   const manifest = {
     images: { shop: { kind: "fake" } },
@@ -78,7 +78,7 @@ test("--prune keeps the version that a rollback needs, and says so", async () =>
     "Image web+2 is kept for the rollback of web; `muster images remove web+2` deletes it.",
   );
   await cluster.apply(manifest, { prune: true });
-  expect([...cluster.state.images.keys()]).toEqual(["web+2", "shop+1"]);
+  expect([...cluster.state.images.keys()]).toEqual(["web+1", "web+2", "shop+1"]);
   await cluster.apply({ images: {}, scaling_groups: {} }, { prune: true });
   expect(cluster.state.images.size).toBe(0);
 });
