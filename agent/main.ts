@@ -13,12 +13,12 @@ import { createLog, type RootLog } from "#agent/telemetry/log/logger.ts";
 import { prioritizeOwnSession } from "#agent/host/supervision/scheduling-priority.ts";
 import { Notifier, NOTIFY_VARIABLES, notifySettings, notifyFailure } from "#agent/host/systemd/notify.ts";
 import { isHostShutdown, queryStopCause, type StopCause } from "#agent/host/systemd/stop-cause.ts";
-import { SHUTDOWN_MS_MAX } from "#shared/lib/limits.ts";
+import { SHUTDOWN_MS_MAX, SHUTDOWN_STOP_MS_MAX } from "#shared/lib/limits.ts";
 import { killHostProcesses } from "#agent/host/supervision/kill-host-processes.ts";
 
 const SHUTDOWN_TIMEOUT_MS = 5000;
 /** The limit if the whole host shuts down: the time to prepare that, and to stop on a slow host. */
-const HOST_SHUTDOWN_TIMEOUT_MS = SHUTDOWN_MS_MAX + 30_000;
+const HOST_SHUTDOWN_TIMEOUT_MS = SHUTDOWN_MS_MAX + SHUTDOWN_STOP_MS_MAX + 30_000;
 /** How long a restart within the process counts as healthy. One skipped keep-alive can trip systemd's watchdog. */
 const RESTART_MS_MAX = 15_000;
 /** Exit code for invalid configuration (sysexits(3)). The systemd unit does not restart on it. */

@@ -3,7 +3,7 @@ import { randomUUID } from "node:crypto";
 import { mkdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 
-import { Type } from "typebox";
+import { Type, type Static } from "typebox";
 
 import { Loop } from "#agent/lib/clock/loop.ts";
 import { Debouncer } from "#agent/lib/clock/debounce.ts";
@@ -34,13 +34,7 @@ import {
   SEND_INSTANCE_TASK,
 } from "#shared/instances/cross-cluster-moves.ts";
 import { CATCH_UP_TASK, SETTLE_TASK } from "#shared/instances/job-steps.ts";
-import {
-  EXPORT_TASK,
-  ImageTaskParams,
-  IMPORT_TASK,
-  PREPARE_IMAGE_TASK,
-  RECREATE_DISKS_TASK,
-} from "#shared/instances/operation-plans.ts";
+import { EXPORT_TASK, IMPORT_TASK, RECREATE_DISKS_TASK } from "#shared/instances/operation-plans.ts";
 import {
   INSTANCES_PER_HOST_MAX,
   INSTANCES_WITH_OUTPUT_MAX,
@@ -91,6 +85,7 @@ import type { BackupStoreSetting } from "#agent/ports/backup-store.ts";
 import { InstanceBackups } from "./backups/instance-backups.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
 import { hasNetworkTools, NETWORK_TOOLS } from "#agent/host/programs/container-runtimes.ts";
+import { ImageTaskParams, PREPARE_IMAGE_TASK } from "#shared/instances/image-preparation.ts";
 import { NextImages } from "./images/next-images.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
@@ -216,7 +211,8 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     this.#changes = new Debouncer(deps, notify, { afterMs: NOTIFY_DELAY_MS, everyMs: NOTIFY_INTERVAL_MS });
     this.#nextImages = new NextImages({
       registry: deps.registry,
-      prepare: (image) => this.#prepareImage(image, this.#stopped.signal),
+      prepare: (image) => this.#prepareImage({ image }, this.#stopped.signal),
+      self: deps.transport.self,
       onChange: () => this.#changes.schedule(),
     });
     this.#capabilities = capabilities;
@@ -240,7 +236,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
         return this.#storage.pack(stored(uuid), signal);
       },
       packRetained: (id: string, signal: AbortSignal) => this.#storage.packRetained(id, signal),
-      hold: (uuid: string, signal: AbortSignal) => this.#ensureReconciler(uuid).hold(signal),
+      hold: (uuid: string, signal: AbortSignal) => this.hold(uuid, signal),
       ownerOf: (image: string) => {
         const user = imageSettings.find(({ name }) => name === image)?.user ?? null;
         // If the configured Unix user is unusable, that is reported when the instance starts.
@@ -420,6 +416,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       ...this.#volumes?.offer,
       output: this.#outputDirectory,
       exports: [...this.#exported],
+      ...this.#nextImages.hostReport(),
       ...(this.#hostDrivers.cpu && { cpu: this.#hostDrivers.cpu }),
       instances: fitInstanceReports(
         reports.slice(0, INSTANCES_PER_HOST_MAX).map((report) => ({
@@ -429,6 +426,11 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
         })),
       ),
     };
+  }
+
+  /** Stops an instance until the result is disposed. */
+  hold(uuid: string, signal: AbortSignal): Promise<Disposable> {
+    return this.#ensureReconciler(uuid).hold(signal);
   }
 
   reportOf(uuid: string): InstanceReport | null {
@@ -505,10 +507,10 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       {
         name: PREPARE_IMAGE_TASK,
         execute: async ({ params, signal }) => {
-          await this.#prepareImage(parseOrBadRequest(ImageTaskParams, params).image, signal).catch(
+          await this.#prepareImage(parseOrBadRequest(ImageTaskParams, params), signal).catch(
             (error: unknown) => {
               throw new AppError("change_refused", {
-                what: "prepare the new image",
+                what: "prepare the image",
                 reason: errorMessage(error),
               });
             },
@@ -572,8 +574,13 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     return null;
   }
 
-  async #prepareImage(image: string, signal: AbortSignal): Promise<void> {
-    await this.#drivers.container.prepareImage?.(image, signal);
+  async #prepareImage(
+    { image, ...options }: Static<typeof ImageTaskParams>,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const { kind = "container" } = this.#deps.registry.state.images.get(image)?.definition ?? {};
+    if (kind === "container") await this.#drivers.container.prepareImage?.(image, signal);
+    else await this.#deps.images?.prepare(image, options, signal);
   }
 
   async #holdToReplace(uuid: string, signal: AbortSignal): Promise<Disposable> {

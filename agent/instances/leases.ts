@@ -94,6 +94,10 @@ export class InstanceLeases implements AsyncDisposable {
     return this.#renewed.has(uuid) && !this.isExempt(uuid);
   }
 
+  hasExpired(uuid: string): boolean {
+    return (this.#untilMs.get(uuid) ?? Infinity) <= this.#deps.uptimeMs();
+  }
+
   isExempt(uuid: string): boolean {
     return existsSync(this.#exemptionPath(uuid));
   }

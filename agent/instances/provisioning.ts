@@ -50,6 +50,10 @@ export function provisioningOf({ registry, images, environment }: Deps, host: Ho
         );
       if (isSet(files) && !isStored)
         throw new Error(`the image ${image} is not from the registry on this host, so it takes no files`);
+      if ((instance.entrypoint || instance.user) && !isStored)
+        throw new Error(
+          `the image ${image} is not from the registry on this host, so it takes no entrypoint or user`,
+        );
       const needsIsolation = kind !== "fake" && (isStored || hasUnprefixedVariables(env));
       if (needsIsolation && host.registryImages === undefined) {
         const what = isStored ? "images from the registry" : "variables without the prefix OSP_";
@@ -93,7 +97,11 @@ export function provisioningOf({ registry, images, environment }: Deps, host: Ho
     redact(instance, output) {
       const { env = {}, params = {}, system: image = "" } = instance;
       const command = instance.command ?? registry.state.images.get(image)?.definition.command ?? [];
-      const literals = [...literalSecretsIn(env), ...literalSecretsIn(params), ...credentialsIn(command)];
+      const literals = [
+        ...literalSecretsIn(env),
+        ...literalSecretsIn(params),
+        ...credentialsIn([...(instance.entrypoint ?? []), ...command]),
+      ];
       return environment?.redact(withSecretFiles(instance), output, literals) ?? output;
     },
   };

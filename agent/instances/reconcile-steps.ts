@@ -56,6 +56,8 @@ import { desiredInstanceOf } from "./desired-instance.ts";
 import type { Provisioning } from "./provisioning.ts";
 import { restartsAlways } from "#shared/registry/queries/group-behavior.ts";
 import { cpuLimitOf } from "#shared/model/vcpus.ts";
+import { unrequestedStopTimeoutOf } from "#shared/registry/queries/stop-timeouts.ts";
+import { reportKill } from "./kill-report.ts";
 import { holdOf } from "#shared/registry/queries/held-workloads.ts";
 
 const QUORUM_TIMEOUT_MS = 2500;
@@ -71,7 +73,7 @@ export interface StepDeps {
   readonly drivers: Drivers;
   readonly leases: Pick<
     InstanceLeases,
-    "acquire" | "release" | "has" | "isExempt" | "exempt" | "endExemption"
+    "acquire" | "release" | "has" | "hasExpired" | "isExempt" | "exempt" | "endExemption"
   >;
   readonly storage: Pick<
     InstanceStorage,
@@ -576,9 +578,12 @@ export class ReconcileSteps {
 
   /** Requests a stop and kills the instance after its grace period. Returns whether it has stopped. */
   async #tryStop(instance: Instance, driver: Driver): Promise<boolean> {
-    const { clock } = this.#deps;
-    const { graceS } = instance;
-    if ((await driver.inspect(this.#uuid)).state === "up") {
+    const { clock, registry, leases } = this.#deps;
+    const status = await driver.inspect(this.#uuid);
+    const isRequested =
+      instance.wanted !== "up" || (status.state === "up" && status.run < instance.restarted);
+    const graceS = isRequested ? instance.graceS : unrequestedStopTimeoutOf(registry.state, instance);
+    if (status.state === "up") {
       const nowMs = clock.monotonicMs();
       if (this.#stoppingSinceMs === null) {
         this.#stoppingSinceMs = nowMs;
@@ -588,6 +593,15 @@ export class ReconcileSteps {
     }
     // Killing the instance also removes any leftover processes.
     await driver.kill(this.#uuid);
+    // A user who asks for no grace period expects the kill.
+    if (status.state === "up" && (graceS > 0 || !isRequested)) await reportKill(this.#deps, instance, graceS);
+    // The fence has killed an instance whose lease ended while it was stopping.
+    else if (this.#stoppingSinceMs !== null && status.state === "ended" && leases.hasExpired(this.#uuid))
+      await reportKill(
+        this.#deps,
+        instance,
+        Math.round((clock.monotonicMs() - this.#stoppingSinceMs) / 1000),
+      );
     await this.#tryProtectReplica(instance);
     this.#stoppingSinceMs = null;
     return true;

@@ -150,6 +150,13 @@ interface SignalUnitRequest {
   readonly signal: UnitSignal;
 }
 
+/** Adds a line of printable ASCII to a unit's output in the journal. */
+interface NoteRequest {
+  readonly do: "note";
+  readonly unit: string;
+  readonly line: string;
+}
+
 /**
  * Returns ownership of an exited program's files to the agent. If the program still runs, nothing changes and the
  * response holds its pid.
@@ -293,6 +300,7 @@ export type PrivilegedRequest =
   | SignalUnitRequest
   | ReclaimFilesRequest
   | UnitStatusRequest
+  | NoteRequest
   | DiskUsageRequest
   | SetLimitsRequest
   | FenceRequest

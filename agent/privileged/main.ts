@@ -181,6 +181,15 @@ async function handleRequest(request: PrivilegedRequest): Promise<PrivilegedResp
       }).catch((error: unknown) => error as { readonly stdout: string }); // `find` fails on missing directories, but its output is still valid.
       return { bytes: stdout.split("\n").reduce((sum, blocks) => sum + Number(blocks), 0) * BLOCK_BYTES };
     }
+    case "note": {
+      const logging = run("logger", ["--journald"]);
+      logging.child.stdin?.end(
+        `MESSAGE=${request.line}\nSYSLOG_IDENTIFIER=muster\nOBJECT_SYSTEMD_UNIT=${service}\n`,
+      );
+      await logging;
+      await run("journalctl", ["--sync"], { timeout: JOURNAL_SYNC_MS_MAX }).catch(() => {});
+      return {};
+    }
     case "tell": {
       // journald may not have read the last lines of a unit that has just exited.
       if (!isRunning && request.after === undefined)
@@ -189,7 +198,8 @@ async function handleRequest(request: PrivilegedRequest): Promise<PrivilegedResp
         ? [`--after-cursor=${request.after}`, `--lines=${JOURNAL_LINES.following}`]
         : [`--lines=${request.lines ?? JOURNAL_LINES.last}`];
       const lines = ["--quiet", "--no-pager", "--output=cat", "--show-cursor", ...rangeArgs];
-      const { stdout } = await run("journalctl", [...lines, `_SYSTEMD_UNIT=${service}`], {
+      const matches = [`_SYSTEMD_UNIT=${service}`, "+", `OBJECT_SYSTEMD_UNIT=${service}`, "_UID=0"];
+      const { stdout } = await run("journalctl", [...lines, ...matches], {
         maxBuffer: TOOL_OUTPUT_BYTES_MAX,
       }).catch((error: unknown) => {
         // For a unit without output, journalctl has no cursor and fails silently.

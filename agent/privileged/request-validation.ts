@@ -32,6 +32,7 @@ const KINDS = [
   "signal",
   "take",
   "tell",
+  "note",
   "weigh",
   "limit",
   "fence",
@@ -114,7 +115,8 @@ export function parseHelperRequest(text: string): PrivilegedRequest | StreamingR
     Object.values(limits as object).every((one) => typeof one === "number" && one > 0),
     "bad resource limits",
   );
-  const { after = "", lines = 1 } = request;
+  const { after = "", lines = 1, line } = request;
+  check(kind !== "note" || (typeof line === "string" && /^[ -~]{1,512}$/.test(line)), "bad line");
   check(/^[1-9]\d{0,4}$/.test(JSON.stringify(lines)), "bad line count");
   check(typeof after === "string" && /^[\w=;]{0,256}$/.test(after), "bad journal cursor");
   if (kind === "start") {

@@ -137,7 +137,7 @@ async function build(settings: LiveSettings, options: StartOptions, from?: Hando
 
   startRegistryBackups(base, cluster, api, files.storeBackups);
   const parts = { host, databases, services, reports, proxy, sentinel: openSentinel(base, cluster, api) };
-  const shutdown = buildHostShutdown(base, cluster, databases);
+  const shutdown = buildHostShutdown(base, cluster, databases, instances);
   startHostReporting(base, cluster, api, { ...parts, shutdown, backupStore: startStoreReporter(base) });
   stack.defer(() => cluster.replica.transferLeadership(LEADER_TRANSFER_TIMEOUT_MS));
   const restart = restartTriggers(base, cluster, api.bootstrap, from?.job ?? null);
@@ -201,6 +201,7 @@ function buildHostShutdown(
   { clock, part }: WiringContext,
   { replica, membership, mesh, openRequests }: ClusterComponents,
   databases: Databases,
+  instances: Pick<InstanceManager, "hold">,
 ): HostShutdown {
   return new HostShutdown({
     registry: replica,
@@ -209,6 +210,7 @@ function buildHostShutdown(
     log: part("shutdown"),
     self: mesh.self,
     handOverPrimaries: (isStaying, signal) => databases.handOverPrimaries(isStaying, signal),
+    stopInstance: (uuid, signal) => instances.hold(uuid, signal),
     hasRequests: (group, node, isAsked) => openRequests.hasRequests(group, node, isAsked),
   });
 }

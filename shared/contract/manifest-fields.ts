@@ -17,7 +17,12 @@ import {
 } from "#shared/model/instance-environment.ts";
 import { DiskTemplate, InstanceKind } from "#shared/model/instance-reports.ts";
 import * as limits from "#shared/registry/limits.ts";
-import { INSTANCE_FIELDS, INSTANCE_OPTIONS, InstanceNic } from "#shared/registry/records/instance.ts";
+import {
+  CommandWord,
+  INSTANCE_FIELDS,
+  INSTANCE_OPTIONS,
+  InstanceNic,
+} from "#shared/registry/records/instance.ts";
 import { Tags } from "#shared/registry/records/shared-field-schemas.ts";
 import {
   FIELD_TRAITS,
@@ -146,6 +151,15 @@ const INSTANCE_SPEC = {
   disk_format: Type.Enum(["raw", "qcow2"], { description: "Cannot be changed." }),
   nics: Type.Array(Nic, { maxItems: limits.INSTANCE_NICS_MAX, description: "Default: one NIC." }),
   ...INSTANCE_OPTIONS,
+  entrypoint: Type.Union([...INSTANCE_OPTIONS.entrypoint.anyOf, CommandWord], {
+    description:
+      "a program and its arguments, as a list or as text, which replace the image's ENTRYPOINT and CMD",
+  }),
+  user: about(INSTANCE_OPTIONS.user, "a name or an ID from the image, as USER or USER:GROUP"),
+  stop_timeout_s: about(
+    INSTANCE_OPTIONS.stop_timeout_s,
+    `the seconds from the request to stop until the kill, from 1 to ${limits.INSTANCE_GRACE_S_MAX}`,
+  ),
   container_port: ContainerPort,
   files: byMountPath(
     Type.Union([Type.String({ minLength: 1, maxLength: 4096 }), ...FILE_CONTENTS], {

@@ -150,7 +150,7 @@ export const StopRequest = optionalBody({
   grace_s: Type.Integer({
     minimum: 0,
     maximum: INSTANCE_GRACE_S_MAX,
-    description: "When it is killed. Default: 120.",
+    description: "When it is killed. Default: its stop_timeout_s, or 120.",
   }),
 });
 export const MoveRequest = optionalBody({

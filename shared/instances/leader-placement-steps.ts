@@ -109,7 +109,7 @@ const KINDS = {
         if (oneOffOwnerOf(known) !== undefined) return awaitOneOff(known);
         return from === undefined || assignedHostOf(known) === from
           ? moveInstance(view, known, { ...constraints, ...(migration && { migration }) })
-          : awaitDeparture(known, from);
+          : awaitDeparture(view, known, from);
       }),
   }),
   replace_disks: kind({

@@ -19,6 +19,9 @@ import {
   instancePlan,
   type InstancePlan,
 } from "./job-steps.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
+import { prepareMoveSteps } from "./image-preparation.ts";
+import { stopTimeoutOf, unrequestedStopTimeoutOf } from "#shared/registry/queries/stop-timeouts.ts";
 import { instanceView } from "./status-views.ts";
 import { instancesOn } from "#shared/registry/queries/host-load.ts";
 import type { Steps } from "#shared/lib/time-slicing.ts";
@@ -42,8 +45,8 @@ export function moveInstance(
 }
 
 /** Plans waiting until an instance that is assigned elsewhere has stopped on its former host, and has its disks. */
-export function awaitDeparture(instance: Instance, from: MemberId): InstancePlan {
-  const { uuid, graceS } = instance;
+export function awaitDeparture(view: ClusterView, instance: Instance, from: MemberId): InstancePlan {
+  const { uuid } = instance;
   const until = (field: string, value: MemberId | null, timeout_ms: number): StepSpec => ({
     do: "until",
     conditions: [
@@ -56,7 +59,7 @@ export function awaitDeparture(instance: Instance, from: MemberId): InstancePlan
     timeout_ms,
   });
   return instancePlan(uuid, null, [
-    until("host", assignedHostOf(instance), START_MS_MAX + graceS * 1000),
+    until("host", assignedHostOf(instance), releaseMsMax(view, instance)),
     until("source", null, DISK_TASK_TIMEOUT_MS),
   ]);
 }
@@ -113,10 +116,12 @@ function movePlanner(
     const before =
       replica === undefined || !made ? [] : isSourceReachable ? [catchUpStep(uuid, from)] : trusted;
     const { migration: mode } = constraints;
-    const steps =
-      mode === undefined || from === null || !canMigrate(view, instance)
-        ? coldMoveSteps(instance, allocation.host)
-        : migrationSteps(instance, { from, to: allocation.host, mode });
+    const to = allocation.host;
+    const steps = !isSourceReachable
+      ? coldMoveSteps(view, instance, to)
+      : mode !== undefined && canMigrate(view, instance)
+        ? migrationSteps(instance, { from, to, mode })
+        : plannedMoveSteps(view, instance, { from, to });
     return instancePlan(uuid, allocation.host, [...before, ...steps], allocation.log);
   };
 }
@@ -149,14 +154,59 @@ export function migrationSteps(
   ];
 }
 
-export function coldMoveSteps({ uuid, graceS }: Instance, host: Member): StepSpec[] {
-  const timeoutMs = START_MS_MAX + graceS * 1000;
+/** How long a host may take to stop an instance that moves. A stop that was requested earlier keeps its own time. */
+function releaseMsMax({ registry }: ClusterView, instance: Instance): number {
+  return START_MS_MAX + Math.max(instance.graceS, unrequestedStopTimeoutOf(registry, instance)) * 1000;
+}
+
+/**
+ * Moves an instance off a host that responds. The target first prepares its image, and a reservation keeps other plans
+ * off that capacity meanwhile.
+ */
+function plannedMoveSteps(
+  view: ClusterView,
+  instance: Instance,
+  { from, to }: { readonly from: Member; readonly to: Member },
+): readonly StepSpec[] {
+  const { uuid, wanted: desired, unfencedAt } = instance;
+  const preparation = prepareMoveSteps(view, instance, to);
+  // A released instance loses its lease, and the fence would kill it before its stop timeout ends.
+  const hasLease = unfencedAt === undefined && !isPinned(instance);
+  const stopsFirst = hasLease && stopTimeoutOf(view.registry, instance) !== undefined;
+  if (
+    view.registry.level < SINCE.preparedMoves ||
+    desired !== "up" ||
+    (preparation.length === 0 && !stopsFirst)
+  )
+    return coldMoveSteps(view, instance, to);
+  const reserve = { type: "instance.reserve", uuid, host: to.peer } as const;
+  const start = stopsFirst ? [{ type: "instance.start", uuid } as const] : [];
+  const stop = [
+    commands({ type: "instance.stop", uuid }, reserve),
+    settleStep(uuid, from, releaseMsMax(view, instance)),
+  ];
   return [
-    commands({ type: "instance.release", uuid, next: host.peer }),
+    commands(reserve),
+    ...preparation,
+    ...(stopsFirst ? stop : []),
+    commands({ type: "instance.release", uuid, next: to.peer }, ...start),
+    { do: "commands", commands: [{ ...reserve, host: null }, ...start], only: "rollback" },
+    ...arrivalSteps(view, instance, to),
+  ];
+}
+
+export function coldMoveSteps(view: ClusterView, instance: Instance, host: Member): StepSpec[] {
+  const release = commands({ type: "instance.release", uuid: instance.uuid, next: host.peer });
+  return [release, ...arrivalSteps(view, instance, host)];
+}
+
+function arrivalSteps(view: ClusterView, instance: Instance, host: Member): StepSpec[] {
+  const { uuid } = instance;
+  return [
     {
       do: "until",
       conditions: [{ topic: "instances", id: uuid, is: { field: "host", in: [host.peer] } }],
-      timeout_ms: timeoutMs,
+      timeout_ms: releaseMsMax(view, instance),
     },
     settleStep(uuid, host, DISK_TASK_TIMEOUT_MS),
   ];

@@ -41,24 +41,43 @@ export type ImageFiles = Readonly<Record<"config" | "passwd" | "group", string>>
 
 const ID_MAX = 65_535;
 
-/** Throws with a phrase that follows "the image". `architecture` is the host's, by its OCI name. */
-export function imageProcessOf(files: ImageFiles, architecture: string): ImageProcess {
-  const image: unknown = JSON.parse(files.config);
+/**
+ * Throws with a phrase that follows "the image". `architecture` is the host's, by its OCI name. `asUser` replaces the
+ * image's `USER`.
+ */
+export function imageProcessOf(files: ImageFiles, architecture: string, asUser?: string): ImageProcess {
+  const image: unknown = JSON.parse(files.config || "{}");
   if (!Value.Check(OciConfig, image)) throw new Error("has an invalid configuration");
   if (image.architecture && image.architecture !== architecture)
     throw new Error(`is built for ${image.architecture}, but this host is ${architecture}`);
   const { Entrypoint, Cmd, Env, User, WorkingDir, StopSignal } = image.config ?? {};
-  const { home, ...user } = resolveUser(User ?? "", files);
+  const { home, ...user } = resolveUser(asUser ?? User ?? "", files);
   const variables = (Env ?? []).filter((one) => one.indexOf("=") > 0).map((one) => one.split(/=(.*)/s, 2));
   return {
-    // `ENTRYPOINT [""]` clears the entry point of a base image.
-    entrypoint: Entrypoint?.length === 1 && Entrypoint[0] === "" ? [] : (Entrypoint ?? []),
+    entrypoint: wordsOfEntrypoint(Entrypoint ?? []),
     command: Cmd ?? [],
     environment: { HOME: home, ...(Object.fromEntries(variables) as Record<string, string>) },
     user,
     cwd: `/${(WorkingDir ?? "").replace(/^\/+/, "")}`,
     stopSignal: (StopSignal || "TERM").toUpperCase().replace(/^SIG/, ""),
   };
+}
+
+/** `[""]` clears the entry point of a base image. */
+const wordsOfEntrypoint = (words: readonly string[]): string[] =>
+  words.length === 1 && words[0] === "" ? [] : [...words];
+
+/** As with `docker run`, a command replaces the image's CMD, and an entry point replaces both its ENTRYPOINT and CMD. */
+export function containerCommandOf(
+  image: Pick<ImageProcess, "entrypoint" | "command">,
+  {
+    entrypoint,
+    command,
+  }: { readonly entrypoint?: readonly string[] | null; readonly command?: readonly string[] },
+): readonly string[] {
+  return entrypoint
+    ? [...wordsOfEntrypoint(entrypoint), ...(command ?? [])]
+    : [...image.entrypoint, ...(command ?? image.command)];
 }
 
 const Nanoseconds = orNull(Type.Number());

@@ -1,5 +1,3 @@
-import { Type } from "typebox";
-
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
@@ -44,6 +42,7 @@ import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import { hostLoad } from "#shared/registry/queries/host-load.ts";
 import type { AllocationRequest } from "./host-evaluation.ts";
 import { authenticationOf } from "#shared/registry/queries/usable-backups.ts";
+import { STOP_S_DEFAULT, stopTimeoutOf } from "#shared/registry/queries/stop-timeouts.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 
 // Plans every instance operation. All dialects use these plans and add their own operation names and parameters.
@@ -57,10 +56,10 @@ export type NewInstance = Omit<
 export const EXPORT_TASK = "instances.export";
 export const IMPORT_TASK = "instances.import";
 export const RECREATE_DISKS_TASK = "instances.remake";
-export const PREPARE_IMAGE_TASK = "instances.prepare-image";
-export const ImageTaskParams = Type.Object({ image: Type.String() });
 
-const DEFAULT_GRACE_S = 120;
+function graceOf({ registry }: ClusterView, instance: Instance): number {
+  return stopTimeoutOf(registry, instance) ?? STOP_S_DEFAULT.request;
+}
 
 export function createInstance(
   view: ClusterView,
@@ -140,7 +139,7 @@ export function stopInstance(
   view: ClusterView,
   instance: Instance,
   {
-    graceS = DEFAULT_GRACE_S,
+    graceS = graceOf(view, instance),
     offline = false,
   }: { readonly graceS?: number; readonly offline?: boolean } = {},
 ): InstancePlan {
@@ -161,19 +160,10 @@ export function stopInstance(
 export function restartInstance(
   view: ClusterView,
   instance: Instance,
-  graceS = DEFAULT_GRACE_S,
+  graceS = graceOf(view, instance),
 ): InstancePlan {
   const restart: Command = { type: "instance.restart", uuid: instance.uuid, grace_s: graceS };
   return commandAndSettle(view, instance, restart, START_MS_MAX + graceS * 1000);
-}
-
-/** Has a container's host unpack its next image. A running container is then down only briefly, or not at all if that fails. */
-export function prepareImageSteps(view: ClusterView, instance: Instance, image: string): readonly StepSpec[] {
-  const host = hostOf(view, instance);
-  if (instance.kind !== "container" || view.registry.level < SINCE.preparedImages) return [];
-  return host === null || !isHostResponsive(view, host)
-    ? []
-    : [hostTaskStep(PREPARE_IMAGE_TASK, host, { image }, DISK_TASK_TIMEOUT_MS)];
 }
 
 /** Installs the image on the first disk again, and keeps the other disks. The instance has to be down. */
@@ -370,7 +360,7 @@ export function recreateDisks(
     return noCapacityFailure(name, place ?? { host: null, reasons: [] });
   const steps = [
     commands({ type: "instance.reinstall", uuid }),
-    ...coldMoveSteps(instance, place.host),
+    ...coldMoveSteps(view, instance, place.host),
     markCreatedStep(uuid),
   ];
   return instancePlan(uuid, place.host, steps, place.log);
@@ -390,7 +380,7 @@ interface Deletion {
 export function deleteInstance(
   view: ClusterView,
   instance: Instance,
-  { graceS = DEFAULT_GRACE_S, force = false, evenIfUsed = false, retains = false }: Deletion = {},
+  { graceS = graceOf(view, instance), force = false, evenIfUsed = false, retains = false }: Deletion = {},
 ): InstancePlan {
   const { uuid } = instance;
   const host = hostOf(view, instance);

@@ -56,7 +56,7 @@ export function replaceDisks(
   const moveSteps = (from: Member, to: Member): StepSpec[] =>
     canMigrate(view, instance)
       ? migrationSteps(instance, { from, to, mode: "live" })
-      : coldMoveSteps(instance, to);
+      : coldMoveSteps(view, instance, to);
   const steps = [
     catchUpStep(uuid, host),
     ...moveSteps(host, secondary),

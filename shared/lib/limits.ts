@@ -141,6 +141,8 @@ export const INSTANCE_LEASE_MS = 20_000;
 export const REBOOT_MS_MAX = 300_000;
 /** How long a host's shutdown waits for its roles to move and its instances' requests to end. */
 export const SHUTDOWN_MS_MAX = 300_000;
+/** How much longer a host's shutdown waits for its instances to stop. systemd forces a reboot after 30 minutes. */
+export const SHUTDOWN_STOP_MS_MAX = 900_000;
 /** The part of that in which the leadership and the primaries must move. */
 export const SHUTDOWN_HANDOVER_MS_MAX = 120_000;
 /** How long a host's shutdown waits for a lost quorum, or for a silent host. */

@@ -163,4 +163,10 @@ export const SINCE = {
   releaseHistory: 6,
   /** The registry has tasks, and a scaling group can run a single command. */
   tasks: 6,
+  /** An instance has `entrypoint`, `user` and `stop_timeout_s`. */
+  processFields: 6,
+  /** A host can add a line to the log of a job in which it has no task. */
+  jobWarnings: 6,
+  /** The target of a move prepares the image first, and hosts prepare the images of programs and VMs. */
+  preparedMoves: 6,
 } as const;

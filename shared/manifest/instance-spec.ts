@@ -29,6 +29,7 @@ import { requireRulesLevel, requireRulesLevelFor } from "#shared/registry/rules-
 import type { RegistryState } from "#shared/registry/state.ts";
 import { matchDevices } from "./device-matching.ts";
 import { invalid } from "./draft.ts";
+import { storedEntrypoint } from "./entrypoint.ts";
 import { compact, formatSize, isSame, mibOf, unmask } from "./section.ts";
 import { findGroup, findHost } from "./sections/cluster-and-hosts.ts";
 import { requireVariablesFit } from "./workload-sizes.ts";
@@ -193,7 +194,7 @@ export function defineInstance(
   const stored = existing === undefined ? {} : pickFields(describeInstance(view, existing), MASKED_FIELDS);
   const { params = {}, ...secrets } = unmask(
     path,
-    pickFields(spec, MASKED_FIELDS),
+    { ...pickFields(spec, MASKED_FIELDS), ...storedEntrypoint(path, spec.entrypoint) },
     stored,
     maskedSpec(stored),
   );

@@ -22,6 +22,7 @@ import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { Profile } from "#shared/registry/records/profile-and-policy.ts";
 import { invalid } from "./draft.ts";
+import { storedEntrypoint } from "./entrypoint.ts";
 import { compact, isSame, sortedMap, unmask, type Values } from "./section.ts";
 import { requireStorable, requireVariablesFit } from "./workload-sizes.ts";
 import {
@@ -142,7 +143,9 @@ export function defineScalingGroup(
   given: ScalingGroupSpec,
   { before, reconciles }: { readonly before: DefinedGroup | null; readonly reconciles: boolean },
 ): DefinedGroup {
-  const spec = unmask(path, given, before, before && maskedScalingGroup(before));
+  const { entrypoint, ...plain } = given;
+  const stated = { ...plain, ...storedEntrypoint(path, entrypoint) };
+  const spec = unmask(path, stated, before, before && maskedScalingGroup(before));
   const { image, profile, min = 0, max = null, metadata = {}, config = {} } = spec;
   const extra = profile && TEMPLATE_FIELDS.find((field) => spec[field] !== undefined);
   if (extra !== undefined) throw invalid([...path, extra], "cannot be combined with profile");

@@ -64,6 +64,19 @@ function whyNoFiles(
   return whyInvalidFiles(files, Object.keys(volumes ?? {}));
 }
 
+function whyNoImageOverride({ kind, hasRegistryImage }: Subject): string | null {
+  if (kind !== "container") return "is only for containers";
+  return hasRegistryImage
+    ? null
+    : "is only for an image in the registry, not one in a host's settings; see `muster images add`";
+}
+
+function whyNoEntrypoint(subject: Subject, [program, ...others]: readonly string[]): string | null {
+  return (
+    whyNoImageOverride(subject) ?? (program === "" && others.length > 0 ? "must begin with a program" : null)
+  );
+}
+
 function isBridged({ nics }: Related): boolean {
   const isLinked = (nic: unknown): boolean => isRecord(nic) && Boolean(nic["network"] ?? nic["link"]);
   return Array.isArray(nics) && nics.some(isLinked);
@@ -109,6 +122,9 @@ const COMMAND = {
 export const FIELD_TRAITS = {
   image: { change: "restarts", secret: false, exported: "report", inGroup: true },
   command: { change: "restarts", ...COMMAND },
+  entrypoint: { change: "restarts", ...COMMAND, rule: whyNoEntrypoint },
+  user: { change: "restarts", secret: false, exported: "files", inGroup: true, rule: whyNoImageOverride },
+  stop_timeout_s: { change: "live", secret: false, exported: "files", inGroup: true },
   before_release: { change: "live", ...COMMAND },
   memory: { change: "restarts-vm", secret: false, exported: "report", inGroup: true },
   min_memory: { change: "restarts-vm", secret: false, exported: "report", inGroup: true },

@@ -142,6 +142,10 @@ export const FurtherPorts = Type.Record(Type.String({ pattern: "^[0-9]{1,5}$" })
 });
 export type FurtherPorts = Static<typeof FurtherPorts>;
 
+/** The result of a host's attempt to unpack an image ahead of its use. `why` is its error, or empty. */
+const PreparedImage = Type.Object({ image: Text, why: Type.String({ maxLength: INSTANCE_WHY_CHARS_MAX }) });
+export const INCOMING_IMAGES_MAX = 32;
+
 export const InstanceReport = Type.Object({
   uuid: Text,
   state: InstanceState,
@@ -165,10 +169,8 @@ export const InstanceReport = Type.Object({
   outdated: Type.Optional(OutdatedSecrets),
   /** Absent without a health check, and before its first result. */
   health: Type.Optional(InstanceHealth),
-  /** Set once the host has tried to unpack the image that a rollout is about to give the container. `why` is its error. */
-  nextImage: Type.Optional(
-    Type.Object({ image: Text, why: Type.String({ maxLength: INSTANCE_WHY_CHARS_MAX }) }),
-  ),
+  /** Set once the host has tried to unpack the image that a rollout is about to give the instance. */
+  nextImage: Type.Optional(PreparedImage),
   /** When the newest scheduled backup was taken, or null if there is none. Absent without a schedule, and until known. */
   newestBackupAt: Type.Optional(Type.Union([Count, Type.Null()])),
   /** Why the instance's last scheduled backup failed. Absent if it did not. */
@@ -231,6 +233,8 @@ export const HostInstances = Type.Object({
   /** The same on a host that runs load balancers without a setting; see `Binding.usesDefaultHosts`. */
   defaultBalancer: Type.Optional(Text),
   balancing: Type.Optional(BalancerReport),
+  /** The images of instances that a rollout is about to bring here; see `GroupNode.preparesOn`. */
+  incomingImages: Type.Optional(Type.Array(PreparedImage, { maxItems: INCOMING_IMAGES_MAX })),
   exports: Type.Optional(Type.Array(InstanceExport, { maxItems: EXPORTS_PER_HOST_MAX })),
   instances: Type.Array(InstanceReport, { maxItems: INSTANCES_PER_HOST_MAX }),
 });

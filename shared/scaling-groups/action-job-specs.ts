@@ -1,6 +1,8 @@
 import { Type, type Static, type TObject } from "typebox";
 
 import type { JobSpec, StepSpec } from "#shared/jobs/job-spec.ts";
+import { JOB_STEP_MS_MAX } from "#shared/registry/limits.ts";
+import { groupStopTimeoutOf } from "#shared/registry/queries/stop-timeouts.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import { scalingGroupActionRules } from "#shared/registry/reducers/scaling-group-actions.ts";
 import { groupNodeRules } from "#shared/registry/reducers/group-node.ts";
@@ -354,11 +356,23 @@ export function isActionDue(
 }
 
 /** Expands an order for a scaling group or node into job steps, based on the current state. */
-export function actionSteps(
-  context: PlanContext,
-  order: ActionOrder,
-  { cluster: id, at }: { readonly cluster: string | null; readonly at: EpochMs },
-): Steps {
+export function actionSteps(context: PlanContext, order: ActionOrder, occasion: Occasion): Steps {
+  const { registry } = context.clusterView;
+  const stopS = groupStopTimeoutOf(registry, registry.scalingGroups.get(occasion.cluster ?? "")) ?? 0;
+  // The time that instances may take to stop does not count against the action's timeout.
+  return plannedSteps(context, order, occasion).map((step) =>
+    step.do === "until" && step.lenient !== true
+      ? { ...step, timeout_ms: Math.min(step.timeout_ms + stopS * 1000, JOB_STEP_MS_MAX) }
+      : step,
+  );
+}
+
+interface Occasion {
+  readonly cluster: string | null;
+  readonly at: EpochMs;
+}
+
+function plannedSteps(context: PlanContext, order: ActionOrder, { cluster: id, at }: Occasion): Steps {
   const { registry } = context.clusterView;
   const { planStandalone, planForNode, planForCluster } = kindOf(order);
   if (planStandalone !== undefined) return planStandalone(context, order);

@@ -38,7 +38,7 @@ export type ProfileOptions = Readonly<Static<typeof ProfileOptions>>;
 
 const SCHEMAS = Object.entries(ProfileOptions.properties) as [
   string,
-  { type?: string; description?: string },
+  { type?: string; description?: string; anyOf?: { type: string }[] },
 ][];
 const SENLIN_TYPES: Readonly<Record<string, Fields[string]["type"]>> = {
   integer: "Integer",
@@ -49,7 +49,7 @@ const SENLIN_TYPES: Readonly<Record<string, Fields[string]["type"]>> = {
 
 export const PROFILE_OPTION_FIELDS: Fields = {
   ...Object.fromEntries(
-    SCHEMAS.map(([name, { type = "", description = "" }]) => [
+    SCHEMAS.map(([name, { anyOf, type = anyOf?.at(-1)?.type ?? "", description = "" }]) => [
       name,
       { type: SENLIN_TYPES[type] ?? "String", description, updatable: true },
     ]),

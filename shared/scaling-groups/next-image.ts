@@ -1,13 +1,28 @@
+import { isPreparable } from "#shared/instances/image-preparation.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { groupNodeOf } from "#shared/registry/queries/scaling-groups.ts";
+import type { GroupNode } from "#shared/registry/records/group-node.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { imageOfProfile } from "./profile-instance-template.ts";
 
-/** Returns the image that a rollout is about to give a container. Its host unpacks that while the container still runs. */
-export function nextImageOf(state: Readonly<RegistryState>, instance: Instance): string | null {
-  if (instance.kind !== "container") return null;
-  const group = state.scalingGroups.get(groupNodeOf(state, instance.uuid)?.cluster ?? "");
+type State = Readonly<RegistryState>;
+
+/** Returns the image that a rollout is about to give an instance. Its host unpacks that while the instance still runs. */
+export function nextImageOf(state: State, instance: Instance): string | null {
+  const image = rolledOutImageOf(state, groupNodeOf(state, instance.uuid));
+  return image === instance.system ? null : image;
+}
+
+/** Returns the image that another host must unpack before a rollout replaces a node's instance there. */
+export function incomingImageOf(state: State, node: GroupNode): string | null {
+  return state.level < SINCE.preparedMoves ? null : rolledOutImageOf(state, node);
+}
+
+function rolledOutImageOf(state: State, node: GroupNode | undefined): string | null {
+  const group = state.scalingGroups.get(node?.cluster ?? "");
   const profile = group?.desiredState?.rollout ? state.profiles.get(group.profile) : undefined;
   const image = profile && imageOfProfile(profile);
-  return image && image !== instance.system ? image : null;
+  const instance = state.instances.get(node?.instance ?? "");
+  return image && instance && isPreparable(state, { kind: instance.kind, system: image }) ? image : null;
 }

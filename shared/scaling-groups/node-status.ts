@@ -21,6 +21,7 @@ import { probationMsOf } from "#shared/scaling-groups/reconciler/probation.ts";
 import { updateTimingOf } from "./update-timing.ts";
 import { needsFence } from "#shared/registry/queries/fencing.ts";
 import { describeHold, holdOf } from "#shared/registry/queries/held-workloads.ts";
+import { groupStopTimeoutOf } from "#shared/registry/queries/stop-timeouts.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 
 // The readiness rule of all scaling groups: a node is active while its instance runs and passes its health check.
@@ -226,7 +227,9 @@ function overdueReason(
   if (isOverdue)
     return `The health check did not pass within ${startS} s: ${healthOf(view, check)?.why ?? "no response yet"}`;
   if (!isReconciled(cluster)) return undefined;
-  const timeoutS = Math.max(cluster.timeoutS, startS + probationMs / 1000);
+  // A restart stops the instance first.
+  const stopS = groupStopTimeoutOf(registry, cluster) ?? 0;
+  const timeoutS = Math.max(cluster.timeoutS, stopS + startS + probationMs / 1000);
   return nowMs - seen.subjectSinceMs >= timeoutS * 1000
     ? `The instance did not start within ${timeoutS} s.`
     : undefined;

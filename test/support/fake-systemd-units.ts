@@ -1,5 +1,5 @@
 import { spawn } from "node:child_process";
-import { mkdtempSync, openSync, readFileSync, rmSync } from "node:fs";
+import { appendFileSync, mkdtempSync, openSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
@@ -33,6 +33,9 @@ export class FakeSystemdUnits implements Disposable {
         return pid === undefined ? {} : { pid };
       case "tell":
         return { ended: "exit code 0", ...unit?.ended, output: unit ? readFileSync(unit.log, "utf8") : "" };
+      case "note":
+        if (unit !== undefined) appendFileSync(unit.log, `${order.line}\n`);
+        return {};
       case "weigh":
         return { bytes: 0 };
       case "limit":

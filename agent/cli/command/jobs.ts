@@ -8,6 +8,7 @@ import type { Job, JobHead } from "#shared/contract/jobs.ts";
 import type { EndpointReturning, NativeRequest } from "#shared/contract/native-request.ts";
 import { formatSeconds } from "#shared/lib/duration.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
+import { isKillWarning } from "#shared/lib/log-warnings.ts";
 
 import {
   print,
@@ -106,18 +107,24 @@ export async function runJob(target: Target, request: JobRequest): Promise<Job> 
   return waitForJobSuccess(target, id);
 }
 
-export function waitForJobEnd(target: Target, id: number): Promise<Job> {
-  return withProgress(async (report) => {
+/** Waits for a job, and then warns of the instances that were killed meanwhile. */
+export async function waitForJobEnd(target: Target, id: number): Promise<Job> {
+  // A job keeps only its latest lines, so each version of its log is read.
+  const kills = new Set<string>();
+  const ended = await withProgress(async (report) => {
     let job = await callApi(target, "GET /jobs/:id", { id });
-    while (job.ended_at_ms === null) {
+    for (;;) {
+      for (const { text } of job.log) if (isKillWarning(text)) kills.add(text);
+      if (job.ended_at_ms !== null) return job;
       report(progressOf(job));
       job = await callApi(target, "GET /jobs/:id", {
         id,
         query: { index: job.index ?? 0, wait: LONG_POLL_WAIT },
       });
     }
-    return job;
   });
+  for (const line of kills) printError(escapeControls(line));
+  return ended;
 }
 
 /** Describes a job's current step. A line that the step has logged, such as a percentage, is more specific. */

@@ -7,7 +7,14 @@ import { hasActiveSiblingElsewhere } from "#shared/scaling-groups/active-sibling
 import { updateTimingOf } from "#shared/scaling-groups/update-timing.ts";
 import { liveReportOf } from "#shared/instances/cluster-view.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { SHUTDOWN_HANDOVER_MS_MAX, SHUTDOWN_MS_MAX, SHUTDOWN_SILENCE_MS_MAX } from "#shared/lib/limits.ts";
+import {
+  SHUTDOWN_HANDOVER_MS_MAX,
+  SHUTDOWN_MS_MAX,
+  SHUTDOWN_SILENCE_MS_MAX,
+  SHUTDOWN_STOP_MS_MAX,
+} from "#shared/lib/limits.ts";
+import { instancesOn } from "#shared/registry/queries/host-load.ts";
+import { stopTimeoutOf } from "#shared/registry/queries/stop-timeouts.ts";
 import type { ShutdownNotice } from "#shared/model/shutdown-notice.ts";
 import type { HostInstances } from "#shared/model/instance-reports.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
@@ -24,6 +31,8 @@ interface Deps {
   readonly self: MemberId;
   /** Resolves once this host's primaries have successors on hosts that stay, or cannot get any. */
   readonly handOverPrimaries: (isStaying: (peer: MemberId) => boolean, signal: AbortSignal) => Promise<void>;
+  /** Stops an instance until this agent exits. */
+  readonly stopInstance: (uuid: string, signal: AbortSignal) => Promise<unknown>;
   /** Whether the load balancer of a host that `isAsked` may still have requests for a node. Never waits. */
   readonly hasRequests: (
     cluster: ScalingGroup,
@@ -47,7 +56,7 @@ export class HostShutdown {
     this.#deps = deps;
   }
 
-  /** Resolves when the host may go down, after `SHUTDOWN_MS_MAX` at the latest. Never rejects. */
+  /** Resolves when the host may go down, or its time limits have passed. Never rejects. */
   async prepare(notice: ShutdownNotice): Promise<void> {
     const { clock, log, registry } = this.#deps;
     log.info({ ...notice }, "the host is shutting down; moving its roles and requests away");
@@ -65,6 +74,7 @@ export class HostShutdown {
       const last = this.#ownNodes().filter(({ instance }) => !this.#withdrawn.has(instance));
       await this.#drain(last, signal);
     });
+    await this.#attempt("stop the instances", SHUTDOWN_STOP_MS_MAX, (signal) => this.#stopInstances(signal));
     log.info({ ms: Math.round(clock.monotonicMs() - startedMs) }, "the host is ready to shut down");
   }
 
@@ -72,7 +82,9 @@ export class HostShutdown {
   withdrawFrom(reports: HostInstances): HostInstances {
     if (this.#withdrawn.size === 0) return reports;
     const instances = reports.instances.map((one) =>
-      one.state === "up" && this.#withdrawn.has(one.uuid) ? { ...one, state: "stopping" as const } : one,
+      (one.state === "up" || one.isHeld) && this.#withdrawn.has(one.uuid)
+        ? { ...one, state: "stopping" as const }
+        : one,
     );
     return { ...reports, instances };
   }
@@ -129,6 +141,19 @@ export class HostShutdown {
     };
     for (let left = nodes.filter(isAwaited); left.length > 0; left = left.filter(isAwaited))
       await clock.sleep(POLL_MS, signal);
+  }
+
+  /**
+   * Stops the instances that have a stop timeout. systemd, which stops the others, does not know that time, and their
+   * leases would end soon after the agent.
+   */
+  async #stopInstances(signal: AbortSignal): Promise<void> {
+    const { registry, self, stopInstance } = this.#deps;
+    const own = instancesOn(registry.state, self).instances.filter(
+      (one) => one.host === self && stopTimeoutOf(registry.state, one) !== undefined,
+    );
+    for (const { uuid } of own) this.#withdrawn.add(uuid);
+    await Promise.allSettled(own.map(({ uuid }) => stopInstance(uuid, signal)));
   }
 
   #ownNodes(): readonly GroupNode[] {

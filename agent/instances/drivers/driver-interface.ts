@@ -169,6 +169,8 @@ export interface Driver extends AsyncDisposable {
     paths: InstancePaths,
     signal: AbortSignal,
   ): Promise<void>;
+  /** Adds a line to a stopped instance's output. The driver of programs also keeps that of VMs and containers. */
+  appendOutput?(uuid: string, line: string): Promise<void>;
   /** Makes an image ready on this host, so that a later `install` is quick. */
   prepareImage?(image: string, signal: AbortSignal): Promise<void>;
   /**

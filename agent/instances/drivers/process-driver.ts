@@ -257,6 +257,11 @@ export class ProcessDriver implements Runner {
     return readOutputLog(join(this.#options.directory, uuid), after);
   }
 
+  async appendOutput(uuid: string, line: string): Promise<void> {
+    await using output = await openOutput(join(this.#options.directory, uuid));
+    await output.writeFile(`${line}\n`);
+  }
+
   connectForCheck(uuid: string, command: readonly string[]): Promise<CheckConnection> {
     return this.#checks.connect(uuid, command);
   }

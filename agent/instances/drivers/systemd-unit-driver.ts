@@ -212,6 +212,11 @@ export class IsolatedDriver implements Runner {
     return { data: Buffer.from(output), next: cursor };
   }
 
+  async appendOutput(uuid: string, line: string): Promise<void> {
+    if ((await this.#loadRecord(uuid)) === null) return this.#deps.unisolated.appendOutput?.(uuid, line);
+    await this.#deps.privileged({ do: "note", unit: unitOf(uuid), line });
+  }
+
   connectForCheck(uuid: string, command: readonly string[]): Promise<CheckConnection> {
     return this.#checks.connect(uuid, command);
   }

@@ -22,6 +22,8 @@ export class ImageDirectories implements Disposable {
   readonly #fetch: Fetch;
   readonly #directory: string;
   readonly #builds = new Map<string, Promise<void>>();
+  /** When each directory was last prepared for an instance that is still to come, in Unix milliseconds. */
+  readonly #preparedAt = new Map<string, number>();
   readonly #shutdown = new AbortController();
 
   constructor(fetch: Fetch, directory: string) {
@@ -31,24 +33,40 @@ export class ImageDirectories implements Disposable {
 
   /** Returns the directory with these files, in which archives are unpacked, and keeps it for an instance. */
   async provide(uuid: string, files: readonly ImageFile[], signal: AbortSignal): Promise<string> {
+    await makeDirectory(this.#directory, 0o700);
+    await writeFile(join(this.#directory, `${uuid}${MARKER}`), keyOf(files), { mode: 0o600 });
+    return this.#ensure(files, signal);
+  }
+
+  /** Builds the directory with these files ahead of its first instance. */
+  async prepare(files: readonly ImageFile[], nowMs: number, signal: AbortSignal): Promise<void> {
+    this.#preparedAt.set(keyOf(files), nowMs);
+    await makeDirectory(this.#directory, 0o700);
+    await this.#ensure(files, signal);
+  }
+
+  async #ensure(files: readonly ImageFile[], signal: AbortSignal): Promise<string> {
     const key = keyOf(files);
     const path = join(this.#directory, key);
-    await makeDirectory(this.#directory, 0o700);
-    await writeFile(join(this.#directory, `${uuid}${MARKER}`), key, { mode: 0o600 });
     const pending = this.#builds.get(key) ?? this.#build(path, files).finally(() => this.#builds.delete(key));
     this.#builds.set(key, pending);
     await raceAbort(pending, signal);
     return path;
   }
 
-  /** Lists what none of the given instances was started with. An instance may outlive its image until it restarts. */
-  async unused(isLocal: (uuid: string) => boolean): Promise<readonly string[]> {
+  /**
+   * Lists what none of the given instances was started with, and what was not prepared since `preparedSinceMs`. An
+   * instance may outlive its image until it restarts.
+   */
+  async unused(isLocal: (uuid: string) => boolean, preparedSinceMs = Infinity): Promise<readonly string[]> {
+    for (const [key, atMs] of this.#preparedAt) if (atMs < preparedSinceMs) this.#preparedAt.delete(key);
     const names = await readdir(this.#directory).catch(() => []);
     const markers = names.filter((name) => name.endsWith(MARKER) && isLocal(name.slice(0, -MARKER.length)));
     const used = await Promise.all(markers.map((name) => readFile(join(this.#directory, name), "utf8")));
     const kept = new Set([
       ...markers,
       ...used,
+      ...this.#preparedAt.keys(),
       ...[...this.#builds.keys()].flatMap((key) => [key, `${key}.partial`]),
     ]);
     return names.filter((name) => !kept.has(name));

@@ -1,26 +1,40 @@
 import type { Registry } from "#agent/ports/registry.ts";
-import { nextImageOf } from "#shared/scaling-groups/next-image.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { incomingImageOf, nextImageOf } from "#shared/scaling-groups/next-image.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
-import { INSTANCE_WHY_CHARS_MAX, type InstanceReport } from "#shared/model/instance-reports.ts";
+import {
+  INCOMING_IMAGES_MAX,
+  INSTANCE_WHY_CHARS_MAX,
+  type HostInstances,
+  type InstanceReport,
+} from "#shared/model/instance-reports.ts";
 
 interface Deps {
   readonly registry: Pick<Registry, "state">;
+  readonly self: MemberId;
   readonly prepare: (image: string) => Promise<void>;
   readonly onChange: () => void;
 }
 
-/** Unpacks the images that rollouts are about to give this host's containers, and reports the results to the leader. */
+/** Unpacks the images that rollouts are about to start on this host, and reports the results to the leader. */
 export class NextImages {
   readonly #deps: Deps;
   /** `why` is absent until the attempt has ended, and empty if it has succeeded. */
   readonly #attempts = new Map<string, { why?: string }>();
+  #incoming: readonly string[] = [];
 
   constructor(deps: Deps) {
     this.#deps = deps;
   }
 
   update(local: Iterable<string>): void {
-    const needed = new Set([...local].flatMap((uuid) => this.#imageOf(uuid) ?? []));
+    const { registry, self, onChange } = this.#deps;
+    const before = this.#incoming.join();
+    const nodes = registry.state.groupNodes.values().filter(({ preparesOn }) => preparesOn === self);
+    const incoming = new Set(nodes.flatMap((node) => [incomingImageOf(registry.state, node) ?? []].flat()));
+    this.#incoming = [...incoming].slice(0, INCOMING_IMAGES_MAX);
+    if (this.#incoming.join() !== before) onChange();
+    const needed = new Set([...this.#incoming, ...[...local].flatMap((uuid) => this.#imageOf(uuid) ?? [])]);
     for (const image of this.#attempts.keys()) if (!needed.has(image)) this.#attempts.delete(image);
     for (const image of needed) if (!this.#attempts.has(image)) void this.#attempt(image);
   }
@@ -29,6 +43,14 @@ export class NextImages {
     const image = this.#attempts.size === 0 ? null : this.#imageOf(uuid);
     const { why } = this.#attempts.get(image ?? "") ?? {};
     return image === null || why === undefined ? {} : { nextImage: { image, why } };
+  }
+
+  hostReport(): Pick<HostInstances, "incomingImages"> {
+    const incomingImages = this.#incoming.flatMap((image) => {
+      const { why } = this.#attempts.get(image) ?? {};
+      return why === undefined ? [] : { image, why };
+    });
+    return incomingImages.length === 0 ? {} : { incomingImages };
   }
 
   async #attempt(image: string): Promise<void> {

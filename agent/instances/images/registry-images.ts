@@ -20,7 +20,7 @@ import { ImageStore } from "./image-store.ts";
 
 const RECONCILE_EVERY_MS = 600_000;
 const RETRY_MS = { first: 2000, max: 30_000 };
-/** An uploaded file is kept this long for the image that is about to name it. */
+/** An uploaded file is kept this long for the image that is about to name it, and a prepared image for its instance. */
 const UNUSED_FILE_MS = 3_600_000;
 const QUORUM_TIMEOUT_MS = 2500;
 
@@ -93,6 +93,15 @@ export class RegistryImages implements AsyncDisposable {
     return files.length === 0 ? undefined : this.#directories.provide(uuid, files, signal);
   }
 
+  /** Fetches and unpacks the image of a program or a VM. `isInstalled` leaves out what is copied to a first disk. */
+  async prepare(image: string, { isInstalled = false }, signal: AbortSignal): Promise<void> {
+    const { definition } = this.#deps.registry.state.images.get(image) ?? {};
+    if (definition === undefined) return;
+    const mounted = mountedFilesOf(definition);
+    if (mounted.length > 0) await this.#directories.prepare(mounted, this.#deps.clock.now(), signal);
+    if (!isInstalled) for (const file of filesOf(definition)) await this.fetch(file, signal);
+  }
+
   [Symbol.asyncDispose](): Promise<void> {
     return this.#stack.disposeAsync();
   }
@@ -129,7 +138,7 @@ export class RegistryImages implements AsyncDisposable {
         return [host, former, migration?.to].includes(transport.self);
       };
       const files = old.filter(({ checksum }) => !used.has(checksum));
-      return { files, directories: await this.#directories.unused(isLocal) };
+      return { files, directories: await this.#directories.unused(isLocal, clock.now() - UNUSED_FILE_MS) };
     };
     if (Object.values(await findUnused()).every(({ length }) => length === 0)) return;
     // A stale registry may lack the image or the instance that needs a file.

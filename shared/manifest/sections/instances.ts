@@ -1,12 +1,12 @@
 import type { InstanceSpec } from "#shared/contract/manifest-fields.ts";
 import { resolveImage } from "#shared/instances/image-offers.ts";
+import { prepareImageSteps } from "#shared/instances/image-preparation.ts";
 import { planOnLeader } from "#shared/instances/leader-placement-steps.ts";
 import { withAddresses } from "#shared/instances/nics.ts";
 import {
   beforeReinstall,
   changeInstance,
   deleteInstance,
-  prepareImageSteps,
   reinstallInstance,
   restartInstance,
   startInstance,
@@ -143,18 +143,20 @@ function changeSteps({ view }: Draft, before: Instance, desired: DefinedInstance
   const needsRestart = fieldsWith("change", "restarts", isVm ? "restarts-vm" : "restarts-unless-vm").some(
     differs,
   );
+  // The change that raises the stop timeout must not itself kill the instance early.
+  const stopped = { ...before, stop_timeout_s: desired.stop_timeout_s ?? before.stop_timeout_s ?? null };
   const preparation = [
-    (stops || (before.wanted === "offline" && state !== "offline")) && stopInstance(view, before),
+    (stops || (before.wanted === "offline" && state !== "offline")) && stopInstance(view, stopped),
     changeInstance(view, before, changes),
   ];
   const plans = [
-    reinstalls && { steps: prepareImageSteps(view, before, image) },
+    (reinstalls || (isUp && differs("image"))) && { steps: prepareImageSteps(view, before, image) },
     ...preparation.map((plan) => (plan && reinstalls ? beforeReinstall(plan) : plan)),
     reinstalls && reinstallInstance(view, { ...before, ...options }, { system: image, params }),
     stops && state === "up" && { steps: [startAfterFailure(before)] },
-    isUp && needsRestart && restartInstance(view, before),
+    isUp && needsRestart && restartInstance(view, stopped),
     !isUp && state === "up" && startInstance(view, before),
-    before.wanted !== "offline" && state === "offline" && stopInstance(view, before, { offline: true }),
+    before.wanted !== "offline" && state === "offline" && stopInstance(view, stopped, { offline: true }),
   ];
   const tags = tagCommands({ of: "instance", id: before.uuid }, before.tags, desired.tags);
   return [...stepsOf(tags), ...plans.flatMap((plan) => (plan === false ? [] : plan.steps))];

@@ -29,11 +29,16 @@ interface Share {
 
 const UNUSED: HostUsage = { count: 0, memory: 0, disk: 0, volumes: 0, vcpus: 0, spindles: 0 };
 
-const byHost = defineIndex((one: Instance) => [assignedHostOf(one), one.migration?.to, one.replica?.host]);
+const byHost = defineIndex((one: Instance) => [
+  assignedHostOf(one),
+  one.migration?.to,
+  one.reservedOn,
+  one.replica?.host,
+]);
 const runsOn = (one: Instance, peer: MemberId): boolean =>
-  assignedHostOf(one) === peer || one.migration?.to === peer;
+  assignedHostOf(one) === peer || one.migration?.to === peer || one.reservedOn === peer;
 
-/** Returns a host's load, including incoming migrations and disk replicas. */
+/** Returns a host's load, including incoming moves and disk replicas. */
 export function hostLoad({ instances }: State, peer: MemberId): HostUsage {
   return byHost(instances).summary(peer, totalUsage);
 }
@@ -46,7 +51,7 @@ export function memoryOn({ instances }: State, peer: MemberId): number {
   return sum;
 }
 
-/** Returns, by name, a host's instances including incoming migrations, and those whose disk replica it holds. */
+/** Returns, by name, a host's instances including incoming moves, and those whose disk replica it holds. */
 export function instancesOn({ instances }: State, peer: MemberId) {
   const all = [...byHost(instances).get(peer)].sort((a, b) => byText(a.name, b.name));
   return {

@@ -155,6 +155,6 @@ export function siblingHostsOf(state: Readonly<RegistryState>, uuid: string): re
   if (cluster === undefined || cluster.policies.some(keepsTogether)) return [];
   return nodesOfCluster(state, cluster.id).flatMap(({ instance }) => {
     const sibling = instance === uuid ? undefined : state.instances.get(instance);
-    return (sibling && assignedHostOf(sibling)) ?? [];
+    return (sibling && (sibling.reservedOn ?? assignedHostOf(sibling))) ?? [];
   });
 }

@@ -44,7 +44,10 @@ export const UpdateSettings = Type.Object(
     ),
     min_healthy_s: seconds(0, "How long the first instances of a release must stay healthy. Default: 10."),
     start_timeout_s: seconds(1, "How long a started instance may take to become healthy. Default: 60."),
-    drain_timeout_s: seconds(0, "How long an instance's requests may take before it stops. Default: 60."),
+    drain_timeout_s: seconds(
+      0,
+      "How long an instance's requests may take before it stops. Default: 60. If set, also the default of stop_timeout_s.",
+    ),
   },
   { additionalProperties: false },
 );
@@ -88,6 +91,11 @@ export const DesiredState = Type.Object({
   update: UpdateSettings,
   /** Set if the group got its first disks at level 6 or later, having been created without. */
   hasNewDisks: Type.Optional(Type.Literal(true)),
+  /**
+   * Set once the group was given a `drain_timeout_s` at level 6 or later, which then is the default of its
+   * `stop_timeout_s`. An older group keeps its former default until that value changes.
+   */
+  stopsWithinDrain: Type.Optional(Type.Literal(true)),
   /** These three are set if the group asks for other behavior than the default. Read them with `behaviorOf`. */
   isExclusive: Type.Optional(Type.Literal(true)),
   restart: Type.Optional(Type.Literal("on-failure")),

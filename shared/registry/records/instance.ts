@@ -4,6 +4,7 @@ import { Value } from "typebox/value";
 import { DiskFormat, DiskTemplate, InstanceKind } from "#shared/model/instance-reports.ts";
 import {
   INSTANCE_DISKS_MAX,
+  INSTANCE_GRACE_S_MAX,
   INSTANCE_LONG_PARAM_CHARS_MAX,
   INSTANCE_MIB_MAX,
   INSTANCE_NICS_MAX,
@@ -112,8 +113,17 @@ const GatedEnvironment = relaxedSince(
   ),
 );
 
+export const COMMAND_WORDS_MAX = 64;
+export const CommandWord = Type.String({ maxLength: 4096, pattern: "^[^\\u0000]*$" });
 const commandLine = (description: string) =>
-  Type.Array(Type.String({ maxLength: 4096, pattern: "^[^\\u0000]*$" }), { maxItems: 64, description });
+  Type.Array(CommandWord, { maxItems: COMMAND_WORDS_MAX, description });
+
+/** For an option whose empty value would be ambiguous. Null comes first, which makes it the value that is not set. */
+const orUnset = <T extends Type.TSchema>(schema: T, description: string) =>
+  Type.Union([Type.Null(), schema], { description });
+
+export const ContainerUser = Type.String({ pattern: String.raw`^\w[\w.$-]{0,63}(?::\w[\w.$-]{0,63})?$` });
+export const StopTimeout = Type.Integer({ minimum: 1, maximum: INSTANCE_GRACE_S_MAX });
 
 /**
  * The optional fields that have the same name and form in specs, commands, templates and records, with the rules levels
@@ -123,6 +133,18 @@ const OPTIONS = {
   command: {
     since: 5,
     schema: commandLine("Replaces the command of a program or container whose image is in the registry."),
+  },
+  entrypoint: {
+    since: SINCE.processFields,
+    schema: orUnset(commandLine("One empty word means none."), "Replaces an image's ENTRYPOINT and CMD."),
+  },
+  user: {
+    since: SINCE.processFields,
+    schema: orUnset(ContainerUser, "Replaces an image's USER."),
+  },
+  stop_timeout_s: {
+    since: SINCE.processFields,
+    schema: orUnset(StopTimeout, "How long an instance may take to stop before it is killed."),
   },
   before_release: {
     since: SINCE.beforeRelease,
@@ -229,7 +251,7 @@ export const Instance = Type.Object({
   started: Count,
   /** Log index of the instance's last restart request, or 0. A process started earlier is stopped first. */
   restarted: Count,
-  /** Grace period for a clean shutdown of the instance. */
+  /** Grace period of the last stop or restart request; see `stopTimeoutOf` for other stops. */
   graceS: Count,
   /** Log index of the last request to install the instance's image; an older first disk is replaced. */
   installed: Count,
@@ -258,6 +280,8 @@ export const Instance = Type.Object({
   source: Host,
   /** The live migration in progress: its target host and starting log index. */
   migration: Type.Optional(Type.Object({ to: Id, index: Count })),
+  /** The host that prepares the instance's image for a move, and keeps capacity for it meanwhile. Since level 6. */
+  reservedOn: Type.Optional(Id),
   /** Index of the live migration that moved the instance to `host`; the guest received by it may run. */
   cameBy: Type.Optional(Count),
   replica: Type.Optional(Replica),

@@ -21,6 +21,7 @@ import { ScalingName, checkFreeFormSize } from "./profile-and-policy.ts";
 import { ruleSince, type EntryContext } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { NodeTemplate } from "#shared/registry/records/instance-template.ts";
+import { STOP_S_DEFAULT, stopTimeoutOf } from "#shared/registry/queries/stop-timeouts.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 import { GROUP_NODES_TOPIC } from "#shared/registry/tables.ts";
 import { createNodeInstance } from "./group-node-instance.ts";
@@ -340,8 +341,15 @@ function validateNewNode(
   return checkFreeFormSize({ metadata });
 }
 
-/** Shutdown grace period before a node's instance is deleted. */
-export const STOP_GRACE_S = 20;
+export function stopNodeInstance(
+  state: RegistryState,
+  uuid: string,
+  entry: EntryContext,
+): readonly Touched[] {
+  const instance = state.instances.get(uuid);
+  const grace_s = (instance && stopTimeoutOf(state, instance)) ?? STOP_S_DEFAULT.group;
+  return runInstanceCommand(state, "instance.stop", { uuid, grace_s }, entry);
+}
 
 function deleteInstance(
   state: RegistryState,
@@ -350,7 +358,7 @@ function deleteInstance(
   options: { readonly force?: boolean; readonly retain?: boolean } = {},
 ): readonly Touched[] {
   return [
-    ...runInstanceCommand(state, "instance.stop", { uuid, grace_s: STOP_GRACE_S }, entry),
+    ...stopNodeInstance(state, uuid, entry),
     ...runInstanceCommand(state, "instance.delete", { uuid, ...options }, entry),
   ];
 }

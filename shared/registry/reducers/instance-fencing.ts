@@ -4,7 +4,7 @@ import { isPinned } from "#shared/registry/queries/instances.ts";
 import { Count, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 import { ruleSince } from "./define-command.ts";
-import { removeNode, STOP_GRACE_S } from "./group-node.ts";
+import { removeNode, stopNodeInstance } from "./group-node.ts";
 import { refreshClusterStatus, runInstanceCommand, voidPlannedSteps } from "./scaling-group-updates.ts";
 import { staleInstance, withoutExemption } from "./instance.ts";
 import { done, recordSet } from "./result-types.ts";
@@ -46,7 +46,7 @@ const abandon = ruleSince(
     if (existing?.term !== term || existing.unfencedAt === undefined) return staleInstance(uuid);
     const node = groupNodeOf(state, uuid);
     const deletion = [
-      ...runInstanceCommand(state, "instance.stop", { uuid, grace_s: STOP_GRACE_S }, entry),
+      ...stopNodeInstance(state, uuid, entry),
       ...runInstanceCommand(state, "instance.delete", { uuid }, entry),
     ];
     if (node === undefined) return done(deletion);

@@ -47,12 +47,12 @@ import { Https } from "#shared/model/https.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import { validateSite } from "./site-rules.ts";
 import { storedBackupInterval } from "#shared/registry/queries/backup-intervals.ts";
+import { STOP_S_DEFAULT, stopTimeoutOf } from "#shared/registry/queries/stop-timeouts.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 import { relaxedSince } from "./level-gated-values.ts";
 
 const Name = Type.String({ pattern: `^[\\w-][\\w.-]{0,${INSTANCE_NAME_CHARS_MAX - 1}}$` });
 const GraceS = Type.Integer({ minimum: 0, maximum: INSTANCE_GRACE_S_MAX });
-const GRACE_S_DEFAULT = 120;
 const { system: image, memory, vcpus, spindles, disks, nics, params, metadata } = INSTANCE_FIELDS;
 /** 0 turns scheduled backups off. Null returns to the default. */
 const IntervalOrDefault = relaxedSince(
@@ -141,7 +141,7 @@ const create = ruleSince(
       wanted: desired,
       started: index,
       restarted: 0,
-      graceS: GRACE_S_DEFAULT,
+      graceS: STOP_S_DEFAULT.request,
       installed: index,
       made: false,
       host,
@@ -253,7 +253,7 @@ const stop = ruleSince(
     /** Sets or clears `awaitsBackup`. A start clears it too. */
     awaits_backup: newSince(SINCE.volumeBackups, Type.Optional(Type.Boolean())),
   },
-  (state, { uuid, grace_s: graceS = GRACE_S_DEFAULT, offline = false, ...command }, entry) => {
+  (state, { uuid, offline = false, ...command }, entry) => {
     const existing = state.instances.get(uuid);
     if (existing === undefined) return instanceNotFound(uuid);
     if (offline && existing.wanted === "up") return desiredStateConflict(existing, "take offline");
@@ -262,6 +262,7 @@ const stop = ruleSince(
     const awaited = (command.awaits_backup ?? awaitsBackup) && {
       awaitsBackup: awaitsBackup ?? existing.wanted,
     };
+    const graceS = command.grace_s ?? stopTimeoutOf(state, existing) ?? STOP_S_DEFAULT.request;
     return putInstance(state, { ...others, ...awaited, wanted: desired, graceS }, entry);
   },
 );
@@ -269,10 +270,11 @@ const stop = ruleSince(
 const restart = ruleSince(
   2,
   { uuid: Uuid, grace_s: Type.Optional(GraceS) },
-  (state, { uuid, grace_s: graceS = GRACE_S_DEFAULT }, entry) => {
+  (state, { uuid, grace_s }, entry) => {
     const existing = state.instances.get(uuid);
     if (existing === undefined) return instanceNotFound(uuid);
     if (existing.wanted !== "up") return desiredStateConflict(existing, "restart");
+    const graceS = grace_s ?? stopTimeoutOf(state, existing) ?? STOP_S_DEFAULT.request;
     return putInstance(state, { ...withoutMigration(existing), restarted: entry.index, graceS }, entry);
   },
 );
@@ -332,6 +334,20 @@ const deleted = ruleSince(2, InstanceTerm, (state, { uuid, term }) => {
   return remove(state, uuid);
 });
 
+/** Keeps capacity for an instance on the host that it is about to move to. Null, or the move itself, ends that. */
+const reserve = ruleSince(
+  SINCE.preparedMoves,
+  { uuid: Uuid, host: Nullable(Peer) },
+  (state, { uuid, host }) => {
+    const existing = state.instances.get(uuid);
+    if (existing === undefined) return host === null ? done([]) : instanceNotFound(uuid);
+    const hostError = host === null ? null : checkHostInService(state, existing.name, host);
+    if (hostError !== null) return hostError;
+    const { reservedOn: _former, ...others } = existing;
+    return storeInstance(state, host === null ? others : { ...others, reservedOn: host });
+  },
+);
+
 /**
  * Revokes an instance from its host, which stops it and submits `instance.released`; `next` then takes over immediately
  * (if null, the leader picks a host). An already released instance goes straight to `next`.
@@ -347,7 +363,8 @@ const release = ruleSince(
     if (hostError !== null) return hostError;
     if (existing.host === null) {
       const now = existing.released && next !== null ? hostAssignment(existing, next, entry) : { next };
-      return putInstance(state, { ...existing, ...now }, entry);
+      const { reservedOn: _ended, ...others } = existing;
+      return putInstance(state, { ...others, ...now }, entry);
     }
     if (existing.host === next) return done([]);
     const releasing = { host: null, former: existing.host, next, released: false, term: entry.index };
@@ -407,14 +424,23 @@ export const instanceRules = {
   "instance.made": markDisksCreated,
   "instance.delete": drop,
   "instance.deleted": deleted,
+  "instance.reserve": reserve,
   "instance.release": release,
   "instance.released": released,
   "instance.place": place,
   "instance.arrived": arrived,
 };
 
-/** Cancels any live migration: the instance stops on its current host, and transferred state is discarded. */
-export function withoutMigration({ migration: _ended, cameBy: _over, ...instance }: Instance): Instance {
+/**
+ * Cancels any live migration: the instance stops on its current host, and transferred state is discarded. A reservation
+ * for a move ends too.
+ */
+export function withoutMigration({
+  migration: _ended,
+  cameBy: _over,
+  reservedOn: _used,
+  ...instance
+}: Instance): Instance {
   return instance;
 }
 

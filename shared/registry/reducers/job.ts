@@ -194,6 +194,24 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
     },
   );
 
+  /** A host's line for the logs of jobs in which it has no task. Jobs that have ended are skipped. */
+  const logLine = ruleSince(
+    SINCE.jobWarnings,
+    {
+      jobs: Type.Array(Count, { maxItems: JOBS_RUNNING_MAX }),
+      text: Type.String({ maxLength: JOB_LOG_CHARS_MAX }),
+    },
+    (state, { jobs, text }, entry) =>
+      withJobContext(state, entry, (context) => {
+        for (const id of jobs) {
+          const job = state.jobs.get(id);
+          if (job !== undefined && isJobRunning(job))
+            putJob(context, appendJobLog(job, currentOpIndex(job), [text], entry.at));
+        }
+        return NOTHING;
+      }),
+  );
+
   /** Submitted by the leader when a job's current step times out. */
   const expire = ruleSince(2, { id: Count, turn: Count }, (state, { id, turn }, entry) => {
     const job = state.jobs.get(id);
@@ -285,6 +303,7 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
     "job.submit": submit,
     "job.cancel": cancel,
     "job.report": report,
+    "job.log": logLine,
     "job.expire": expire,
     "job.move": move,
     "job.plan": plan,

@@ -26,16 +26,9 @@ import {
   withState,
 } from "./desired-state-updates.ts";
 import { scalingGroupActionRules, stalePlan } from "./scaling-group-actions.ts";
-import { groupNodeRules, removeNode, STOP_GRACE_S } from "./group-node.ts";
+import { groupNodeRules, removeNode, stopNodeInstance } from "./group-node.ts";
 import { ScalingName } from "./profile-and-policy.ts";
-import {
-  NodePlacement,
-  putCluster,
-  putFailed,
-  putNode,
-  runInstanceCommand,
-  voidPlannedSteps,
-} from "./scaling-group-updates.ts";
+import { NodePlacement, putCluster, putFailed, putNode, voidPlannedSteps } from "./scaling-group-updates.ts";
 import { done, type Outcome, type Touched } from "./result-types.ts";
 import { recordRolloutEnd, type RolloutEnd } from "./release-history.ts";
 import { changeableGroup } from "./scaling-group.ts";
@@ -59,6 +52,12 @@ const GroupCommand = Type.Union([
   Type.Object({ do: Type.Literal("recreate"), node: Uuid, spot: Spot }),
   /** `drain` takes a node out of the load balancers. `mark` leaves it in until it has a successor. */
   Type.Object({ do: Type.Enum(["drain", "mark"]), node: Uuid, due: Type.Optional(NodeDue) }),
+  /** Has another host unpack the image of the node's next instance. */
+  Type.Object({
+    do: valuesSince({ prepare: SINCE.preparedMoves }, Type.Enum(["prepare"])),
+    node: Uuid,
+    host: Peer,
+  }),
   /** `keep` undoes a mark, a drain or a move request. `forget` deletes without waiting for the instance's host. */
   Type.Object({ do: Type.Enum(["keep", "stop", "start", "rebuild", "delete", "forget"]), node: Uuid }),
 ]);
@@ -223,15 +222,12 @@ function apply({ state, id, template, entry }: StepContext, command: GroupComman
         }),
       ];
     }
+    case "prepare":
+      return [putNode(state, { ...node, preparesOn: command.host })];
     case "keep":
       return [putNode(state, inService(node))];
     case "stop":
-      return runInstanceCommand(
-        state,
-        "instance.stop",
-        { uuid: node.instance, grace_s: STOP_GRACE_S },
-        entry,
-      );
+      return stopNodeInstance(state, node.instance, entry);
     case "start":
     case "rebuild":
       putNode(state, inService(node));
@@ -267,7 +263,13 @@ function apply({ state, id, template, entry }: StepContext, command: GroupComman
   }
 }
 
-function inService({ due: _due, move: _move, isDrained: _isDrained, ...node }: GroupNode): GroupNode {
+function inService({
+  due: _due,
+  move: _move,
+  isDrained: _isDrained,
+  preparesOn: _host,
+  ...node
+}: GroupNode): GroupNode {
   return { ...node, leaving: null };
 }
 

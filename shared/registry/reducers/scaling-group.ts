@@ -133,6 +133,8 @@ const define = ruleSince(
         ...desiredState
       } = before.desiredState;
       const { stable, inherited } = desiredState;
+      const setsDrainTimeout =
+        state.level >= SINCE.processFields && update.drain_timeout_s !== desiredState.update.drain_timeout_s;
       const { former_health: formerHealth, named = [] } = command;
       const group = withState(
         {
@@ -152,6 +154,7 @@ const define = ruleSince(
         {
           update,
           ...(getsFirstDisks(state, before.profile, profile) && { hasNewDisks: true }),
+          ...(setsDrainTimeout && { stopsWithinDrain: true }),
           ...(command.exclusive && { isExclusive: true }),
           ...(command.restart && { restart: command.restart }),
           ...(command.auto_replace === false && { autoReplace: false }),

@@ -12,6 +12,8 @@ import { updateTimingOf } from "#shared/scaling-groups/update-timing.ts";
 import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import type { GroupNode } from "#shared/registry/records/group-node.ts";
 import type { Condition } from "#shared/registry/records/job.ts";
+import { splitPreparation } from "#shared/instances/image-preparation.ts";
+import { groupStopTimeoutOf } from "#shared/registry/queries/stop-timeouts.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 import { GROUP_NODES_TOPIC, SCALING_GROUPS_TOPIC } from "#shared/registry/tables.ts";
 
@@ -48,11 +50,13 @@ export function movePlan(context: PlanContext, order: MoveOrder): Plan {
   const { ids = [], creation = [] } = planSpares(context, cluster, { profile, count: 1 }, stillFits) ?? {};
   const begin = { name: "NODE_MOVE", status: "operating", reason: `Moving ${node.name}` } as const;
   const untilServing: readonly StepSpec[] = [idleStep(cluster), ...pauseSteps(JOIN_S)];
+  const { preparation, move } = splitPreparation(plain.steps);
   const steps = [
     commands({ type: "elasticcluster.begin", id, action, ...begin }, ...creation),
+    ...preparation,
     ...untilServing,
     ...drainSteps(context, cluster, [node.id]),
-    ...plain.steps,
+    ...move,
     // The instance already runs. This operation waits for its health check, and records its new port.
     commands({ type: "elasticnode.operate", nodes: [node.id], action, work: "operate", operation: "start" }),
     ...untilServing,
@@ -70,7 +74,8 @@ function reconciledMove(
 ): Plan {
   const { id } = node;
   const { startS, drainS } = updateTimingOf(registry, group);
-  const timeout_ms = (startS + drainS + SPARE_START_S) * 1000;
+  const stopS = groupStopTimeoutOf(registry, group) ?? 0;
+  const timeout_ms = (startS + drainS + stopS + SPARE_START_S) * 1000;
   const until = (is: Condition["is"]): StepSpec => ({
     do: "until",
     conditions: [{ topic: GROUP_NODES_TOPIC, id, is }],
@@ -89,10 +94,12 @@ function reconciledMove(
     id: group.id,
     is: { field: "hasSpares", in: [false], or_gone: true },
   };
+  const { preparation, move } = splitPreparation(plain.steps);
   const steps = [
+    ...preparation,
     commands({ type: "scalinggroup.request_move", node: id, action, to: target }),
     until({ field: "isDrained", in: [true], or_gone: true }),
-    ...plain.steps,
+    ...move,
     finish,
     until({ field: "work", in: [null], or_gone: true }),
     commands({ type: "elasticnode.conclude", id }),

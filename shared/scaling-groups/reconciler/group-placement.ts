@@ -84,7 +84,8 @@ export class GroupPlacement implements Placement {
         let planned = host === null ? "" : this.#plan(view, 1, { ...inPlace, host });
         const needsSearch = typeof planned === "string" && !this.#staysWithVolumes(old, healed.has(node.id));
         const isDeferred = needsSearch && budget <= 0;
-        for (const where of needsSearch && !isDeferred ? [{ spot: node }, {}] : []) {
+        const prepared = node.preparesOn === undefined ? [] : [{ spot: node, host: node.preparesOn }];
+        for (const where of needsSearch && !isDeferred ? [...prepared, { spot: node }, {}] : []) {
           if (typeof planned !== "string") break;
           planned = this.#plan(view, 1, {
             nodes: this.#nodes.filter((one) => one !== node),

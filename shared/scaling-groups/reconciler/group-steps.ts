@@ -137,7 +137,7 @@ function stepOf(
   const step = nextStep(view, group, {
     nodes: [...byNode.keys()],
     describe: (node, spec) =>
-      observedNodeState(view.registry, group, byNode.get(node) as NodeCondition, { spec, nowMs, at }),
+      observedNodeState(view, group, byNode.get(node) as NodeCondition, { spec, nowMs, at }),
     spreadsTo,
   });
   if (step.reason !== "no_capacity") {

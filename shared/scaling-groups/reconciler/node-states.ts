@@ -19,7 +19,8 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import type { GroupSpec, NodeState } from "./reconcile-group.ts";
-import { nextImageOf } from "#shared/scaling-groups/next-image.ts";
+import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.ts";
+import { incomingImageOf, nextImageOf } from "#shared/scaling-groups/next-image.ts";
 import type { CheckHistory } from "./common-failure.ts";
 
 // Describes a group's nodes as the states that the reconciler compares with its spec.
@@ -80,11 +81,12 @@ function phaseOf(
 
 /** Describes a node with what the leader has seen of its instance. */
 export function observedNodeState(
-  registry: State,
+  clusterView: ClusterView,
   group: ReconciledGroup,
   condition: NodeCondition,
   { spec, nowMs, at }: { readonly spec: GroupSpec; readonly nowMs: number; readonly at: EpochMs },
 ): NodeState {
+  const { registry } = clusterView;
   const { node, view, seen, awaitsAgent } = condition;
   const recorded = recordedNodeState(registry, group, node, spec.surges);
   const { rollout, stable } = group.desiredState;
@@ -107,8 +109,10 @@ export function observedNodeState(
     ...checkHistoryOf(condition, nowMs),
     ...(view !== undefined &&
       health === "ready" &&
-      recorded.phase === "serving" &&
-      pendingImageOf(registry, view)),
+      recorded.phase === "serving" && {
+        ...pendingImageOf(registry, view),
+        ...preparationOf(clusterView, node, view),
+      }),
     phase: recorded.phase === "stopped" && (runs || awaitsAgent) ? "stopping" : recorded.phase,
     // A new health check is tried on the instances that already run.
     isAwaited: recorded.isAwaited || (isOnTrial && rollout.hasMixedChecks),
@@ -125,6 +129,22 @@ function pendingImageOf(registry: State, { instance, report }: InstanceView): Pi
   const image = nextImageOf(registry, instance);
   const result = report?.nextImage?.image === image ? report.nextImage : undefined;
   return image === null || result?.why === "" ? {} : { nextImage: { failure: result?.why ?? "" } };
+}
+
+function preparationOf(
+  view: ClusterView,
+  node: GroupNode,
+  { instance }: InstanceView,
+): Pick<NodeState, "preparation" | "nextImage"> {
+  const image = incomingImageOf(view.registry, node);
+  if (image === null) return {};
+  const { preparesOn: asked } = node;
+  const reports = asked === undefined ? [] : liveReportOf(view, asked)?.instances?.incomingImages;
+  const { why } = reports?.find((one) => one.image === image) ?? {};
+  return {
+    preparation: { ready: [instance.host, why === "" ? (asked ?? null) : null], asked },
+    ...(why && { nextImage: { failure: why } }),
+  };
 }
 
 function healthFrom(

@@ -9,7 +9,7 @@ import { withCommonFailure, type CheckHistory } from "./common-failure.ts";
 //
 // - It stops a ready instance only if `size` others are ready. If new instances cannot start beside the old ones, one
 //   `batch` may be missing. Instances that are down for another reason are not held against that.
-// - If a container must stop before its successor starts, its host first unpacks the new image.
+// - If an instance must stop before its successor starts, the successor's host first unpacks the image.
 // - It creates instances only up to `size`, plus one `batch` if the group surges.
 // - It discards a disk only for a new release, a smaller size, `recover`, or a health policy.
 // - It heals no instance for a health check that all fail, unless the group asks for that.
@@ -59,6 +59,8 @@ export interface NodeState extends CheckHistory {
   readonly due: NodeDue | "update" | "move" | null;
   /** Set while its host is not ready to run the image of its update: `failure` is empty until unpacking has failed. */
   readonly nextImage?: { readonly failure: string };
+  /** Set if a host other than its own must unpack an image for its successor. `asked` is doing so, or is `ready`. */
+  readonly preparation?: { readonly ready: readonly (string | null)[]; readonly asked: string | undefined };
   readonly hasDisks: boolean;
   readonly isSpare: boolean;
   /** Whether a job waits for this node to become ready, and fails if it does not. */
@@ -264,10 +266,15 @@ function retire(spec: GroupSpec, { live, surplus, minReady, mustFit }: Retiremen
     .slice(0, spec.stepSize);
   const needingHost = mustFit ? chosen.filter((one) => isReplaced(one) && !isSurplus.has(one)) : [];
   const spots = needingHost.length === 0 ? [] : placement.placeInstead(needingHost);
-  const unplaced = new Set(needingHost.filter((_, i) => spots[i] === null || typeof spots[i] === "string"));
-  const commands = chosen
-    .filter((one) => !unplaced.has(one))
-    .map((one) => on("drain", one.id, isSurplus.has(one) ? undefined : recordedDue(one)));
+  const spotOf = new Map(needingHost.map((one, i) => [one, spots[i]]));
+  const commands = chosen.flatMap((one): GroupCommand[] => {
+    const spot = spotOf.get(one);
+    if (spot === null || typeof spot === "string") return [];
+    const [host, { preparation }] = [spot?.place.host, one];
+    if (host && preparation?.ready.includes(host) === false && !one.nextImage?.failure)
+      return preparation.asked === host ? [] : [{ do: "prepare", node: one.id, host }];
+    return [on("drain", one.id, isSurplus.has(one) ? undefined : recordedDue(one))];
+  });
   return { commands, obstacle: spots.find((spot) => typeof spot === "string") ?? null };
 }
 

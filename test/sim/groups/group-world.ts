@@ -9,6 +9,7 @@ import type { Registry } from "#agent/ports/registry.ts";
 import type { Manifest } from "#shared/contract/manifest.ts";
 import { healthCheckOf } from "#shared/scaling-groups/health-check.ts";
 import { jobCommand, type JobSpec } from "#shared/jobs/job-spec.ts";
+import { PREPARE_IMAGE_TASK } from "#shared/instances/image-preparation.ts";
 import { SETTLE_TASK } from "#shared/instances/job-steps.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import { epochMs } from "#shared/lib/time.ts";
@@ -75,6 +76,8 @@ export class GroupWorld {
   readonly cutOff = new Set<string>();
   /** The releases whose new processes never pass their check. */
   readonly brokenReleases = new Set<string>();
+  /** The hosts that have not finished unpacking the images that they were asked to prepare. */
+  readonly unpacking = new Set<string>();
   /** What hosts announced before they went down. */
   readonly notices = new Map<string, ShutdownNotice>();
   readonly processes = new Map<string, Process>();
@@ -318,7 +321,14 @@ export class GroupWorld {
     }
     for (const job of liveJobs(this.state)) {
       const step = awaitedStep(job);
-      if (step?.do === "hosts" && step.work === SETTLE_TASK && step.tasks[0]?.peer === peer)
+      if (step?.do !== "hosts" || step.tasks[0]?.peer !== peer) continue;
+      const uuid = String(step.tasks[0].params["uuid"]);
+      const isStopping = this.state.instances.get(uuid)?.wanted !== "up" && this.processes.has(uuid);
+      if (
+        step.work === PREPARE_IMAGE_TASK
+          ? !this.unpacking.has(peer)
+          : step.work === SETTLE_TASK && !isStopping
+      )
         this.log.apply({
           type: "job.report",
           id: job.id,

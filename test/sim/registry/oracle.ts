@@ -168,7 +168,7 @@ type ConfigSnapshot = Pick<
 
 type InstanceCommand = Exclude<
   Extract<Command, { readonly type: `instance.${string}` }>,
-  { readonly type: "instance.create" | ScalingGroupType }
+  { readonly type: "instance.create" | "instance.reserve" | ScalingGroupType }
 >;
 
 type NodeModel = RegistryOracle["nodes"][number];
@@ -1062,6 +1062,10 @@ export class RegistryOracle {
         throw new Error("it is checked in test/contract/native/manifest.test.ts");
       case "config.move_nodes":
         throw new Error("it is checked in host-addresses.test.ts");
+      case "job.log":
+        throw new Error("it is checked in stop-timeouts.test.ts");
+      case "instance.reserve":
+        throw new Error("it is checked in image-preparation.test.ts");
       case "replicaset.abandon":
         throw new Error("it is checked in create-rollback.test.ts");
       case "job.plan":

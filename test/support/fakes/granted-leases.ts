@@ -6,6 +6,7 @@ const noop = async (): Promise<void> => undefined;
 export const GRANTED_LEASES: StepDeps["leases"] = {
   acquire: async () => Infinity,
   has: () => true,
+  hasExpired: () => false,
   release: noop,
   isExempt: () => false,
   exempt: noop,

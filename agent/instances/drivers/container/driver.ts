@@ -23,7 +23,7 @@ import { fixedAddressOf, nameServersOf } from "#shared/instances/nics.ts";
 import { prepareFileSystem, waitForLoopRelease } from "./ext4-disks.ts";
 import { RootFileSystems } from "./root-file-systems.ts";
 import type { UnpackedImages } from "./unpacked-images.ts";
-import { imageCheckOf } from "#shared/instances/oci-config.ts";
+import { containerCommandOf, imageCheckOf, type ImageProcess } from "#shared/instances/oci-config.ts";
 import type { HealthMap } from "#shared/model/health.ts";
 import type { PauseOptions, WritePause } from "#agent/instances/drivers/write-pause.ts";
 
@@ -106,12 +106,13 @@ export class ContainerDriver implements Driver {
       await this.install(launch, launch, AbortSignal.timeout(UNPACK_TIMEOUT_MS));
     const root = await this.#roots.find(launch);
     if (root === null) throw new Error("the container's root file system is missing");
-    const { process, imageDirectory } = root;
-    // As with `docker run`, a command replaces the image's CMD and keeps its ENTRYPOINT.
-    const [executable, ...args] = [
-      ...(process?.entrypoint ?? []),
-      ...(launch.command ?? this.#imageOf(image).command ?? process?.command ?? []),
-    ];
+    const { imageDirectory } = root;
+    const process = launch.user ? await this.#processAs(launch.user, image) : root.process;
+    const usual = launch.command ?? this.#imageOf(image).command ?? process?.command ?? [];
+    const [executable, ...args] = containerCommandOf(
+      { entrypoint: process?.entrypoint ?? [], command: [...usual] },
+      launch,
+    );
     if (executable === undefined) throw new Error(`image ${image} needs a command`);
     const files = [root.disk, ...launch.disks.filter((disk) => disk !== root.disk)];
     const disks = files.map(({ path }) => path);
@@ -214,6 +215,11 @@ export class ContainerDriver implements Driver {
 
   async #listStates(): Promise<readonly (readonly [uuid: string, state: Static<typeof ContainerState>])[]> {
     return this.#stateFiles.getMany(await this.#deps.runner.list());
+  }
+
+  #processAs(user: string, image: string): Promise<ImageProcess> {
+    const signal = AbortSignal.timeout(UNPACK_TIMEOUT_MS);
+    return this.#deps.images.processAs(user, this.#imageOf(image).image, signal);
   }
 
   #imageOf(name: string) {

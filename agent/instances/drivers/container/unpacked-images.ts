@@ -28,7 +28,7 @@ import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { raceAbort } from "#agent/lib/timeouts.ts";
 import type { Image } from "#agent/ports/instances.ts";
 import type { Container } from "#agent/ports/privileged.ts";
-import { UNPACKED_FILE } from "#agent/privileged/container-config.ts";
+import { UNPACKED_FILE, UNPACKED_TREE } from "#agent/privileged/container-config.ts";
 import { ImageProcess, imageProcessOf } from "#shared/instances/oci-config.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { ociArchitectureOf } from "#shared/model/architectures.ts";
@@ -110,6 +110,12 @@ export class UnpackedImages implements AsyncDisposable {
     return { key, directory, bytes, process: process === null ? null : Value.Parse(ImageProcess, process) };
   }
 
+  /** Returns how an image runs as another user than its own. Rejects if it does not define that user. */
+  async processAs(user: string, image: Image, signal: AbortSignal): Promise<ImageProcess> {
+    const disk = join((await this.provide(image, signal)).directory, UNPACKED_FILE);
+    return readProcess(disk, await readFromDisk(disk, "config", signal), { user, signal });
+  }
+
   /** Returns the text of an image's configuration, which is empty for a mere root file system. */
   async configOf(image: Image, signal: AbortSignal): Promise<string> {
     const key = await this.#keyOf(image, signal);
@@ -173,7 +179,8 @@ export class UnpackedImages implements AsyncDisposable {
       const failure = await run({ disks: [disk], command: UNPACK_COMMAND, imageDirectory: input });
       const whenFull = `expands to more than ${Math.floor(bytesMax / GIB)} GiB`;
       if (failure !== null) throw new Error(`the image ${describeFailure(failure, whenFull)}`);
-      const process = await readProcess(disk, signal);
+      const config = await readFromDisk(disk, "config", signal);
+      const process = config === "" ? null : await readProcess(disk, config, { signal });
       await mkdir(output, { mode: 0o700 });
       await writeFile(join(output, PROCESS_FILE), JSON.stringify(process), { mode: 0o600 });
       await rename(disk, join(output, UNPACKED_FILE));
@@ -290,15 +297,20 @@ async function readFromDisk(disk: string, name: string, signal: AbortSignal): Pr
   return (await runTool(["/sbin/debugfs", "-c", "-R", `cat /${name}`, disk], { signal })).stdout;
 }
 
-async function readProcess(disk: string, signal: AbortSignal): Promise<ImageProcess | null> {
-  const read = (name: string): Promise<string> => readFromDisk(disk, name, signal);
+async function readProcess(
+  disk: string,
+  config: string,
+  { user, signal }: { readonly user?: string; readonly signal: AbortSignal },
+): Promise<ImageProcess> {
+  // Only an image with a configuration has copies of these files beside its tree.
+  const directory = config === "" ? `${UNPACKED_TREE}/etc/` : "";
+  const read = (name: string): Promise<string> => readFromDisk(disk, `${directory}${name}`, signal);
   try {
-    const config = await read("config");
-    if (config === "") return null;
     const files = { config, passwd: await read("passwd"), group: await read("group") };
-    return imageProcessOf(files, ociArchitectureOf(process.arch));
+    return imageProcessOf(files, ociArchitectureOf(process.arch), user);
   } catch (error) {
-    throw new Error(`the image ${errorMessage(error)}`, { cause: error });
+    const subject = user === undefined ? "the image" : "with its `user`, the image";
+    throw new Error(`${subject} ${errorMessage(error)}`, { cause: error });
   }
 }
 

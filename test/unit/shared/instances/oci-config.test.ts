@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { imageProcessOf } from "#shared/instances/oci-config.ts";
+import { containerCommandOf, imageProcessOf } from "#shared/instances/oci-config.ts";
 
 const passwd = "root:x:0:0::/root:/bin/sh\r\napp:x:1000:1001::/srv/app:/bin/sh\n";
 const group = "app:x:1001:\nstaff:x:50:other,app\n";
@@ -26,6 +26,25 @@ test.each([
   ["7:8", 7, 8, [], "/"],
 ])("USER %s", (User, uid, gid, additionalGids, HOME) => {
   expect(processOf({ User })).toMatchObject({ user: { uid, gid, additionalGids }, environment: { HOME } });
+});
+
+test("another user replaces the image's, with its groups and home", () => {
+  const config = JSON.stringify({ config: { User: "7:8" } });
+  for (const text of [config, ""])
+    expect(imageProcessOf({ config: text, passwd, group }, "amd64", "app")).toMatchObject({
+      user: { uid: 1000, gid: 1001, additionalGids: [50] },
+      environment: { HOME: "/srv/app" },
+    });
+});
+
+test.each([
+  [{}, ["/init", "serve"]],
+  [{ command: ["work"] }, ["/init", "work"]],
+  [{ entrypoint: ["sh"] }, ["sh"]],
+  [{ entrypoint: ["sh"], command: ["work"] }, ["sh", "work"]],
+  [{ entrypoint: [""], command: ["work"] }, ["work"]],
+])("a container with %j runs %j", (own, command) => {
+  expect(containerCommandOf({ entrypoint: ["/init"], command: ["serve"] }, own)).toEqual(command);
 });
 
 test("variables keep their equals signs, and may set HOME", () => {

@@ -165,6 +165,8 @@ const CONTAINER_FIELDS = {
     "/etc/app.bin": oneOf({ base64: "/wA=" }),
   }),
   container_port: oneOf<number | number[]>(0, 80, [80], [8080, 22]),
+  entrypoint: oneOf<string[]>([""], ["/init", `pg://app:${SECRET}@db`]),
+  user: oneOf("app", "1000:50"),
 };
 
 function specsOf(isVm: boolean): fc.Arbitrary<InstanceSpec> {
@@ -178,6 +180,7 @@ function specsOf(isVm: boolean): fc.Arbitrary<InstanceSpec> {
       !isVm,
       oneOf({ command: `check pg://app:${SECRET}@db` }, { command: ["check"], retries: 5 }),
     ),
+    stop_timeout_s: oneOf(1, 90),
     memory: oneOf("256M", 300, "1Gi"),
     min_memory: oneOf("64M", 128),
     vcpus: isVm ? oneOf(1, 2) : oneOf(0.25, 1, 2),
@@ -408,10 +411,27 @@ test.each([
 });
 
 describe.each(["instances", "scaling_groups"])("a container's field in %s", (section) => {
+  test.each([
+    ["sh -c 'a b'", ["sh", "-c", "a b"]],
+    ["", [""]],
+    [[], [""]],
+  ])("entrypoint: %j is stored as %j, and is no change afterwards", (entrypoint, stored) => {
+    const manifest = { [section]: { one: { image: "box", entrypoint, user: 1000 } } };
+    const view = clusterWith(manifest);
+    expect([...view.registry.instances.values()]).toMatchObject([{ entrypoint: stored, user: "1000" }]);
+    expect(plan(view, manifest).changes).toEqual([]);
+  });
+
   test.each<readonly [object, string]>([
     [{ image: "app", volumes: { "/data": "1G" } }, "only a container has volumes"],
     [{ image: "app", files: { "/a": { text: "" } } }, "only a container has files"],
     [{ image: "app", container_port: 80 }, "only a container has a port"],
+    [{ image: "app", user: "app" }, "is only for containers"],
+    [{ image: "app", entrypoint: [] }, "is only for containers"],
+    [{ entrypoint: "sh -c 'a" }, "has a quote that is not closed"],
+    [{ entrypoint: ["", "a"] }, "must begin with a program"],
+    [{ user: "a:b:c" }, "as USER or USER:GROUP"],
+    [{ stop_timeout_s: 0 }, "from 1 to 86400"],
     [{ container_port: 80, nics: [{ network: "lan" }] }, "has its own address"],
     ...["data", "/", "/data/", "/a/../b", "/a//b", "/proc/1", "/run/secrets/a", "/a\nb"].map(
       (path) => [{ volumes: { [path]: "1G" } }, "must be an absolute path"] as const,

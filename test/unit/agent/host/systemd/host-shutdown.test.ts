@@ -26,6 +26,7 @@ let membership: FakeMembership;
 let state: RegistryState;
 let status: Pick<RegistryStatus, "role" | "quorum" | "ageMs">;
 let handover: PromiseWithResolvers<void>;
+let stopped: PromiseWithResolvers<void>;
 let events: string[];
 /** The backends that have requests in progress, or null if host 1 does not respond. */
 let inProgress: readonly Backend[] | null;
@@ -46,6 +47,7 @@ async function pass(ms: number): Promise<void> {
 }
 
 beforeEach(() => {
+  stopped = Promise.withResolvers();
   [clock, log, membership] = [new FakeClock(), new RecordingLog(), new FakeMembership(SELF)];
   ({ state } = withScalingGroup("senlin.policy.loadbalance-1.0"));
   status = { role: "leader", quorum: true, ageMs: 0 };
@@ -70,6 +72,10 @@ function beginShutdown(): void {
   const transport = { self: SELF, request, onRequest: () => undefined };
   const requests = new OpenRequests({ transport, registry, membership, clock });
   const shutdown = new HostShutdown({
+    stopInstance: (uuid) => {
+      events.push(`stop ${uuid}`);
+      return stopped.promise;
+    },
     registry,
     membership,
     clock,
