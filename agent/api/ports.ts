@@ -22,11 +22,14 @@ import type { Job, JobStatus } from "#shared/registry/records/job.ts";
 import type { LoginToken } from "#shared/registry/records/login-token.ts";
 import type { Login, PasswordVerifier } from "#shared/registry/records/user.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import type { DeployScope, UserRole } from "#shared/model/user-roles.ts";
 
 /** The authenticated caller. */
 export interface Principal {
   readonly name: string;
-  readonly role: "admin" | "operator" | "viewer";
+  readonly role: UserRole;
+  /** The objects of a deployer. */
+  readonly deploys?: DeployScope;
   /** Restricts a user to basic reads, excluding routes with `auth: "ask"`. */
   readonly basicReadsOnly?: true;
   /** The user comes from a file on this host, not from the registry. */

@@ -5,6 +5,7 @@ import { USER_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
 
 import { HostRow, IssueList } from "./issues-and-diagnostics.ts";
 import { Nullable } from "#shared/model/nullable.ts";
+import { UserRole } from "#shared/model/user-roles.ts";
 
 // Native API schemas specific to the dashboard: sessions, the live stream and the last day's history.
 
@@ -15,7 +16,7 @@ export const SessionRequest = Type.Object({
   password: Type.String({ maxLength: PASSWORD_CHARS_MAX }),
 });
 
-const SessionUser = Type.Object({ name: Type.String(), role: Type.Enum(["admin", "operator", "viewer"]) });
+const SessionUser = Type.Object({ name: Type.String(), role: UserRole });
 
 export const NewSession = Type.Object({
   user: SessionUser,

@@ -44,10 +44,15 @@ export const Image = Type.Object({
   version: Type.Integer(),
   ...ImageDefinition.properties,
   by: Type.String(),
+  /** Set if a deployer other than the caller added the version. A digest in its file's name is then only a claim. */
+  is_from_deployer: Type.Optional(Type.Literal(true)),
   created_at_ms: Type.Integer(),
   ...Usage.properties,
 });
 export type Image = Static<typeof Image>;
+
+/** An offset beyond the end of any file. A download from there only shows whether a host has the file. */
+export const PROBE_OFFSET = Number.MAX_SAFE_INTEGER;
 
 export const ImageList = Type.Object({
   images: Type.Array(Image),

@@ -8,7 +8,7 @@ import { AllocPolicy } from "#shared/registry/records/host-group.ts";
 import { HostParameters, InstancePolicy } from "#shared/registry/records/instance-policy.ts";
 import { LinkMode } from "#shared/registry/records/network.ts";
 import { Address, Tags } from "#shared/registry/records/shared-field-schemas.ts";
-import { UserRole } from "#shared/registry/records/user.ts";
+import { DeployScope, UserRole } from "#shared/model/user-roles.ts";
 import { allowingExtensions } from "./check-document.ts";
 import { Losses } from "./dry-run.ts";
 import {
@@ -165,6 +165,7 @@ const ShardingSpec = fields({
 
 const UserSpec = fields({
   role: about(UserRole, "Default: viewer. A new user has no password until one is set."),
+  deploys: DeployScope,
 });
 
 export const Manifest = fields({

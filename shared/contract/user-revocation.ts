@@ -2,13 +2,14 @@ import { Type, type Static } from "typebox";
 
 import { PASSWORD_CHARS_MAX } from "#shared/lib/limits.ts";
 import { Nullable } from "#shared/model/nullable.ts";
+import { UserRole } from "#shared/model/user-roles.ts";
 
 // Schemas for listing and revoking what a user created, under /muster/v1/users/{name}.
 
 const Since = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 
 const UserArtifact = Type.Object({
-  /** `password`: an existing account that this user gave a password or admin role. `token`: unused join token. */
+  /** `password`: an existing account that this user gave a password, a higher role or objects to deploy. `token`: unused join token. */
   kind: Type.Enum(["user", "password", "receiver", "token", "job", "member"]),
   /** The ID that other API endpoints use for this user-created object. */
   id: Type.String(),
@@ -22,7 +23,7 @@ export type UserArtifact = Static<typeof UserArtifact>;
 /** GET made?since_ms=…: what a user created, chronologically. `role` is null if the user was deleted. */
 export const Deeds = Type.Object({
   user: Type.String(),
-  role: Nullable(Type.Enum(["admin", "operator", "viewer"])),
+  role: Nullable(UserRole),
   made: Type.Array(UserArtifact),
 });
 export type Deeds = Static<typeof Deeds>;

@@ -159,6 +159,8 @@ export const SINCE = {
   databaseChanges: 6,
   /** PostgreSQL is an engine, and the registry numbers its timelines. */
   postgres: 6,
+  /** Users can have the `deployer` role. */
+  deployers: 6,
   /** Scaling groups have a release history, and can return to any release in it. */
   releaseHistory: 6,
   /** The registry has tasks, and a scaling group can run a single command. */

@@ -22,10 +22,15 @@ import { busyNodesOf } from "#shared/registry/queries/scaling-groups.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { reserveDisk } from "#shared/databases/plans/disk-reservations.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
+import { reduceAsDeployer } from "#shared/registry/deployers/command-limits.ts";
+import type { Deployer } from "#shared/registry/deployers/own-objects.ts";
+import { isOwnPath, requireOwnChange } from "./deployer-manifest.ts";
 
 export interface ApplyOptions {
   /** The user who applies the manifest. */
   readonly by: string;
+  /** Set if that user is a deployer. */
+  readonly deployer?: Deployer | null;
   readonly prunes: boolean;
   /** The images that the CLI has pulled, by their source. */
   readonly pulled?: Readonly<Record<string, ImageSpec>>;
@@ -103,6 +108,8 @@ export class Draft {
     needsForce = false,
     ...change
   }: PlannedChange): Steps<void> {
+    const { deployer } = this.options;
+    if (deployer) requireOwnChange(this.state, deployer, { ...change, path });
     yield* this.#try(path, steps, needsForce);
     this.changes.push(change);
     this.stages.push({
@@ -114,6 +121,9 @@ export class Draft {
 
   /** Adds the stage that precedes a workload's change, if it has steps. Throws while an earlier one is running. */
   addBeforeRelease(path: DocumentPath, name: string, steps: readonly StepSpec[]): void {
+    const { deployer } = this.options;
+    // The change itself follows, and is refused with the fields that differ.
+    if (deployer && !isOwnPath(this.state, deployer, path)) return;
     const busy = whyReleaseIsBusy(this.view, name);
     if (busy !== null) throw invalid(path, busy);
     if (steps.length === 0) return;
@@ -130,6 +140,7 @@ export class Draft {
       for (const loss of losses)
         this.losses.set(loss.text, needsForce && loss.of === "data" ? { ...loss, needs_force: true } : loss);
       const refusal = yield* this.#run(planned);
+      if (refusal?.kind === "forbidden") throw AppError.of(refusal);
       if (refusal !== null) throw invalid(path, this.#explain(refusal));
     }
   }
@@ -156,10 +167,14 @@ export class Draft {
       reserveDisk(state, step, this.#plannedDisk);
       if (step.do === "until") this.#finishWork();
       if (step.do !== "commands") continue;
+      let { deployer } = this.options;
       for (const command of step.commands) {
         state.index += 1;
         const entry = { index: state.index, at: this.#planning.at, by: this.options.by };
-        const outcome = ruleOf(command.type)?.reduce(state, command, entry);
+        const reduce = () => ruleOf(command.type)?.reduce(state, command, entry);
+        const outcome = deployer ? reduceAsDeployer(state, deployer, command, reduce) : reduce();
+        // The commands after a change of a group are a forecast of the reconciler's.
+        if (command.type === "scalinggroup.define") deployer = null;
         if (outcome?.ok === false) return outcome.refusal;
         yield;
       }

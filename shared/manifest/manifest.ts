@@ -37,6 +37,7 @@ import { withCreationBatches } from "#shared/planner/creation-batches.ts";
 import { healthWaitStages } from "#shared/instances/health-wait.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 import { formatStagedChanges, stagedChanges } from "#shared/registry/queries/staged-changes.ts";
+import { deployerManifest, requireOwnImages } from "./deployer-manifest.ts";
 
 // Turns a manifest into one job, whose stages hold the same commands and orders that the APIs submit one by one.
 
@@ -66,7 +67,10 @@ export function* planManifest(
   options: ApplyOptions,
 ): Steps<Draft> {
   const draft = new Draft(planning, options);
-  const manifest = addPulledImages(draft, given);
+  const { deployer } = options;
+  if (deployer && options.prunes)
+    throw new AppError("forbidden", { needs: "use --prune: a deployer deletes nothing" });
+  const manifest = addPulledImages(draft, deployer ? deployerManifest(draft.state, given) : given);
   for (const section of SECTIONS) yield* section.apply?.(draft, manifest) ?? [];
   const { action, awaitedGroups: groups } = draft;
   if (groups.size > 0)
@@ -80,11 +84,17 @@ export function* planManifest(
   if (options.prunes) requireTargetsStay(draft);
   guardOtherCluster(draft, manifest);
   requireChallengePort(draft);
-  if ((manifest.databases ?? manifest.sharding) !== undefined) draft.notes.push(...stagedNotes(draft));
-  draft.notes.push(...retentionNotes(draft), ...outdatedSecretNotes(draft), ...certificateNotes(draft));
+  if (deployer) requireOwnImages(draft.before.registry, draft.state, deployer);
+  draft.notes.push(...(deployer ? retentionNotes(draft) : clusterNotes(draft, manifest)));
   if (draft.locks.size <= LOCKS_MAX) return draft;
   const reason = `it changes more than ${LOCKS_MAX} existing objects; apply it in parts`;
   throw new AppError("change_refused", { what: "apply the manifest", reason });
+}
+
+/** Most of these notes may name any object of the cluster. */
+function clusterNotes(draft: Draft, { databases, sharding }: Manifest): string[] {
+  const staged = (databases ?? sharding) === undefined ? [] : stagedNotes(draft);
+  return [...staged, ...retentionNotes(draft), ...outdatedSecretNotes(draft), ...certificateNotes(draft)];
 }
 
 function stagedNotes({ before, options }: Draft): string[] {

@@ -79,6 +79,20 @@ export function pulledImageName(reference: string): string {
   return `${PULLED_PREFIX}${words.join("-")}`;
 }
 
+/** Leaves space in an image's name for the uid of a deployer. */
+const SHARED_NAME_CHARS_MAX = 42;
+
+/** Names a deployer's own versions of a pulled image that other workloads use too, as `oci.nginx.u7`. */
+export function deployerImageName(pulledName: string, uid: number | ""): string {
+  return `${pulledName.slice(0, SHARED_NAME_CHARS_MAX)}.u${uid}`;
+}
+
+/** Whether an image's name is one of those that a pull from this source gets. */
+export function isPulledFrom(name: string, reference: string): boolean {
+  const usual = pulledImageName(reference);
+  return name === usual || name.replace(/\d+$/, "") === deployerImageName(usual, "");
+}
+
 /** Names one version of an image, in Ganeti's notation for the variants of an OS. */
 export const imageId = (name: string, version: number): string => `${name}+${version}`;
 

@@ -96,7 +96,7 @@ function advance(state: RegistryState, entry: LogEntry): void {
 
 /** Authorizes a command before the idempotency lookup, so a revoked user neither gets nor stores a result. */
 function runIfAuthorized(state: RegistryState, decoded: Extract<Decoded, { kind: "command" }>): Effect {
-  const refusal = checkWritePermission(state, decoded.envelope, decoded.command.type);
+  const refusal = checkWritePermission(state, decoded.envelope, decoded.command);
   return refusal === null ? runIdempotently(state, decoded) : { result: { ok: false, refusal } };
 }
 

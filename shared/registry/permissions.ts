@@ -3,6 +3,12 @@ import type { Envelope } from "./command-envelope.ts";
 import type { Login, User } from "#shared/registry/records/user.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 import type { RegistryState } from "./state.ts";
+import { OPERATOR_COMMANDS } from "./operator-commands.ts";
+import { mayDeployerSubmit } from "#shared/registry/deployers/command-limits.ts";
+import { deployerOf } from "#shared/registry/deployers/own-objects.ts";
+
+type State = Readonly<RegistryState>;
+type AnyCommand = { readonly type: string };
 
 export function loginOf({ uid, verifier }: User): Login {
   return { uid, salt: verifier.salt };
@@ -18,18 +24,19 @@ export function changesUsers(data: string): boolean {
 }
 
 /**
- * Commands that manage users, hosts or cluster settings; no operator request leads to one. Commands for a user's own
- * tokens carry no login and skip this check.
+ * Whether the registry accepts a command from this user. Commands for a user's own tokens carry no login, and need no
+ * role. The API restricts users further; see `Gate` in agent/api/http/access-control.ts.
  */
-const ADMIN_ONLY =
-  /^(?:user|token|receiver|cluster|authority|level|login_key|login_token|logins|group|network|profile|policy|job_filter|settings|image|secret)\.|^acme\.(?!retry$)|^member\.(?:add|remove)$|^scalinggroup\.(?:define|roll_back|adopt|step)$/;
+function maySubmit(state: State, user: User, command: AnyCommand): boolean {
+  const deployer = deployerOf(user);
+  if (deployer !== null) return mayDeployerSubmit(state, deployer, command);
+  return mayRunInJob(user, [command]);
+}
 
-/**
- * Whether the registry accepts this command type from this user. The API restricts operators further; see
- * `Gate` in agent/api/http/access-control.ts.
- */
-export function maySubmit({ role }: User, type: string): boolean {
-  return role === "admin" || (role === "operator" && !ADMIN_ONLY.test(type));
+/** Whether a job may run these commands for this user. A deployer's also pass through `reduceAsDeployer`. */
+export function mayRunInJob({ role }: User, commands: readonly AnyCommand[]): boolean {
+  if (role === "operator") return commands.every(({ type }) => OPERATOR_COMMANDS.has(type));
+  return role === "admin" || role === "deployer";
 }
 
 /**
@@ -37,12 +44,12 @@ export function maySubmit({ role }: User, type: string): boolean {
  * from a registry copy that predates the user's deletion or demotion.
  */
 export function checkWritePermission(
-  state: Readonly<RegistryState>,
+  state: State,
   { by, login }: Pick<Envelope, "by" | "login">,
-  type: string,
+  command: AnyCommand,
 ): Refusal | null {
   if (login === undefined || state.level < SINCE.permissionChecks) return null;
   const user = state.users.get(by);
   if (user === undefined || !isLoginValid(login, user)) return { kind: "unauthenticated", facts: {} };
-  return maySubmit(user, type) ? null : { kind: "forbidden", facts: { needs: "write" } };
+  return maySubmit(state, user, command) ? null : { kind: "forbidden", facts: { needs: "write" } };
 }

@@ -291,7 +291,8 @@ function fromFile({ name, may }: FileUser): Principal {
 }
 
 function principalOf(user: User): Principal {
-  return { name: user.name, role: user.role, login: loginOf(user) };
+  const { name, role, deploys } = user;
+  return { name, role, ...(deploys && { deploys }), login: loginOf(user) };
 }
 
 /** Compares equal-length strings in constant time, since clients behind a proxy may share a connection. */

@@ -15,6 +15,7 @@ import { isMember } from "#shared/cluster/bootstrap/state-machine.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import type { Topic } from "#shared/registry/tables.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
+import type { UserRole } from "#shared/model/user-roles.ts";
 
 /**
  * A route's declarative access requirements. One hook enforces them, so handlers do not check readiness. A route
@@ -26,8 +27,8 @@ export interface Gate {
   /**
    * - `open`: never needs credentials.
    * - `once_member`: ignores credentials until this agent is in a cluster, then requires them.
-   * - `read`: any user.
-   * - `ask`: any user except restricted ones from a users file.
+   * - `read`: viewers, operators and administrators.
+   * - `ask`: the same, except restricted ones from a users file.
    * - `operate`: operators and administrators. For running and repairing existing resources; never for a route that
    *   exposes a secret, chooses the program to run, or admits a host or user.
    * - `write`: administrators.
@@ -35,6 +36,8 @@ export interface Gate {
    * Without a cluster there are no users, so `read`, `ask`, `operate` and `write` admit only local callers.
    */
   readonly auth: "open" | "once_member" | "read" | "ask" | "operate" | "write";
+  /** Also admits deployers, whom no `auth` includes. The handler must keep to `reachOf` the request. */
+  readonly admitsDeployers?: true;
   /** `quorum` marks a write, which fails fast with 503 if it cannot succeed. */
   readonly needs: "quorum" | "nothing";
   /**
@@ -56,7 +59,19 @@ export interface Gate {
   readonly allowsOpenStatus?: true;
 }
 
-/** Registry reads: any user. Served from the local replica, even without quorum. */
+const READERS: readonly UserRole[] = ["admin", "operator", "viewer"];
+
+/** The roles that pass a gate once its caller has logged in. On an `open` route, only the unix socket's has. */
+const ADMITTED_ROLES: Readonly<Record<Gate["auth"], readonly UserRole[]>> = {
+  open: READERS,
+  once_member: READERS,
+  read: READERS,
+  ask: READERS,
+  operate: ["admin", "operator"],
+  write: ["admin"],
+};
+
+/** Registry reads. Served from the local replica, even without quorum. */
 export const READS_REGISTRY: Gate = { before: "member", auth: "read", needs: "nothing" };
 
 export const CHANGES_REGISTRY: Gate = { before: "member", auth: "write", needs: "quorum" };
@@ -313,10 +328,7 @@ export class AccessControl {
   }
 
   #authorize(request: FastifyRequest, gate: Gate, principal: Principal | null): void {
-    const adminsOnly = gate.auth === "write" || (gate.callers === "bootstrap" && principal !== null);
-    if (adminsOnly && principal?.role !== "admin") throw new AppError("forbidden", { needs: "write" });
-    if (gate.auth === "operate" && principal?.role !== "admin" && principal?.role !== "operator")
-      throw new AppError("forbidden", { needs: "write" });
+    if (!isAdmitted(gate, principal)) throw refusalOf(principal);
     if (gate.grantsLastingAccess === true && principal?.hostOnly === true)
       throw new AppError(
         "forbidden",
@@ -343,6 +355,22 @@ export class AccessControl {
     const facts = { leader, missing: missing.map((peer) => nameOf(this.#queries.registry, peer)) };
     return new AppError("quorum_lost", facts, why);
   }
+}
+
+/** A caller that needed no login counts as a viewer. */
+function isAdmitted({ auth, callers, admitsDeployers }: Gate, principal: Principal | null): boolean {
+  if (callers === "bootstrap" && principal !== null) return principal.role === "admin";
+  const role = principal?.role ?? "viewer";
+  return ADMITTED_ROLES[auth].includes(role) || (role === "deployer" && admitsDeployers === true);
+}
+
+function refusalOf(principal: Principal | null): AppError {
+  return principal?.role === "deployer" ? closedToDeployers() : new AppError("forbidden", { needs: "write" });
+}
+
+export function closedToDeployers(): AppError {
+  const needs = "do this: a deployer can only release, roll back, restart and inspect its own objects";
+  return new AppError("forbidden", { needs });
 }
 
 /** Returns whether writes should fail fast. During an election they wait for the new leader instead. */

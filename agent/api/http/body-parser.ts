@@ -12,6 +12,7 @@ import { JSON_DEPTH_MAX } from "#shared/lib/limits.ts";
 import { findLossyNumber } from "#shared/lib/json-precision.ts";
 import type { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
 import { decodeTextFile } from "#shared/lib/decode-text.ts";
+import { isTrusted } from "./caller-reach.ts";
 
 /** Request bodies up to this size do not count towards the limit on concurrent large bodies. */
 const SMALL_BYTES_MAX = 4096;
@@ -63,9 +64,9 @@ export function registerJsonBodies(app: FastifyInstance, { parsing, largeBodies 
   });
 }
 
-/** Operators and administrators are exempt from the large-body limit: they can stop the cluster anyway. */
-function needsSlot({ principal, headers }: FastifyRequest): boolean {
-  if (principal !== null && principal.role !== "viewer") return false;
+function needsSlot(request: FastifyRequest): boolean {
+  if (isTrusted(request)) return false;
+  const { headers } = request;
   const hasUnknownSize = "transfer-encoding" in headers || "content-encoding" in headers;
   return hasUnknownSize || Number(headers["content-length"]) > SMALL_BYTES_MAX;
 }

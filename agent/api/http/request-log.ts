@@ -3,6 +3,7 @@ import type { FastifyBaseLogger, FastifyContextConfig, FastifyInstance } from "f
 import { callerOf, isInternalRequest, sourceOf } from "#agent/api/auth/caller-network-origin.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
+import { isTrusted } from "./caller-reach.ts";
 
 type Level = "trace" | "debug" | "info" | "warn" | "error";
 
@@ -94,8 +95,7 @@ export function registerRequestLog(
     const status = reply.statusCode;
     const ms = Math.round(reply.elapsedTime * 1000) / 1000;
     const level = requestLevel({ method, status, ms, routine });
-    const isUnprivileged = (request.principal?.role ?? "viewer") === "viewer";
-    log[level !== "debug" && isUnprivileged && exceedsLimit() ? "debug" : level](
+    log[level !== "debug" && !isTrusted(request) && exceedsLimit() ? "debug" : level](
       {
         request: request.id,
         method,

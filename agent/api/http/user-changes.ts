@@ -13,7 +13,7 @@ import { hasSuffixedMatch } from "./conditional-requests.ts";
 // Changes to users, for the native and the Redis Enterprise API.
 
 type Deps = Pick<ApiDeps, "commands" | "queries">;
-type Changes = Pick<CommandOf<"user.update">, "role" | "display_name" | "email_alerts">;
+type Changes = Pick<CommandOf<"user.update">, "role" | "deploys" | "display_name" | "email_alerts">;
 
 function findUser({ users }: Queries["registry"], text: string): User | null {
   return users.values().find(({ uid }) => String(uid) === text) ?? findUserByName(users, text);
@@ -70,11 +70,12 @@ export async function deleteUser({ commands }: Deps, request: FastifyRequest, { 
 }
 
 export function toUserView(user: User): UserView {
-  const { name, uid, role, passwordAt, displayName, emailAlerts } = user;
+  const { name, uid, role, deploys, passwordAt, displayName, emailAlerts } = user;
   return {
     name,
     uid,
     role,
+    ...(deploys && { deploys }),
     has_password: hasPassword(user),
     password_changed_at_ms: passwordAt,
     display_name: displayName,

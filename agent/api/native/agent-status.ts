@@ -10,7 +10,7 @@ import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { membersBlockingLevel, nextLevelOf } from "#shared/registry/queries/rules-level-blockers.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 
-import { READ_STATUS, defineRoutes } from "./route-access.ts";
+import { READ_STATUS, defineRoutes, orDeployer } from "./route-access.ts";
 import { currentMemberRoles } from "./member-roles.ts";
 import { clusterSummary } from "./host-and-cluster-views.ts";
 import { isRehearsal } from "#shared/registry/queries/rehearsal.ts";
@@ -19,7 +19,7 @@ type Roles = ReturnType<typeof currentMemberRoles>;
 
 /** Reports this agent's bootstrap, cluster and registry status. */
 export const statusRoutes = defineRoutes("Agent", (route, { queries, clock }) => {
-  route("GET /status", READ_STATUS)
+  route("GET /status", orDeployer(READ_STATUS))
     .describe("getStatus", "Get the status of this agent and its cluster")
     .about(
       "`registry.quorum` shows whether writes can succeed. `registry.missing` lists the voters that are not responding.",

@@ -3,7 +3,7 @@ import type { FastifyContextConfig } from "fastify";
 import type { RouteConfig } from "#agent/api/http/declare-route.ts";
 import { LOGIN_BODY_BYTES_MAX } from "#shared/lib/limits.ts";
 
-import { READ_CLUSTER, defineRoutes } from "./route-access.ts";
+import { READ_CLUSTER, defineRoutes, orDeployer } from "./route-access.ts";
 
 const LOG_IN: RouteConfig = {
   bodyLimit: LOGIN_BODY_BYTES_MAX,
@@ -31,13 +31,13 @@ export const sessionRoutes = defineRoutes("Dashboard", (route, _deps, app) => {
       return { user: { name: user.name, role: user.role }, token, expires_at_ms: expiresAt };
     });
 
-  route("GET /session", CURRENT_USER)
+  route("GET /session", orDeployer(CURRENT_USER))
     .describe("getSession", "Get the logged-in user; null if the host is not in a cluster yet")
     .handle(async ({ principal }) => ({
       user: principal === null ? null : { name: principal.name, role: principal.role },
     }));
 
-  route("DELETE /session", READ_CLUSTER)
+  route("DELETE /session", orDeployer(READ_CLUSTER))
     .describe("logOut", "End the session")
     .handle(async ({ principal }, reply) => {
       if (principal !== null) reply.header("set-cookie", app.accessControl.sessions.end(principal));

@@ -3,7 +3,13 @@ import type { FastifyContextConfig } from "fastify";
 import { canSeeSecrets, writeContext } from "#agent/api/http/caller-context.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import type { ImageFiles } from "#agent/ports/images.ts";
-import { toUsage, usersOf, type Image, type ImageList } from "#shared/contract/images-and-secrets.ts";
+import {
+  PROBE_OFFSET,
+  toUsage,
+  usersOf,
+  type Image,
+  type ImageList,
+} from "#shared/contract/images-and-secrets.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { liveReportOf } from "#shared/instances/cluster-view.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
@@ -15,10 +21,15 @@ import { membersByUid } from "#shared/registry/queries/members.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
 import { listStoredBackups } from "./backup-lookup.ts";
-import { ADMIN_READ, defineRoutes, READ_CLUSTER, WRITE } from "./route-access.ts";
+import { ADMIN_READ, defineRoutes, orDeployer, READ_CLUSTER, WRITE } from "./route-access.ts";
 import { architectureOf } from "#shared/instances/image-offers.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 import { SCALING_GROUPS_TOPIC } from "#shared/registry/tables.ts";
+import { reachOf } from "#agent/api/http/caller-reach.ts";
+import { closedToDeployers } from "#agent/api/http/access-control.ts";
+import { ownImageFilter } from "#shared/registry/deployers/own-images.ts";
+import type { Deployer } from "#shared/registry/deployers/own-objects.ts";
+import type { ImageVersion } from "#shared/registry/records/image.ts";
 
 const READ_IMAGES: FastifyContextConfig = {
   ...READ_CLUSTER,
@@ -33,11 +44,14 @@ export const imageRoutes = defineRoutes(
     const requireSupport = (): void =>
       requireRulesLevel(queries.registry, SINCE.images, "images in the registry");
 
-    route("GET /images", READ_IMAGES)
+    route("GET /images", orDeployer(READ_IMAGES))
       .describe("listImages", "List the images in the registry and in the hosts' settings")
       .handle(async (request) => {
         requireSupport();
-        return { images: listImages(queries, canSeeSecrets(request)), ...describeHosts(queries) };
+        const { deployer } = reachOf(request, queries.registry);
+        const hosts = describeHosts(queries);
+        if (deployer !== null) return { ...hosts, host_images: [], images: ownImages(queries, deployer) };
+        return { ...hosts, images: listImages(queries, canSeeSecrets(request)) };
       });
 
     route("POST /images", WRITE)
@@ -78,7 +92,7 @@ export const imageRoutes = defineRoutes(
         return { removed: ids };
       });
 
-    route("PUT /image-files/:checksum", WRITE)
+    route("PUT /image-files/:checksum", orDeployer(WRITE))
       .describe("uploadImageFile", "Upload the next chunk of a file", FILE_PATH)
       .about(
         "Send the chunks in order, through any agent. A file that no image names is deleted after an hour.",
@@ -88,9 +102,14 @@ export const imageRoutes = defineRoutes(
         return { complete: await imageFiles.write(params.checksum, body) };
       });
 
-    route("GET /image-files/:checksum", ADMIN_READ)
+    route("GET /image-files/:checksum", orDeployer(ADMIN_READ))
       .describe("downloadImageFile", "Download a chunk of a file", FILE_PATH)
-      .handle(async ({ params, query }) => imageFiles.read(params.checksum, query.offset ?? 0));
+      .handle(async (request) => {
+        const { offset = 0 } = request.query;
+        if (offset !== PROBE_OFFSET && reachOf(request, queries.registry).deployer !== null)
+          throw closedToDeployers();
+        return imageFiles.read(request.params.checksum, offset);
+      });
   },
 );
 
@@ -120,12 +139,33 @@ export async function requireFiles(
 
 function listImages(queries: Queries, showsSecrets: boolean): Image[] {
   const references = findReferences(queries).images;
-  return allImageVersions(queries.registry).map(({ definition, createdAt, expires: _expires, ...image }) => ({
-    ...image,
+  return allImageVersions(queries.registry).map((version) => ({
+    ...toImage(version, showsSecrets),
+    ...(version.deployer !== undefined && { is_from_deployer: true }),
+    ...toUsage(references.get(version.id)),
+  }));
+}
+
+/** Names no users of the images, since other workloads may be among them. */
+function ownImages({ registry }: Queries, deployer: Deployer): Image[] {
+  return allImageVersions(registry)
+    .filter(ownImageFilter(registry, deployer))
+    .map((version) => ({
+      ...toImage(version, false),
+      ...((version.deployer ?? deployer.uid) !== deployer.uid && { is_from_deployer: true }),
+      ...toUsage(),
+    }));
+}
+
+function toImage({ id, name, version, definition, by, createdAt }: ImageVersion, showsSecrets: boolean) {
+  return {
+    id,
+    name,
+    version,
+    by,
     ...(showsSecrets ? definition : maskedDefinition(definition)),
     created_at_ms: createdAt,
-    ...toUsage(references.get(image.id)),
-  }));
+  };
 }
 
 function describeHosts(queries: Queries): Omit<ImageList, "images"> {

@@ -19,9 +19,9 @@ import { DISK_TEMPLATES, INSTANCE_KINDS } from "#shared/model/instance-reports.t
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
-import { requireInstance, requireInstanceName } from "./instances.ts";
+import { instanceOfPath, requireInstance, requireInstanceName } from "./instances.ts";
 import { requireInstanceHost } from "./name-lookup.ts";
-import { defineRoutes, OPERATE, WRITE } from "./route-access.ts";
+import { defineRoutes, OPERATE, orDeployer, WRITE } from "./route-access.ts";
 import { submitJob } from "./submit-job.ts";
 import { startByName } from "#shared/instances/start-by-name.ts";
 
@@ -37,7 +37,7 @@ export const instanceOperationRoutes = defineRoutes("Instances", (route, { queri
     name: string,
     plan: (instance: Instance) => Plan,
   ) => {
-    const instance = requireInstance(queries, request.params.instance);
+    const instance = instanceOfPath(queries, request);
     return submitJob(jobs, request, reply, {
       name,
       params: { instance_name: instance.name },
@@ -85,7 +85,7 @@ export const instanceOperationRoutes = defineRoutes("Instances", (route, { queri
       }),
     );
 
-  route("POST /instances/:instance/restart", OPERATE)
+  route("POST /instances/:instance/restart", orDeployer(OPERATE))
     .describe("restartInstance", "Restart an instance, or start a stopped one")
     .handle((request, reply) =>
       submit(request, reply, "OP_INSTANCE_REBOOT", (one) =>

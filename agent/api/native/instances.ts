@@ -1,6 +1,6 @@
 import { randomUUID } from "node:crypto";
 
-import type { FastifyContextConfig } from "fastify";
+import type { FastifyContextConfig, FastifyRequest } from "fastify";
 import { Value } from "typebox/value";
 
 import { canSeeSecrets, writeContext } from "#agent/api/http/caller-context.ts";
@@ -33,7 +33,7 @@ import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts"
 import { JOB_NOTE } from "./jobs.ts";
 import { applyManifest } from "./manifest-applier.ts";
 import { requireInstanceHost } from "./name-lookup.ts";
-import { defineRoutes, READ_CLUSTER, WRITE } from "./route-access.ts";
+import { defineRoutes, orDeployer, READ_CLUSTER, WRITE } from "./route-access.ts";
 import { chooseFromAllHosts, warningsOf, type Chosen } from "./backup-lookup.ts";
 import type { BackupListing, Found } from "#agent/ports/backup-store.ts";
 import { disksOfBackup, whyDisksDiffer } from "#shared/instances/saved-disks.ts";
@@ -52,6 +52,7 @@ import { requireCertificate } from "./https-certificates.ts";
 import type { NativeDeps } from "./native-deps.ts";
 import { backupIntervalOf } from "#shared/registry/queries/backup-intervals.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
+import { reachOf } from "#agent/api/http/caller-reach.ts";
 
 const READ_INSTANCES: FastifyContextConfig = {
   ...READ_CLUSTER,
@@ -62,18 +63,18 @@ const READ_INSTANCES: FastifyContextConfig = {
 export const instanceRoutes = defineRoutes("Instances", (route, deps) => {
   const { queries, jobs } = deps;
 
-  route("GET /instances", READ_INSTANCES)
+  route("GET /instances", orDeployer(READ_INSTANCES))
     .describe("listInstances", "List instances")
-    .handle(async () => {
+    .handle(async (request) => {
       const groups = scalingGroupNames(queries);
-      return { instances: instanceViews(queries).map((view) => toSummary(queries, view, groups)) };
+      const { hasInstance } = reachOf(request, queries.registry);
+      const views = instanceViews(queries).filter(({ instance }) => hasInstance(instance));
+      return { instances: views.map((view) => toSummary(queries, view, groups)) };
     });
 
-  route("GET /instances/:instance", READ_INSTANCES)
+  route("GET /instances/:instance", orDeployer(READ_INSTANCES))
     .describe("getInstance", "Get an instance")
-    .handle(async (request) =>
-      toDetail(queries, requireInstance(queries, request.params.instance), canSeeSecrets(request)),
-    );
+    .handle(async (request) => toDetail(queries, instanceOfPath(queries, request), canSeeSecrets(request)));
 
   route("POST /instances", { ...WRITE, validatesDryRun: true })
     .describe("createInstance", "Create an instance, with the fields of a manifest")
@@ -118,11 +119,11 @@ export const instanceRoutes = defineRoutes("Instances", (route, deps) => {
       return { job, ...warningsOf(backup) };
     });
 
-  route("PATCH /instances/:instance", WRITE)
+  route("PATCH /instances/:instance", orDeployer(WRITE))
     .describe("changeInstance", "Replace the given fields of an instance, as a manifest would")
     .about(`The instance restarts if it would not see the change otherwise. ${JOB_NOTE}`)
     .handle((request) => {
-      const instance = requireInstance(queries, request.params.instance);
+      const instance = instanceOfPath(queries, request);
       // The template follows from the instance, or from its first volume.
       const { disk_template: _kept, ...described } = describeInstance(queries, instance);
       const spec = { ...described, ...request.body };
@@ -141,6 +142,18 @@ export function requireInstance({ registry }: Queries, text: string): Instance {
   const instance = resolveInstance(registry, text);
   if (instance === undefined) throw new AppError("instance_not_found", { instance: text });
   return instance;
+}
+
+/** Returns the instance that a request's path names, if it is within the caller's reach. */
+export function instanceOfPath(
+  queries: Queries,
+  request: FastifyRequest & { readonly params: { readonly instance: string } },
+): Instance {
+  const { instance: text } = request.params;
+  const reach = reachOf(request, queries.registry);
+  const instance = resolveInstance(queries.registry, text);
+  if (instance === undefined || !reach.hasInstance(instance)) reach.refuseDeployer(`instance ${text}`);
+  return instance ?? requireInstance(queries, text);
 }
 
 export function requireInstanceName(name: string): string {

@@ -1,4 +1,4 @@
-import type { FastifyContextConfig } from "fastify";
+import type { FastifyContextConfig, FastifyRequest } from "fastify";
 
 import type { Queries } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
@@ -13,7 +13,8 @@ import { timelineOf, type TimelineEntry } from "#shared/jobs/timeline.ts";
 import type { Job as JobRecord, JobOp } from "#shared/registry/records/job.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
 
-import { READ_CLUSTER, defineRoutes, OPERATE } from "./route-access.ts";
+import { READ_CLUSTER, defineRoutes, OPERATE, orDeployer } from "./route-access.ts";
+import { deployerOfCaller, reachOf } from "#agent/api/http/caller-reach.ts";
 
 const READ_JOBS: FastifyContextConfig = { ...READ_CLUSTER, shows: { topics: ["jobs"] } };
 const READ_JOB: FastifyContextConfig = { ...READ_CLUSTER, shows: { record: { topic: "jobs", param: "id" } } };
@@ -24,34 +25,42 @@ export const JOB_NOTE =
 
 /** Routes that list, show and cancel asynchronous jobs. */
 export const jobRoutes = defineRoutes("Jobs", (route, { jobs, queries, registry }) => {
-  const requireJob = (id: string): JobRecord => {
+  const requireJob = (request: FastifyRequest, id: string): JobRecord => {
+    const reach = reachOf(request, queries.registry);
     const job = jobOf(queries.registry, Number(id));
-    if (job === null) throw new AppError("not_found", { what: `job ${id}` });
-    return job;
+    if (job !== null && reach.hasJob(job)) return job;
+    if (job !== null && reach.deployer !== null)
+      throw new AppError("forbidden", { needs: `access job ${id}: a deployer sees only its own jobs` });
+    throw new AppError("not_found", { what: `job ${id}` });
   };
 
-  route("GET /jobs", READ_JOBS)
+  route("GET /jobs", orDeployer(READ_JOBS))
     .describe("listJobs", "List active and recently finished jobs")
-    .handle(async () => ({ jobs: listedJobs(queries.registry).map((job) => toSummary(queries, job)) }));
+    .handle(async (request) => {
+      const shown = listedJobs(queries.registry).filter(reachOf(request, queries.registry).hasJob);
+      return { jobs: shown.map((job) => toSummary(queries, job)) };
+    });
 
-  route("GET /jobs/:id", READ_JOB)
+  route("GET /jobs/:id", orDeployer(READ_JOB))
     .describe("getJob", "Get a job with its operations, log and timings")
     .about(
       "A job has finished when `status` is `success`, `error` or `canceled`. To wait for the next change, pass the job's `index` as the query parameter `index`.",
     )
-    .handle(async ({ params }) => {
+    .handle(async (request) => {
+      const { id } = request.params;
       // An agent that has just restarted, perhaps for this job, may not have replayed it yet.
-      if (Number(params.id) >= queries.registry.nextJobId)
+      if (Number(id) >= queries.registry.nextJobId)
         await registry.readBarrier({ timeoutMs: CATCH_UP_MS_MAX }).catch(() => {});
-      return toJob(queries, requireJob(params.id));
+      return toJob(queries, requireJob(request, id));
     });
 
-  route("DELETE /jobs/:id", OPERATE)
+  route("DELETE /jobs/:id", orDeployer(OPERATE))
     .describe("cancelJob", "Cancel a job")
     .handle(async (request) => {
       const { id } = request.params;
+      if (deployerOfCaller(request.principal) !== null) requireJob(request, id);
       await jobs.cancel(Number(id), writeContext(request, { topic: "jobs", id }));
-      return toJob(queries, requireJob(id));
+      return toJob(queries, requireJob(request, id));
     });
 });
 

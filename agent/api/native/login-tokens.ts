@@ -9,7 +9,7 @@ import { byText } from "#shared/lib/canonical-json.ts";
 import type { LoginToken } from "#shared/registry/records/login-token.ts";
 import { isLoginValid, loginOf } from "#shared/registry/permissions.ts";
 
-import { READ_CLUSTER, defineRoutes } from "./route-access.ts";
+import { READ_CLUSTER, defineRoutes, orDeployer } from "./route-access.ts";
 
 const TTL_S_DEFAULT = 90 * 86_400;
 
@@ -20,7 +20,7 @@ const REVOKE: FastifyContextConfig = { dialect: "native", gate: { ...CHANGES_CLU
 
 /** Routes for the tokens that scripts use to log in as a user. */
 export const loginTokenRoutes = defineRoutes("Access", (route, { commands, queries, clock }) => {
-  route("POST /login-tokens", CHANGE_OWN)
+  route("POST /login-tokens", orDeployer(CHANGE_OWN))
     .describe("createLoginToken", "Create a login token that lets a script authenticate as you")
     .about(
       "Authenticate this request with your password, not another token. The token has your role and becomes invalid when your password changes.",
@@ -39,7 +39,7 @@ export const loginTokenRoutes = defineRoutes("Access", (route, { commands, queri
       return { id: issued.id, token: issued.token, user, expires_at_ms: issued.expiresAt };
     });
 
-  route("GET /login-tokens", READ_CLUSTER)
+  route("GET /login-tokens", orDeployer(READ_CLUSTER))
     .describe("listLoginTokens", "List your valid login tokens; administrators see those of all users")
     .handle(async ({ principal }) => {
       const { loginTokens, users, at } = queries.registry;
@@ -63,7 +63,7 @@ export const loginTokenRoutes = defineRoutes("Access", (route, { commands, queri
       };
     });
 
-  route("DELETE /login-tokens/:id", REVOKE)
+  route("DELETE /login-tokens/:id", orDeployer(REVOKE))
     .describe("revokeLoginToken", "Revoke a login token")
     .handle(async (request, reply) => {
       const { id } = request.params;

@@ -8,9 +8,10 @@ import { resolveInstance, assignedHostOf } from "#shared/registry/queries/instan
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
-import { defineRoutes, READ_LOGS } from "./route-access.ts";
+import { defineRoutes, orDeployer, READ_LOGS } from "./route-access.ts";
 import { findMember } from "./name-lookup.ts";
 import { databaseOf } from "#shared/registry/queries/databases.ts";
+import { reachOf, type Reach } from "#agent/api/http/caller-reach.ts";
 
 const LINES_DEFAULT = 50;
 
@@ -20,16 +21,18 @@ type LogSource = {
   readonly member: Member;
 };
 
-/** Serves database, instance and agent logs through any agent. Administrators only: logs may hold secrets. */
+/** Serves database, instance and agent logs through any agent. Logs may hold secrets, so only administrators read them, and deployers those of their own instances. */
 export const logRoutes = defineRoutes("Diagnostics", (route, { queries, diagnostics, agentLogs }) => {
-  route("GET /logs/:name", READ_LOGS)
+  route("GET /logs/:name", orDeployer(READ_LOGS))
     .describe("readLog", "Get the log of a database, an instance or an agent")
     .with({ pathParams: { name: "Name or UUID of a database, an instance or a host." } })
     .about(
       "Returns the last `lines` lines. Pass the `cursor` of an earlier response to get only newer lines. For a database, `host` selects the replica. Database and instance names take precedence over host names; use `kind=agent` to get a host's agent log.",
     )
-    .handle(async ({ params, query }) => {
-      const { kind, uuid, member } = resolveLogSource(queries, params.name, query);
+    .handle(async (request) => {
+      const { params, query } = request;
+      const reach = reachOf(request, queries.registry);
+      const { kind, uuid, member } = resolveLogSource(queries, reach, params.name, query);
       // A log cursor is valid only on the host that issued it, and instances can move.
       const [uid, own = ""] = query.cursor?.split(":") ?? [];
       const part = { lines: query.lines ?? LINES_DEFAULT, cursor: Number(uid) === member.uid ? own : "" };
@@ -43,17 +46,27 @@ export const logRoutes = defineRoutes("Diagnostics", (route, { queries, diagnost
 
 function resolveLogSource(
   queries: Queries,
+  reach: Reach,
   name: string,
   { kind, host }: Static<typeof LogQuery>,
 ): LogSource {
   const on = host === undefined ? undefined : findMember(queries, host);
   if (host !== undefined && on === undefined) throw new AppError("member_not_found", { peer: host });
+  const isReachable = ({ kind: own, uuid }: LogSource): boolean => {
+    const instance = own === "instance" ? queries.registry.instances.get(uuid) : undefined;
+    return instance === undefined ? reach.deployer === null : reach.hasInstance(instance);
+  };
   const matches = (one: LogSource): boolean =>
-    (kind ?? one.kind) === one.kind && (on ?? one.member) === one.member;
+    isReachable(one) && (kind ?? one.kind) === one.kind && (on ?? one.member) === one.member;
   const all = [...matchingInstances(queries, name), ...matchingDatabaseNodes(queries, name)].filter(matches);
   // The name refers to a host only if no instance or database has it.
   const first = all[0] ?? matchingAgents(queries, name).find(matches);
   const what = `${kind === undefined ? "a database, instance or host named" : `the ${kind}`} ${name}`;
+  // A client that gets `not_found` tries a scaling group of that name.
+  if (first === undefined && reach.deployer !== null)
+    throw new AppError("not_found", {
+      what: `among the objects of the deployer ${reach.deployer.name}, ${name}`,
+    });
   if (first === undefined)
     throw new AppError("not_found", { what: on === undefined ? what : `${what} on ${on.name}` });
   if (all.every((one) => one.kind === first.kind)) return first;

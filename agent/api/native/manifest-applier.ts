@@ -5,7 +5,7 @@ import type { FastifyRequest } from "fastify";
 import { fetchHostReports, withHostReports } from "#agent/api/data-loss-review.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
 import { enforceReview, reportOf, reviewOf, type Outcome } from "#agent/api/http/dry-run.ts";
-import type { Jobs, WriteContext } from "#agent/api/ports.ts";
+import type { Jobs, Principal, WriteContext } from "#agent/api/ports.ts";
 import { validateSettingsIn } from "#agent/api/settings-changes.ts";
 import { checkDocument } from "#shared/contract/check-document.ts";
 import { Manifest, type AppliedManifest, type ManifestDiff } from "#shared/contract/manifest.ts";
@@ -24,10 +24,12 @@ import { missingFiles, requireFiles } from "./images.ts";
 import type { NativeDeps } from "./native-deps.ts";
 import type { ImageSpec } from "#shared/contract/manifest-fields.ts";
 import { sitesOf } from "#shared/registry/queries/sites.ts";
-import { pulledImageName } from "#shared/model/images.ts";
-import { findImageVersion, versionsOfImage } from "#shared/registry/queries/images.ts";
+import { isPulledFrom } from "#shared/model/images.ts";
+import { findImageVersion } from "#shared/registry/queries/images.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 import { allDatabases } from "#shared/registry/queries/databases.ts";
+import { deployerOfCaller, reachOf } from "#agent/api/http/caller-reach.ts";
+import { ownImageFilter } from "#shared/registry/deployers/own-images.ts";
 
 const BARRIER_MS_MAX = 10_000;
 /** How often a submission is repeated because another job took its ID. */
@@ -88,9 +90,10 @@ async function plan(deps: Deps, { by }: WriteContext, input: Input): Promise<Dra
     replicas.map(({ uuid }) => uuid),
   );
   const clusterView = { registry: registry.state, membership: queries.membership };
-  if (input.isIndependent !== true) requireNoOtherApply(deps, Infinity);
+  if (input.isIndependent !== true) requireNoOtherApply(deps, by, Infinity);
   const steps = planManifest({ clusterView, at: clock.now(), random: new Prng(0) }, checked.value, {
     by: by.name,
+    deployer: deployerOfCaller(by),
     prunes: input.prune ?? false,
     pulled: input.pulled ?? {},
     newUuid: () => randomUUID(),
@@ -115,7 +118,7 @@ async function plan(deps: Deps, { by }: WriteContext, input: Input): Promise<Dra
 /** A plan assumes that no other manifest is applied before it, so the job must get exactly the next ID. */
 async function submit(deps: Deps, draft: Draft, context: WriteContext): Promise<number> {
   for (let retries = 0; ; retries += 1) {
-    requireNoOtherApply(deps, draft.before.registry.nextJobId);
+    requireNoOtherApply(deps, context.by, draft.before.registry.nextJobId);
     const expect = { topic: "jobs", id: String(deps.registry.state.nextJobId), version: 0 } as const;
     try {
       return await deps.jobs.submit(applyJobSpec(draft), { ...context, expect });
@@ -127,12 +130,13 @@ async function submit(deps: Deps, draft: Draft, context: WriteContext): Promise<
 }
 
 /** Throws if a manifest is being applied, or was in a job from `sinceId` on. */
-function requireNoOtherApply({ registry }: Deps, sinceId: number): void {
+function requireNoOtherApply({ registry }: Deps, principal: Principal, sinceId: number): void {
   const other = registry.state.jobs
     .values()
     .find((job) => isApplying(job) || (job.ops[0]?.name === APPLY_OPERATION && job.id >= sinceId));
   if (other === undefined) return;
-  const reason = `job ${other.id} is applying another; try again after \`muster jobs wait ${other.id}\``;
+  const canWait = reachOf({ principal }, registry.state).hasJob(other);
+  const reason = `job ${other.id} is applying another; try again ${canWait ? `after \`muster jobs wait ${other.id}\`` : "later"}`;
   throw new AppError("change_refused", { what: "apply the manifest", reason });
 }
 
@@ -143,16 +147,20 @@ function newImagesOf({ before, state }: Draft) {
 }
 
 /** Returns the images that a valid manifest defines or pulls. The hosts may have lost the files of an unchanged one. */
-function namedImagesOf({ state }: Draft, { manifest, pulled = {} }: Input) {
+function namedImagesOf({ state, options: { deployer } }: Draft, { manifest, pulled = {} }: Input) {
   const defined = Object.keys((manifest as Manifest).images ?? {}).flatMap(
     (name) => findImageVersion(state, name) ?? [],
   );
   const ofPulls = Object.entries(pulled).flatMap(([reference, { file }]) =>
-    versionsOfImage(state, pulledImageName(reference)).filter(
-      ({ definition }) => typeof file === "object" && definition.file?.checksum === file.checksum,
+    [...state.images.values()].filter(
+      ({ name, definition }) =>
+        isPulledFrom(name, reference) &&
+        typeof file === "object" &&
+        definition.file?.checksum === file.checksum,
     ),
   );
-  return [...defined, ...ofPulls].map(({ definition }) => definition);
+  const isShown = deployer ? ownImageFilter(state, deployer) : () => true;
+  return [...defined, ...ofPulls].filter(isShown).map(({ definition }) => definition);
 }
 
 async function outcomeOf(deps: Deps, { before, state, losses, changes }: Draft): Promise<Outcome> {

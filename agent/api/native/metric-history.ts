@@ -48,5 +48,5 @@ export const metricHistoryRoutes = defineRoutes("Dashboard", (route, { queries, 
       GROUP_PATH,
     )
     .about("The values are sums over all hosts. A result is reused for 0.1 s per host of the cluster.")
-    .handle(async ({ params }) => metricHistory.groupMetrics(requireGroup(queries, params.id)));
+    .handle(async (request) => metricHistory.groupMetrics(requireGroup(queries, request)));
 });

@@ -32,6 +32,14 @@ export function defineRoutes(
   return async (app: FastifyInstance, deps: RouteDeps) => declare(nativeRoutesIn(app, chapter), deps, app);
 }
 
+/**
+ * Opens a route to deployers too. Its handler must keep to `reachOf` the request, and
+ * test/contract/server/deployer-routes.test.ts must list it.
+ */
+export function orDeployer<C extends RouteConfig>(config: C): C {
+  return { ...config, gate: { ...config.gate, admitsDeployers: true } };
+}
+
 /** Access rule for routes that are always public: health probes and joining hosts have no credentials. */
 export const OPEN: FastifyContextConfig = {
   dialect: "native",

@@ -38,7 +38,7 @@ import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts"
 import { requireCertificate } from "./https-certificates.ts";
 import { JOB_NOTE } from "./jobs.ts";
 import { applyManifest } from "./manifest-applier.ts";
-import { defineRoutes, OPERATE, READ_CLUSTER, WRITE } from "./route-access.ts";
+import { defineRoutes, OPERATE, orDeployer, READ_CLUSTER, WRITE } from "./route-access.ts";
 import { healthCheckOf } from "#shared/scaling-groups/health-check.ts";
 import { groupReasonOf, nodeReasonOf } from "#shared/scaling-groups/plain-reasons.ts";
 import {
@@ -59,6 +59,7 @@ import { SCALING_GROUPS_TOPIC, GROUP_NODES_TOPIC } from "#shared/registry/tables
 import { shortened } from "#shared/manifest/group-shorthand.ts";
 import { rolloutProgressOf } from "#shared/scaling-groups/rollout-progress.ts";
 import { submitJob } from "./submit-job.ts";
+import { reachOf } from "#agent/api/http/caller-reach.ts";
 
 const READ_GROUPS: FastifyContextConfig = {
   ...READ_CLUSTER,
@@ -93,27 +94,29 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
     return { job, id, action };
   };
 
-  route("GET /elastic-clusters", READ_GROUPS)
+  route("GET /elastic-clusters", orDeployer(READ_GROUPS))
     .describe("listScalingGroups", "List scaling groups")
-    .handle(async () => {
+    .handle(async (request) => {
       const { scalingGroups, groupNodes } = queries.registry;
       const nodes = Map.groupBy(groupNodes.values(), ({ cluster }) => cluster);
-      const groups = [...scalingGroups.values()].toSorted((a, b) => byText(a.name, b.name));
+      const groups = [...scalingGroups.values()]
+        .filter(reachOf(request, queries.registry).hasGroup)
+        .toSorted((a, b) => byText(a.name, b.name));
       const running = runningInstances(queries);
       return {
         elastic_clusters: groups.map((one) => toSummary(queries, one, nodes.get(one.id) ?? [], running)),
       };
     });
 
-  route("GET /elastic-clusters/:id", READ_GROUPS)
+  route("GET /elastic-clusters/:id", orDeployer(READ_GROUPS))
     .describe("getScalingGroup", "Get a scaling group with its instances", GROUP_PATH)
-    .handle(async ({ params }) => toDetail(queries, requireGroup(queries, params.id)));
+    .handle(async (request) => toDetail(queries, requireGroup(queries, request)));
 
-  route("GET /elastic-clusters/:id/releases", READ_RELEASES)
+  route("GET /elastic-clusters/:id/releases", orDeployer(READ_RELEASES))
     .describe("listReleases", "List a scaling group's releases", GROUP_PATH)
     .about("A group that Senlin's actions manage has none.")
-    .handle(async ({ params }) => ({
-      releases: describeReleases(queries, requireGroup(queries, params.id)),
+    .handle(async (request) => ({
+      releases: describeReleases(queries, requireGroup(queries, request)),
     }));
 
   route("POST /elastic-clusters", { ...WRITE, validatesDryRun: true })
@@ -138,7 +141,7 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
       });
     });
 
-  route("PATCH /elastic-clusters/:id", WRITE)
+  route("PATCH /elastic-clusters/:id", orDeployer(WRITE))
     .describe(
       "changeScalingGroup",
       "Replace the given fields of a scaling group, as a manifest would",
@@ -146,17 +149,17 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
     )
     .about(`A change of the instances' image, size or variables replaces them in batches. ${JOB_NOTE}`)
     .handle((request) => {
-      const group = requireGroup(queries, request.params.id);
+      const group = requireGroup(queries, request);
       const spec = patchedScalingGroup(describeScalingGroup(queries, group), request.body);
       const manifest = { scaling_groups: { [group.name]: spec } };
       return applyManifest(deps, request, { manifest, isIndependent: isReconciled(group) });
     });
 
-  route("POST /elastic-clusters/:id/rollback", WRITE)
+  route("POST /elastic-clusters/:id/rollback", orDeployer(WRITE))
     .describe("rollBackScalingGroup", "Undo the last update, or an unfinished one", GROUP_PATH)
     .about(`With \`to\`, rolls out that release of the group's history instead. ${JOB_NOTE}`)
     .handle(async (request, reply) => {
-      const group = requireGroup(queries, request.params.id);
+      const group = requireGroup(queries, request);
       const { name: by } = writeContext(request).by;
       const to = request.body?.to;
       const specOf = (action: ActionRequest) =>
@@ -174,7 +177,7 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
     )
     .about("The job does not wait for the instances.")
     .handle((request, reply) => {
-      const group = requireGroup(queries, request.params.id);
+      const group = requireGroup(queries, request);
       return submitJob(jobs, request, reply, {
         name: "SCALING_GROUP_START",
         params: { name: group.name },
@@ -183,11 +186,11 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
       });
     });
 
-  route("POST /elastic-clusters/:id/restart", OPERATE)
+  route("POST /elastic-clusters/:id/restart", orDeployer(OPERATE))
     .describe("restartScalingGroup", "Restart the instances in batches, with the current secrets", GROUP_PATH)
     .about(`Instances with disks keep them. ${JOB_NOTE}`)
     .handle(async (request, reply) => {
-      const group = requireGroup(queries, request.params.id);
+      const group = requireGroup(queries, request);
       return submit(request, reply, group, (action) => restartJob(queries, action, group), { restart: true });
     });
 
@@ -195,7 +198,7 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
     .describe("resizeScalingGroup", "Change the number of instances", GROUP_PATH)
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
-      const group = requireGroup(queries, request.params.id);
+      const group = requireGroup(queries, request);
       return submit(request, reply, group, (action) => resizeJob(queries, action, group, request.body.size));
     });
 
@@ -203,7 +206,7 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
     .describe("recoverScalingGroup", "Replace failed instances and create missing ones", GROUP_PATH)
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
-      const group = requireGroup(queries, request.params.id);
+      const group = requireGroup(queries, request);
       return submit(request, reply, group, (action) => recoveryJob(action, group));
     });
 
@@ -211,7 +214,7 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
     .describe("deleteScalingGroup", "Delete a scaling group with its instances and their disks", GROUP_PATH)
     .about(`Its other jobs are canceled. ${JOB_NOTE}`)
     .handle(async (request, reply) => {
-      const group = requireGroup(queries, request.params.id);
+      const group = requireGroup(queries, request);
       const profiles = profilesColocatedWith(queries.registry, "cluster", group.id);
       if (profiles.length > 0)
         throw new AppError("elastic_in_use", {
@@ -230,11 +233,18 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
     });
 });
 
-export function requireGroup({ registry: { scalingGroups } }: Queries, text: string): ScalingGroup {
-  const all = [...scalingGroups.values()];
+/** Returns the group that a request's path names, among those within the caller's reach. */
+export function requireGroup(
+  { registry }: Queries,
+  request: FastifyRequest & { readonly params: { readonly id: string } },
+): ScalingGroup {
+  const { id: text } = request.params;
+  const reach = reachOf(request, registry);
+  const all = [...registry.scalingGroups.values()].filter(reach.hasGroup);
   const named = all.filter(({ id, name }) => id === text || name === text);
   const isPrefix = named.length === 0 && text.length >= ID_PREFIX_CHARS_MIN;
   const [found, other] = isPrefix ? all.filter(({ id }) => id.startsWith(text.toLowerCase())) : named;
+  if (found === undefined) reach.refuseDeployer(`scaling group ${text}`);
   if (found === undefined) throw new AppError("not_found", { what: `the scaling group ${text}` });
   if (other === undefined) return found;
   throw new AppError("bad_request", {

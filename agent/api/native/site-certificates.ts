@@ -6,7 +6,8 @@ import type { SiteCertificate } from "#shared/contract/certificates.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { SCALING_GROUPS_TOPIC } from "#shared/registry/tables.ts";
 
-import { defineRoutes, OPERATE, READ_CLUSTER } from "./route-access.ts";
+import { defineRoutes, OPERATE, orDeployer, READ_CLUSTER } from "./route-access.ts";
+import { reachOf } from "#agent/api/http/caller-reach.ts";
 
 export const siteCertificateRoutes = defineRoutes("Certificates of sites", (route, deps) => {
   const { commands, queries, clock } = deps;
@@ -19,12 +20,22 @@ export const siteCertificateRoutes = defineRoutes("Certificates of sites", (rout
     return found;
   };
 
-  route("GET /certificates", {
-    ...READ_CLUSTER,
-    shows: { topics: ["siteCertificates", "secrets", SCALING_GROUPS_TOPIC, "instances"], hasLiveData: true },
-  })
+  route(
+    "GET /certificates",
+    orDeployer({
+      ...READ_CLUSTER,
+      shows: {
+        topics: ["siteCertificates", "secrets", SCALING_GROUPS_TOPIC, "instances"],
+        hasLiveData: true,
+      },
+    }),
+  )
     .describe("listCertificates", "List the certificate of each host name that a site has")
-    .handle(async () => ({ certificates: list() }));
+    .handle(async (request) => {
+      const { hasWorkload } = reachOf(request, queries.registry);
+      const shown = list().map((one) => ({ ...one, sites: one.sites.filter(hasWorkload) }));
+      return { certificates: shown.filter(({ sites }) => sites.length > 0) };
+    });
 
   route("POST /certificates/:name/retry", OPERATE)
     .describe("retryCertificate", "End the pause after a failed order", {

@@ -1,6 +1,6 @@
 import { Option, type Command } from "commander";
 
-import { callApi, sendRequest } from "#agent/cli/client/api-client.ts";
+import { callApi, CliError, sendRequest } from "#agent/cli/client/api-client.ts";
 import { reviewLosses, type ForceOptions } from "#agent/cli/command/confirm-data-loss.ts";
 import {
   print,
@@ -8,6 +8,7 @@ import {
   type ConnectionOptions,
   clientCommand,
   defaultCommand,
+  listOption,
 } from "#agent/cli/command/connection-options.ts";
 import {
   readOrGeneratePassword,
@@ -17,41 +18,56 @@ import {
 } from "#agent/cli/command/read-or-generate-password.ts";
 import { table } from "#agent/cli/output/format-table.ts";
 import { forcedIf, nativeRequest } from "#shared/contract/native-request.ts";
-import { toRedisEnterpriseUser, type User } from "#shared/contract/users.ts";
+import {
+  objectsIn,
+  toRedisEnterpriseUser,
+  UserRole,
+  type DeployScope,
+  type User,
+} from "#shared/contract/users.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { loginTokenCommands } from "./login-tokens.ts";
 import { revokeCommand } from "./revoke-user.ts";
 
 const FORCE_HELP = "accept that no administrator with a password is left";
-const ROLES = ["admin", "operator", "viewer"] as const;
+
+interface ScopeOptions {
+  readonly scalingGroups?: string[];
+  readonly instances?: string[];
+  readonly tasks?: string[];
+}
 
 export function userCommands(program: Command): void {
   const users = program.command("users").description("manage users, their roles and login tokens");
 
   defaultCommand(users, "list", "list the users").action(async (options: ConnectionOptions) => {
     const { users: found } = await callApi(await targetOf(options), "GET /users");
-    print(options, found.map(toRedisEnterpriseUser), () => usersTable(found));
+    print(options, found.map(toJson), () => usersTable(found));
   });
 
-  withNewPasswordOption(clientCommand(users, "create", "create a user"))
+  withScopeOptions(withNewPasswordOption(clientCommand(users, "create", "create a user")))
     .argument("<name>", "user name, such as ann@example.com")
     .addOption(
       new Option(
         "--role <role>",
-        "admin: full access; operator: operate and repair existing resources; viewer: read-only",
+        "admin: full access; operator: operate and repair existing resources; deployer: release the named objects; viewer: read-only",
       )
-        .choices(ROLES)
+        .choices(UserRole.enum)
         .default("viewer"),
     )
     .action(
-      async (name: string, options: ConnectionOptions & NewPassword & { readonly role: User["role"] }) => {
+      async (
+        name: string,
+        options: ConnectionOptions & NewPassword & ScopeOptions & { readonly role: UserRole },
+      ) => {
+        const rights = rightsOf(options.role, options);
         const { password, shown } = await readOrGeneratePassword(options);
-        const body = { name, password, role: options.role };
+        const body = { name, password, ...rights };
         const created = await callApi(await targetOf(options), "POST /users", { body });
         print(
           options,
-          { ...toRedisEnterpriseUser(created), ...shown },
+          { ...toJson(created), ...shown },
           () =>
             `created user ${escapeControls(created.name)}${shown.password === undefined ? "" : " with password"}${generatedPasswordNote(shown)}`,
         );
@@ -68,24 +84,23 @@ export function userCommands(program: Command): void {
       });
       print(
         options,
-        { ...toRedisEnterpriseUser(changed), ...shown },
+        { ...toJson(changed), ...shown },
         () => `${escapeControls(changed.name)} has a new password${generatedPasswordNote(shown)}`,
       );
     });
 
-  clientCommand(users, "role", "change a user's role")
+  withScopeOptions(clientCommand(users, "role", "change a user's role, or all of a deployer's objects"))
     .argument("<name>")
-    .argument("<role>", ROLES.join(", "))
+    .argument("<role>", UserRole.enum.join(", "))
     .option("--force", FORCE_HELP)
-    .action(async (name: string, role: User["role"], options: ForceOptions) => {
+    .action(async (name: string, role: UserRole, options: ForceOptions & ScopeOptions) => {
+      const body = rightsOf(role, options);
       const target = await targetOf(options);
-      const request = nativeRequest("PATCH /users/:name", { name, body: { role } });
+      const request = nativeRequest("PATCH /users/:name", { name, body });
       const isAccepted = await reviewLosses(target, options, { ...request, force: options.force });
       const changed = await sendRequest(target, forcedIf(isAccepted, request));
-      print(
-        options,
-        toRedisEnterpriseUser(changed),
-        () => `${escapeControls(changed.name)} now has the role ${changed.role}`,
+      print(options, toJson(changed), () =>
+        escapeControls(`${changed.name} now has the role ${describeRole(changed)}`),
       );
     });
 
@@ -103,12 +118,39 @@ export function userCommands(program: Command): void {
   loginTokenCommands(users);
 }
 
+function withScopeOptions(command: Command): Command {
+  return command
+    .addOption(listOption("--scaling-groups <names>", "a deployer's scaling groups"))
+    .addOption(listOption("--instances <names>", "a deployer's standalone instances"))
+    .addOption(listOption("--tasks <names>", "a deployer's tasks"));
+}
+
+function rightsOf(role: UserRole, { scalingGroups = [], instances = [], tasks = [] }: ScopeOptions) {
+  const deploys: DeployScope = { scaling_groups: scalingGroups, instances, tasks };
+  const hasObjects = objectsIn(deploys).length > 0;
+  if (role === "deployer" && !hasObjects)
+    throw new CliError(
+      "a deployer needs its objects; name them with --scaling-groups, --instances or --tasks",
+    );
+  if (role !== "deployer" && hasObjects)
+    throw new CliError("--scaling-groups, --instances and --tasks are only for the role deployer");
+  return { role, ...(hasObjects && { deploys }) };
+}
+
+function toJson(user: User) {
+  return { ...toRedisEnterpriseUser(user), ...(user.deploys && { deploys: user.deploys }) };
+}
+
+function describeRole({ role, deploys }: User): string {
+  return deploys === undefined ? role : `${role} of ${objectsIn(deploys).join(", ") || "nothing"}`;
+}
+
 function usersTable(users: readonly User[]): string {
   return table(
     ["USER", "ROLE", "PASSWORD CHANGED"],
     users.map((user) => [
       user.name,
-      user.role,
+      describeRole(user),
       user.has_password ? toRedisEnterpriseUser(user).password_issue_date : "no password",
     ]),
   );

@@ -1,5 +1,5 @@
 import { callApi, ResponseError, type Target } from "#agent/cli/client/api-client.ts";
-import type { Image } from "#shared/contract/images-and-secrets.ts";
+import { PROBE_OFFSET, type Image } from "#shared/contract/images-and-secrets.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 
 /** What a pull needs to know about the cluster, so that it transfers only what is new. */
@@ -21,10 +21,12 @@ export async function fetchStoredImages(target: Target): Promise<StoredImages> {
   const has = (checksum: string): Promise<boolean> =>
     callApi(target, "GET /image-files/:checksum", {
       checksum,
-      query: { offset: Number.MAX_SAFE_INTEGER },
+      query: { offset: PROBE_OFFSET },
     }).then(
       () => true,
       (error: unknown) => (error instanceof ResponseError ? false : Promise.reject(error as Error)),
     );
-  return { ...list, storesLayers: (cluster?.level ?? 0) >= SINCE.imageLayers, has };
+  // A deployer could give any content the digest of another image, so a pull does not rely on its versions.
+  const images = list.images.filter((one) => one.is_from_deployer !== true);
+  return { ...list, images, storesLayers: (cluster?.level ?? 0) >= SINCE.imageLayers, has };
 }

@@ -135,7 +135,8 @@ export function scalingGroupCommands(program: Command): void {
   defaultCommand(scalingGroups, "list", "list the scaling groups").action(
     async (options: ConnectionOptions) => {
       const target = await targetOf(options);
-      if (options.json) return print(options, await readSenlin(target, "clusters", "/clusters"), () => "");
+      const clusters = options.json && (await readSenlin(target, "clusters", "/clusters"));
+      if (clusters) return print(options, clusters, () => "");
       const { elastic_clusters: groups } = await callApi(target, "GET /elastic-clusters");
       const rows = groups.map((one) => {
         const { word, reason } = shownGroupStatus(one);
@@ -298,10 +299,9 @@ async function runReviewed(
 async function show(target: Target, text: string, options: ConnectionOptions): Promise<void> {
   const group = await fetchGroup(target, text);
   const { id, name, instances, min, max, addresses } = group;
-  if (options.json) {
-    const nodes = await readSenlin(target, "nodes", `/nodes?cluster_id=${id}`);
+  const nodes = options.json && (await readSenlin(target, "nodes", `/nodes?cluster_id=${id}`));
+  if (nodes)
     return print(options, { ...(await readSenlin(target, "cluster", `/clusters/${id}`)), nodes }, () => "");
-  }
   const status = shownGroupStatus(group);
   const head = keyValueTable([
     ["scaling group", name],
@@ -338,12 +338,13 @@ function fetchGroup(target: Target, text: string): Promise<ScalingGroupDetail> {
   return callApi(target, "GET /elastic-clusters/:id", { id: text });
 }
 
-/** With `--json`, these commands print the Senlin API's objects, on which users' scripts rely. */
-async function readSenlin(target: Target, field: string, below: string): Promise<object> {
+/** With `--json`, these commands print the Senlin API's objects, on which users' scripts rely. Null for a deployer, who gets the native ones. */
+async function readSenlin(target: Target, field: string, below: string): Promise<object | null> {
   const path = `/clustering/v1${below}`;
   const response = await call(target, "GET", path, undefined, {
     headers: { "openstack-api-version": "clustering 1.14" },
   });
   if (response.status === 200 && isRecord(response.json)) return response.json[field] as object;
+  if (response.status === 403) return null;
   throw responseError(target, "GET", path, response);
 }

@@ -11,7 +11,7 @@ import {
   IMAGE_MOUNT_POINT,
   imageId,
   isArchive,
-  pulledImageName,
+  isPulledFrom,
   type ImageDefinition,
   type ImageFile,
 } from "#shared/model/images.ts";
@@ -159,10 +159,11 @@ export const imagesSection: Section = {
     }
   },
   *prune(draft, { images = {} }) {
-    const pulled = new Set(Object.keys(draft.options.pulled ?? {}).map(pulledImageName));
+    const pulled = Object.keys(draft.options.pulled ?? {});
     const references = findReferences(afterRollouts(draft)).images;
     for (const { id, name } of allImageVersions(draft.state)) {
-      if (Object.hasOwn(images, id) || Object.hasOwn(images, name) || pulled.has(name)) continue;
+      if (Object.hasOwn(images, id) || Object.hasOwn(images, name)) continue;
+      if (pulled.some((reference) => isPulledFrom(name, reference))) continue;
       const holders = references.get(id) ?? [];
       // The removal of a version that a workload runs is refused instead, since the manifest is incomplete.
       if (holders.length > 0 && holders.every(({ kind }) => kind !== "workload")) {

@@ -28,6 +28,7 @@ import { hasVolumes } from "#shared/registry/queries/instance-volumes.ts";
 import { allocationRequestOf } from "#shared/scaling-groups/template-allocation-request.ts";
 import { unbackedVolumeNotes } from "#shared/instances/unbacked-volumes.ts";
 import type { Steps } from "#shared/lib/time-slicing.ts";
+import { isOwnPath } from "#shared/manifest/deployer-manifest.ts";
 
 const KIND = "scaling group";
 
@@ -60,7 +61,9 @@ export function* planGroup(
     { ...spec, ...compact({ volumes }) },
     { before, reconciles },
   );
-  const outdated = existing === undefined ? 0 : countOutdated(state, existing);
+  // An unfinished update of another's group is no change that a deployer asks for.
+  const isForeign = options.deployer && !isOwnPath(state, options.deployer, path);
+  const outdated = existing === undefined || isForeign ? 0 : countOutdated(state, existing);
   const shown = shortened(desired);
   const fields = [
     ...(existing === undefined || before === null

@@ -1,17 +1,26 @@
 import { userNameRule } from "#shared/cluster/bootstrap/validate-credential-format.ts";
 import { invalid } from "#shared/manifest/draft.ts";
-import { diff, sortedMap, stepsOf, type Section } from "#shared/manifest/section.ts";
+import { compact, diff, sortedMap, stepsOf, type Section, type Values } from "#shared/manifest/section.ts";
 import { findUserByName, usersByUid } from "#shared/registry/queries/users.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
+import { storedScopeOf } from "#shared/model/user-roles.ts";
+import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
 /** A manifest holds no passwords. The job runs as its user, so it changes neither that user's role nor deletes them. */
 export const usersSection: Section = {
   key: "users",
-  export: ({ view }) => sortedMap(usersByUid(view.registry).map(({ name, role }) => [name, { role }])),
+  export: ({ view }) =>
+    sortedMap(usersByUid(view.registry).map(({ name, role, deploys }) => [name, compact({ role, deploys })])),
   *apply(draft, { users = {} }) {
-    for (const [given, { role = "viewer" }] of Object.entries(users)) {
+    for (const [given, { role = "viewer", deploys: scope }] of Object.entries(users)) {
       const path = ["users", given];
       const existing = findUserByName(draft.state.users, given);
-      if (existing?.role === role) continue;
+      if (scope !== undefined && role !== "deployer")
+        throw invalid([...path, "deploys"], "is only for the role deployer");
+      if (role === "deployer") requireRulesLevel(draft.state, SINCE.deployers, "the role deployer");
+      const rights = { role, ...(role === "deployer" && { deploys: storedScopeOf(scope) }) };
+      const fields = diff<Values>(existing && { role: existing.role, deploys: existing.deploys }, rights);
+      if (fields.length === 0) continue;
       const { name = given } = existing ?? {};
       const rule = existing === null ? userNameRule(name) : null;
       if (rule !== null) throw invalid(path, `the name ${rule}`);
@@ -19,8 +28,7 @@ export const usersSection: Section = {
         throw invalid(path, "you cannot change your own role; use `muster users role`");
       if (existing === null)
         draft.notes.push(`User ${name} cannot log in until \`muster users password\` sets a password.`);
-      const fields = diff(existing && { role: existing.role }, { role });
-      const steps = stepsOf([{ type: "user.declare", name, role }]);
+      const steps = stepsOf([{ type: "user.declare", name, ...rights }]);
       yield draft.add({
         action: existing ? "change" : "create",
         kind: "user",

@@ -14,6 +14,8 @@ export const ImageVersion = Type.Object({
   createdAt: Timestamp,
   /** Set if a manifest added the version, so that `expiredImageVersions` may select it. Since level 6. */
   expires: Type.Optional(Type.Literal(true)),
+  /** The uid of the deployer that added the version. Since level 6. */
+  deployer: Type.Optional(Count),
 });
 export type ImageVersion = Readonly<Static<typeof ImageVersion>>;
 

@@ -2,6 +2,7 @@ import { Type, type Static } from "typebox";
 
 import { Timestamp, Count, Id } from "./shared-field-schemas.ts";
 import { Provenance } from "./creator-chain.ts";
+import { DeployScope, UserRole } from "#shared/model/user-roles.ts";
 
 /**
  * Stored form of a password: a SCRAM verifier (RFC 5802 §3) with scrypt (RFC 7914) instead of PBKDF2. Serves both Basic
@@ -19,20 +20,19 @@ export const PasswordVerifier = Type.Object({
 });
 export type PasswordVerifier = Static<typeof PasswordVerifier>;
 
-/** Roles, most privileged first. */
-export const UserRole = Type.Enum(["admin", "operator", "viewer"]);
-
 export const User = Type.Object({
   uid: Count,
   /** Login name; Redis Enterprise calls it `email`. */
   name: Id,
   role: UserRole,
+  /** Set for a deployer, in the form of `storedScopeOf`. Since level 6. */
+  deploys: Type.Optional(DeployScope),
   verifier: PasswordVerifier,
   createdAt: Timestamp,
   passwordAt: Timestamp,
   displayName: Type.String(),
   emailAlerts: Type.Boolean(),
-  /** Who last gave this user a password or a higher role. Absent if no other user did, or if unknown. */
+  /** Who last gave this user a password, a higher role or more objects. Absent if no other user did, or if unknown. */
   from: Type.Optional(Provenance),
 });
 export type User = Readonly<Static<typeof User>>;

@@ -50,7 +50,7 @@ const addImage = ruleSince(
     definition: GatedDefinition,
     expires: newSince(SINCE.imageRetention, Type.Optional(Type.Literal(true))),
   },
-  ({ images, removedImages }, { name, version, definition, expires }, { at, by }) => {
+  ({ images, removedImages, users }, { name, version, definition, expires }, { at, by }) => {
     const id = imageId(name, version);
     const existing = images.get(id);
     if (existing !== undefined) {
@@ -72,7 +72,9 @@ const addImage = ruleSince(
     }
     if (images.size >= IMAGE_VERSIONS_MAX)
       return refuse("limit_reached", { what: "image versions", limit: IMAGE_VERSIONS_MAX });
-    images.set(id, { id, name, version, definition, by, createdAt: at, ...(expires && { expires }) });
+    const user = users.get(by);
+    const marks = { ...(expires && { expires }), ...(user?.role === "deployer" && { deployer: user.uid }) };
+    images.set(id, { id, name, version, definition, by, createdAt: at, ...marks });
     const restored = removedImages.delete(id) ? [recordDeleted("removedImages", id)] : [];
     return done([recordSet("images", id), ...restored]);
   },

@@ -19,10 +19,12 @@ import {
 import { phaseOfStep, startPhase, endPhase, recordStepDone, recordNodeWaits } from "./job-timeline.ts";
 import type { Touched } from "./result-types.ts";
 import type { EntryContext, Rule } from "./define-command.ts";
-import { maySubmit } from "#shared/registry/permissions.ts";
+import { mayRunInJob } from "#shared/registry/permissions.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { beginTransaction } from "#shared/registry/state-transaction.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
+import { reduceAsDeployer } from "#shared/registry/deployers/command-limits.ts";
+import { deployerOf } from "#shared/registry/deployers/own-objects.ts";
 
 /** A command that changes many records counts against the budget once more for each so many. */
 const RECORDS_PER_COMMAND = 2;
@@ -151,17 +153,18 @@ function runCommands(
   // Records name the job's user, not the agent whose log entry advanced the job.
   const entry = state.level < SINCE.jobStages ? context.entry : { ...context.entry, by: job.by };
   const user = state.users.get(job.by);
-  const isAuthorized =
-    user?.uid === job.uid && user.role !== "viewer" && commands.every(({ type }) => maySubmit(user, type));
+  const isAuthorized = user?.uid === job.uid && mayRunInJob(user, commands);
   if (job.uid !== null && !isAuthorized)
     return { kind: "failed", error: { kind: "forbidden", facts: { needs: "write" } } };
+  const deployer = isAuthorized ? deployerOf(user) : null;
   const transaction = beginTransaction(state);
   const touched: Touched[] = [];
   const result: object[] = [];
   for (const command of commands) {
     context.budget -= 1;
-    const rule = ruleOf(command.type);
-    const outcome = rule?.reduce(transaction.state, command, entry);
+    const reduce = () => ruleOf(command.type)?.reduce(transaction.state, command, entry);
+    const outcome =
+      deployer === null ? reduce() : reduceAsDeployer(transaction.state, deployer, command, reduce);
     if (outcome?.ok !== true) {
       transaction.rollback();
       const unknown: Refusal = { kind: "unknown_command", facts: { type: command.type } };

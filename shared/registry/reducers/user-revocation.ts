@@ -43,7 +43,7 @@ const revoke = ruleSince(
       touched.push(recordSet("users", user.name));
     };
     if (existing !== undefined && verifier !== undefined) set({ ...existing, verifier, passwordAt: at });
-    for (const user of changed)
+    for (const { deploys: _deploys, ...user } of changed)
       set({ ...user, role: "viewer", verifier: lockedVerifier(user.verifier, index), passwordAt: at });
     for (const user of users) {
       state.users.delete(user.name);

@@ -6,7 +6,7 @@ import { USER_NAME_CHARS_MAX, USERS_MAX } from "#shared/registry/limits.ts";
 import { originOf } from "#shared/registry/queries/objects-created-by-user.ts";
 import { tokensById } from "#shared/registry/queries/join-tokens.ts";
 import { UserName } from "#shared/registry/records/shared-field-schemas.ts";
-import { PasswordVerifier, UserRole, type User } from "#shared/registry/records/user.ts";
+import { PasswordVerifier, type User } from "#shared/registry/records/user.ts";
 import { valuesSince } from "./level-gated-values.ts";
 import { done, refuse, recordSet, recordDeleted, type Touched } from "./result-types.ts";
 import { rule, ruleSince } from "./define-command.ts";
@@ -14,14 +14,24 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { deleteJoinTokens } from "./join-token.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
+import { DeployScope, objectsIn, storedScopeOf, UserRole } from "#shared/model/user-roles.ts";
+import { newSince } from "./level-gated-fields.ts";
 
 const DisplayName = Type.String({ maxLength: USER_NAME_CHARS_MAX });
 
-const Role = valuesSince({ operator: SINCE.operators }, Type.Enum([...UserRole.enum]));
+const Role = valuesSince(
+  { operator: SINCE.operators, deployer: SINCE.deployers },
+  Type.Enum([...UserRole.enum]),
+);
+/** Replaces a deployer's objects. */
+const Deploys = newSince(SINCE.deployers, Type.Optional(Type.With(DeployScope, {})));
+
+const ROLE_PHRASES = { operator: "an operator", deployer: "a deployer", viewer: "a viewer" };
 
 const NewUser = {
   name: UserName,
   role: Role,
+  deploys: Deploys,
   verifier: PasswordVerifier,
   display_name: Type.Optional(DisplayName),
   email_alerts: Type.Optional(Type.Boolean()),
@@ -29,7 +39,8 @@ const NewUser = {
 const Update = { ...NewUser, role: Type.Optional(Role), verifier: Type.Optional(PasswordVerifier) };
 
 const createUser = rule(NewUser, (state, command, { at, by }) => {
-  const { name, role, verifier, display_name = "", email_alerts = false } = command;
+  const { name, role, deploys, verifier, display_name = "", email_alerts = false } = command;
+  if (deploys !== undefined && role !== "deployer") return refuseScope();
   const same =
     state.level < 2
       ? state.users.get(name)
@@ -42,6 +53,7 @@ const createUser = rule(NewUser, (state, command, { at, by }) => {
     uid,
     name,
     role,
+    ...(role === "deployer" && { deploys: storedScopeOf(deploys) }),
     verifier,
     createdAt: at,
     passwordAt: at,
@@ -52,18 +64,36 @@ const createUser = rule(NewUser, (state, command, { at, by }) => {
   return done([recordSet("users", name)], { uid });
 });
 
+type Rights = Pick<User, "role" | "deploys">;
+
+/** Whether a user gets a higher role, or an object to deploy that it could not change before. */
+function isRaised(before: Rights, after: Rights): boolean {
+  if (UserRole.enum.indexOf(after.role) < UserRole.enum.indexOf(before.role)) return true;
+  const had = new Set(objectsIn(before.deploys));
+  return before.role !== "admin" && objectsIn(after.deploys).some((one) => !had.has(one));
+}
+
+function refuseScope() {
+  return refuse("bad_request", { field: "deploys", rule: "is only for the role deployer" });
+}
+
 const updateUser = rule(Update, (state, command, { at, by }) => {
-  const { name, role, verifier, display_name, email_alerts } = command;
+  const { name, role, deploys, verifier, display_name, email_alerts } = command;
   const existing = state.users.get(name);
   if (existing === undefined) return refuse("user_not_found", { name });
   if (role !== undefined && role !== "admin" && isLastAdmin(state, name))
-    return refuseLast(role === "viewer" ? "make a viewer of" : "make an operator of", name);
-  const isRaised = UserRole.enum.indexOf(role ?? existing.role) < UserRole.enum.indexOf(existing.role);
-  const grantsAccess = verifier !== undefined || isRaised;
+    return refuseLast(`make ${ROLE_PHRASES[role]} of`, name);
+  const { deploys: formerScope, ...kept } = existing;
+  const rights: Rights =
+    (role ?? existing.role) === "deployer"
+      ? { role: "deployer", deploys: storedScopeOf(deploys ?? formerScope) }
+      : { role: role ?? existing.role };
+  if (deploys !== undefined && rights.role !== "deployer") return refuseScope();
+  const grantsAccess = verifier !== undefined || isRaised(existing, rights);
   const changed: User = {
-    ...existing,
+    ...kept,
     ...(grantsAccess && by !== name && state.level >= SINCE.origins ? { from: originOf(state, by, at) } : {}),
-    role: role ?? existing.role,
+    ...rights,
     verifier: verifier ?? existing.verifier,
     passwordAt: verifier === undefined ? existing.passwordAt : at,
     displayName: display_name ?? existing.displayName,
@@ -97,14 +127,15 @@ const NO_PASSWORD: PasswordVerifier = {
 /** Sets a user's role, or deletes the user if it is null. A new user has no password, so jobs may hold this command. */
 const declareUser = ruleSince(
   4,
-  { name: UserName, role: Nullable(UserRole) },
-  (state, { name, role }, entry) => {
+  { name: UserName, role: Nullable(Role), deploys: Deploys },
+  (state, { name, role, deploys }, entry) => {
+    const scope = deploys && { deploys };
     const outcome =
       role === null
         ? deleteUser.reduce(state, { name }, entry)
         : state.users.has(name)
-          ? updateUser.reduce(state, { name, role }, entry)
-          : createUser.reduce(state, { name, role, verifier: NO_PASSWORD }, entry);
+          ? updateUser.reduce(state, { name, role, ...scope }, entry)
+          : createUser.reduce(state, { name, role, ...scope, verifier: NO_PASSWORD }, entry);
     return outcome.ok ? done(outcome.touched) : outcome;
   },
 );

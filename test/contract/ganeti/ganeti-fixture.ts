@@ -17,6 +17,7 @@ import { FakeInstanceHost } from "#test/support/instances/fake-instance-host.ts"
 import { startPlanner } from "#test/support/fakes/start-planner.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { startGroupController } from "#test/support/fakes/start-group-controller.ts";
+import type { HostInstances } from "#shared/model/instance-reports.ts";
 
 /** A request to a real three-node Ganeti 3.0.2 and its response. `<…>` matches any value of that type. */
 export interface Recording {
@@ -63,6 +64,8 @@ lower {ha1}5E8BAD43F47E6C85FED2CA463098A1B3
 /** Instance operating systems that the test hosts offer. */
 const IMAGES = ["dummy+one", "dummy+two"].map((name) => ({ name, kind: "fake" as const }));
 
+type MoreDeps = Partial<Pick<RestApiDeps, "consoles" | "imageFiles" | "secrets" | "usages">>;
+
 export interface GanetiResponse {
   readonly status: number;
   readonly text: string;
@@ -80,14 +83,13 @@ export class GanetiCluster implements AsyncDisposable {
 
   readonly #hosts: HostTasks[] = [];
 
-  private constructor(more: Partial<Pick<RestApiDeps, "consoles" | "secrets" | "usages">>) {
+  private constructor(more: MoreDeps) {
     const ganetiUsers = new GanetiUsers({ log: this.log }, { path: this.usersFile });
     this.api = new FakeApi({}, { ganetiUsers, ...more });
   }
 
-  static async start(
-    more: Partial<Pick<RestApiDeps, "consoles" | "secrets" | "usages">> = {},
-  ): Promise<GanetiCluster> {
+  /** @param offer What the hosts report besides their fake images. */
+  static async start(more: MoreDeps = {}, offer: Partial<HostInstances> = {}): Promise<GanetiCluster> {
     const cluster = new GanetiCluster(more);
     const { api } = cluster;
     writeFileSync(cluster.usersFile, USERS);
@@ -108,7 +110,11 @@ export class GanetiCluster implements AsyncDisposable {
       };
       // Dead hosts send no reports.
       const onReport = (report: HostReport): void => {
-        if (membership.view(report.peer).liveness !== "dead") membership.receive(report);
+        if (membership.view(report.peer).liveness !== "dead")
+          membership.receive({
+            ...report,
+            ...(report.instances && { instances: { ...report.instances, ...offer } }),
+          });
       };
       const instances = new FakeInstanceHost({ registry, onReport }, baseReport, IMAGES);
       const { clock } = api;

@@ -220,6 +220,7 @@ describe("/v1/roles", () => {
       { uid: 1, name: "Admin", management: "admin" },
       { uid: 3, name: "Cluster Viewer", management: "cluster_viewer" },
       { uid: 100, name: "Operator", management: "operator" },
+      { uid: 101, name: "Deployer", management: "none" },
     ]);
     for (const { uid } of roles as { readonly uid: number }[]) {
       const { role: _role, ...bob } = { ...ALICE, email: `bob-${uid}@example.com`, role_uids: [uid] };

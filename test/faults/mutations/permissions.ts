@@ -52,7 +52,13 @@ export const PERMISSIONS: MutationGroup = {
     },
     {
       name: "the log accepts an operator's change of a user",
-      edits: [{ file: "shared/registry/permissions.ts", find: "user|token|", put: "token|" }],
+      edits: [
+        {
+          file: "shared/registry/operator-commands.ts",
+          find: "  tags: ",
+          put: '  user: "update",\n  tags: ',
+        },
+      ],
     },
     {
       name: "workload units lose NoNewPrivileges",

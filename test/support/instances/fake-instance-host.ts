@@ -13,6 +13,8 @@ import { EXPORT_TASK, IMPORT_TASK, RECREATE_DISKS_TASK } from "#shared/instances
 import type { HostInstances, InstanceExport, InstanceReport } from "#shared/model/instance-reports.ts";
 import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
+import { AWAIT_EXIT_TASK, AWAIT_REFERENCES_TASK } from "#shared/instances/before-release-plans.ts";
+import { PREPARE_IMAGE_TASK } from "#shared/instances/image-preparation.ts";
 
 interface Deps {
   readonly registry: Registry;
@@ -26,6 +28,15 @@ const PROOF = {
   x509_key_name: ["x509-1", "a1", "b2"],
   x509_ca: "X-Ganeti-Signature: b2/a1\n\n-----BEGIN CERTIFICATE-----\n",
 };
+
+const TRIVIAL_TASKS = [
+  IMPORT_TASK,
+  RECREATE_DISKS_TASK,
+  SEND_INSTANCE_TASK,
+  PREPARE_IMAGE_TASK,
+  AWAIT_REFERENCES_TASK,
+  AWAIT_EXIT_TASK,
+];
 
 /** A fake host whose instances reach their desired state instantly, without running anything. */
 export class FakeInstanceHost implements Disposable {
@@ -76,7 +87,7 @@ export class FakeInstanceHost implements Disposable {
           return null;
         },
       },
-      ...[IMPORT_TASK, RECREATE_DISKS_TASK, SEND_INSTANCE_TASK].map((name) => ({
+      ...TRIVIAL_TASKS.map((name) => ({
         name,
         execute: async () => null,
       })),

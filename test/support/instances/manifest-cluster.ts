@@ -13,8 +13,8 @@ export class ManifestCluster implements AsyncDisposable {
     this.#cluster = cluster;
   }
 
-  static async start(more: Parameters<typeof GanetiCluster.start>[0] = {}): Promise<ManifestCluster> {
-    return new ManifestCluster(await GanetiCluster.start(more));
+  static async start(...options: Parameters<typeof GanetiCluster.start>): Promise<ManifestCluster> {
+    return new ManifestCluster(await GanetiCluster.start(...options));
   }
 
   get api() {

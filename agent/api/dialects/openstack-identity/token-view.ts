@@ -34,7 +34,7 @@ export function toToken(
   { name, role }: Principal,
   baseUrl: string | null,
 ): object {
-  const roleName = { admin: "admin", operator: "member", viewer: "reader" }[role];
+  const roleName = { admin: "admin", operator: "member", deployer: "deployer", viewer: "reader" }[role];
   return {
     methods: ["password"],
     user: { id: name, name, domain: DOMAIN, password_expires_at: null },

@@ -11,6 +11,7 @@ import { SINCE } from "#shared/lib/rules-levels.ts";
 
 import { toToken, TokenView } from "./token-view.ts";
 import { LOGIN, READ, REVOKE, defineRoutes } from "./route-access.ts";
+import { closedToDeployers } from "#agent/api/http/access-control.ts";
 
 /** Token lifetime, equal to Keystone's default. */
 const TTL_MS = 3_600_000;
@@ -57,10 +58,10 @@ export const tokenRoutes = defineRoutes("Identity", (route, { commands, queries 
       let from: { readonly parent?: string } = {};
       if (methods.includes("password") && password !== undefined) {
         const { id = "", name = id, password: secret } = password.user;
-        by = await app.accessControl.logIn(request, { username: name, password: secret });
+        by = requireReader(await app.accessControl.logIn(request, { username: name, password: secret }));
       } else if (methods.includes("token") && token !== undefined) {
         const known = await app.accessControl.tokenOf(request, token.id);
-        by = known.principal;
+        by = requireReader(known.principal);
         // Token exchange must not extend a login forever. If the registry cannot track parents, return the same token.
         if (queries.registry.level < SINCE.tokenChains)
           return reply.code(201).header("x-subject-token", token.id).send(tokenResponse(request, known));
@@ -107,3 +108,9 @@ export const tokenRoutes = defineRoutes("Identity", (route, { commands, queries 
       return reply.code(204).send();
     });
 });
+
+/** No OpenStack route is open to a deployer, so it gets no token for them. */
+function requireReader(by: Principal): Principal {
+  if (by.role === "deployer") throw closedToDeployers();
+  return by;
+}

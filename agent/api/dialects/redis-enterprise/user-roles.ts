@@ -15,16 +15,23 @@ const CANONICAL_ROLES: readonly Static<typeof RoleView>[] = [
   { uid: 1, name: "Admin", management: "admin" },
   { uid: 3, name: "Cluster Viewer", management: "cluster_viewer" },
   { uid: ROLE_UIDS.operator, name: "Operator", management: "operator" },
+  { uid: ROLE_UIDS.deployer, name: "Deployer", management: "none" },
 ];
 
+const LEVELS: Readonly<Record<number, number>> = {
+  [ROLE_UIDS.operator]: SINCE.operators,
+  [ROLE_UIDS.deployer]: SINCE.deployers,
+};
+
 export function rolesAt(level: number): Static<typeof RoleView>[] {
-  return CANONICAL_ROLES.filter(({ uid }) => uid !== ROLE_UIDS.operator || level >= SINCE.operators);
+  return CANONICAL_ROLES.filter(({ uid }) => level >= (LEVELS[uid] ?? 0));
 }
 
 /** Accepted role names: Muster's, plus Redis Enterprise's read-only roles. */
 const ROLES: Readonly<Record<string, Role>> = {
   admin: "admin",
   operator: "operator",
+  deployer: "deployer",
   viewer: "viewer",
   cluster_viewer: "viewer",
   db_viewer: "viewer",
@@ -34,6 +41,7 @@ const UIDS: Readonly<Record<number, Role>> = {
   3: "viewer",
   5: "viewer",
   [ROLE_UIDS.operator]: "operator",
+  [ROLE_UIDS.deployer]: "deployer",
 };
 
 /** Resolves a role by name or uid; null if neither is set. Throws `NotAcceptable` without an exact equivalent. */

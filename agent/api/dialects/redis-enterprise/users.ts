@@ -12,6 +12,7 @@ import type { User } from "#shared/registry/records/user.ts";
 import { NotAcceptable } from "./errors.ts";
 import { READ, READ_USER, READ_USERS, WRITE, defineRoutes } from "./route-access.ts";
 import { roleOf, rolesAt, RoleView } from "./user-roles.ts";
+import { UserRole } from "#shared/model/user-roles.ts";
 
 /** A user, without the password or its hash. */
 export const UserView = Type.Object({
@@ -19,7 +20,7 @@ export const UserView = Type.Object({
   /** The login name. */
   email: Type.String(),
   name: Type.String(),
-  role: Type.Enum(["admin", "operator", "viewer"]),
+  role: UserRole,
   role_uids: Type.Array(Type.Integer()),
   auth_method: Type.Literal("regular"),
   status: Type.Literal("active"),
@@ -64,7 +65,10 @@ export const userRoutes = defineRoutes("Users", (route, deps, app) => {
     .handle(async ({ params }) => toUser(requireUser(queries, params.uid)));
 
   route("POST /v1/users", WRITE, { body: UserBody, response: { 200: UserView } })
-    .describe("createUser", "Create a user whose `role` is `admin`, `operator` or, by default, `viewer`")
+    .describe(
+      "createUser",
+      "Create a user whose `role` is `admin`, `operator`, `deployer` or, by default, `viewer`",
+    )
     .handle(async (request) => {
       const { email: name, password } = request.body;
       return toUser(

@@ -1,0 +1,166 @@
+import type { Refusal } from "#shared/errors/kinds.ts";
+import { pickFields } from "#shared/lib/pick-fields.ts";
+import { oneOffOwnerOf } from "#shared/model/before-release.ts";
+import { instanceNamed, isStandalone } from "#shared/registry/queries/instances.ts";
+import { OPTION_NAMES, type Instance } from "#shared/registry/records/instance.ts";
+import type { Outcome } from "#shared/registry/reducers/result-types.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { accessOf, refusedPartOf, type Holdings } from "./field-limits.ts";
+import { ownImageFilter, whyNoNewVersion } from "./own-images.ts";
+import { outOfScope, ownGroups, ownsGroup, ownsInstance, type Deployer } from "./own-objects.ts";
+import {
+  fieldsOfInstance,
+  deployedReleases,
+  releasesOfGroup,
+  type WorkloadFields,
+} from "./workload-fields.ts";
+
+// The commands that the registry accepts from a deployer. Each is validated by its effect on the state in which it is
+// applied, so nothing that changes between a plan and its commit can widen it. These are rules of level 6.
+
+type State = Readonly<RegistryState>;
+/** A command that has passed its schema. */
+type AnyCommand = { readonly type: string; readonly [field: string]: unknown };
+
+/** Runs before a command. Returns its refusal, null, or a check to run after it. */
+type Guard = (
+  state: State,
+  deployer: Deployer,
+  command: AnyCommand,
+) => Refusal | null | (() => Refusal | null);
+
+const forbidden = (needs: string): Refusal => ({ kind: "forbidden", facts: { needs } });
+
+function holdingsOf(state: State, deployer: Deployer): Holdings {
+  const access = new Set(deployedReleases(state, deployer).flatMap((one) => accessOf(state, one)));
+  return { access, mayRun: ownImageFilter(state, deployer) };
+}
+
+/** Refuses a change, unless it is allowed from one of the releases that the workload had. */
+function checkChange(
+  context: { readonly state: State; readonly holdings: Holdings; readonly workload: string },
+  formers: readonly WorkloadFields[],
+  after: WorkloadFields,
+): Refusal | null {
+  const parts = formers.map((before) => refusedPartOf({ ...context, before, after }));
+  if (parts.includes(null)) return null;
+  const action = (parts[0] ?? "change %").replace("%", () => context.workload);
+  return forbidden(`${action}: only an administrator can do that`);
+}
+
+function changesGroup({ isRollback = false } = {}): Guard {
+  return (state, deployer, { id, name }) => {
+    const group = state.scalingGroups.get(String(id));
+    if (group === undefined) return forbidden(`create scaling group ${String(name ?? id)}`);
+    const workload = `scaling group ${group.name}`;
+    if (!ownsGroup(deployer, group)) return outOfScope(deployer, `change ${workload}`);
+    // A group's earlier images are its own, whatever their names. Its earlier secrets may have been withdrawn.
+    const holdings = { ...holdingsOf(state, deployer), ...(isRollback && { mayRun: () => true }) };
+    const formers = releasesOfGroup(state, group);
+    return () => {
+      const [after = {}] = releasesOfGroup(state, state.scalingGroups.get(group.id) ?? group);
+      return checkChange({ state, holdings, workload }, formers, after);
+    };
+  };
+}
+
+const changesInstance: Guard = (state, deployer, { id, uuid = id }) => {
+  const instance = state.instances.get(String(uuid));
+  if (instance === undefined) return { kind: "instance_not_found", facts: { instance: String(uuid) } };
+  const workload = `instance ${instance.name}`;
+  if (!ownsInstance(state, deployer, instance)) return outOfScope(deployer, `change ${workload}`);
+  const holdings = holdingsOf(state, deployer);
+  return () => {
+    const after = fieldsOfInstance(state.instances.get(instance.uuid) ?? instance);
+    return checkChange({ state, holdings, workload }, [fieldsOfInstance(instance)], after);
+  };
+};
+
+/** Returns what a one-off instance takes over from its workload. It has no disks, and addresses of its own. */
+function runnablePart({ networks }: State, fields: WorkloadFields): WorkloadFields {
+  const uuidOf = (text: string) => networks.values().find(({ name }) => name === text)?.uuid ?? text;
+  const nics = (fields.nics ?? []).flatMap(({ network = null, link = null, mode = null, vlan = null }) =>
+    (network ?? link) === null ? [] : { network: network && uuidOf(network), link, mode, vlan },
+  );
+  return { ...pickFields(fields, ["image", "params", ...OPTION_NAMES]), nics };
+}
+
+/** Returns the releases of the deployer's object whose `before_release` an instance runs. */
+function ownerReleasesOf(state: State, deployer: Deployer, instance: Instance): WorkloadFields[] {
+  const owner = oneOffOwnerOf(instance);
+  const namesake = owner === undefined ? undefined : instanceNamed(state, owner);
+  const isOwn = namesake !== undefined && isStandalone(namesake) && ownsInstance(state, deployer, namesake);
+  return [
+    ...ownGroups(state, deployer).flatMap((one) => (one.name === owner ? releasesOfGroup(state, one) : [])),
+    ...(isOwn ? [fieldsOfInstance(namesake)] : []),
+  ];
+}
+
+const createsOneOff: Guard = (state, deployer, { uuid, name }) => {
+  const holdings = holdingsOf(state, deployer);
+  return () => {
+    const instance = state.instances.get(String(uuid));
+    const formers = instance === undefined ? [] : ownerReleasesOf(state, deployer, instance);
+    if (instance === undefined || formers.length === 0) return forbidden(`create instance ${String(name)}`);
+    return checkChange(
+      { state, holdings, workload: oneOffOwnerOf(instance) ?? "" },
+      formers.map((one) => runnablePart(state, one)),
+      runnablePart(state, fieldsOfInstance(instance)),
+    );
+  };
+};
+
+/** Lets a job drive the one-off instance that it has created, even if another object has the owner's name too. */
+function oneOffOr(otherwise: Guard): Guard {
+  return (state, deployer, command) => {
+    const instance = state.instances.get(String(command["uuid"]));
+    const isOwn = instance !== undefined && ownerReleasesOf(state, deployer, instance).length > 0;
+    return isOwn ? null : otherwise(state, deployer, command);
+  };
+}
+
+const addsImage: Guard = (state, deployer, { name }) => {
+  const reason = whyNoNewVersion(state, deployer, String(name));
+  return reason === null ? null : forbidden(`add a version of the image ${String(name)}: ${reason}`);
+};
+
+const IN_JOBS: ReadonlyMap<string, Guard> = new Map<string, Guard>([
+  ["image.add", addsImage],
+  ["scalinggroup.define", changesGroup()],
+  ["scalinggroup.restart", changesGroup()],
+  ["scalinggroup.roll_back", changesGroup({ isRollback: true })],
+  ["instance.create", createsOneOff],
+  ["instance.change", changesInstance],
+  ["instance.reinstall", changesInstance],
+  ["instance.made", changesInstance],
+  ["instance.restart", changesInstance],
+  ["instance.start", oneOffOr(changesInstance)],
+  ["instance.stop", oneOffOr(changesInstance)],
+  ["instance.delete", oneOffOr(() => forbidden("delete an instance"))],
+  ["tags.add", () => forbidden("change tags: only an administrator can do that")],
+  ["tags.remove", () => forbidden("change tags: only an administrator can do that")],
+]);
+
+/**
+ * Applies a command of a deployer's job with `reduce`, or refuses it. A refusal may follow the change, so `state` must be
+ * a transaction or a copy.
+ */
+export function reduceAsDeployer(
+  state: State,
+  deployer: Deployer,
+  command: { readonly type: string },
+  reduce: () => Outcome | undefined,
+): Outcome | undefined {
+  const guard = IN_JOBS.get(command.type) ?? (() => forbidden(`make this change (${command.type})`));
+  const verdict = guard(state, deployer, command);
+  if (verdict !== null && typeof verdict !== "function") return { ok: false, refusal: verdict };
+  const outcome = reduce();
+  const refusal = outcome?.ok === true && verdict !== null ? verdict() : null;
+  return refusal === null ? outcome : { ok: false, refusal };
+}
+
+/** Whether a deployer may submit a command outside a job. */
+export function mayDeployerSubmit({ jobs }: State, deployer: Deployer, command: AnyCommand): boolean {
+  if (command.type === "job.cancel") return jobs.get(Number(command["id"]))?.uid === deployer.uid;
+  return command.type === "job.submit" && command["by"] === deployer.name && command["uid"] === deployer.uid;
+}
