@@ -11,6 +11,7 @@ import { capitalize, summarizeHealth } from "./data/formatting.ts";
 import { dismiss, notices } from "./data/notifications.ts";
 import logo from "./icon.svg";
 import { AddHosts } from "./pages/add-hosts.tsx";
+import { Applications } from "./pages/applications.tsx";
 import { Audit } from "./pages/audit.tsx";
 import { Backups } from "./pages/backups.tsx";
 import { Configuration } from "./pages/database-config-versions.tsx";
@@ -46,6 +47,15 @@ const SECTIONS: readonly Section[] = [
     pages: { "": () => <Overview />, hosts: (name) => <Host name={name} />, "add-hosts": () => <AddHosts /> },
   },
   {
+    name: "Applications",
+    icon: "application",
+    pages: {
+      applications: (id) => (id ? <ScalingGroup id={id} /> : <Applications />),
+      // Earlier releases link to a scaling group like this.
+      elastic: (id) => <ScalingGroup id={id} />,
+    },
+  },
+  {
     name: "Databases",
     icon: "database",
     pages: { databases: (name) => (name ? <Database name={name} /> : <Databases />) },
@@ -53,10 +63,7 @@ const SECTIONS: readonly Section[] = [
   {
     name: "Instances",
     icon: "instance",
-    pages: {
-      instances: (name) => (name ? <Instance called={name} /> : <Instances />),
-      elastic: (id) => <ScalingGroup id={id} />,
-    },
+    pages: { instances: (name) => (name ? <Instance called={name} /> : <Instances />) },
   },
   { name: "Services", icon: "service", pages: { services: () => <Services /> } },
   {

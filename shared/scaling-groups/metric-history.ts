@@ -65,33 +65,38 @@ export class LoadHistory {
       const sum = sums.get(group);
       return sum === undefined ? [] : { minute, seconds, load: addLoad(NO_LOAD, sum, 1 / seconds) };
     });
-    const since = Math.min(minuteOf(nowMs), ...this.#minutes.keys());
-    return { since, minutes, latest: this.#latest.get(group) ?? NO_LOAD };
+    const [now, latest] = [minuteOf(nowMs), this.#latest.get(group) ?? NO_LOAD];
+    // Until its first sample, the current minute continues the last one.
+    if (!this.#minutes.has(now)) minutes.push({ minute: now, seconds: 0, load: latest });
+    const since = Math.min(now, ...this.#minutes.keys());
+    return { since, minutes: minutes.slice(-GROUP_METRIC_MINUTES - 1), latest };
   }
 }
 
-/** Adds up the hosts' records: a point at the end of each minute since the group's creation, and one for now. */
+/** Adds up the hosts' records: a point in the middle of each minute since the group's creation, and one for now. */
 export function sumOfHosts(
   hosts: readonly HostLoad[],
   { nowMs, createdMs }: { readonly nowMs: number; readonly createdMs: number },
 ) {
   const now = minuteOf(nowMs);
   const recorded = Math.min(now, ...hosts.map(({ since }) => since));
-  const first = Math.min(now, Math.max(now - GROUP_METRIC_MINUTES, recorded, minuteOf(createdMs) - 1));
+  const first = Math.min(now, Math.max(now - GROUP_METRIC_MINUTES, recorded, minuteOf(createdMs)));
   const byMinute = new Map<number, Load>();
   let total = NO_LOAD;
-  for (const { minute, seconds, load } of hosts.flatMap(({ minutes }) => minutes)) {
+  for (const { minute, seconds, load } of hosts.flatMap((host) => host.minutes)) {
     byMinute.set(minute, addLoad(byMinute.get(minute) ?? NO_LOAD, load));
     if (minute >= first) total = addLoad(total, load, seconds);
   }
-  const complete = Array.from({ length: now - first }, (_, n) => first + n);
+  const minutes = Array.from({ length: now - first + 1 }, (_, n) => first + n);
   const loads = [
-    ...complete.map((minute) => byMinute.get(minute) ?? NO_LOAD),
+    ...minutes.map((minute) => byMinute.get(minute) ?? NO_LOAD),
     hosts.reduce((sum, { latest }) => addLoad(sum, latest), NO_LOAD),
   ];
+  const middleOf = (minute: number): number =>
+    Math.floor((minute * MINUTE_MS + Math.min((minute + 1) * MINUTE_MS, nowMs)) / 2);
   const rounded = (value: number): number => Math.round(value * 1000) / 1000;
   return {
-    at_ms: [...complete.map((minute) => (minute + 1) * MINUTE_MS), nowMs],
+    at_ms: [...minutes.map(middleOf), nowMs],
     requests_per_s: loads.map(({ requests }) => rounded(requests)),
     errors_per_s: loads.map(({ errors }) => rounded(errors)),
     response_ms: loads.map(({ timed, responseMs }) => (timed === 0 ? null : rounded(responseMs / timed))),

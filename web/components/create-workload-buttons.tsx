@@ -50,6 +50,7 @@ export function CreateScalingGroupButton({ images }: Props) {
   return (
     <Action
       label="Create scaling group"
+      kind="primary"
       needs="admin"
       ask="Create a scaling group"
       run={createScalingGroup}

@@ -110,7 +110,7 @@ function detailRouteOf({ kind, subject, hosts: [host] }: Issue): readonly string
   if (subject === "") return null;
   if (kind.startsWith("database_")) return ["databases", subject.replace(/ on \S+$|:\d+$/, "")];
   if (kind.startsWith("instance_")) return ["instances", subject];
-  if (kind.startsWith("elastic_")) return ["instances"];
+  if (kind.startsWith("elastic_")) return ["applications", subject];
   if (kind.startsWith("service_")) return ["services"];
   return host === undefined ? null : ["hosts", host];
 }

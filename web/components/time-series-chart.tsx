@@ -5,12 +5,16 @@ import "uplot/dist/uPlot.min.css";
 import { UNKNOWN } from "#web/data/formatting.ts";
 
 const HEIGHT = 132;
+const AXIS_PADDING = 16;
+const AXIS_CHAR_WIDTH = 7;
 /** Minimum span of the chart's time axis, in seconds. */
 const SPAN_S_MIN = 120;
 const TICKS_S = [1, 2, 5, 10, 15, 30, 60, 120, 180, 360, 720].map((minutes) => minutes * 60);
 
 interface Props {
   readonly label: string;
+  /** Follows the value in the caption. */
+  readonly unit?: string;
   readonly atMs: readonly number[];
   readonly values: readonly (number | null)[];
   readonly format: (value: number) => string;
@@ -18,13 +22,16 @@ interface Props {
   readonly top: number;
   /** Draw a step line, holding each value until the next. */
   readonly stepped?: boolean;
+  /** Draw the line in the colour of errors. */
+  readonly isAlarming?: boolean;
 }
 
 const formatTime = (s: number): string =>
   new Date(s * 1000).toLocaleTimeString([], { hour: "2-digit", minute: "2-digit", hourCycle: "h23" });
 
 /** A time series chart, captioned with the latest value or the one under the pointer. */
-export function TimeSeriesChart({ label, atMs, values, format, top, stepped = false }: Props) {
+export function TimeSeriesChart(props: Props) {
+  const { label, unit, atMs, values, format, top, stepped = false, isAlarming = false } = props;
   const box = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot>(null);
   const [hovered, setHovered] = useState<number | null>(null);
@@ -35,7 +42,12 @@ export function TimeSeriesChart({ label, atMs, values, format, top, stepped = fa
     const font = `11px ${getComputedStyle(element).fontFamily}`;
     const axis = { stroke: colour("--muted"), font, ticks: { show: false } };
     const steps = stepped ? uPlot.paths.stepped?.({ align: 1 }) : undefined;
-    const line = { stroke: colour("--accent"), fill: colour("--wash"), width: 1.5, points: { show: false } };
+    const stroke = colour(isAlarming ? "--bad" : "--accent");
+    const fill = colour(isAlarming ? "--bad-soft" : "--wash");
+    // A value without neighbours has no line, so it gets a dot.
+    const filter = ({ data: [, all = []] }: uPlot): number[] =>
+      Array.from(all, (_value, at) => at).filter((at) => (all[at - 1] ?? all[at + 1] ?? null) === null);
+    const line = { stroke, fill, width: 1.5, points: { show: false, filter, size: 5, fill: stroke } };
     const options: uPlot.Options = {
       width: element.clientWidth,
       height: HEIGHT,
@@ -59,7 +71,10 @@ export function TimeSeriesChart({ label, atMs, values, format, top, stepped = fa
         },
         {
           ...axis,
-          size: 44,
+          size: Math.max(
+            44,
+            AXIS_PADDING + AXIS_CHAR_WIDTH * Math.max(format(top).length, format(top / 2).length),
+          ),
           grid: { stroke: colour("--line"), width: 1 },
           splits: (_plot, _axis, _least, most) => [0, most / 2, most],
           values: (_plot, all) => all.map(format),
@@ -80,10 +95,10 @@ export function TimeSeriesChart({ label, atMs, values, format, top, stepped = fa
       sizes.disconnect();
       chart.destroy();
     };
-  }, [top]);
+  }, [top, isAlarming]);
   useLayoutEffect(
     () => plot.current?.setData([atMs.map((ms) => ms / 1000), [...values]]),
-    [atMs, values, top],
+    [atMs, values, top, isAlarming],
   );
 
   const known = values.filter((value) => value !== null);
@@ -97,7 +112,10 @@ export function TimeSeriesChart({ label, atMs, values, format, top, stepped = fa
           {label}
           {hovered !== null && ` at ${formatTime((atMs[hovered] ?? 0) / 1000)}`}
         </span>
-        <b>{displayed === null ? UNKNOWN : format(displayed)}</b>
+        <b>
+          {displayed === null ? UNKNOWN : format(displayed)}
+          {unit && displayed !== null && <span class="unit muted small"> {unit}</span>}
+        </b>
       </figcaption>
       <div ref={box} role="img" aria-label={`${label} over time: ${range}`} />
     </figure>

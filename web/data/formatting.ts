@@ -18,7 +18,7 @@ export function capitalize(text: string): string {
 }
 
 export function bytes(n: number | null | undefined): string {
-  return n === null || n === undefined ? UNKNOWN : formatBytes(n);
+  return n === null || n === undefined ? UNKNOWN : formatBytes(n).replace(".0 ", " ");
 }
 
 export function percent(share: number | null): string {

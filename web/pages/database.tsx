@@ -75,9 +75,14 @@ export function Database({ name }: { readonly name: string }) {
         <Stat
           label="Data"
           value={bytes(primary?.data_bytes)}
-          about={
-            set.disk_bytes === undefined ? "per replica" : `per replica, of ${bytes(set.disk_bytes)} reserved`
+          about={set.disk_bytes === undefined ? "per replica" : `of ${bytes(set.disk_bytes)} per replica`}
+        />
+        <Stat
+          label="Memory limit"
+          value={
+            set.memory_limit_bytes ? bytes(set.memory_limit_bytes) : set.engine === null ? UNKNOWN : "None"
           }
+          about="per replica"
         />
         <Stat
           label="Data at risk"
@@ -87,7 +92,7 @@ export function Database({ name }: { readonly name: string }) {
         <Stat
           label="Last backup"
           value={set.backup?.newest_ms ? <RelativeTime ms={set.backup.newest_ms} /> : "None"}
-          about={set.backup === null ? "not scheduled" : set.backup.late ? "overdue" : "on schedule"}
+          about={scheduleOf(set)}
         />
       </section>
       <section class="zone">
@@ -127,6 +132,13 @@ function headlineOf({ writes, nodes }: DatabaseAccess, healthy: number): readonl
   if (writes?.state === "unknown") return ["bad", "State unknown"];
   if (!nodes.some(({ takes_writes }) => takes_writes)) return ["bad", "Not accepting writes"];
   return healthy < nodes.length ? ["warn", "Degraded"] : ["good", "Serving"];
+}
+
+function scheduleOf({ backup, backup_interval_h: hours }: DatabaseAccess): string {
+  if (!hours) return "not scheduled";
+  const interval = hours === 24 ? "daily" : hours === 1 ? "hourly" : `every ${hours} hours`;
+  if (backup?.error) return `${interval}; the last attempt failed`;
+  return backup?.late ? `${interval}; overdue` : `scheduled ${interval}`;
 }
 
 function stateOf({ state, sync, is_primary: isPrimary, unseen_s: unseenS }: Node): readonly [Tone, string] {

@@ -118,7 +118,7 @@ export function Instance({ called }: { readonly called: string }) {
               <DefinitionList
                 of={{
                   Host: host && <HostLink name={host} />,
-                  "Scaling group": group && <a href={linkTo("elastic", group)}>{group}</a>,
+                  "Scaling group": group && <a href={linkTo("applications", group)}>{group}</a>,
                   "Disk replica": replica?.host && <HostLink name={replica.host} />,
                   Image: `${imageLabel(image)} (${KIND_NAMES[kind] ?? kind})`,
                   Addresses: addresses.join(", "),

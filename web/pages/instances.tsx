@@ -1,54 +1,24 @@
 import { nativeRequest } from "#shared/contract/native-request.ts";
-import { instanceStatusWord, shownGroupStatus } from "#shared/contract/status-words.ts";
+import { instanceStatusWord } from "#shared/contract/status-words.ts";
 import { linkTo } from "#web/data/hash-route.ts";
 import { useWatched } from "#web/data/query-hooks.ts";
 import { bytes, count } from "#web/data/formatting.ts";
-import { CreateInstanceButton, CreateScalingGroupButton } from "#web/components/create-workload-buttons.tsx";
+import { CreateInstanceButton } from "#web/components/create-workload-buttons.tsx";
 import { Images } from "#web/components/image-list.tsx";
 import { imageChoicesOf, imageLabel, useImages } from "#web/components/workload-fields.tsx";
 import { Card, Empty, Item, Loaded, Page } from "#web/components/page-layout.tsx";
-import { HostLink, Meter } from "#web/components/small-display-components.tsx";
+import { HostLink } from "#web/components/small-display-components.tsx";
 import { StatusBadge } from "#web/components/status-badge.tsx";
-
-import { sizeText } from "./scaling-group.tsx";
 
 export function Instances() {
   const query = useWatched(nativeRequest("GET /instances"));
-  const clusters = useWatched(nativeRequest("GET /elastic-clusters")).value?.elastic_clusters ?? [];
   const images = useImages().value;
-  const choices = imageChoicesOf(images);
   return (
     <Page
       title="Instances"
       about="Programs, containers and VMs that the cluster runs, individually or in scaling groups."
-      actions={
-        <>
-          <CreateScalingGroupButton images={choices} />
-          <CreateInstanceButton images={choices} />
-        </>
-      }
+      actions={<CreateInstanceButton images={imageChoicesOf(images)} />}
     >
-      {clusters.length > 0 && (
-        <section class="zone">
-          <header>
-            <h2>Scaling groups</h2>
-          </header>
-          <div class="tiles">
-            {clusters.map((one) => (
-              <a key={one.id} class="tile" href={linkTo("elastic", one.id)}>
-                <div class="row">
-                  <h3 class="grow">{one.name}</h3>
-                  <StatusBadge word={shownGroupStatus(one).word} />
-                </div>
-                <p class="muted small">{sizeText(one)}</p>
-                {one.max !== null && one.max > 0 && (
-                  <Meter calm label="Share of maximum size" share={one.instance_count / one.max} />
-                )}
-              </a>
-            ))}
-          </div>
-        </section>
-      )}
       <Loaded read={query}>
         {({ instances: all }) =>
           all.length === 0 ? (

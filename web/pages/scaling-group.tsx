@@ -1,10 +1,14 @@
 import { nativeRequest } from "#shared/contract/native-request.ts";
 import { shownGroupStatus, shownGroupInstanceStatus } from "#shared/contract/status-words.ts";
 import { linkTo } from "#web/data/hash-route.ts";
-import { useWatched } from "#web/data/query-hooks.ts";
+import { useSnapshot } from "#web/data/live-state.ts";
+import { useQuery, useWatched } from "#web/data/query-hooks.ts";
 import { capitalize, count } from "#web/data/formatting.ts";
 import { Action, withLossPreview } from "#web/components/action-button.tsx";
-import { TimeSeriesChart } from "#web/components/time-series-chart.tsx";
+import { GroupCharts } from "#web/components/group-metrics.tsx";
+import { Issues } from "#web/components/issue-list.tsx";
+import { Releases } from "#web/components/release-list.tsx";
+import { RolloutProgress } from "#web/components/rollout-progress.tsx";
 import { Field, type FormValues } from "#web/components/form-fields.tsx";
 import { Card, DefinitionList, Item, Loaded, Page } from "#web/components/page-layout.tsx";
 import { RolloutButtons } from "#web/components/rollout-buttons.tsx";
@@ -22,6 +26,7 @@ const POLICY_TYPES: Readonly<Record<string, string>> = {
   affinity: "Keeps the instances together or on separate hosts",
   zone_placement: "Spreads the instances across host groups",
 };
+const RELEASE_TOPICS = ["releases", "images", "secrets"];
 const ADDRESSES_SHOWN_MAX = 3;
 
 export function sizeText({ running_count: running, size, min, max }: ScalingGroupSummary): string {
@@ -38,13 +43,16 @@ export function ScalingGroup({ id }: { readonly id: string }) {
   const query = useWatched(nativeRequest("GET /elastic-clusters/:id", { id }));
   const one = query.value;
   const status = one && shownGroupStatus(one);
-  const sizes = useWatched(one && nativeRequest("GET /elastic-clusters/:id/sizes", { id: one.id }));
+  const releases = useQuery(nativeRequest("GET /elastic-clusters/:id/releases", { id }), RELEASE_TOPICS);
+  const issues = useSnapshot().issues.filter(
+    ({ kind, subject }) => kind.startsWith("elastic_") && subject === one?.name,
+  );
   const resize = (values: FormValues) =>
     nativeRequest("POST /elastic-clusters/:id/resize", { id, body: { size: Number(values("size")) } });
   return (
     <Page
       title={one?.name ?? "Scaling group"}
-      under={["Instances", "instances"]}
+      under={["Applications", "applications"]}
       badge={status && <StatusBadge word={status.word} />}
       about={one && sizeText(one)}
       actions={
@@ -72,56 +80,55 @@ export function ScalingGroup({ id }: { readonly id: string }) {
       }
     >
       <Loaded read={query}>
-        {(cluster) => (
+        {(group) => (
           <>
-            {status?.reason && <p class={`note ${toneOfStatus(status.word)}`}>{capitalize(status.reason)}</p>}
-            <Details {...cluster} />
-            <section class="card" aria-label="Size over time">
-              <Loaded read={sizes}>
-                {(all) => (
-                  <TimeSeriesChart
-                    label="Instances"
-                    atMs={all.at_ms}
-                    values={all.nodes}
-                    top={2 * Math.ceil((cluster.size + 1) / 2)}
-                    format={String}
-                    stepped
-                  />
-                )}
-              </Loaded>
-            </section>
+            <Issues issues={issues} />
+            {status?.reason && issues.length === 0 && !group.rollout && (
+              <p class={`note ${toneOfStatus(status.word)}`}>{capitalize(status.reason)}</p>
+            )}
+            <RolloutProgress group={group} releases={releases.value?.releases ?? []} />
+            <GroupCharts group={group} />
             <div class="columns">
-              <Card title="Instances">
-                {cluster.instances.length === 0 && <p class="muted">No instances.</p>}
-                <ul class="list">
-                  {cluster.instances.map((node) => (
-                    <GroupInstance key={node.instance ?? node.name} {...node} />
-                  ))}
-                </ul>
-              </Card>
-              <Card title="Policies">
-                {cluster.policies.length === 0 && (
-                  <p class="muted">No policies. The scaling group keeps the size that you set.</p>
-                )}
-                <ul class="list">
-                  {cluster.policies.map((policy) => (
-                    <Item
-                      key={policy.name}
-                      title={policy.name}
-                      about={
-                        POLICY_TYPES[policy.type.replace(/^senlin\.policy\.|-[\d.]+$/g, "")] ?? policy.type
-                      }
-                    >
-                      <Badge tone={policy.enabled ? "good" : "quiet"}>{policy.enabled ? "On" : "Off"}</Badge>
-                    </Item>
-                  ))}
-                </ul>
-              </Card>
+              <div class="column">
+                <Releases group={group} query={releases} />
+                <Card title="Instances">
+                  {group.instances.length === 0 && <p class="muted">No instances.</p>}
+                  <ul class="list">
+                    {group.instances.map((node) => (
+                      <GroupInstance key={node.instance ?? node.name} {...node} />
+                    ))}
+                  </ul>
+                </Card>
+              </div>
+              <div class="column">
+                <Details {...group} />
+                <Policies {...group} />
+              </div>
             </div>
           </>
         )}
       </Loaded>
     </Page>
+  );
+}
+
+function Policies({ policies }: ScalingGroupDetail) {
+  const written = policies.filter((policy) => !policy.is_implied);
+  if (written.length === 0) return null;
+  return (
+    <Card title="Policies">
+      <ul class="list">
+        {written.map(({ name, type, enabled }) => (
+          <Item
+            key={name}
+            title={name}
+            about={POLICY_TYPES[type.replace(/^senlin\.policy\.|-[\d.]+$/g, "")] ?? type}
+          >
+            <Badge tone={enabled ? "good" : "quiet"}>{enabled ? "On" : "Off"}</Badge>
+          </Item>
+        ))}
+      </ul>
+    </Card>
   );
 }
 
@@ -151,26 +158,18 @@ function GroupInstance(node: ScalingGroupDetail["instances"][number]) {
 }
 
 function Details(group: ScalingGroupDetail) {
-  const { image, previous_image: previous, addresses, instances } = group;
-  const hosts = [...new Set(instances.flatMap(({ host }) => host ?? []))].toSorted();
+  const { image, addresses, https_host: site, spec } = group;
+  const variables = Object.keys(spec["env"] ?? {}).toSorted();
   return (
     <Card title="Details">
       <DefinitionList
         of={{
           Image: image && imageLabel(image),
-          Previously: previous !== image && previous && imageLabel(previous),
-          Hosts: hosts.length > 0 && (
-            <span class="row">
-              {hosts.map((name) => (
-                <HostLink key={name} name={name} />
-              ))}
-            </span>
-          ),
           "Health check": group.health_check ?? group.health,
-          HTTPS: group.https_host,
+          HTTPS: site,
           Address:
             addresses.length === 0 ? (
-              "No load balancer. Each instance has its own address."
+              !site && "No load balancer. Each instance has its own address."
             ) : (
               <div class="stack tight">
                 {addresses.slice(0, ADDRESSES_SHOWN_MAX).map((address) => (
@@ -178,6 +177,15 @@ function Details(group: ScalingGroupDetail) {
                 ))}
               </div>
             ),
+          Variables: variables.length > 0 && (
+            <ul class="row names" aria-label="Names of the variables">
+              {variables.map((name) => (
+                <li key={name} class="chip quiet">
+                  <code>{name}</code>
+                </li>
+              ))}
+            </ul>
+          ),
         }}
       />
     </Card>

@@ -36,6 +36,7 @@ export class GroupLoadSampler implements Disposable {
   /** The last counters that the load balancer reported, by pool. */
   #counters: ReadonlyMap<string, BalancerTraffic> = new Map();
   #sampledMs = 0;
+  #startedAt = 0;
 
   constructor(deps: Deps) {
     this.#deps = deps;
@@ -45,6 +46,7 @@ export class GroupLoadSampler implements Disposable {
 
   start(): void {
     this.#sampledMs = this.#deps.clock.monotonicMs();
+    this.#startedAt = this.#deps.clock.now();
     this.#loop.start();
   }
 
@@ -77,10 +79,12 @@ export class GroupLoadSampler implements Disposable {
     this.#history.record(clock.now(), seconds, loads);
   }
 
-  /** A new worker counts from zero. The first one that the agent sees may have counted for months. */
+  /** A new worker counts from zero. The first one that the agent sees may have counted an older group for months. */
   #sinceLastReading(now: BalancerTraffic): Load {
     const { worker = now.worker } = this.#counters.values().next().value ?? {};
-    const before = worker === now.worker ? (this.#counters.get(now.pool) ?? now) : null;
+    const { initAt = 0 } = this.#deps.registry.state.scalingGroups.get(now.workload ?? "") ?? {};
+    const unseen = initAt > this.#startedAt ? null : now;
+    const before = worker === now.worker ? (this.#counters.get(now.pool) ?? unseen) : null;
     const increaseOf = (count: (one: BalancerTraffic) => number): number =>
       Math.max(0, count(now) - (before === null ? 0 : count(before)));
     const requests = increaseOf((one) => one.requests);

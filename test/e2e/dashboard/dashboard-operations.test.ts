@@ -186,8 +186,7 @@ describe.skipIf(CHROMIUM === null)("in the dashboard", () => {
   test("a scaling group is created behind a load balancer", async () => {
     const port = await freePorts(agent.address, 1);
     const address = `${agent.address}:${port}`;
-    await go("instances");
-    await waitForText(page, "Defined in the settings");
+    await go("applications");
     await open("Create scaling group", {
       Name: "web",
       Instances: "1",
@@ -199,7 +198,9 @@ describe.skipIf(CHROMIUM === null)("in the dashboard", () => {
     await dialog().getByLabel("Replace instances that fail").check();
     await confirm("The scaling group is created");
     await untilServed(address, "blue hello");
+    await go("instances");
     await waitForText(page, /^in web$/);
+    await go("applications");
     await page.getByRole("link", { name: /^web Running/ }).click();
     await waitForText(page.getByRole("definition"), address);
     await waitForText(page, "Recovers instances that fail");
@@ -220,7 +221,7 @@ describe.skipIf(CHROMIUM === null)("in the dashboard", () => {
     await untilServed(await address(), "green hello");
     await waitForText(page.getByRole("definition"), "green");
     await page.getByRole("img", { name: /^Instances over time/ }).waitFor();
-    await open("Roll back");
+    await open("Roll back", {}, page.locator(".page-head"));
     await waitForText(dialog(), "return in batches to blue");
     await confirm("api is rolled back");
     await untilServed(await address(), "blue hello");
@@ -230,7 +231,7 @@ describe.skipIf(CHROMIUM === null)("in the dashboard", () => {
 
   test("a dialog loses only what it listed, and lists the new losses after a refusal", async () => {
     await runJob("elastic-clusters", { name: "pool", image: "idle", size: 1 });
-    await go("instances");
+    await go("applications");
     await page.getByRole("link", { name: /^pool/ }).first().click();
     await open("Resize", { Instances: "0" });
     const listed = dialog().getByText(/is deleted with its directory/);
@@ -365,6 +366,7 @@ describe.skipIf(CHROMIUM === null)("in the dashboard", () => {
     const buttons = new Set<string>();
     for (const [route, loaded] of [
       ["instances", "Defined in the settings"],
+      ["applications", "Scaling groups"],
       [`elastic/${role}`, "No load balancer"],
       ["backups", "Database shop"],
       ["hosts/host-1", "Hardware"],

@@ -375,6 +375,7 @@ describe.skipIf(CHROMIUM === null)("in a running cluster", () => {
     await go("Instances");
     await waitForText(page, "2 of 2 running");
     await auditPage(page, "instances");
+    await go("Applications");
     await follow(/^web Running/);
     await page.getByRole("img", { name: /^Instances over time: \d to 2/ }).waitFor();
     await press(page, "Resize");

@@ -5,6 +5,7 @@ import { GroupLoadSampler, SAMPLE_EVERY_MS } from "#agent/telemetry/issues/group
 import { MeshGroupMetrics } from "#agent/telemetry/issues/group-metrics-rpc.ts";
 import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import type { Member } from "#shared/registry/records/member.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import { GROUP_METRIC_MINUTES } from "#shared/scaling-groups/metric-history.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { FakeMesh } from "#test/support/fakes/fake-mesh.ts";
@@ -78,12 +79,12 @@ test("adds up the hosts and a group's pools, and weights response times by reque
   const slow = { responseMs: { mean: 50, max: 99 } };
   await sample([pool(200, 10), pool(100, 0, site)], [pool(100, 20, slow), pool(7000, 7000, other)]);
   expect(await read()).toEqual({
-    at_ms: [expect.any(Number)],
-    requests_per_s: [40],
-    errors_per_s: [3],
-    response_ms: [20],
-    cpus: [0.75],
-    memory_bytes: [300],
+    at_ms: [expect.any(Number), expect.any(Number)],
+    requests_per_s: [20, 40],
+    errors_per_s: [1.5, 3],
+    response_ms: [20, 20],
+    cpus: [0.75, 0.75],
+    memory_bytes: [300, 300],
     requests: 400,
     errors: 30,
     not_reached: [],
@@ -100,21 +101,38 @@ test("counts each request once across an agent's start, a failed reading and a r
   expect((await read()).requests).toBe(20 + 5 + 300 + 4000);
 });
 
+test("counts the first requests of a group that is newer than the agent", async () => {
+  const { scalingGroups } = registry.state;
+  await clock.advance(1);
+  scalingGroups.set("farm", { ...(scalingGroups.get("farm") as ScalingGroup), initAt: clock.now() });
+  await sample([pool(7)]);
+  expect((await read()).requests).toBe(7);
+});
+
 test("counts a TCP pool's failed connections, and gives it no response time", async () => {
   const tcp = { responses: {}, responseMs: null };
   await sample([pool(0, 0, tcp)]);
   await sample([pool(50, 0, { ...tcp, errors: 3 })]);
-  expect(await read()).toMatchObject({ requests: 50, errors: 3, response_ms: [null] });
+  expect(await read()).toMatchObject({ requests: 50, errors: 3, response_ms: [null, null] });
+});
+
+test("a minute that has only begun shows the last sample", async () => {
+  await clock.advance(SAMPLE_EVERY_MS / 2);
+  two = startHost("peer-3");
+  registry.state.members.set("peer-3", { peer: "peer-3", name: "three" } as Member);
+  for (let n = 0; n < 5; n += 1) await sample([], [pool(20 * n)]);
+  clock.jumpWall(6000);
+  expect((await read()).requests_per_s.slice(1)).toEqual([2, 2]);
 });
 
 test("keeps one hour, also after the wall clock was set back", async () => {
   for (let n = 0; n < 6 * (GROUP_METRIC_MINUTES + 5); n += 1) await sample([], [pool(20 * n)]);
   const { at_ms, requests_per_s } = await read();
-  expect(requests_per_s).toEqual(Array.from({ length: GROUP_METRIC_MINUTES + 1 }, () => 2));
+  expect(requests_per_s).toEqual(Array.from({ length: GROUP_METRIC_MINUTES + 2 }, () => 2));
   expect(at_ms).toEqual(at_ms.toSorted((a, b) => a - b));
   clock.jumpWall(-86_400_000);
   await sample([], two.pools);
-  expect(await read()).toMatchObject({ requests_per_s: [0], not_reached: [] });
+  expect(await read()).toMatchObject({ requests_per_s: [0, 0], not_reached: [] });
 });
 
 test("asks each of 300 hosts once in 30 s, and names those that are missing", async () => {
