@@ -11,7 +11,7 @@ const VERBS: Readonly<Record<string, string>> = {
   elasticnode: "create adopt set drain drained delete operate recreate finished found conclude",
   instance:
     "create change rename start stop restart reinstall made delete deleted release released " +
-    "place arrived unfence fence abandon migrate migrated stays mirror behind caught_up trust",
+    "reserve place arrived unfence fence abandon migrate migrated stays mirror behind caught_up trust",
   job: "submit cancel report expire move plan plans advance",
   master: "release released grant serve writes synced restore",
   member: "activate update configure set_failed assign_role set_host_parameters",
