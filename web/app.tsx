@@ -23,7 +23,7 @@ import { Host } from "./pages/host.tsx";
 import { Instance } from "./pages/instance.tsx";
 import { Instances } from "./pages/instances.tsx";
 import { Job, Jobs } from "./pages/jobs.tsx";
-import { PreLoginLayout, Login } from "./pages/login.tsx";
+import { DeployerNotice, PreLoginLayout, Login } from "./pages/login.tsx";
 import { Overview } from "./pages/overview.tsx";
 import { Services } from "./pages/services.tsx";
 import { Settings } from "./pages/settings.tsx";
@@ -85,6 +85,7 @@ export function App() {
   if (stage === "asking") return null;
   if (stage === "unreachable") return <Unreachable />;
   if (stage === "first-run") return <FirstRun />;
+  if (stage === "deployer") return <DeployerNotice />;
   return stage === "login" ? <Login /> : <Dashboard />;
 }
 

@@ -51,9 +51,13 @@ export function Field(
 
 /** An optional text field for a list with one item per line; see `linesOf`. */
 export function LinesField(
-  props: Labelled & { readonly placeholder: string; readonly isAssignments?: true },
+  props: Labelled & {
+    readonly placeholder: string;
+    readonly isAssignments?: true;
+    readonly defaultValue?: string;
+  },
 ) {
-  const { label, name, hint, placeholder, isAssignments } = props;
+  const { label, name, hint, placeholder, isAssignments, defaultValue } = props;
   const id = useId();
   return (
     <div class="field">
@@ -62,6 +66,7 @@ export function LinesField(
         id={id}
         name={name}
         rows={3}
+        defaultValue={defaultValue}
         onInput={isAssignments && validateAssignments}
         placeholder={placeholder}
         autocapitalize="none"

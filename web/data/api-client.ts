@@ -1,3 +1,4 @@
+import type { NewSession } from "#shared/contract/dashboard.ts";
 import {
   NATIVE_PREFIX,
   nativeRequest,
@@ -19,7 +20,9 @@ const TOKEN_STORAGE_KEY = `muster.session${BASE}`;
 const RESPONSE_MS_MAX = 60_000;
 
 /** Selects the dashboard's top-level screen. */
-export const appStage = new Store<"asking" | "unreachable" | "first-run" | "login" | "inside">("asking");
+export const appStage = new Store<"asking" | "unreachable" | "first-run" | "login" | "deployer" | "inside">(
+  "asking",
+);
 
 /** A failed API request, with a user-facing message. `status` is 0 if there was no response. */
 export class ApiError extends Error {
@@ -132,16 +135,21 @@ export function toApiError(
 export async function detectAppStage(): Promise<void> {
   try {
     const { user } = await callApi("GET /session");
-    appStage.set(user === null ? "first-run" : "inside");
+    appStage.set(user === null ? "first-run" : stageOf(user));
   } catch (error) {
     appStage.set(error instanceof ApiError && error.status === 401 ? "login" : "unreachable");
   }
 }
 
 export async function logIn(username: string, password: string): Promise<void> {
-  const { token } = await callApi("POST /session", { body: { username, password } });
+  const { token, user } = await callApi("POST /session", { body: { username, password } });
   localStorage.setItem(TOKEN_STORAGE_KEY, token);
-  appStage.set("inside");
+  appStage.set(stageOf(user));
+}
+
+/** Every page needs the event stream, which describes the whole cluster and is closed to deployers. */
+function stageOf({ role }: NewSession["user"]): "deployer" | "inside" {
+  return role === "deployer" ? "deployer" : "inside";
 }
 
 /** Logs out. Discarding the token makes the session unusable even if the logout request fails. */

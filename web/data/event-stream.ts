@@ -24,8 +24,8 @@ export async function runEventStream(signal: AbortSignal): Promise<void> {
     } catch (error) {
       if (signal.aborted) return;
       broadcast({ type: "lost", since: (since ??= Date.now()) });
-      // A 503 may mean that the host has left its cluster.
-      if (error instanceof ApiError && error.status === 503) await detectAppStage();
+      // A 503 may mean that the host has left its cluster, and a 403 that the user has become a deployer.
+      if (error instanceof ApiError && [403, 503].includes(error.status)) await detectAppStage();
     }
     if (!signal.aborted) await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
   }

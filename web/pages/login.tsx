@@ -2,7 +2,7 @@ import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
 
 import { errorMessage } from "#shared/lib/error-message.ts";
-import { logIn, ApiError } from "#web/data/api-client.ts";
+import { logIn, logOut, ApiError } from "#web/data/api-client.ts";
 import { capitalize } from "#web/data/formatting.ts";
 import logo from "#web/icon.svg";
 import { Field, readForm } from "#web/components/form-fields.tsx";
@@ -27,6 +27,23 @@ export function PreLoginLayout(props: {
         )}
       </div>
     </main>
+  );
+}
+
+export function DeployerNotice() {
+  return (
+    <PreLoginLayout
+      title="Deployers use the command line"
+      about="The dashboard shows the whole cluster, but your account is limited to its own applications."
+    >
+      <p>
+        Release with <code>muster apply</code>, and read your application's output with{" "}
+        <code>muster logs</code>. For the dashboard, ask an administrator for an account with the role viewer.
+      </p>
+      <button type="button" class="primary" onClick={() => void logOut()}>
+        Log out
+      </button>
+    </PreLoginLayout>
   );
 }
 

@@ -1,9 +1,11 @@
+import { useState } from "preact/hooks";
+
 import { nativeRequest } from "#shared/contract/native-request.ts";
-import type { User } from "#shared/contract/users.ts";
+import type { DeployScope, User } from "#shared/contract/users.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
 import { useQuery } from "#web/data/query-hooks.ts";
 import { Action } from "#web/components/action-button.tsx";
-import { SelectField, Field, type FormValues } from "#web/components/form-fields.tsx";
+import { SelectField, Field, LinesField, linesOf, type FormValues } from "#web/components/form-fields.tsx";
 import { LoginTokens } from "#web/components/login-tokens.tsx";
 import { Card, Item, Loaded, Page } from "#web/components/page-layout.tsx";
 import { Badge, RelativeTime } from "#web/components/small-display-components.tsx";
@@ -13,16 +15,38 @@ import { callApi } from "#web/data/api-client.ts";
 const ROLES = [
   ["admin", "Administrator", "Full access"],
   ["operator", "Operator", "Can operate and repair existing resources"],
+  ["deployer", "Deployer", "Can release only the named applications"],
   ["viewer", "Viewer", "Read-only access"],
 ] as const;
 
-const roleIn = (values: FormValues) => values("role") as User["role"];
+const DEPLOYED_KINDS: readonly (readonly [kind: keyof DeployScope, label: string])[] = [
+  ["scaling_groups", "Scaling groups"],
+  ["instances", "Instances"],
+  ["tasks", "Tasks"],
+];
+
+/** Reads `RoleChoice`. */
+function accessIn(values: FormValues): Pick<User, "role" | "deploys"> {
+  const role = values("role") as User["role"];
+  const lists = DEPLOYED_KINDS.map(
+    ([kind]) => [kind, linesOf(values(kind)).map((name) => name.trim())] as const,
+  );
+  return role === "deployer" ? { role, deploys: Object.fromEntries(lists) } : { role };
+}
+
+function scopeText(scope: DeployScope = {}): string {
+  const lists = DEPLOYED_KINDS.flatMap(([kind, label]) => {
+    const { [kind]: names = [] } = scope;
+    return names.length === 0 ? [] : `${label}: ${names.join(", ")}`;
+  });
+  return lists.join(" · ") || "No applications yet";
+}
 
 export function Users() {
   const query = useQuery(nativeRequest("GET /users"), ["users"]);
   const add = (values: FormValues) =>
     callApi("POST /users", {
-      body: { name: values("name"), password: values("password"), role: roleIn(values) },
+      body: { name: values("name"), password: values("password"), ...accessIn(values) },
     });
   return (
     <Page
@@ -66,24 +90,43 @@ export function Users() {
   );
 }
 
-function RoleChoice({ chosen }: { readonly chosen: string }) {
+function RoleChoice({
+  chosen,
+  deploys,
+}: {
+  readonly chosen: string;
+  readonly deploys?: DeployScope | undefined;
+}) {
+  const [selected, select] = useState(chosen);
   // Preselect the role by sorting it first: `selected` would reset the user's choice on every live update.
   const roles = ROLES.toSorted(([a], [b]) => Number(b === chosen) - Number(a === chosen));
   return (
-    <SelectField label="Role" name="role">
-      {roles.map(([role, name, may]) => (
-        <option key={role} value={role}>
-          {name}: {may.toLowerCase()}
-        </option>
-      ))}
-    </SelectField>
+    <>
+      <SelectField label="Role" name="role" onChoose={select}>
+        {roles.map(([role, name, may]) => (
+          <option key={role} value={role}>
+            {name}: {may.toLowerCase()}
+          </option>
+        ))}
+      </SelectField>
+      {selected === "deployer" &&
+        DEPLOYED_KINDS.map(([kind, label]) => (
+          <LinesField
+            key={kind}
+            label={label}
+            name={kind}
+            placeholder="One name per line"
+            defaultValue={deploys?.[kind]?.join("\n") ?? ""}
+          />
+        ))}
+    </>
   );
 }
 
-function UserItem({ uid, name, role, has_password, password_changed_at_ms }: User) {
+function UserItem({ uid, name, role, deploys, has_password, password_changed_at_ms }: User) {
   const isSelf = useSnapshot().user.name === name;
   const changeRequest = (values: FormValues, password?: string) =>
-    nativeRequest("PATCH /users/:name", { name: uid, body: { role: roleIn(values), password } });
+    nativeRequest("PATCH /users/:name", { name: uid, body: { ...accessIn(values), password } });
   const change = (values: FormValues) =>
     callAsPreviewed(changeRequest(values, values("password") || undefined), values);
   return (
@@ -94,13 +137,16 @@ function UserItem({ uid, name, role, has_password, password_changed_at_ms }: Use
         </>
       }
       about={
-        has_password ? (
-          <>
-            Password set <RelativeTime ms={password_changed_at_ms} />
-          </>
-        ) : (
-          "No password yet"
-        )
+        <>
+          {role === "deployer" && <div>{scopeText(deploys)}</div>}
+          {has_password ? (
+            <>
+              Password set <RelativeTime ms={password_changed_at_ms} />
+            </>
+          ) : (
+            "No password yet"
+          )}
+        </>
       }
     >
       <Action
@@ -111,7 +157,7 @@ function UserItem({ uid, name, role, has_password, password_changed_at_ms }: Use
         run={change}
         done={`${name} is updated`}
       >
-        <RoleChoice chosen={role} />
+        <RoleChoice chosen={role} deploys={deploys} />
         <Field
           label="New password (optional)"
           name="password"

@@ -164,4 +164,41 @@ scaling_groups:
     await waitForText(row("Release 5"), "Live");
     expect((await get(agent)).text).toBe("theme-1");
   });
+
+  test("a deployer is created and edited, and learns at its login what to use instead", async () => {
+    const ci = { username: "ci", password: "a long password" };
+    const dialog = page.getByRole("dialog");
+    const edit = async (change: () => Promise<unknown>) => {
+      await press(row(/^ci/), "Edit");
+      await change();
+      await press(dialog, "Edit");
+      expect(await nextNotice(page)).toBe("ci is updated");
+    };
+    await go("users");
+    await press(page, "Add user");
+    await dialog.getByLabel("Name").fill(ci.username);
+    await dialog.getByLabel("Password").fill(ci.password);
+    await dialog.getByLabel("Role").selectOption("deployer");
+    await dialog.getByLabel("Scaling groups").fill("web\n api ");
+    await auditPage(page, "deployer-form", VIEWS);
+    await press(dialog, "Add user");
+    expect(await nextNotice(page)).toBe("The user is added");
+    await edit(() => dialog.getByLabel("Tasks").fill("invoices"));
+    await waitForText(card("Deployers"), "Scaling groups: api, web · Tasks: invoices");
+    await auditPage(page, "deployer-users", VIEWS);
+
+    const own = await browser.open(agent.url);
+    const notice = own.getByRole("heading", { name: "Deployers use the command line" });
+    await logIn(own, ci);
+    await notice.waitFor();
+    await auditPage(own, "deployer-login", VIEWS);
+    await edit(() => dialog.getByLabel("Role").selectOption("viewer"));
+    await own.reload();
+    await own.getByRole("navigation").waitFor();
+    await edit(() => dialog.getByLabel("Role").selectOption("deployer"));
+    await notice.waitFor();
+    await press(own, "Log out");
+    await own.getByRole("heading", { name: "Log in to muster" }).waitFor();
+    await own.context().close();
+  });
 });
