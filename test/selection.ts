@@ -102,7 +102,7 @@ export const AREAS = {
     files(
       [
         "{sim,e2e}/instances/*",
-        "sim/{groups,scale}/*",
+        "sim/{groups,scale,tasks}/*",
         ...INSTANCE_DRIVERS,
         "integration/programs/*",
         "{faults/netns,package/systemd}/{instance,workload}*",

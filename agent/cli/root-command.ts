@@ -63,6 +63,8 @@ import { manifestCommands } from "./configuration/apply-and-export.ts";
 import { imageCommands } from "./images/images.ts";
 import { certificateCommands } from "./instances/certificates.ts";
 import { secretCommands } from "./configuration/secrets.ts";
+import { runCommand } from "./tasks/run-command.ts";
+import { taskCommands } from "./tasks/tasks.ts";
 import { warnOfRepeatedFlags } from "./command/repeated-values.ts";
 import { DEFAULT_DEV_DIR } from "./dev/agent-setup.ts";
 
@@ -212,6 +214,8 @@ export function musterCommand(): Command {
   secretCommands(program);
   certificateCommands(program);
   scalingGroupCommands(program);
+  taskCommands(program);
+  runCommand(program);
   networkCommands(program);
   tagCommands(program);
   jobCommands(program);

@@ -13,14 +13,13 @@ import {
 import { AppError } from "#shared/errors/app-error.ts";
 import { AWAIT_EXIT_TASK, AWAIT_REFERENCES_TASK } from "#shared/instances/before-release-plans.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
+import { START_FAILURE_MS_MAX } from "#shared/model/one-off-instances.ts";
 import type { InstanceReport } from "#shared/model/instance-reports.ts";
 import { parseOrBadRequest, PlainUuid } from "./path-component-validation.ts";
 import { describeHold, holdOf } from "#shared/registry/queries/held-workloads.ts";
 
 const POLL_MS = 200;
 const CONNECT_MS_MAX = 3000;
-/** How long a host may fail to start the command, as it does while the cluster has no leader. */
-const START_FAILURE_MS_MAX = 30_000;
 
 const Names = Type.Array(Type.String());
 const ReferencesParams = Type.Object({

@@ -7,9 +7,15 @@ import { Type, type Static } from "typebox";
 import { defineRpc } from "#agent/lib/rpc.ts";
 import { raceTimeout, startTimer } from "#agent/lib/timeouts.ts";
 import type { IntervalTimer, Clock } from "#agent/ports/clock.ts";
-import type { ConsoleKind, ConsoleOutput, Consoles } from "#agent/ports/instances.ts";
+import type { AttachedCommand, ConsoleKind, ConsoleOutput, Consoles } from "#agent/ports/instances.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
-import { ConsoleInput, ConsoleKindName, ConsolePiece, OpenedConsole } from "#shared/contract/instances.ts";
+import {
+  ConsoleInput,
+  ConsoleKindName,
+  ConsolePiece,
+  ExecRequest,
+  OpenedConsole,
+} from "#shared/contract/instances.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { parseOrBadRequest, PlainUuid } from "./path-component-validation.ts";
@@ -30,6 +36,7 @@ const ConsoleRequest = Type.Union([
     do: Type.Literal("open"),
     uuid: PlainUuid,
     kind: Type.Union([ConsoleKindName, Type.Enum(["output", "exec"])]),
+    attached: Type.Optional(ExecRequest),
   }),
   Type.Object({ do: Type.Literal("read"), ...Session, from: Type.Integer({ minimum: 0 }) }),
   Type.Object({ do: Type.Literal("write"), ...Session, ...ConsoleInput.properties }),
@@ -103,7 +110,7 @@ interface Deps {
   readonly transport: Pick<Transport, "self" | "request" | "onRequest">;
   readonly clock: Clock;
   /** Connects to an instance's console. Rejects if the instance is not running on this host. */
-  readonly connect: (uuid: string, kind: ConsoleKind) => Promise<Duplex>;
+  readonly connect: (uuid: string, kind: ConsoleKind, attached?: AttachedCommand) => Promise<Duplex>;
 }
 
 /** Relays instance consoles over the mesh. Consoles listen on no port, so the API authorizes all access. */
@@ -117,9 +124,10 @@ export class MeshConsoles implements Consoles, Disposable {
     CONSOLE.handle(deps.transport, (request) => this.#handleRequest(request));
   }
 
-  async open(host: MemberId, uuid: string, kind: ConsoleKind): Promise<string> {
-    return parseOrBadRequest(OpenedConsole, await this.#sendRequest(host, { do: "open", uuid, kind }))
-      .session;
+  async open(host: MemberId, uuid: string, kind: ConsoleKind, attached?: AttachedCommand): Promise<string> {
+    const more = attached && { attached: { ...attached, command: [...attached.command] } };
+    const opened = await this.#sendRequest(host, { do: "open", uuid, kind, ...more });
+    return parseOrBadRequest(OpenedConsole, opened).session;
   }
 
   async read(host: MemberId, session: string, from: number): Promise<ConsoleOutput> {
@@ -149,7 +157,8 @@ export class MeshConsoles implements Consoles, Disposable {
   async #handleRequest(
     request: ConsoleRequest,
   ): Promise<ConsoleOutput | Static<typeof OpenedConsole> | null> {
-    if (request.do === "open") return { session: await this.#open(request.uuid, request.kind) };
+    if (request.do === "open")
+      return { session: await this.#open(request.uuid, request.kind, request.attached) };
     const connection = this.#connections.get(request.session);
     if (connection === undefined) throw new AppError("not_found", { what: "the console session" });
     connection.isActive = true;
@@ -169,9 +178,9 @@ export class MeshConsoles implements Consoles, Disposable {
   }
 
   /** Opens a console session and closes any earlier one, whose client may have disconnected silently. */
-  async #open(uuid: string, kind: ConsoleKind): Promise<string> {
+  async #open(uuid: string, kind: ConsoleKind, attached?: AttachedCommand): Promise<string> {
     if (this.#connections.size >= SESSIONS_MAX) throw new AppError("overloaded", { what: "the console" });
-    const socket = await this.#deps.connect(uuid, kind).catch((error: unknown) => {
+    const socket = await this.#deps.connect(uuid, kind, attached).catch((error: unknown) => {
       if (error instanceof AppError) throw error;
       throw new AppError("change_refused", {
         what: kind === "exec" ? "run the command" : "open the console",

@@ -6,6 +6,7 @@ import { optionsOf, type Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { DesiredInstance } from "./drivers/driver-interface.ts";
 import { hvparamsInEffect } from "#shared/model/hypervisor-parameters.ts";
+import { awaitsCommand } from "#shared/model/one-off-instances.ts";
 import { cpuLimitOf } from "#shared/model/vcpus.ts";
 
 /** Builds the instance description that is passed to a driver on this host. */
@@ -28,6 +29,7 @@ export function desiredInstanceOf(
     params: paramsOf(state, instance),
     installed,
     ...(DISK_TEMPLATES[instance.diskTemplate].isMirrored && { isMirrored: true }),
+    ...(awaitsCommand(instance) && { awaitsCommand: true }),
     ...optionsOf(instance),
     hvparams: hvparamsInEffect(instance),
   };

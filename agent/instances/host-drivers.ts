@@ -98,6 +98,8 @@ export interface HostDrivers extends Pick<HostInstances, "systems" | "limits">, 
     command: readonly string[],
     origin: { readonly isImagesOwn: boolean },
   ): Promise<CheckConnection | null>;
+  /** Returns what precedes a command in a started instance: a container's entrypoint. */
+  entrypointOf(instance: Instance): Promise<readonly string[]>;
   imageCheckOf(instance: Instance, signal: AbortSignal): Promise<HealthMap>;
 }
 
@@ -269,6 +271,7 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
           : runner.connectForCheck(uuid, command);
       return connection.catch(() => null);
     },
+    entrypointOf: async ({ uuid, kind }) => (kind === "container" ? containers.entrypointOf(uuid) : []),
     imageCheckOf: ({ system: image }, signal) => containers.imageCheckOf(image, signal),
     async [Symbol.asyncDispose]() {
       pruning[Symbol.dispose]();

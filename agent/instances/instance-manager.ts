@@ -60,6 +60,8 @@ import { InstanceLeases } from "./leases.ts";
 import { MeshUsage } from "./resource-usage-rpc.ts";
 import { Migrations } from "./live-migration.ts";
 import { parseOrBadRequest, isPlainUuid, PlainUuid, requireInstance } from "./path-component-validation.ts";
+import { attachCommand } from "./command-sessions.ts";
+import type { AttachedCommand } from "#agent/ports/instances.ts";
 import { outputConsole } from "./output-console.ts";
 import { RemoteReceiver } from "./transfer/cross-cluster-receiver.ts";
 import { MeshRetainedFiles } from "./transfer/retained-files.ts";
@@ -288,7 +290,8 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       ),
     );
     new ReplicationSecondary({ ...deps, driver, storage: this.#storage, runExclusive }).serve();
-    const connect = async (uuid: string, kind: ConsoleKind) => {
+    const connect = async (uuid: string, kind: ConsoleKind, attached?: AttachedCommand) => {
+      if (attached !== undefined) return attachCommand({ ...deps, drivers: hostDrivers }, uuid, attached);
       if (kind === "output") return outputConsole({ runner: hostDrivers.drivers.process, clock }, uuid);
       return kind === "exec" ? hostDrivers.connectForExec(uuid) : driver.console(uuid, kind);
     };

@@ -5,7 +5,7 @@ import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { consecutiveExits, restartDelayMs } from "#agent/host/supervision/restart-delay.ts";
 import { isKind } from "#shared/errors/app-error.ts";
-import { ONE_OFF_STARTED, oneOffOwnerOf } from "#shared/model/before-release.ts";
+import { ONE_OFF_STARTED, oneOffOwnerOf } from "#shared/model/one-off-instances.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import {
   exitReasonOf,

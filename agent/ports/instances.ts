@@ -48,13 +48,19 @@ export interface ImageSetting {
 /** The kinds of instance console. `output` shows what a program or a container prints; `exec` runs a command. */
 export type ConsoleKind = "serial" | "vnc" | "output" | "exec";
 
+/** A user's command for the one-off instance that waits for it. */
+export interface AttachedCommand {
+  readonly command: readonly string[];
+  readonly terminal?: { readonly rows: number; readonly columns: number };
+}
+
 /** A chunk of console output. See `ConsolePiece`. */
 export type ConsoleOutput = { readonly data: string; readonly next: number; readonly ended: string | null };
 
 /** Consoles of the instances on any host. Bytes are in base64. All reject with an AppError. */
 export interface Consoles {
   /** Opens a console session and returns its id. Except for `exec`, an existing one is disconnected. */
-  open(host: MemberId, uuid: string, kind: ConsoleKind): Promise<string>;
+  open(host: MemberId, uuid: string, kind: ConsoleKind, attached?: AttachedCommand): Promise<string>;
   /** Returns a console's output after byte offset `from`. Long-polls if there is none yet. */
   read(host: MemberId, session: string, from: number): Promise<ConsoleOutput>;
   write(host: MemberId, session: string, data: string): Promise<void>;

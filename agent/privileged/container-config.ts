@@ -16,6 +16,7 @@ import { bridgePortCommands } from "./tap-devices.ts";
 
 const LAUNCHER = fileURLToPath(new URL("./container.sh", import.meta.url));
 export const CHECK_SCRIPT = fileURLToPath(new URL("./check.pl", import.meta.url));
+export const EXEC_SCRIPT = fileURLToPath(new URL("./exec.pl", import.meta.url));
 export const RUNTIMES = ["runc", "crun"] as const;
 /** Host path of the containers' init process, which forwards signals and reaps orphans. */
 export const CONTAINER_INIT = "/usr/bin/catatonit";

@@ -3,24 +3,28 @@
 # Node is too large for. shared/contract/exec-frames.ts describes the frames.
 #
 #   exec.pl DIRECTORY RUNTIME...     listens on DIRECTORY/exec.sock, for root and the directory's owner only
+#   exec.pl DIRECTORY --for UID      in place of a program, without root: runs the command itself, for that user only
 use strict;
 use warnings;
 use Socket;
 
 my ($directory, @runtime) = @ARGV;
-my ($STDIN, $STDOUT, $STDERR, $EXIT, $SIZE, $START, $CHECK) = 0 .. 6;
+my ($STDIN, $STDOUT, $STDERR, $EXIT, $SIZE, $START, $CHECK, $START_LAST) = 0 .. 7;
 # The numbers of these requests are the same on amd64 and arm64.
 my ($TIOCSPTLCK, $TIOCGPTN, $TIOCSWINSZ) = (0x40045431, 0x80045430, 0x5414);
+my $TIOCSCTTY = 0x540e;
 my $FRAME_BYTES_MAX = 1 << 20;
 my $LOCK_EXCLUSIVE_AT_ONCE = 2 | 4;
 
+opendir(my $home, '.');
 chdir $directory or die "muster: $directory: $!\n";
-my $owner = (stat '.')[4];
+my ($server, $owner) = ($$, $runtime[0] eq '--for' ? (splice @runtime)[1] : (stat '.')[4]);
 my $umask = umask 0;
 socket(my $listener, AF_UNIX, SOCK_STREAM, 0) or die "muster: socket: $!\n";
 bind($listener, pack_sockaddr_un('exec.sock')) && listen($listener, 16) or die "muster: exec is unavailable: $!\n";
 umask $umask;
-chdir '/';
+chdir(@runtime ? '/' : $home);
+closedir $home;
 $SIG{CHLD} = 'IGNORE';
 while (1) {
 	accept(my $client, $listener) or sleep(1), next;
@@ -67,7 +71,8 @@ sub serve {
 	my ($client) = @_;
 	my ($type, $start) = readFrame($client) or return;
 	return check($client, split /\0/, $start, -1) if $type == $CHECK;
-	return if $type != $START;
+	return if $type != $START && $type != $START_LAST;
+	my $isLast = $type == $START_LAST;
 	my ($size, $words) = unpack 'a4 a*', $start;
 	my $isTerminal = $size ne "\0" x 4;
 	my ($input, %outputs, @ends);
@@ -82,8 +87,11 @@ sub serve {
 	my $command = fork // return;
 	if (!$command) {
 		open(STDIN, '<&', $ends[0]) && open(STDOUT, '>&', $ends[1]) && open(STDERR, '>&', $ends[2]) or exit 125;
+		my @command = split /\0/, $words, -1;
+		runDirectly($isTerminal, @command) if !@runtime;
+		my @terminal = $isTerminal ? ('--tty', $isLast ? '--env=TERM=xterm' : ()) : ();
 		# The runtime reads no option after the container's name. Without a user, crun would choose root.
-		exec(@runtime, 'exec', "--user=$ENV{MUSTER_USER}", $isTerminal ? '--tty' : (), 'guest', split(/\0/, $words, -1)) or exit 125;
+		exec(@runtime, 'exec', "--user=$ENV{MUSTER_USER}", @terminal, 'guest', @command) or exit 125;
 	}
 	close $_ for @ends;
 	$SIG{PIPE} = 'IGNORE';
@@ -96,7 +104,11 @@ sub serve {
 			elsif (length $data) { writeAll($input, $data) if defined fileno $input }
 			elsif (!$isTerminal) { close $input }
 		}
-		kill 'HUP', $command if parentOf($command) == getppid;
+		my $isRunning = parentOf($command) == getppid;
+		kill 'HUP', $command if $isRunning;
+		exit if !$isLast;
+		sleep 2 if $isRunning;
+		@runtime ? exec(@runtime, 'kill', 'guest', 'TERM') : kill('TERM', $server);
 		exit;
 	}
 	close $input if !$isTerminal;
@@ -112,6 +124,20 @@ sub serve {
 	waitpid $command, 0;
 	writeAll($client, pack('CN/a*', $EXIT, chr($? & 127 ? 128 + ($? & 127) : $? >> 8)));
 	waitpid $reader, 0;
+}
+
+# Replaces this process with the command, in a session of its own.
+sub runDirectly {
+	my ($isTerminal, @command) = @_;
+	require POSIX;
+	POSIX::setsid();
+	if ($isTerminal) {
+		ioctl STDIN, $TIOCSCTTY, 0;
+		$ENV{TERM} //= 'xterm';
+	}
+	no warnings 'exec';
+	exec { $command[0] } @command or print STDERR "$command[0]: $!\n";
+	exit 127;
 }
 
 # Runs one health check at a time, so that none piles up behind one that cannot be killed.

@@ -50,6 +50,7 @@ import type { EngineRelease } from "#shared/model/engine-status.ts";
 import type { HostShutdown } from "#agent/host/systemd/host-shutdown.ts";
 import { OpenRequests } from "#agent/instances/balancers/open-requests.ts";
 import type { LocalBackupStore } from "#agent/ports/backup-store.ts";
+import { TaskController } from "#agent/controllers/tasks.ts";
 import { DataWaitController } from "#agent/controllers/data-waits.ts";
 import type { EngineInstallations } from "#shared/model/engine-installations.ts";
 
@@ -142,6 +143,10 @@ export function buildMemberComponents(
         (registry) => new ReplicaReplacementController({ registry, membership, clock, log }),
       ),
       controller("data_waits", (registry) => new DataWaitController({ registry, log })),
+      controller(
+        "tasks",
+        (registry) => new TaskController({ registry, membership, clock, log, placing, self: transport.self }),
+      ),
       controller("planner", (registry) => new Planner({ registry, membership, clock, log, placing })),
       ...(engines === undefined
         ? []

@@ -4,8 +4,18 @@
 /**
  * Empty `stdin` data ends the input. `exit` holds one byte. `size` holds rows and columns, two bytes each.
  * `check` replaces `start` for a health check, and holds only the command; agent/privileged/check.pl replies.
+ * `startLast` replaces `start` for a command whose instance ends with the connection.
  */
-export const FRAME = { stdin: 0, stdout: 1, stderr: 2, exit: 3, size: 4, start: 5, check: 6 } as const;
+export const FRAME = {
+  stdin: 0,
+  stdout: 1,
+  stderr: 2,
+  exit: 3,
+  size: 4,
+  start: 5,
+  check: 6,
+  startLast: 7,
+} as const;
 const FRAME_HEAD_BYTES = 5;
 
 export interface Frame {
@@ -45,7 +55,11 @@ export function encodeSize({ rows, columns }: TerminalSize): Uint8Array {
 }
 
 /** The first frame, which the agent sends: the terminal's size, or zeros for none, and the NUL-separated command. */
-export function startFrame(command: readonly string[], terminal = { rows: 0, columns: 0 }): Uint8Array {
+export function startFrame(
+  command: readonly string[],
+  terminal = { rows: 0, columns: 0 },
+  type: number = FRAME.start,
+): Uint8Array {
   const data = Uint8Array.from([...encodeSize(terminal), ...new TextEncoder().encode(command.join("\0"))]);
-  return encodeFrame({ type: FRAME.start, data });
+  return encodeFrame({ type, data });
 }

@@ -21,6 +21,8 @@ import {
   Size,
 } from "./manifest-fields.ts";
 import { ScalingName, ScalingGroupSpec } from "./scaling-groups.ts";
+import { TaskSpec } from "./tasks.ts";
+import { TASK_NAME_CHARS_MAX, TaskName, TASKS_MAX } from "#shared/model/tasks.ts";
 import { CLUSTER_SETTINGS } from "./native-api.ts";
 import { RebalancerOptions, ShardingRole, ShardWeight } from "#shared/model/sharding.ts";
 import { BackupInterval } from "#shared/model/instance-backups.ts";
@@ -192,6 +194,7 @@ export const Manifest = fields({
   sharding: about(ShardingSpec, "Turns on vshard for the databases that have a role in it. Since 0.6.0."),
   instances: byName(InstanceName, InstanceSpec, INSTANCE_NAME_RULE, limits.INSTANCES_MAX),
   scaling_groups: byName(ScalingName, ScalingGroupSpec, "one line of text", limits.SCALING_GROUPS_MAX),
+  tasks: byName(TaskName, TaskSpec, `at most ${TASK_NAME_CHARS_MAX} ${WORD}`, TASKS_MAX),
   users: byName(named(`^.{1,${limits.USER_NAME_CHARS_MAX}}$`), UserSpec, "a user name", limits.USERS_MAX),
 });
 export type Manifest = Static<typeof Manifest>;

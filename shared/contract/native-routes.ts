@@ -10,6 +10,7 @@ import { HOST_ROUTES } from "./routes/hosts.ts";
 import { INSTANCE_ROUTES } from "./routes/instances.ts";
 import { NETWORK_ROUTES } from "./routes/networks.ts";
 import { SCALING_GROUP_ROUTES } from "./routes/scaling-groups.ts";
+import { TASK_ROUTES } from "./routes/tasks.ts";
 
 export interface RouteSchemas {
   /** Without a schema, the path's parameters are any strings. */
@@ -34,6 +35,7 @@ export const NATIVE_ROUTES = {
   ...BACKUP_ROUTES,
   ...NETWORK_ROUTES,
   ...SCALING_GROUP_ROUTES,
+  ...TASK_ROUTES,
   ...CERTIFICATE_ROUTES,
   ...DIAGNOSTIC_ROUTES,
 } satisfies Readonly<Record<string, RouteSchemas>>;

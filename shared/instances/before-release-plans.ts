@@ -1,6 +1,6 @@
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import { INSTANCE_LEASE_MS } from "#shared/lib/limits.ts";
-import { oneOffOwnerOf } from "#shared/model/before-release.ts";
+import { BEFORE_RELEASE_OF, oneOffOwnerOf, REFERENCES_MS_MAX } from "#shared/model/one-off-instances.ts";
 import { targetsOf, type Targets } from "#shared/registry/queries/workload-references.ts";
 import { JOB_STEP_MS_MAX } from "#shared/registry/limits.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -25,8 +25,6 @@ export const AWAIT_EXIT_TASK = "instances.await-exit";
 /** How long those tasks wait for a silent host. By then, its lease has ended, and the command with it. */
 export const HOST_SILENCE_MS_MAX = 2 * INSTANCE_LEASE_MS;
 
-/** How long `before_release` waits for the databases and addresses that it uses. */
-const REFERENCES_MS_MAX = 300_000;
 /** Lets a task report its own timeout, with the cause, before the leader ends it. */
 const REPORT_MS = 60_000;
 const STOP_GRACE_S = 10;
@@ -102,4 +100,6 @@ export function whyReleaseIsBusy({ registry }: ClusterView, name: string): strin
     : `its before_release is still running as ${running.name}; wait for that job, or cancel it`;
 }
 
-const oneOffsByOwner = defineIndex((one: Instance) => (one.deleting ? [] : [oneOffOwnerOf(one)]));
+const oneOffsByOwner = defineIndex((one: Instance) =>
+  one.deleting ? [] : [one.metadata[BEFORE_RELEASE_OF]],
+);

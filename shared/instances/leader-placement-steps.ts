@@ -7,7 +7,7 @@ import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { Peer, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { InstanceNic, type Instance } from "#shared/registry/records/instance.ts";
 import { instanceRules } from "#shared/registry/reducers/instance.ts";
-import { oneOffOwnerOf } from "#shared/model/before-release.ts";
+import { oneOffOwnerOf } from "#shared/model/one-off-instances.ts";
 import { awaitOneOff, runBeforeRelease } from "./before-release-plans.ts";
 import type { PlacementConstraints } from "./host-selection.ts";
 import { awaitDeparture, moveInstance } from "./move-plans.ts";

@@ -14,6 +14,7 @@ import { shardingIssues } from "./sharding.ts";
 import { siteCertificateIssues } from "./site-certificates.ts";
 import { unboundedDataIssues } from "./unbounded-data.ts";
 import { uncoveredDataIssues } from "./uncovered-data.ts";
+import { taskIssues } from "./tasks.ts";
 import { workloadIssues } from "./workloads.ts";
 import { heldWorkloadIssues } from "./held-workloads.ts";
 import { isRehearsal } from "#shared/registry/queries/rehearsal.ts";
@@ -33,6 +34,7 @@ const RULES = [
   stagedTopologyIssues,
   shardingIssues,
   workloadIssues,
+  taskIssues,
   siteCertificateIssues,
   balancerIssues,
   settingsIssues,

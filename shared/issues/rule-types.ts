@@ -75,6 +75,8 @@ export const ISSUE_KINDS = {
   containers_cannot_restart: "warning",
   instance_secret_outdated: "warning",
   elastic_degraded: "warning",
+  task_failed: "warning",
+  task_missed: "warning",
   service_failing: "warning",
   leader_overloaded: "warning",
   host_behind: "warning",

@@ -1,5 +1,5 @@
 import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
-import { oneOffOwnerOf } from "#shared/model/before-release.ts";
+import { oneOffOwnerOf } from "#shared/model/one-off-instances.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { backupIntervalOf } from "#shared/registry/queries/backup-intervals.ts";

@@ -26,6 +26,7 @@ import { instancesSection } from "./sections/instances.ts";
 import { networksSection } from "./sections/networks.ts";
 import { scalingGroupsSection } from "./sections/scaling-groups.ts";
 import { applyDatabasesAndSharding, shardingSection } from "./sections/sharding.ts";
+import { tasksSection } from "./sections/tasks.ts";
 import { usersSection } from "./sections/users.ts";
 import { applyWorkloads, requireTargetsStay } from "./workload-order.ts";
 import { waitStep } from "#shared/scaling-groups/reconciler/group-orders.ts";
@@ -57,6 +58,7 @@ const SECTIONS: readonly Section[] = [
   shardingSection,
   instancesSection,
   { ...scalingGroupsSection, apply: applyWorkloads },
+  tasksSection,
   usersSection,
 ];
 
@@ -71,7 +73,7 @@ export function* planManifest(
   if (deployer && options.prunes)
     throw new AppError("forbidden", { needs: "use --prune: a deployer deletes nothing" });
   const manifest = addPulledImages(draft, deployer ? deployerManifest(draft.state, given) : given);
-  for (const section of SECTIONS) yield* section.apply?.(draft, manifest) ?? [];
+  for (const section of SECTIONS) if (!section.followsRollouts) yield* section.apply?.(draft, manifest) ?? [];
   const { action, awaitedGroups: groups } = draft;
   if (groups.size > 0)
     draft.stages.push({
@@ -79,6 +81,7 @@ export function* planManifest(
       steps: [waitStep(action, [...groups.keys()])],
     });
   draft.stages.push(...healthWaitStages(draft.view, draft.awaitedInstances));
+  for (const section of SECTIONS) if (section.followsRollouts) yield* section.apply?.(draft, manifest) ?? [];
   for (const section of SECTIONS.toReversed())
     if (options.prunes && manifest[section.key] !== undefined) yield* section.prune?.(draft, manifest) ?? [];
   if (options.prunes) requireTargetsStay(draft);

@@ -49,11 +49,12 @@ export function addPulledImages(draft: Draft, manifest: Manifest): Manifest {
         { ...workload, image: isForeign ? keptVersion(draft, deployer, pull) : versionFor(draft, pull) },
       ];
     });
-  const { instances, scaling_groups: groups } = manifest;
+  const { instances, scaling_groups: groups, tasks } = manifest;
   return {
     ...manifest,
     ...(instances && { instances: Object.fromEntries(pin("instances", instances)) }),
     ...(groups && { scaling_groups: Object.fromEntries(pin("scaling_groups", groups)) }),
+    ...(tasks && { tasks: Object.fromEntries(pin("tasks", tasks)) }),
   };
 }
 

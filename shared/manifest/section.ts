@@ -28,6 +28,8 @@ export interface ExportContext {
 /** One part of a manifest. */
 export interface Section {
   readonly key: keyof Manifest;
+  /** Set if the section is changed only once the manifest's workloads have rolled out, so that a failed release leaves it. */
+  readonly followsRollouts?: true;
   export(context: ExportContext): Values;
   /** Plans creations and changes. Those of instances and scaling groups are in ./workload-order.ts. */
   apply?(draft: Draft, manifest: Manifest): Steps<void>;

@@ -25,6 +25,7 @@ import { updateRecordVersions } from "./record-versions.ts";
 import { deleteJoinTokens } from "#shared/registry/reducers/join-token.ts";
 import { ancestryAfterRecovery } from "#shared/registry/queries/backup-ids.ts";
 import { AWAITS_DATA, usesData } from "#shared/registry/queries/awaited-data.ts";
+import { recoverTasks } from "#shared/registry/reducers/task.ts";
 import { forgetOriginalHosts } from "./forget-original-hosts.ts";
 
 /** Default uid of a recovering host, as in Redis Enterprise's bootstrap requests. */
@@ -84,6 +85,7 @@ export function recoverState(copy: Readonly<RegistryState>, recovery: Recovery):
     ...failOthers(state, record),
     ...dropTokens(state),
     ...resetPrimaries(state),
+    ...recoverTasks(state, { index: state.index, at: state.at, by: "agent" }),
     ...unassignInstances(state),
     ...markUsersOfData(state),
   ];

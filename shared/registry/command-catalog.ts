@@ -43,6 +43,8 @@ import { shardingRules } from "#shared/registry/reducers/sharding.ts";
 import { shardingChangeRules } from "#shared/registry/reducers/sharding-change.ts";
 import { scalingGroupRules } from "#shared/registry/reducers/scaling-group.ts";
 import { scalingGroupStepRules } from "#shared/registry/reducers/scaling-group-step.ts";
+import { runRules } from "#shared/registry/reducers/run.ts";
+import { taskRules } from "#shared/registry/reducers/task.ts";
 import type { RegistryState } from "./state.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import type { Refusal } from "#shared/errors/kinds.ts";
@@ -86,6 +88,8 @@ export const RULES = {
   ...scalingGroupRules,
   ...scalingGroupStepRules,
   ...receiverRules,
+  ...taskRules,
+  ...runRules,
   ...jobRules(ruleOf),
   ...loginRules,
   ...loginTokenRules,

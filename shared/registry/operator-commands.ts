@@ -19,6 +19,7 @@ const VERBS: Readonly<Record<string, string>> = {
   rehearsal: "start",
   replicaset: "create update reserve_uid delete set_master add_node transact abandon",
   router: "assign release",
+  run: "request stop",
   scalinggroup: "resize restart recover request_move finish_move",
   servicecluster: "report enable disable set",
   sharding: "set bootstrap bootstrapped change",

@@ -31,6 +31,7 @@ import { Setting, SettingsRevision } from "#shared/registry/records/setting.ts";
 import { RemovedImageVersion, ImageVersion } from "#shared/registry/records/image.ts";
 import { Secret } from "#shared/registry/records/secret.ts";
 import { AcmeAccount, SiteCertificate } from "#shared/registry/records/site-certificate.ts";
+import { Run, Task } from "#shared/registry/records/task.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 
 interface Table {
@@ -156,6 +157,14 @@ const TABLES = {
   acmeAccounts: { record: AcmeAccount, key: "id", unique: [], since: SINCE.sites },
   siteCertificates: { record: SiteCertificate, key: "name", unique: [], since: SINCE.sites },
   releases: { record: GroupRelease, key: "id", unique: [], since: SINCE.releaseHistory },
+  tasks: { record: Task, key: "id", unique: ["name"], since: SINCE.tasks },
+  runs: {
+    record: Run,
+    key: "id",
+    counter: { name: "nextRunId", field: "id" },
+    unique: [],
+    since: SINCE.tasks,
+  },
 } as const satisfies Record<string, Table>;
 
 type Tables = typeof TABLES;

@@ -37,6 +37,8 @@ const FORBIDDEN_IMPORTS: readonly (readonly [file: string, imported: string])[] 
   ["shared/cluster/bootstrap/a.ts", "#agent/ports/clock.ts"],
   ["shared/issues/a.ts", "#shared/contract/native-api.ts"],
   ["shared/manifest/a.ts", "typebox"],
+  ["shared/tasks/a.ts", "typebox"],
+  ["shared/lib/cron-schedule.ts", "typebox"],
   ["agent/instances/images/a.ts", "#agent/instances/definitions/os-installer.ts"],
   ["shared/contract/a.ts", "node:net"],
   ["web/a.ts", "#shared/registry/state.ts"],

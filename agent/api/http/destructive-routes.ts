@@ -55,6 +55,8 @@ export const RISKS: ReadonlyMap<string, Risk> = new Map([
   ["POST /muster/v1/elastic-clusters/:id/resize", "requested"],
   ["POST /muster/v1/elastic-clusters/:id/restart", "requested"],
   ["POST /muster/v1/elastic-clusters/:id/recover", "requested"],
+  ["DELETE /muster/v1/tasks/:task", "requested"],
+  ["POST /muster/v1/runs/:run/stop", "requested"],
 
   ["POST /v1/bootstrap/recover_cluster", "requested"],
   ["POST /v1/boostrap/recover_cluster", "requested"],

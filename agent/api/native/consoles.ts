@@ -17,6 +17,12 @@ const CONSOLE_ACCESS: FastifyContextConfig = {
 /** Console input and output are logged as routine traffic, because every keystroke is a request. */
 const IN_SESSION: FastifyContextConfig = { ...CONSOLE_ACCESS, routine: "probe" };
 
+export function requireCommandFits(what: string, { command }: { readonly command: readonly string[] }): void {
+  const reason = `the command exceeds ${CONSOLE_INPUT_BYTES_MAX / 1024} KiB`;
+  if (startFrame(command).length > CONSOLE_INPUT_BYTES_MAX)
+    throw new AppError("change_refused", { what, reason });
+}
+
 /** Proxies VM serial and VNC consoles, and other instances' output, through any agent. */
 export const consoleRoutes = defineRoutes("Instances", (route, { queries, consoles }, app) => {
   if (consoles === undefined) return;
@@ -54,9 +60,8 @@ export const consoleRoutes = defineRoutes("Instances", (route, { queries, consol
         new AppError("change_refused", { what: `run a command in ${name}`, reason });
       if (kind !== "container") throw refusal("it is not a container");
       if (host === null) throw refusal("the instance is not running");
+      requireCommandFits(`run a command in ${name}`, request.body);
       const start = Buffer.from(startFrame(request.body.command, request.body.terminal));
-      if (start.length > CONSOLE_INPUT_BYTES_MAX)
-        throw refusal(`the command exceeds ${CONSOLE_INPUT_BYTES_MAX / 1024} KiB`);
       const session = await consoles.open(host, uuid, "exec");
       app.accessAudit.record(request, "instance.exec", `instances/${name}`);
       await consoles.write(host, session, start.toString("base64"));

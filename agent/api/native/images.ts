@@ -33,7 +33,10 @@ import type { ImageVersion } from "#shared/registry/records/image.ts";
 
 const READ_IMAGES: FastifyContextConfig = {
   ...READ_CLUSTER,
-  shows: { topics: ["images", "instances", SCALING_GROUPS_TOPIC, "profiles", "jobs"], hasLiveData: true },
+  shows: {
+    topics: ["images", "instances", SCALING_GROUPS_TOPIC, "profiles", "tasks", "jobs"],
+    hasLiveData: true,
+  },
 };
 const FILE_PATH = { pathParams: { checksum: "The file's SHA-256, in hex." } };
 

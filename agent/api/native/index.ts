@@ -22,6 +22,7 @@ import { healthRoutes } from "./liveness-and-readiness.ts";
 import { hostRoutes } from "./hosts.ts";
 import { hostOperationRoutes } from "./host-operations.ts";
 import { networkRoutes } from "./networks.ts";
+import { taskRoutes } from "./tasks.ts";
 import { tagRoutes } from "./tags.ts";
 import { issueRoutes } from "./issues.ts";
 import { jobRoutes } from "./jobs.ts";
@@ -106,6 +107,7 @@ export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }>
   await app.register(instanceBackupRoutes, options);
   await app.register(retainedFileRoutes, options);
   await app.register(scalingGroupRoutes, options);
+  await app.register(taskRoutes, options);
   await app.register(consoleRoutes, options);
   await app.register(usageRoutes, options);
   await app.register(metricHistoryRoutes, options);

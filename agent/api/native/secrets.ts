@@ -18,7 +18,7 @@ const SECRETS = { topic: "secrets", id: "" } as const;
 const READ_SECRETS: FastifyContextConfig = {
   ...READ_CLUSTER,
   shows: {
-    topics: ["secrets", "instances", SCALING_GROUPS_TOPIC, "profiles", "jobs"],
+    topics: ["secrets", "instances", SCALING_GROUPS_TOPIC, "profiles", "tasks", "jobs"],
     target: () => SECRETS,
   },
 };

@@ -41,6 +41,7 @@ export const RISKY_COMMANDS: readonly (readonly string[])[] = [
     users: ["role", "delete"],
     images: ["remove"],
     secrets: ["remove"],
+    tasks: ["delete"],
     sharding: ["drain"],
     topology: ["apply", "rollback"],
   }).flatMap(([group, names]) => names.map((name) => [group, name])),

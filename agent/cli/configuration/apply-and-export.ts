@@ -149,7 +149,7 @@ async function withChecksums(
 /** Pulls the images that instances and scaling groups name by their source. */
 async function pullWorkloadImages({ manifest, locate, directoryOf }: MergedManifest, files: LocalImageFiles) {
   const pulled: Record<string, ImageSpec> = {};
-  for (const section of ["instances", "scaling_groups"] as const)
+  for (const section of ["instances", "scaling_groups", "tasks"] as const)
     for (const [name, { image = "" }] of Object.entries(manifest[section] ?? {})) {
       const path = [section, name, "image"];
       const onError = (_field: string, error: unknown) =>

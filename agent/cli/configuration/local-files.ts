@@ -20,7 +20,7 @@ export async function withFileContents({ manifest, locate, directoryOf }: Merged
     read(resolve(directoryOf(path), file)).catch((error: unknown) => {
       throw new CliError(locate({ path, rule: errorMessage(error) }));
     });
-  for (const section of ["instances", "scaling_groups"] as const)
+  for (const section of ["instances", "scaling_groups", "tasks"] as const)
     for (const [name, { files = {} }] of Object.entries<Pick<InstanceSpec, "files">>(copy[section] ?? {}))
       for (const [mount, source] of Object.entries(files))
         if (typeof source === "string")

@@ -103,6 +103,14 @@ muster images list
 muster images add web --file web.tar.gz -- /run/image/bin/web
 muster images upload web.tar.gz
 muster images remove web --unused
+muster tasks list
+muster tasks show invoices
+muster tasks logs invoices --run 12
+muster tasks stop invoices
+muster tasks delete invoices
+muster run invoices
+muster run web -- bin/console
+
 muster secrets list
 muster secrets set api-key --file key.txt
 muster secrets remove api-key

@@ -12,7 +12,18 @@ const HAND_ASSEMBLED = "Replica sets assembled by hand";
 
 /** The top-level commands by task, in the order of `muster --help` and of the manual page. */
 export const COMMAND_GROUPS: Readonly<Record<string, readonly string[]>> = {
-  "Daily work": ["status", "watch", "databases", "instances", "scaling-groups", "logs", "events", "jobs"],
+  "Daily work": [
+    "status",
+    "watch",
+    "databases",
+    "instances",
+    "scaling-groups",
+    "tasks",
+    "run",
+    "logs",
+    "events",
+    "jobs",
+  ],
   Configuration: ["apply", "export", "config", "images", "secrets", "certificates"],
   Hosts: [
     "members",

@@ -6,7 +6,13 @@ import type { Command } from "commander";
 
 import { callApi, type Target } from "#agent/cli/client/api-client.ts";
 import { clientCommand, targetOf, type ConnectionOptions } from "#agent/cli/command/connection-options.ts";
-import { decodeFrames, encodeFrame, encodeSize, FRAME } from "#shared/contract/exec-frames.ts";
+import {
+  decodeFrames,
+  encodeFrame,
+  encodeSize,
+  FRAME,
+  type TerminalSize,
+} from "#shared/contract/exec-frames.ts";
 
 import { relay } from "./instance-console.ts";
 import { INSTANCE_HELP } from "./instances-client.ts";
@@ -16,18 +22,22 @@ export function execCommand(instances: Command): void {
     .argument("<instance>", INSTANCE_HELP)
     .argument("<command...>", "program and arguments, after --")
     .action(async (instance: string, command: readonly string[], options: ConnectionOptions) => {
-      process.exitCode = await exec(await targetOf(options), instance, command);
+      const [target, body] = [await targetOf(options), { command, ...terminalOption() }];
+      const { session } = await callApi(target, "POST /instances/:instance/exec", { instance, body });
+      process.exitCode = await relayCommand(target, session);
     });
 }
 
-/** The command gets a terminal if this process has one. Its output is passed on unfiltered, as with ssh. */
-async function exec(target: Target, instance: string, command: readonly string[]): Promise<number> {
-  const { stdin, stdout } = process;
-  const isTerminal = stdin.isTTY && stdout.isTTY;
-  const size = () => ({ rows: stdout.rows || 24, columns: stdout.columns || 80 });
-  const body = { command, ...(isTerminal && { terminal: size() }) };
-  const { session } = await callApi(target, "POST /instances/:instance/exec", { instance, body });
+const size = (): TerminalSize => ({ rows: process.stdout.rows || 24, columns: process.stdout.columns || 80 });
 
+/** A command gets a terminal if this process has one. */
+export function terminalOption(): { terminal?: TerminalSize } {
+  return process.stdin.isTTY && process.stdout.isTTY ? { terminal: size() } : {};
+}
+
+/** Connects this process to a command's session, and returns its exit code. Its output is passed on unfiltered, as with ssh. */
+export async function relayCommand(target: Target, session: string): Promise<number> {
+  const { stdin, stdout } = process;
   const input = new Transform({
     transform: (data: Buffer, _, done) => done(null, encodeFrame({ type: FRAME.stdin, data })),
   });
@@ -43,7 +53,7 @@ async function exec(target: Target, instance: string, command: readonly string[]
     input.end();
   };
   process.once("SIGINT", () => leave(130));
-  if (isTerminal) stdin.setRawMode(true);
+  if ("terminal" in terminalOption()) stdin.setRawMode(true);
   try {
     await relay(target, session, { input, output: demultiplexer(leave), escapeByte: null });
   } finally {

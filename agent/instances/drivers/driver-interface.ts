@@ -18,6 +18,11 @@ export const ROOT_FILE_PREFIX = "root-";
 /** The socket at which a program takes the commands of health checks. It is never archived. */
 export const CHECK_SOCKET = "check.sock";
 
+/** The socket at which an instance takes users' commands; see agent/privileged/exec.pl. */
+export const EXEC_SOCKET = "exec.sock";
+/** Where a container has its init process, the one program that is in every container. */
+export const CONTAINER_INIT_PATH = "/dev/init";
+
 /** A connection that runs one health check, and the command to send on it. */
 export interface CheckConnection {
   readonly socket: Duplex;
@@ -56,6 +61,8 @@ export interface DesiredInstance
   readonly resolvedNics: readonly ResolvedNic[];
   /** Set if the disks have or may get a replica. The VM then starts paused until it is released. */
   readonly isMirrored?: true;
+  /** Set if the instance runs no command of its own, and only waits for a user's. */
+  readonly awaitsCommand?: true;
 }
 
 /** A program that the VM or container driver passes to a runner. */

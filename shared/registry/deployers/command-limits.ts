@@ -1,6 +1,6 @@
 import type { Refusal } from "#shared/errors/kinds.ts";
 import { pickFields } from "#shared/lib/pick-fields.ts";
-import { oneOffOwnerOf } from "#shared/model/before-release.ts";
+import { oneOffOwnerOf } from "#shared/model/one-off-instances.ts";
 import { instanceNamed, isStandalone } from "#shared/registry/queries/instances.ts";
 import { OPTION_NAMES, type Instance } from "#shared/registry/records/instance.ts";
 import type { Outcome } from "#shared/registry/reducers/result-types.ts";

@@ -1,6 +1,6 @@
 import type { Refusal } from "#shared/errors/kinds.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
-import { oneOffOwnerOf } from "#shared/model/before-release.ts";
+import { oneOffOwnerOf } from "#shared/model/one-off-instances.ts";
 import { isInScope, objectsIn, type DeployScope } from "#shared/model/user-roles.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";

@@ -1,5 +1,5 @@
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
-import { oneOffOwnerOf } from "#shared/model/before-release.ts";
+import { isRun, oneOffOwnerOf } from "#shared/model/one-off-instances.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -18,9 +18,12 @@ export interface Hold {
   readonly missing: readonly string[];
 }
 
-/** Returns what keeps an instance from starting, or null. A `before_release` is held like its workload. */
+/**
+ * Returns what keeps an instance from starting, or null. A `before_release` is held like its workload. A run gets its
+ * instance only once its data is back, and in a rehearsal only on request.
+ */
 export function holdOf(state: State, instance: Instance): Hold | null {
-  if (!wasRecovered(state)) return null;
+  if (!wasRecovered(state) || isRun(instance)) return null;
   const owner = oneOffOwnerOf(instance);
   const target = owner === undefined ? null : addressTargetOf(state, owner);
   if (target !== null)

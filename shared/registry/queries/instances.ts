@@ -1,4 +1,4 @@
-import { oneOffOwnerOf } from "#shared/model/before-release.ts";
+import { oneOffOwnerOf } from "#shared/model/one-off-instances.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import { DISK_TEMPLATES } from "#shared/model/instance-reports.ts";

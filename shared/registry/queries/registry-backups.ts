@@ -30,6 +30,7 @@ const NEEDED_FOR_RECOVERY: readonly Topic[] = [
   "instances",
   "profiles",
   SCALING_GROUPS_TOPIC,
+  "tasks",
 ];
 
 export type LastBackup = Pick<RegistryBackup, "index" | "at" | "bytes">;

@@ -7,10 +7,10 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import { sitesOf } from "./sites.ts";
 import { isDatabaseName } from "./databases.ts";
 
-// Which instances and scaling groups need an image, a secret, a database or an address. Reducers use these functions: they are
+// Which instances, scaling groups and tasks need an image, a secret, a database or an address. Reducers use these functions: they are
 // rules of level 4.
 
-type State = Pick<RegistryState, "instances" | "scalingGroups" | "groupNodes" | "profiles">;
+type State = Pick<RegistryState, "instances" | "scalingGroups" | "groupNodes" | "profiles" | "tasks">;
 type Uses = readonly string[];
 type ReferencesOf = (workload: {
   readonly image: string;
@@ -78,7 +78,13 @@ function usersBy(state: State, referencesOf: ReferencesOf): ReadonlyMap<string, 
       uses: Array.isArray(uses) ? (uses as Uses) : [],
     };
   });
-  const pairs = [...instances, ...groups].flatMap((one) =>
+  const tasks = [...state.tasks.values()].map(({ name, template: { image, uses = [], ...own } }) => ({
+    name,
+    image,
+    env: withSecretFiles(own),
+    uses,
+  }));
+  const pairs = [...instances, ...groups, ...tasks].flatMap((one) =>
     referencesOf(one).map((reference) => ({ reference, name: one.name })),
   );
   return new Map(

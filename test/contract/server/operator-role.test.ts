@@ -29,6 +29,8 @@ const OPERATOR_ROUTES = [
   "POST /muster/v1/elastic-clusters/:id/resize",
   "POST /muster/v1/elastic-clusters/:id/restart",
   "POST /muster/v1/elastic-clusters/:id/start",
+  "POST /muster/v1/runs/:run/stop",
+  "POST /muster/v1/tasks/:task/runs",
   "POST /muster/v1/hosts/:name/drain",
   "PUT /muster/v1/hosts/:name/role",
   "POST /muster/v1/instances/:instance/migrate",
@@ -83,6 +85,7 @@ const ADMIN_READS = [
   "GET /muster/v1/logs/:name",
   "GET /muster/v1/manifest",
   "GET /muster/v1/tokens",
+  "GET /muster/v1/runs/:run/log",
   "GET /muster/v1/users/:name/made",
 ];
 

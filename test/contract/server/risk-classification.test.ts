@@ -23,6 +23,7 @@ const HARMLESS = [
      PATCH /service-clusters/:id, PUT /local/services/:name, PUT /local/services/:name/heartbeat, DELETE /local/services/:name,
      POST /session, DELETE /session, PUT /live/:id, POST /restart,
      POST /users, POST /manifest/diff, POST /elastic-clusters, POST /elastic-clusters/:id/start,
+     POST /tasks/:task/runs, POST /elastic-clusters/:id/runs, POST /runs/:run/attach,
      POST /images, PUT /image-files/:checksum, PUT /secrets/:name,
      POST /instances, POST /instances/:instance/start, POST /instances/:instance/grow,
      POST /instance-imports, POST /instances/:instance/rename, PUT /hosts/:name/role, POST /tags/add, POST /tags/remove,

@@ -1056,6 +1056,16 @@ export class RegistryOracle {
       case "acme.retry":
       case "acme.reencrypt":
         throw new Error("it is checked in test/unit/shared/acme/");
+      case "task.define":
+      case "task.remove":
+      case "task.advance":
+      case "run.request":
+      case "run.stop":
+      case "run.place":
+      case "run.wait":
+      case "run.start":
+      case "run.end":
+        throw new Error("it is checked in test/sim/tasks/");
       case "rehearsal.start":
         throw new Error("it is checked in held-workloads.test.ts");
       case "user.declare":

@@ -75,6 +75,15 @@ const service = (n: number, hosts: number[]): Command => ({
   type: "servicecluster.report",
   clusters: [{ name: `s${n}`, binary: "daemon", hosts }],
 });
+const task = (n: number, schedule: string): Command => ({
+  type: "task.define",
+  id: `t${n}`,
+  name: `t${n}`,
+  template: { image: "web", memory: 64, vcpus: 0 },
+  schedule,
+  timeZone: "UTC",
+  timeoutS: 60,
+});
 /** A removed host's peer ID is never admitted again. */
 let peers = 1;
 
@@ -126,6 +135,12 @@ export const RECORD_LIMITS = {
     create: (n) => service(n, [1]),
     updates: [(n) => service(n, [1, 2])],
     remove: (n) => service(n, []),
+  }),
+  Tasks: records({
+    count: ({ tasks }) => tasks.size,
+    create: (n) => task(n, "@daily"),
+    updates: [(n) => task(n, "@hourly"), (n) => ({ type: "run.request", kind: "task", owner: `t${n}` })],
+    remove: (n) => ({ type: "task.remove", id: `t${n}` }),
   }),
   Zones: records({
     count: ({ zones }) => zones.size,

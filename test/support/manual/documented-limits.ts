@@ -23,6 +23,7 @@ import {
 } from "#shared/registry/limits.ts";
 import { ENVIRONMENT_BYTES_MAX, ENVIRONMENT_VARIABLES_MAX } from "#shared/model/instance-environment.ts";
 import { INSTANCES_PER_HOST_MAX } from "#shared/model/instance-reports.ts";
+import { TASKS_MAX } from "#shared/model/tasks.ts";
 import { ADDRESS_PORTS } from "#shared/registry/records/address.ts";
 
 const MIB = 1024 * 1024;
@@ -41,6 +42,7 @@ export const DOCUMENTED_LIMITS = [
   ["Instances", INSTANCES_MAX],
   ["Variables per instance", ENVIRONMENT_VARIABLES_MAX],
   ["Size of an instance's variables and secrets", ENVIRONMENT_BYTES_MAX / 1024, "KiB"],
+  ["Tasks", TASKS_MAX],
   ["Addresses", ADDRESS_PORTS.count],
   ["Zones", ZONES_MAX],
   ["Host groups", GROUPS_MAX],

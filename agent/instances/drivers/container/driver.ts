@@ -13,6 +13,7 @@ import type {
   DriverStatus,
   RunningStatus,
 } from "#agent/instances/drivers/driver-interface.ts";
+import { CONTAINER_INIT_PATH, EXEC_SOCKET } from "#agent/instances/drivers/driver-interface.ts";
 import { hostNameServers } from "#agent/instances/drivers/guest/host-name-servers.ts";
 import { GuestStateFiles } from "#agent/instances/drivers/guest/state-files.ts";
 import type { TapDevices } from "#agent/instances/drivers/guest/tap-devices.ts";
@@ -32,10 +33,15 @@ const HOSTNAME_CHARS_MAX = 64;
 
 const UNPACK_TIMEOUT_MS = 3_600_000;
 
+/** Does nothing until it is stopped, and needs no program of the image. */
+const PAUSE = [CONTAINER_INIT_PATH, "-P"];
+
 /** State of a running container that must survive an agent restart. */
 const ContainerState = Type.Object({
   disks: Type.Array(Type.String()),
   cards: Type.Array(Type.Object({ uuid: Type.String() })),
+  /** What precedes a user's command, in a container that waits for one. */
+  entrypoint: Type.Optional(Type.Array(Type.String())),
 });
 
 interface Deps {
@@ -109,10 +115,8 @@ export class ContainerDriver implements Driver {
     const { imageDirectory } = root;
     const process = launch.user ? await this.#processAs(launch.user, image) : root.process;
     const usual = launch.command ?? this.#imageOf(image).command ?? process?.command ?? [];
-    const [executable, ...args] = containerCommandOf(
-      { entrypoint: process?.entrypoint ?? [], command: [...usual] },
-      launch,
-    );
+    const own = { entrypoint: process?.entrypoint ?? [], command: [...usual] };
+    const [executable, ...args] = launch.awaitsCommand ? PAUSE : containerCommandOf(own, launch);
     if (executable === undefined) throw new Error(`image ${image} needs a command`);
     const files = [root.disk, ...launch.disks.filter((disk) => disk !== root.disk)];
     const disks = files.map(({ path }) => path);
@@ -125,7 +129,11 @@ export class ContainerDriver implements Driver {
       nics.push({ name: taps.nameOf(nic), ...(await taps.bridgeOf(nic)), mac: nic.mac, address, gateway });
       await taps.remove(nic);
     }
-    await this.#stateFiles.put(uuid, { disks, cards: linked.map((nic) => ({ uuid: nic.uuid })) });
+    await this.#stateFiles.put(uuid, {
+      disks,
+      cards: linked.map((nic) => ({ uuid: nic.uuid })),
+      ...(launch.awaitsCommand && { entrypoint: [...containerCommandOf(own, { ...launch, command: [] })] }),
+    });
     const nameServers = nameServersOf(params).filter((address) => isIP(address) !== 0);
     const container: Container = {
       runtime,
@@ -154,6 +162,10 @@ export class ContainerDriver implements Driver {
     const socket = execSocket((await this.#stateFiles.require(uuid)).disks).connectSync();
     await once(socket, "connect");
     return socket;
+  }
+
+  async entrypointOf(uuid: string): Promise<readonly string[]> {
+    return (await this.#stateFiles.require(uuid)).entrypoint ?? [];
   }
 
   /** Freezes the file systems of a running container. */
@@ -231,5 +243,5 @@ export class ContainerDriver implements Driver {
 }
 
 function execSocket([root = ""]: readonly string[]): WorkloadPath {
-  return new WorkloadPath(dirname(root)).below("exec.sock");
+  return new WorkloadPath(dirname(root)).below(EXEC_SOCKET);
 }

@@ -1,0 +1,46 @@
+import type { DocumentPath } from "#shared/contract/check-document.ts";
+import type { InstanceSpec } from "#shared/contract/manifest-fields.ts";
+import { TASK_TEMPLATE_FIELDS } from "#shared/contract/tasks.ts";
+import type { ClusterView } from "#shared/instances/cluster-view.ts";
+import { pickFields } from "#shared/lib/pick-fields.ts";
+import { creationOrder, defineInstance } from "./instance-spec.ts";
+import { compact } from "./section.ts";
+
+const OWNER_CHARS_MAX = 200;
+
+export interface OneOffContext {
+  readonly view: ClusterView;
+  readonly path: DocumentPath;
+  readonly newUuid: () => string;
+}
+
+interface Naming {
+  readonly owner: string;
+  /** Follows the owner in the instance's name. */
+  readonly purpose: string;
+  /** The metadata key that holds the owner; see shared/model/one-off-instances.ts. */
+  readonly key: string;
+}
+
+/**
+ * Describes a stopped one-off instance of a workload, and where it may be placed. The workload's own instances keep
+ * their disks and volumes, their fixed port and their addresses. Throws `bad_request`.
+ */
+export function oneOffOrder(context: OneOffContext, workload: InstanceSpec, { owner, purpose, key }: Naming) {
+  const { port: _port, ...params } = workload.params ?? {};
+  const spec: InstanceSpec = {
+    ...pickFields(workload, [...TASK_TEMPLATE_FIELDS, "hvparams", "host"]),
+    params,
+    nics: (workload.nics ?? []).map(({ mac: _mac, ip: _ip, ...nic }) => nic),
+    auto_balance: false,
+    state: "down",
+  };
+  const prefix = owner.replaceAll(/[^\w-]/g, "-").slice(0, OWNER_CHARS_MAX);
+  const instance = defineInstance(context, `${prefix}-${purpose}-${context.newUuid().slice(0, 8)}`, spec);
+  const { wish: request, where } = creationOrder(context, instance, spec);
+  const { host: likely, ...others } = where;
+  return {
+    wish: { ...request, metadata: { [key]: owner } },
+    where: { ...others, ...compact({ likely }), ignorePolicy: true },
+  };
+}

@@ -1,0 +1,40 @@
+import { byText } from "#shared/lib/canonical-json.ts";
+import { defineIndex } from "#shared/lib/indexed-map.ts";
+import { isActive, type Run, type Task } from "#shared/registry/records/task.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+
+type State = Pick<Readonly<RegistryState>, "tasks" | "runs">;
+
+const tasksByName = defineIndex((one: Task) => [one.name]);
+const runsByOwner = defineIndex((one: Run) => [one.owner.id]);
+const runsByActivity = defineIndex((one: Run) => [isActive(one) ? "active" : undefined]);
+
+export function taskNamed({ tasks }: Pick<State, "tasks">, name: string): Task | undefined {
+  const [task] = tasksByName(tasks).get(name);
+  return task;
+}
+
+export function allTasks({ tasks }: Pick<State, "tasks">): Task[] {
+  return [...tasks.values()].toSorted((a, b) => byText(a.name, b.name));
+}
+
+export const byNewestRun = (a: Run, b: Run): number => b.id - a.id;
+
+/** Returns the runs of a task or a scaling group, newest first. */
+export function runsOf({ runs }: State, ownerId: string): Run[] {
+  return [...runsByOwner(runs).get(ownerId)].toSorted(byNewestRun);
+}
+
+/** Returns the runs that have not ended, oldest first. */
+export function activeRuns({ runs }: State): Run[] {
+  return [...runsByActivity(runs).get("active")].toSorted((a, b) => a.id - b.id);
+}
+
+export function hasStarted({ started }: Pick<Task, "started">, dueAt: number): boolean {
+  return started.some(({ first, last }) => first <= dueAt && dueAt <= last);
+}
+
+/** Returns the run that says whether a task works: its newest that has ended without a user's help. */
+export function lastOutcomeOf(state: State, { id }: Pick<Task, "id">): Run | undefined {
+  return runsOf(state, id).find((run) => !isActive(run) && run.status !== "stopped");
+}
