@@ -69,7 +69,8 @@ function withOwnNames(change: Change): string | null {
 
 function withoutNewPort({ before, after }: Change): string | null {
   const added = ["port", "guest_port"].find(
-    (name) => after.params?.[name] !== undefined && after.params[name] !== before.params?.[name],
+    (name) =>
+      after.params?.[name] !== undefined && String(after.params[name]) !== String(before.params?.[name]),
   );
   return added === undefined ? null : `change the parameter ${added} of %`;
 }

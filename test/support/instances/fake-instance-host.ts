@@ -15,6 +15,7 @@ import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { AWAIT_EXIT_TASK, AWAIT_REFERENCES_TASK } from "#shared/instances/before-release-plans.ts";
 import { PREPARE_IMAGE_TASK } from "#shared/instances/image-preparation.ts";
+import { nextImageOf } from "#shared/scaling-groups/next-image.ts";
 
 interface Deps {
   readonly registry: Registry;
@@ -53,6 +54,9 @@ export class FakeInstanceHost implements Disposable {
     this.#images = images;
     this.#subscription = deps.registry.onChange((changes) => {
       for (const { topic, id } of changes) if (topic === "instances") this.#reconcile(id);
+      for (const instance of deps.registry.state.instances.values())
+        if (this.#reports.has(instance.uuid) && nextImageOf(deps.registry.state, instance) !== null)
+          this.#reconcile(instance.uuid);
     });
     this.#publishReport();
   }
@@ -103,7 +107,8 @@ export class FakeInstanceHost implements Disposable {
     const { peer } = this.#self;
     const known = registry.state.instances.get(uuid);
     const before = JSON.stringify([...this.#reports]);
-    if (known?.host === peer && known.deleting === undefined) this.#reports.set(uuid, reportOf(known));
+    if (known?.host === peer && known.deleting === undefined)
+      this.#reports.set(uuid, reportOf(known, nextImageOf(registry.state, known)));
     else this.#reports.delete(uuid);
     if (JSON.stringify([...this.#reports]) !== before) this.#publishReport();
     if (known === undefined) return;
@@ -127,6 +132,7 @@ export class FakeInstanceHost implements Disposable {
   }
 }
 
-function reportOf({ uuid, wanted: desired, memory, vcpus }: Instance): InstanceReport {
-  return { uuid, state: desired === "up" ? "up" : "down", memory: memory.max, vcpus, why: "" };
+function reportOf({ uuid, wanted: desired, memory, vcpus }: Instance, next: string | null): InstanceReport {
+  const prepared = next !== null && { nextImage: { image: next, why: "" } };
+  return { ...prepared, uuid, state: desired === "up" ? "up" : "down", memory: memory.max, vcpus, why: "" };
 }
