@@ -6,6 +6,8 @@ export const PERMISSIONS: MutationGroup = {
     "test/unit/agent/privileged",
     "test/contract/server/operator-role.test.ts",
     "test/contract/server/secret-masking.test.ts",
+    "test/contract/server/deployer-routes.test.ts",
+    "test/contract/native/deployer-limits.test.ts",
   ],
   mutations: [
     {
@@ -57,6 +59,26 @@ export const PERMISSIONS: MutationGroup = {
           file: "shared/registry/operator-commands.ts",
           find: "  tags: ",
           put: '  user: "update",\n  tags: ',
+        },
+      ],
+    },
+    {
+      name: "deployers may read what viewers read",
+      edits: [
+        {
+          file: "agent/api/http/access-control.ts",
+          find: "  read: READERS,",
+          put: '  read: [...READERS, "deployer"],',
+        },
+      ],
+    },
+    {
+      name: "a deployer's job is checked only when it is planned",
+      edits: [
+        {
+          file: "shared/registry/reducers/job-step-execution.ts",
+          find: "isAuthorized ? deployerOf(user) : null",
+          put: "null",
         },
       ],
     },

@@ -86,6 +86,13 @@ export const CLUSTER_OBJECTS: readonly TestObject[] = [
     },
   },
   {
+    name: "a deployer",
+    since: "0.6.0",
+    manifest: {
+      users: { pipeline: { role: "deployer", deploys: { scaling_groups: ["web"], tasks: ["mail"] } } },
+    },
+  },
+  {
     // Only the packaged service runs such images: see test/package/systemd/.
     name: "images in the registry, one of them with a file and an older version",
     since: "0.4.0",
