@@ -214,7 +214,9 @@ test("its objects share their secrets, but not the keys of their sites", async (
     ...instance,
     https: { host: "a.test", certificate: { secret: "payroll-key" } },
   });
-  const withKey = (secret: string) => ({ scaling_groups: web({ env: { KEY: { secret } } }).scaling_groups });
+  const withKey = (secret: string) => ({
+    scaling_groups: web({ env: { KEY: { secret } } })["scaling_groups"],
+  });
   expect(await refusalOf(withKey("payroll-key"))).toMatch(PAYROLL);
   expect(await apply(withKey("worker-key"))).toBe("done");
 });
@@ -291,7 +293,7 @@ describe("after its plan was accepted", () => {
       cluster.untilSucceeded(
         (await cluster.send("POST", "instances/worker/rename", { name: "other" })).json().job,
       );
-    const manifest = { instances: worker({ memory: 256 }).instances };
+    const manifest = { instances: worker({ memory: 256 })["instances"] };
     expect(await race(manifest, rename)).toMatch(/^job: .* change instance other: the deployer/);
   });
 
