@@ -26,7 +26,8 @@ export interface WorkloadFields extends NetworkFields {
   readonly image?: string;
   readonly env?: Environment;
   readonly files?: ContainerFiles;
-  readonly params?: Readonly<Record<string, unknown>>;
+  /** A profile may hold a number. */
+  readonly params?: Readonly<Record<string, string | number>>;
   readonly nics?: readonly Nic[];
 }
 

@@ -3,7 +3,7 @@ import { afterEach, describe, expect, test, vi } from "vitest";
 import type { InstanceSpec } from "#shared/contract/manifest-fields.ts";
 import type { ScalingGroupSpec } from "#shared/contract/scaling-groups.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
-import { FIELD_LIMITS } from "#shared/registry/deployers/field-limits.ts";
+import type { FIELD_LIMITS } from "#shared/registry/deployers/field-limits.ts";
 import { loginOf } from "#shared/registry/permissions.ts";
 import { instanceNamed } from "#shared/registry/queries/instances.ts";
 import {
