@@ -75,6 +75,7 @@ export const WALLS: Walls = {
     [OWN, ...TYPEBOX],
   ),
   "shared/manifest": ["#shared/**"],
+  "shared/events": ["#shared/**"],
   "shared/tasks": ["#shared/**", OWN],
   "shared/errors": [OWN, "#shared/lib/**"],
   "shared/lib": [],

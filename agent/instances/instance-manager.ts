@@ -55,6 +55,7 @@ import { DiskSpaceMonitor, onePathPerDevice } from "#agent/instances/storage/dis
 import { openDrivers, type HostDrivers } from "./host-drivers.ts";
 import { Exports } from "#agent/instances/transfer/export-store.ts";
 import { InstanceReconciler } from "./instance-reconciler.ts";
+import type { StepDeps } from "./reconcile-steps.ts";
 import { trimOutputTail } from "./reconcile-outcome.ts";
 import { InstanceLeases } from "./leases.ts";
 import { MeshUsage } from "./resource-usage-rpc.ts";
@@ -118,7 +119,7 @@ const NOTIFY_INTERVAL_MS = 100;
 /** Delay before the first instance change after a quiet period is reported, so that related ones are included. */
 const NOTIFY_DELAY_MS = 20;
 
-interface Deps {
+interface Deps extends Pick<StepDeps, "keepOutput"> {
   readonly registry: Registry;
   readonly leaseManager: LeaseManager;
   readonly clock: Clock;

@@ -91,6 +91,8 @@ export interface StepDeps {
   readonly definitions?: Pick<OsInstaller, "install">;
   /** Omitted if instances get nothing from the registry's secrets and images. */
   readonly provisioning?: Provisioning;
+  /** Keeps a stopped instance's output beyond its removal. Never rejects. */
+  readonly keepOutput?: (instance: Instance) => Promise<void>;
   /** Limits concurrent instance starts. Unlimited if omitted. */
   readonly startSlots?: StartSlots;
 }
@@ -530,6 +532,7 @@ export class ReconcileSteps {
     const { host, former, released, source, term, diskTemplate } = instance;
     await this.#deps.primary.release();
     if (host === null && former === self && !released) {
+      await this.#deps.keepOutput?.(instance);
       await this.#submit({ type: "instance.released", uuid: this.#uuid, term });
       return { state: "stopping", settled: false, waitMs: 0 };
     }
@@ -540,6 +543,7 @@ export class ReconcileSteps {
         await storage.retireIfSuperseded(instance);
         await storage.remove(this.#uuid, diskTemplate);
       }
+      await this.#deps.keepOutput?.(instance);
       await driver.remove(this.#uuid);
     }
     return GONE;
@@ -549,6 +553,7 @@ export class ReconcileSteps {
     const driver = this.#driverOf(instance);
     if (!(await this.#tryStop(instance, driver))) return STOPPING;
     await this.#deps.primary.release();
+    await this.#deps.keepOutput?.(instance);
     await driver.remove(this.#uuid);
     await this.#deps.leases.release(this.#uuid);
     if (retainsFiles(this.#deps.registry.state, instance)) await this.#deps.storage.retire(instance);

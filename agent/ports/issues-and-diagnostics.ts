@@ -3,6 +3,7 @@ import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { Finding, Issue } from "#shared/contract/issues-and-diagnostics.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
+import type { KeptOutput, KeptOutputQuery } from "#shared/model/kept-output.ts";
 
 import type { LogRange, LogText } from "./log.ts";
 
@@ -24,6 +25,10 @@ export type WorkloadLogQuery = {
   readonly uuid: string;
   readonly lines: number;
   readonly cursor: string;
+  /** Without a cursor, selects all output instead of the last `lines`. An agent before 0.6.0 ignores this. */
+  readonly fromStart?: true;
+  /** Selects the copy that the host has kept of a running instance's output, if there is one. */
+  readonly prefersKept?: true;
 };
 
 /** Reads any agent's recent log. Both methods reject with `AppError`. */
@@ -50,7 +55,9 @@ export interface RecentHistory {
 export interface Diagnostics {
   /** Returns how many log entries each of a sample of connected hosts is behind. Never rejects. */
   lags(): Promise<ReadonlyMap<MemberId, number>>;
-  /** Reads a workload's output from its host. Rejects with `AppError`. */
+  /** Lists what a host keeps of removed instances' output. Rejects with `AppError`. */
+  keptOutputs(host: MemberId, query: KeptOutputQuery): Promise<readonly KeptOutput[]>;
+  /** Reads a workload's output from its host, also if that is kept output. Rejects with `AppError`. */
   logs(host: MemberId, query: WorkloadLogQuery): Promise<{ readonly text: string; readonly cursor: string }>;
   /** Checks this host and its connectivity with a sample of others. Never rejects. */
   examine(): Promise<readonly Finding[]>;

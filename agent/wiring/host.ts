@@ -29,6 +29,7 @@ import type { LiveSettings } from "#agent/config/live-settings.ts";
 // - firewall.json: whom `workload_ports_from` last admitted, and to which ports.
 // - hardware.json: processor and hypervisor, read once per boot.
 // - engines/: each database's local state.
+// - kept-output/: the output of instances that this host no longer runs.
 // - balancers/host/: HAProxy's configuration, certificates, output and sockets.
 // - persist/backups/.
 

@@ -15,6 +15,7 @@ import { MeshDiagnostics } from "#agent/telemetry/issues/diagnostics-rpc.ts";
 import { GroupLoadSampler } from "#agent/telemetry/issues/group-load-sampler.ts";
 import { MeshGroupMetrics } from "#agent/telemetry/issues/group-metrics-rpc.ts";
 import { IssueList } from "#agent/telemetry/issues/issue-list.ts";
+import { instanceOutputIn, type KeptOutputs } from "#agent/telemetry/issues/kept-outputs.ts";
 import { LeasedPrimaries } from "#agent/telemetry/issues/leased-primaries.ts";
 import { HistoryRecorder } from "#agent/telemetry/issues/metric-history-recorder.ts";
 import { HostIssueMonitor } from "#agent/telemetry/issues/host-issue-monitor.ts";
@@ -32,6 +33,7 @@ export interface LocalWorkloads {
   readonly reports: LocalInstances;
   readonly instances: Pick<InstanceManager, "usage">;
   readonly balancers: Pick<Balancers, "traffic">;
+  readonly keptOutputs: Pick<KeptOutputs, "list" | "locationOf">;
   readonly images: Pick<RegistryImages, "lostFiles">;
   readonly storeBackups: StoreBackupHealth;
   readonly firewall: Pick<WorkloadFirewall, "issues">;
@@ -58,7 +60,7 @@ export function openIssues(
     readonly authority: Pick<ClusterCa, "isUnreadable">;
   },
 ) {
-  const { databases, reports: instances, images, backups, storeBackups, firewall } = parts;
+  const { databases, reports: instances, images, backups, storeBackups, firewall, keptOutputs } = parts;
   const path = join(config.dataDir, CERTIFICATE_FILE);
   const certificate = () => {
     const { notAfter, maker, forbidden } = parts.certificate;
@@ -105,7 +107,7 @@ export function openIssues(
     ),
   );
 
-  const programOf = ({ kind, uuid }: WorkloadLogQuery) => {
+  const programOf = ({ kind, uuid, prefersKept }: WorkloadLogQuery) => {
     if (kind === "database") {
       const setting = databases.settingOf(uuid);
       return setting?.managed === true
@@ -114,10 +116,13 @@ export function openIssues(
     }
     const { output, instances: here } = instances.reports();
     const isHere = output !== undefined && here.some((one) => one.uuid === uuid);
-    return isHere ? { directory: join(output, uuid), unit: `instance-${uuid}` } : null;
+    const own = isHere ? instanceOutputIn(output, uuid) : null;
+    const { host, deleting } = registry.state.instances.get(uuid) ?? {};
+    // A copy is older than the output of an instance that this host still runs, or runs again.
+    return host === mesh.self && !deleting && !prefersKept ? own : (keptOutputs.locationOf(uuid) ?? own);
   };
   const diagnostics = new MeshDiagnostics(
-    { ...known, transport: mesh, programOf, datagramKey: logins.datagramKey },
+    { ...known, transport: mesh, programOf, keptOutputs, datagramKey: logins.datagramKey },
     settings.options((all) => all),
   );
   diagnostics.start();

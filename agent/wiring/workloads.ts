@@ -13,6 +13,8 @@ import { balancerMetrics } from "#agent/telemetry/metrics/balancer-metrics.ts";
 import { DEFAULT_THREADS_MAX } from "#shared/scaling-groups/haproxy/config.ts";
 import { proxyMetrics } from "#agent/telemetry/metrics/proxy-metrics.ts";
 import { instanceMetrics } from "#agent/telemetry/metrics/instance-metrics.ts";
+import { KeptOutputs } from "#agent/telemetry/issues/kept-outputs.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
 import { ProxyManager } from "#agent/databases/proxy/proxy-manager.ts";
 import { findPrivileged } from "#agent/host/supervision/root-helper-client.ts";
 import { HealthChecks } from "#agent/databases/discovery/load-balancer-health-endpoint.ts";
@@ -146,8 +148,13 @@ export async function openInstances(base: WiringContext, cluster: ClusterCompone
     images.files.fetch(file, signal),
   );
   const images = new RegistryImages({ ...common, membership, archive }, config.dataDir);
+  const keptOutputs = base.stack.use(
+    new KeptOutputs({ ...common, self: mesh.self, privileged: findPrivileged }, config),
+  );
+  await keptOutputs.start();
   const deps = {
     ...common,
+    keepOutput: (instance: Instance) => keptOutputs.keep(instance),
     leaseManager,
     timings,
     images,
@@ -201,6 +208,7 @@ export async function openInstances(base: WiringContext, cluster: ClusterCompone
     reports,
     releaseTasks: [...releaseTasks, healthWaitHandler({ ...common, membership })],
     images,
+    keptOutputs,
     imageFiles: images.files,
     storeBackups: archive,
     storeIncarnations: openStoreIncarnations(base, cluster),

@@ -60,6 +60,12 @@ export const LogQuery = Type.Object({
   kind: Type.Optional(Type.Enum(["database", "instance", "agent"])),
   host: Type.Optional(Name),
   lines: Type.Optional(Type.Integer({ minimum: 1, maximum: LOG_LINES_MAX })),
+  kept: Type.Optional(
+    Type.Boolean({
+      description:
+        "For an instance that still runs after its release has failed: end the log at that failure. Since 0.6.0.",
+    }),
+  ),
   cursor: Type.Optional(Type.String({ maxLength: 512, pattern: "^\\d+:[\\w=;.]*$" })),
 });
 
@@ -69,6 +75,7 @@ export const LogPiece = Type.Object({
   host: Type.String(),
   text: Type.String(),
   cursor: Type.String(),
+  removed_at_ms: Type.Optional(Type.Integer({ description: "Set if the host no longer runs the instance." })),
 });
 export type LogPiece = Static<typeof LogPiece>;
 
@@ -86,6 +93,8 @@ export const RecentEvents = Type.Object({
       name: Nullable(Type.String()),
       /** Set if the record is a node, replica set or topology version that changed only as part of a managed database. */
       database: Type.Optional(Type.Object({ name: Type.String(), op: Type.String() })),
+      /** What happened, in words; null for a change that only concerns storage. Since 0.6.0. */
+      text: Type.Optional(Nullable(Type.String())),
     }),
   ),
 });

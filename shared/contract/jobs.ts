@@ -78,6 +78,17 @@ export const Job = Type.Object({
   reason: Type.Array(Type.Object({ source: Type.String(), text: Type.String(), at_ms: Type.Integer() })),
   /** The job's phases and their timings. Absent for jobs submitted before rules level 3. */
   times: Type.Optional(Type.Array(JobPhase)),
+  /** The instances whose output may explain the job's failure, and the number of a group's failed release. Since 0.6.0. */
+  failed_instances: Type.Optional(
+    Type.Array(
+      Type.Object({
+        name: Type.String(),
+        uuid: Type.String(),
+        host: Nullable(Type.String()),
+        release: Nullable(Type.Integer()),
+      }),
+    ),
+  ),
   /** The job's most recent log lines; `operation` is a zero-based index into its operations. */
   log: Type.Array(
     Type.Object({

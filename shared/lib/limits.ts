@@ -188,6 +188,9 @@ export const HOSTS_QUERIED_MAX = 16;
 /** Maximum log output per response. */
 export const LOG_BYTES_MAX = 256 * 1024;
 export const LOG_LINES_MAX = 10_000;
+export const LOG_LINES_DEFAULT = 50;
+/** A log chunk of at least this length may have more data waiting after it. */
+export const LOG_CHUNK_FULL_CHARS = 32 * 1024;
 
 /** Maximum browser sessions per user and agent; the oldest is evicted first. */
 export const SESSIONS_MAX = 32;

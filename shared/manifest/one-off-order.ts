@@ -3,6 +3,7 @@ import type { InstanceSpec } from "#shared/contract/manifest-fields.ts";
 import { TASK_TEMPLATE_FIELDS } from "#shared/contract/tasks.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { pickFields } from "#shared/lib/pick-fields.ts";
+import { ownerMetadata, type OutputOwner } from "#shared/model/kept-output.ts";
 import { creationOrder, defineInstance } from "./instance-spec.ts";
 import { compact } from "./section.ts";
 
@@ -20,13 +21,19 @@ interface Naming {
   readonly purpose: string;
   /** The metadata key that holds the owner; see shared/model/one-off-instances.ts. */
   readonly key: string;
+  /** Whose log the output is a part of. Without it, the output ends with the instance. */
+  readonly keptFor?: Omit<OutputOwner, "name">;
 }
 
 /**
  * Describes a stopped one-off instance of a workload, and where it may be placed. The workload's own instances keep
  * their disks and volumes, their fixed port and their addresses. Throws `bad_request`.
  */
-export function oneOffOrder(context: OneOffContext, workload: InstanceSpec, { owner, purpose, key }: Naming) {
+export function oneOffOrder(
+  context: OneOffContext,
+  workload: InstanceSpec,
+  { owner, purpose, key, keptFor }: Naming,
+) {
   const { port: _port, ...params } = workload.params ?? {};
   const spec: InstanceSpec = {
     ...pickFields(workload, [...TASK_TEMPLATE_FIELDS, "hvparams", "host"]),
@@ -40,7 +47,7 @@ export function oneOffOrder(context: OneOffContext, workload: InstanceSpec, { ow
   const { wish: request, where } = creationOrder(context, instance, spec);
   const { host: likely, ...others } = where;
   return {
-    wish: { ...request, metadata: { [key]: owner } },
+    wish: { ...request, metadata: { [key]: owner, ...(keptFor && ownerMetadata(keptFor)) } },
     where: { ...others, ...compact({ likely }), ignorePolicy: true },
   };
 }

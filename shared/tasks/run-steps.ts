@@ -150,6 +150,7 @@ function placement({ view, newUuid }: RunContext, { owner }: Run, spec: Instance
     owner: owner.name,
     purpose: "run",
     key: owner.kind === "task" ? TASK_OF : COMMAND_OF,
+    ...(owner.kind === "task" && { keptFor: owner }),
   });
   const [found] = placeNewInstances(view, [{ ...request, wanted: "up" }], constraintsOf(view, where));
   if (found?.host) {

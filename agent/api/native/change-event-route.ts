@@ -9,6 +9,7 @@ import { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
 import { databaseChangedBy, storesDatabases } from "#shared/registry/queries/database-events.ts";
 
 import { EVENT_STREAM_HEADERS, EventStream } from "./event-stream.ts";
+import { EventLog } from "./event-log.ts";
 import { ChangeFeed } from "./change-feed.ts";
 import { READ_CLUSTER, defineRoutes, nativeRoutesIn } from "./route-access.ts";
 import { recordName } from "./name-lookup.ts";
@@ -23,6 +24,11 @@ export const eventRoutes = defineRoutes("Diagnostics", (route, { registry, clock
   const streams = app.routeState(() => new Map<EventStream, FastifyRequest>());
   const slots = app.routeState(() => new FairShareLimiter(EVENT_STREAMS_MAX));
   const feed = app.routeState(startFeed);
+  const eventLog = app.routeState((resources) => {
+    const started = resources.use(new EventLog({ registry }));
+    started.start();
+    return started;
+  });
 
   function startFeed(resources: AsyncDisposableStack): ChangeFeed {
     resources.defer(() => streams.keys().forEach((stream) => stream.end()));
@@ -46,6 +52,25 @@ export const eventRoutes = defineRoutes("Diagnostics", (route, { registry, clock
     return started;
   }
 
+  function recordChanges(after: number, limit: number) {
+    const entries = feed.recent(after, limit);
+    const described = eventLog.after((entries[0]?.index ?? Infinity) - 1);
+    const texts = Map.groupBy(described, ({ index, topic, id }) => `${index} ${topic} ${id}`);
+    return entries.flatMap(({ changes, ...when }) => {
+      const database = databaseChangedBy(registry.state, changes);
+      return changes.map((change) => ({
+        ...when,
+        ...change,
+        ...(database !== null && storesDatabases(change.topic) && { database }),
+        text:
+          texts
+            .get(`${when.index} ${change.topic} ${change.id}`)
+            ?.map(({ text }) => text)
+            .join("; ") ?? null,
+      }));
+    });
+  }
+
   function endForbidden(): void {
     for (const [stream, request] of streams) {
       try {
@@ -63,14 +88,9 @@ export const eventRoutes = defineRoutes("Diagnostics", (route, { registry, clock
     )
     .handle(async ({ query }) => {
       const { after = 0, limit = RECENT } = query;
-      const all = feed.recent(after, limit).flatMap(({ changes, ...when }) => {
-        const database = databaseChangedBy(registry.state, changes);
-        return changes.map((change) => ({
-          ...when,
-          ...change,
-          ...(database !== null && storesDatabases(change.topic) && { database }),
-        }));
-      });
+      const all = query.described
+        ? eventLog.after(after).map(({ at, ...event }) => ({ ...event, at_ms: at }))
+        : recordChanges(after, limit);
       const events = all
         .slice(-limit)
         .map((event) => ({ ...event, name: recordName(registry.state, event) }));

@@ -30,6 +30,7 @@ import { metricHistoryRoutes } from "./metric-history.ts";
 import { leaderRoutes } from "./leader-transfer.ts";
 import { leaveRoutes } from "./leave-cluster.ts";
 import { loginTokenRoutes } from "./login-tokens.ts";
+import { groupLogRoutes } from "./group-log/routes.ts";
 import { logRoutes } from "./logs.ts";
 import { memberRoutes } from "./members.ts";
 import { meshRoutes } from "./mesh-identity.ts";
@@ -79,6 +80,7 @@ export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }>
   await app.register(restartRoutes, options);
   await app.register(issueRoutes, options);
   await app.register(logRoutes, options);
+  await app.register(groupLogRoutes, options);
   await app.register(eventRoutes, options);
   await app.register(backupRoutes, options);
   await app.register(backupCoverageRoutes, options);

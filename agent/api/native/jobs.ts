@@ -7,6 +7,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { classOf } from "#shared/errors/error-categories.ts";
 import type { Refusal } from "#shared/errors/kinds.ts";
 import { jobOf, listedJobs } from "#shared/jobs/job-list.ts";
+import { failedInstancesOf } from "#shared/jobs/failed-instances.ts";
 import { jobTitle, operationTitle } from "#shared/jobs/job-titles.ts";
 import { maskedOperation } from "#shared/jobs/mask-and-truncate-params.ts";
 import { timelineOf, type TimelineEntry } from "#shared/jobs/timeline.ts";
@@ -80,8 +81,13 @@ function toSummary({ registry }: Queries, job: JobRecord): JobHead {
 
 function toJob(queries: Queries, job: JobRecord): Job {
   const { registry } = queries;
+  const failed = failedInstancesOf(registry, job).map((one) => ({
+    ...one,
+    host: registry.members.get(one.host)?.name ?? null,
+  }));
   return {
     ...toSummary(queries, job),
+    ...(failed.length > 0 && { failed_instances: failed }),
     index: versionOf(registry, "jobs", String(job.id)),
     priority: job.priority,
     dry_run: job.dryRun,

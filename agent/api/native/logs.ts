@@ -8,48 +8,57 @@ import { resolveInstance, assignedHostOf } from "#shared/registry/queries/instan
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
+import { LOG_LINES_DEFAULT } from "#shared/lib/limits.ts";
+import { INSTANCE_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
+import { runsOf, taskNamed } from "#shared/registry/queries/tasks.ts";
+import { clustersNamed } from "#shared/registry/queries/scaling-groups.ts";
+import { searchHosts, type Deps as SearchDeps } from "./group-log/kept-output-search.ts";
 import { defineRoutes, orDeployer, READ_LOGS } from "./route-access.ts";
 import { findMember } from "./name-lookup.ts";
 import { databaseOf } from "#shared/registry/queries/databases.ts";
 import { reachOf, type Reach } from "#agent/api/http/caller-reach.ts";
 
-const LINES_DEFAULT = 50;
-
 type LogSource = {
   readonly kind: WorkloadLogQuery["kind"] | "agent";
   readonly uuid: string;
   readonly member: Member;
+  /** Set for an instance that its host no longer runs. */
+  readonly keptAt?: number;
 };
 
 /** Serves database, instance and agent logs through any agent. Logs may hold secrets, so only administrators read them, and deployers those of their own instances. */
-export const logRoutes = defineRoutes("Diagnostics", (route, { queries, diagnostics, agentLogs }) => {
+export const logRoutes = defineRoutes("Diagnostics", (route, deps) => {
+  const { queries, diagnostics, agentLogs } = deps;
   route("GET /logs/:name", orDeployer(READ_LOGS))
     .describe("readLog", "Get the log of a database, an instance or an agent")
     .with({ pathParams: { name: "Name or UUID of a database, an instance or a host." } })
     .about(
-      "Returns the last `lines` lines. Pass the `cursor` of an earlier response to get only newer lines. For a database, `host` selects the replica. Database and instance names take precedence over host names; use `kind=agent` to get a host's agent log.",
+      "Returns the last `lines` lines. Pass the `cursor` of an earlier response to get only newer lines. For a database, `host` selects the replica. Database and instance names take precedence over host names; use `kind=agent` to get a host's agent log. A removed instance is found as long as its host keeps its output.",
     )
     .handle(async (request) => {
       const { params, query } = request;
       const reach = reachOf(request, queries.registry);
-      const { kind, uuid, member } = resolveLogSource(queries, reach, params.name, query);
+      const { kind, uuid, member, keptAt } = await resolveLogSource(deps, reach, params.name, query);
       // A log cursor is valid only on the host that issued it, and instances can move.
       const [uid, own = ""] = query.cursor?.split(":") ?? [];
-      const part = { lines: query.lines ?? LINES_DEFAULT, cursor: Number(uid) === member.uid ? own : "" };
+      const part = { lines: query.lines ?? LOG_LINES_DEFAULT, cursor: Number(uid) === member.uid ? own : "" };
       const chunk = await (kind === "agent"
         ? agentLogs?.read(member.peer, part)
-        : diagnostics.logs(member.peer, { kind, uuid, ...part }));
+        : diagnostics.logs(member.peer, { kind, uuid, ...part, ...(query.kept && { prefersKept: true }) }));
       const { text = "", cursor = "" } = chunk ?? {};
-      return { kind, host: member.name, text, cursor: `${member.uid}:${cursor}` };
+      const removal = keptAt !== undefined && { removed_at_ms: keptAt };
+      return { kind, host: member.name, text, cursor: `${member.uid}:${cursor}`, ...removal };
     });
 });
 
-function resolveLogSource(
-  queries: Queries,
+async function resolveLogSource(
+  deps: SearchDeps,
   reach: Reach,
   name: string,
-  { kind, host }: Static<typeof LogQuery>,
-): LogSource {
+  query: Static<typeof LogQuery>,
+): Promise<LogSource> {
+  const { queries } = deps;
+  const { kind, host } = query;
   const on = host === undefined ? undefined : findMember(queries, host);
   if (host !== undefined && on === undefined) throw new AppError("member_not_found", { peer: host });
   const isReachable = ({ kind: own, uuid }: LogSource): boolean => {
@@ -60,7 +69,11 @@ function resolveLogSource(
     isReachable(one) && (kind ?? one.kind) === one.kind && (on ?? one.member) === one.member;
   const all = [...matchingInstances(queries, name), ...matchingDatabaseNodes(queries, name)].filter(matches);
   // The name refers to a host only if no instance or database has it.
-  const first = all[0] ?? matchingAgents(queries, name).find(matches);
+  const first =
+    all[0] ??
+    matchingAgents(queries, name).find(matches) ??
+    latestRun(deps, reach, name, query) ??
+    (await removedInstance(deps, reach, name, { ...query, on }));
   const what = `${kind === undefined ? "a database, instance or host named" : `the ${kind}`} ${name}`;
   // A client that gets `not_found` tries a scaling group of that name.
   if (first === undefined && reach.deployer !== null)
@@ -74,6 +87,40 @@ function resolveLogSource(
     field: "kind",
     rule: `is required, because ${name} is both a database and an instance`,
   });
+}
+
+/** A task's name stands for its latest run that has started. A group of that name takes precedence. */
+function latestRun(
+  { queries: { registry } }: SearchDeps,
+  reach: Reach,
+  name: string,
+  { kind }: Static<typeof LogQuery>,
+): LogSource | undefined {
+  const isTask = kind === undefined ? clustersNamed(registry, name).length === 0 : kind === "instance";
+  const task = isTask && reach.hasTask(name) ? taskNamed(registry, name) : undefined;
+  const { instance } =
+    (task && runsOf(registry, task.id).find((run) => run.instance && run.status !== "pending")) ?? {};
+  const member = registry.members.get(instance?.host ?? "");
+  return instance && member ? { kind: "instance", uuid: instance.uuid, member } : undefined;
+}
+
+/** Finds the newest kept output of this name. Only the hosts know it, so it asks them all unless the request names one. */
+async function removedInstance(
+  deps: SearchDeps,
+  reach: Reach,
+  name: string,
+  { kind, cursor, on }: Static<typeof LogQuery> & { readonly on: Member | undefined },
+): Promise<LogSource | undefined> {
+  const { registry } = deps.queries;
+  const isGroup =
+    kind === undefined && (clustersNamed(registry, name).length > 0 || registry.scalingGroups.has(name));
+  if (isGroup || (kind ?? "instance") !== "instance" || name.length > INSTANCE_NAME_CHARS_MAX)
+    return undefined;
+  const uid = on?.uid ?? (cursor === undefined ? null : Number.parseInt(cursor));
+  const members = membersByUid(registry).filter((member) => (uid ?? member.uid) === member.uid);
+  const { found } = await searchHosts(deps, members, { name });
+  const newest = found.findLast(({ owner }) => reach.hasOwner(owner));
+  return newest && { kind: "instance", uuid: newest.uuid, member: newest.member, keptAt: newest.keptAt };
 }
 
 function matchingAgents(queries: Queries, name: string): LogSource[] {

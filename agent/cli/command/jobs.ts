@@ -18,6 +18,7 @@ import {
   clientCommand,
   defaultCommand,
 } from "./connection-options.ts";
+import { printFailedOutput } from "./failed-output.ts";
 import type { StartedJob } from "#shared/contract/databases.ts";
 
 const STEPS_HELP = `
@@ -89,8 +90,9 @@ export async function followJob(target: Target, id: number): Promise<Job> {
 
 export async function waitForJobSuccess(target: Target, id: number): Promise<Job> {
   const job = await followJob(target, id);
-  if (job.status !== "success") throw new CliError(failureOf(job));
-  return job;
+  if (job.status === "success") return job;
+  await printFailedOutput(target, job);
+  throw new CliError(failureOf(job));
 }
 
 export function failureOf({ id, status, operations }: Job): string {

@@ -14,30 +14,19 @@ import { printError, printLine } from "#agent/cli/output/terminal-output.ts";
 import type { RecentEvents } from "#shared/contract/issues-and-diagnostics.ts";
 import type { QueryOf } from "#shared/contract/native-request.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
-import { EVENT_QUEUE_MAX, LOG_LINES_MAX } from "#shared/lib/limits.ts";
+import { EVENT_QUEUE_MAX, LOG_CHUNK_FULL_CHARS, LOG_LINES_MAX } from "#shared/lib/limits.ts";
 
-import { FULL_CHUNK_CHARS, sanitizeOutput } from "./log-output.ts";
+import { sanitizeOutput } from "#agent/cli/output/log-output.ts";
 import { ScalingGroupLog } from "./scaling-group-logs.ts";
 
 const POLL_INTERVAL_MS = 1000;
-
-const TOPIC_LABELS: Readonly<Record<string, string>> = {
-  groups: "host groups",
-  configVersions: "topology",
-  settingsRevisions: "settings history",
-  masters: "primaries",
-  serviceClusters: "service groups",
-  elasticClusters: "scaling groups",
-  elasticNodes: "group instances",
-  departures: "pending removals",
-};
 
 interface FollowOptions extends ConnectionOptions {
   readonly lines: number;
   readonly follow?: true;
 }
 
-/** The kinds of log that an agent serves. The CLI assembles a scaling group's from those of its instances. */
+/** The kinds of log that `GET /logs/:name` serves. */
 const LOG_SOURCES = ["database", "instance", "agent"] as const;
 const LOG_KINDS = [...LOG_SOURCES, "scaling-group"] as const;
 
@@ -45,21 +34,23 @@ type LogQuery = QueryOf<"GET /logs/:name">;
 
 interface LogOptions extends FollowOptions {
   readonly on?: string;
+  readonly all?: true;
   readonly kind?: (typeof LOG_KINDS)[number];
 }
 
 export function eventAndLogCommands(program: Command): void {
   withFollowOptions(
-    program.command("events").description("list recent changes in the cluster"),
+    program.command("events").description("list what has happened in the cluster recently"),
     EVENT_QUEUE_MAX,
   ).action(async (options: FollowOptions) => {
-    let query: QueryOf<"GET /events/recent"> = { limit: options.lines };
+    // JSON has one object for each changed record, on which users' scripts rely.
+    const described = options.json !== true;
+    let query: QueryOf<"GET /events/recent"> = { limit: options.lines, described };
     let last = "";
     await repeat(await targetOf(options), options, async (target) => {
       const { index, events } = await callApi(target, "GET /events/recent", { query });
-      query = { limit: EVENT_QUEUE_MAX, after: index };
-      const lines = options.json === true ? events.map((event) => JSON.stringify(event)) : eventLines(events);
-      for (const line of lines) {
+      query = { limit: EVENT_QUEUE_MAX, after: index, described };
+      for (const line of events.map((event) => (described ? eventLine(event) : JSON.stringify(event)))) {
         if (line !== last) printLine(line);
         last = line;
       }
@@ -78,6 +69,10 @@ export function eventAndLogCommands(program: Command): void {
       "--on <host>",
       "show only the log on this host: a database's replica (default: the primary), or a scaling group's instances",
     )
+    .option(
+      "--all",
+      "show all of a scaling group's removed instances whose output is kept, not only recent ones",
+    )
     .addOption(new Option("--kind <kind>", "type of log, if the name is ambiguous").choices(LOG_KINDS))
     .action(showLog);
 }
@@ -86,7 +81,7 @@ export function eventAndLogCommands(program: Command): void {
 async function showLog(name: string, options: LogOptions): Promise<void> {
   const { kind } = options;
   const target = await targetOf(options);
-  let notFound = new CliError(`the scaling group ${name} does not exist`);
+  let notFound: unknown;
   if (kind !== "scaling-group") {
     try {
       return await repeat(target, options, singleLogPoller(name, kind, options));
@@ -96,12 +91,10 @@ async function showLog(name: string, options: LogOptions): Promise<void> {
       notFound = error;
     }
   }
-  // An agent that is older, or in no cluster, cannot list scaling groups.
-  const log = await ScalingGroupLog.find(target, name, options).catch((error: unknown) => {
-    throw kind === undefined && error instanceof ResponseError ? notFound : error;
+  const log = new ScalingGroupLog(name, options);
+  await repeat(target, options, (polled) => log.poll(polled)).catch((error: unknown) => {
+    throw error instanceof ResponseError ? (notFound ?? error) : error;
   });
-  if (log === null) throw notFound;
-  await repeat(target, options, (polled) => log.poll(polled));
   log.end();
 }
 
@@ -109,12 +102,14 @@ function singleLogPoller(name: string, kind: LogQuery["kind"], { on, lines, json
   let query: LogQuery = { lines, host: on || undefined, kind };
   return async (target: Target): Promise<boolean> => {
     const chunk = await callApi(target, "GET /logs/:name", { name, query });
+    if (query.cursor === undefined && chunk.removed_at_ms !== undefined && json !== true)
+      printError(`note: the instance was removed from ${chunk.host} at ${formatTime(chunk.removed_at_ms)}`);
     if (json !== true) process.stdout.write(sanitizeOutput(chunk.text));
     else if (query.cursor === undefined || chunk.text !== "") printLine(JSON.stringify(chunk));
     // Keep following the same database node across a failover. An instance's log is followed to its new host.
     const host = chunk.kind === "database" ? chunk.host : query.host;
     query = { lines, host, kind: LOG_SOURCES.find((one) => one === chunk.kind), cursor: chunk.cursor };
-    return chunk.text.length >= FULL_CHUNK_CHARS;
+    return chunk.text.length >= LOG_CHUNK_FULL_CHARS;
   };
 }
 
@@ -149,19 +144,7 @@ async function repeat(
   }
 }
 
-/** A change of a managed database is one line, however many records store it. */
-function eventLines(events: RecentEvents["events"]): string[] {
-  return [...Map.groupBy(events, ({ index }) => index).values()].flatMap((ofEntry) => [
-    ...new Set(
-      ofEntry.map((event) =>
-        eventText(event.database ? { ...event, ...event.database, topic: "databases" } : event),
-      ),
-    ),
-  ]);
-}
-
-function eventText({ at_ms, topic, op, id, name }: RecentEvents["events"][number]): string {
-  const what = TOPIC_LABELS[topic] ?? topic.replaceAll(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`);
-  const how = op === "delete" ? "deleted" : "changed";
-  return escapeControls(`${formatTime(at_ms)}  ${how}  ${what.padEnd(16)}  ${name ?? id}`).trimEnd();
+/** An agent before 0.6.0 sends no `text`. */
+function eventLine({ at_ms, topic, op, id, name, text }: RecentEvents["events"][number]): string {
+  return escapeControls(`${formatTime(at_ms)}  ${text ?? `${op} ${topic} ${name ?? id}`}`);
 }

@@ -1,133 +1,96 @@
 import { callApi, ResponseError, type Target } from "#agent/cli/client/api-client.ts";
 import { EXIT } from "#agent/cli/output/exit-codes.ts";
 import { printError, printLine } from "#agent/cli/output/terminal-output.ts";
-import type { InstanceSummary } from "#shared/contract/workloads.ts";
+import type { InstanceOutput } from "#shared/contract/group-log.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
-import { LOG_LINES_MAX } from "#shared/lib/limits.ts";
+import { LOG_CHUNK_FULL_CHARS } from "#shared/lib/limits.ts";
 
-import { FULL_CHUNK_CHARS, sanitizeOutput } from "./log-output.ts";
-
-/** The number of instances whose logs are requested at a time. */
-const PARALLEL_READS_MAX = 8;
+import { sanitizeOutput } from "#agent/cli/output/log-output.ts";
 
 interface Options {
   readonly lines: number;
   readonly on?: string;
+  readonly all?: true;
   readonly follow?: true;
   readonly json?: boolean;
 }
 
-/** How far an instance's log has been read. */
-interface Position {
-  readonly name: string;
-  /** The number of lines to show if there is no cursor yet. */
-  readonly lines: number;
-  cursor?: string;
+/** What has been printed of one instance. */
+interface Printed {
+  readonly prefix: string;
   /** A line whose end has not been read yet. */
   unfinished: string;
-  lastError?: string;
+  lastError: string | null;
 }
 
 /** Prints the output of all instances of a scaling group, each line prefixed with its instance's name. */
 export class ScalingGroupLog {
   readonly #group: string;
-  readonly #host: string | null;
   readonly #options: Options;
-  /** By instance UUID. Null before the first poll. */
-  #positions: ReadonlyMap<string, Position> | null = null;
+  /** By host and instance UUID. */
+  readonly #printed = new Map<string, Printed>();
+  #cursor: string | undefined;
 
-  private constructor(group: string, host: string | null, options: Options) {
+  constructor(group: string, options: Options) {
     this.#group = group;
-    this.#host = host;
     this.#options = options;
   }
 
-  /** Returns null if no scaling group has this name or ID. */
-  static async find(target: Target, text: string, options: Options): Promise<ScalingGroupLog | null> {
-    const { elastic_clusters: groups } = await callApi(target, "GET /elastic-clusters");
-    const group = groups.find(({ id, name }) => name === text || id === text);
-    if (group === undefined) return null;
-    const host =
-      options.on === undefined ? null : await callApi(target, "GET /hosts/:name", { name: options.on });
-    return new ScalingGroupLog(group.name, host?.name ?? null, options);
-  }
-
-  /** Prints what is new, also from instances that have joined the group. Returns whether more data is waiting. */
+  /** Prints what is new, also from instances that have joined or left the group. Returns whether more is waiting. */
   async poll(target: Target): Promise<boolean> {
-    const { instances } = await callApi(target, "GET /instances");
-    const positions = this.#track(
-      instances.filter(
-        ({ scaling_group: group, host }) =>
-          group === this.#group && host !== null && (this.#host ?? host) === host,
-      ),
-    );
-    let hasMore = false;
-    for (let at = 0; at < positions.length; at += PARALLEL_READS_MAX) {
-      const batch = positions.slice(at, at + PARALLEL_READS_MAX);
-      const read = await Promise.all(
-        batch.map(async ([uuid, one]) => [one, await this.#read(target, uuid, one)] as const),
-      );
-      for (const [position, chunk] of read) {
-        if (chunk === null) continue;
-        const isFirst = position.cursor === undefined;
-        position.cursor = chunk.cursor;
-        hasMore ||= chunk.text.length >= FULL_CHUNK_CHARS;
-        if (!this.#options.json) printText(position, chunk.text);
-        else if (isFirst || chunk.text !== "")
-          printLine(JSON.stringify({ instance: position.name, ...chunk }));
-        if (!this.#options.follow) flush(position);
-      }
+    for (;;) {
+      const { instances, cursor, more } = await this.#read(target);
+      this.#cursor = cursor;
+      for (const output of instances) this.#print(output);
+      if (!more || this.#options.follow) return more;
     }
-    return hasMore;
   }
 
   /** Prints the unfinished lines. */
   end(): void {
-    this.#positions?.forEach(flush);
+    this.#printed.forEach(flush);
   }
 
-  #track(instances: readonly InstanceSummary[]): readonly (readonly [uuid: string, Position])[] {
-    const known = this.#positions;
-    // All output of an instance that is created while following is new.
-    const lines = known === null ? this.#options.lines : LOG_LINES_MAX;
-    const next = new Map<string, Position>(
-      instances.map(({ uuid, name }) => [uuid, known?.get(uuid) ?? { name, lines, unfinished: "" }]),
-    );
-    for (const [uuid, position] of known ?? []) if (!next.has(uuid)) flush(position);
-    this.#positions = next;
-    return [...next];
-  }
-
-  /** Returns null if the log cannot be read, so that one unreachable host does not hide the other instances. */
-  async #read(target: Target, uuid: string, position: Position) {
-    const { name, lines, cursor } = position;
+  async #read(target: Target) {
+    const { lines, on, all } = this.#options;
+    const query = { lines, host: on || undefined, removed: all && ("all" as const), cursor: this.#cursor };
     try {
-      const chunk = await callApi(target, "GET /logs/:name", {
-        name: uuid,
-        query: { kind: "instance", lines, cursor },
-      });
-      delete position.lastError;
-      return chunk;
+      return await callApi(target, "GET /elastic-clusters/:id/logs", { id: this.#group, query });
     } catch (error) {
-      if (!(error instanceof ResponseError) || error.status === 401 || error.status === 403) throw error;
-      // The instance was deleted after it was listed.
-      if (error.status === 404) return null;
-      if (error.message !== position.lastError) printError(`${name}: ${error.message}`);
-      position.lastError = error.message;
-      if (!this.#options.follow) process.exitCode = EXIT.failed;
-      return null;
+      // An agent that has restarted no longer knows a large group's cursor.
+      if (error instanceof ResponseError && error.status === 400) this.#cursor = undefined;
+      throw error;
     }
   }
+
+  #print({ name, uuid, host, removed_at_ms: removedAtMs, text, cursor, error }: InstanceOutput): void {
+    const { json, follow } = this.#options;
+    const key = `${host} ${uuid}`;
+    const known = this.#printed.get(key);
+    const prefix = escapeControls(removedAtMs === null ? name : `${name} (removed)`);
+    const printed = known ?? { prefix, unfinished: "", lastError: null };
+    this.#printed.set(key, printed);
+    if (error !== null && error !== printed.lastError) printError(`${name}: ${error}`);
+    if (error !== null && !follow) process.exitCode = EXIT.failed;
+    printed.lastError = error;
+    if (!json) printText(printed, text);
+    else if (error === null && (known === undefined || text !== ""))
+      printLine(
+        JSON.stringify({ instance: name, kind: "instance", host, text, cursor, removed_at_ms: removedAtMs }),
+      );
+    const hasEnded = removedAtMs !== null && text.length < LOG_CHUNK_FULL_CHARS && error === null;
+    if (hasEnded || !follow) flush(printed);
+    if (hasEnded) this.#printed.delete(key);
+  }
 }
 
-function printText(position: Position, text: string): void {
-  const lines = (position.unfinished + text).split(/\r?\n/);
-  position.unfinished = lines.pop() ?? "";
-  for (const line of lines)
-    process.stdout.write(`${escapeControls(position.name)} | ${sanitizeOutput(line)}\n`);
-  if (position.unfinished.length >= FULL_CHUNK_CHARS) flush(position);
+function printText(printed: Printed, text: string): void {
+  const lines = (printed.unfinished + text).split(/\r?\n/);
+  printed.unfinished = lines.pop() ?? "";
+  for (const line of lines) process.stdout.write(`${printed.prefix} | ${sanitizeOutput(line)}\n`);
+  if (printed.unfinished.length >= LOG_CHUNK_FULL_CHARS) flush(printed);
 }
 
-function flush(position: Position): void {
-  if (position.unfinished !== "") printText(position, "\n");
+function flush(printed: Printed): void {
+  if (printed.unfinished !== "") printText(printed, "\n");
 }

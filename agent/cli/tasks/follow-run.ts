@@ -8,7 +8,7 @@ import {
   type Target,
 } from "#agent/cli/client/api-client.ts";
 import { printError } from "#agent/cli/output/terminal-output.ts";
-import { sanitizeOutput } from "#agent/cli/status/log-output.ts";
+import { sanitizeOutput } from "#agent/cli/output/log-output.ts";
 import { isActiveRun } from "#shared/contract/run-words.ts";
 import type { RunView } from "#shared/contract/tasks.ts";
 

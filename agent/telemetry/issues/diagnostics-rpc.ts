@@ -22,7 +22,9 @@ import type { Member } from "#shared/registry/records/member.ts";
 import { RPC } from "./host-rpcs.ts";
 
 import { probeMemberPorts, probeWatchdog, measureSyncLatency } from "./port-and-disk-probes.ts";
-import { readOutput, type OutputChunk } from "./workload-output.ts";
+import { readOutput, type OutputChunk, type OutputLocation } from "./workload-output.ts";
+import type { KeptOutputs } from "./kept-outputs.ts";
+import type { KeptOutput, KeptOutputQuery } from "#shared/model/kept-output.ts";
 import { isRehearsal, isVacant } from "#shared/registry/queries/rehearsal.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 
@@ -40,9 +42,8 @@ interface Deps {
   readonly clock: Clock;
   readonly certificate: () => DoctorMeasurements["certificate"];
   /** Returns a workload's output directory and systemd unit name, or null if it is not on this host. */
-  readonly programOf: (
-    query: WorkloadLogQuery,
-  ) => { readonly directory: string; readonly unit: string } | null;
+  readonly programOf: (query: WorkloadLogQuery) => OutputLocation | null;
+  readonly keptOutputs: Pick<KeptOutputs, "list">;
 }
 
 interface Options {
@@ -74,11 +75,25 @@ export class MeshDiagnostics implements Diagnostics {
       return { knocks: member === undefined ? [] : await this.#probePorts(member) };
     });
     RPC.readOutput.handle(transport, (query) => this.#output(query));
+    RPC.keptOutputs.handle(transport, (query) => ({ outputs: this.#deps.keptOutputs.list(query) }));
   }
 
   lags(): Promise<ReadonlyMap<MemberId, number>> {
     this.#lags ??= this.#queryLags().finally(() => (this.#lags = null));
     return this.#lags;
+  }
+
+  async keptOutputs(host: MemberId, query: KeptOutputQuery): Promise<readonly KeptOutput[]> {
+    const { transport, keptOutputs } = this.#deps;
+    if (host === transport.self) return keptOutputs.list(query);
+    return RPC.keptOutputs.call(transport, host, query, { timeoutMs: PROBE_TIMEOUT_MS }).then(
+      ({ outputs }) => outputs,
+      (error: unknown) => {
+        // An older agent refuses the request, and keeps no output.
+        if (isKind(error, "peer_refused")) return [];
+        throw error;
+      },
+    );
   }
 
   async logs(host: MemberId, query: WorkloadLogQuery): Promise<OutputChunk> {

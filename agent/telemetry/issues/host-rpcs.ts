@@ -8,6 +8,7 @@ import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { PortProbe } from "#shared/issues/doctor-checks.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { LOG_LINES_MAX, ROUND_TRIP_HOSTS_MAX } from "#shared/lib/limits.ts";
+import { KeptOutput, KeptOutputQuery, KEPT_OUTPUTS_LISTED_MAX } from "#shared/model/kept-output.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 
 const Cursor = Type.String({ maxLength: 500 });
@@ -17,6 +18,8 @@ const OutputRequest = Type.Object({
   kind: Type.Enum(["database", "instance"]),
   uuid: Type.String({ maxLength: 128 }),
   ...LogRange.properties,
+  fromStart: Type.Optional(Type.Literal(true)),
+  prefersKept: Type.Optional(Type.Literal(true)),
 });
 const Applied = Type.Object({ applied: Type.Integer() });
 const PortProbes = Type.Object({ knocks: Type.Array(PortProbe, { maxItems: 16 }) });
@@ -31,6 +34,11 @@ export const RPC = {
   readLog: defineRpc("host.log", "bulk", { request: LogRange, response: LogText, ...ERRORS }),
   waitForLog: defineRpc("host.logged", "bulk", { request: Type.Object({ cursor: Cursor }), ...ERRORS }),
   readOutput: defineRpc("host.output", "bulk", { request: OutputRequest, response: LogText, ...ERRORS }),
+  keptOutputs: defineRpc("host.kept_outputs", "bulk", {
+    request: KeptOutputQuery,
+    response: Type.Object({ outputs: Type.Array(KeptOutput, { maxItems: KEPT_OUTPUTS_LISTED_MAX }) }),
+    ...ERRORS,
+  }),
   applied: defineRpc("host.applied", "bulk", { response: Applied, ...ERRORS }),
   probePorts: defineRpc("host.knock", "bulk", { response: PortProbes, ...ERRORS }),
   curves: defineRpc("host.curves", "bulk", { response: Curves, ...ERRORS }),

@@ -34,6 +34,11 @@ const EventsQuery = Type.Object({ from: Type.Optional(PositionText) });
 const RecentEventsQuery = Type.Object({
   after: Type.Optional(Type.Integer({ minimum: 0 })),
   limit: Type.Optional(Type.Integer({ minimum: 1, maximum: EVENT_QUEUE_MAX })),
+  described: Type.Optional(
+    Type.Boolean({
+      description: "List only what happened to users' objects, with one event for each `text`. Since 0.6.0.",
+    }),
+  ),
 });
 /** The Last-Event-ID header, sent by a reconnecting EventSource. */
 const EventsHeaders = Type.Object({ "last-event-id": Type.Optional(PositionText) });

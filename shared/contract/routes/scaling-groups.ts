@@ -1,4 +1,5 @@
 import { ForceQuery } from "#shared/contract/dry-run.ts";
+import { GroupLog, GroupLogQuery } from "#shared/contract/group-log.ts";
 import { AppliedManifest } from "#shared/contract/manifest.ts";
 import {
   NewScalingGroup,
@@ -19,6 +20,7 @@ export const SCALING_GROUP_ROUTES = {
   "GET /elastic-clusters": { response: { 200: ScalingGroupList } },
   "GET /elastic-clusters/:id": { response: { 200: ScalingGroupDetail } },
   "GET /elastic-clusters/:id/releases": { response: { 200: ReleaseList } },
+  "GET /elastic-clusters/:id/logs": { querystring: GroupLogQuery, response: { 200: GroupLog } },
   "POST /elastic-clusters": { ...started, body: NewScalingGroup },
   "PATCH /elastic-clusters/:id": {
     querystring: ForceQuery,

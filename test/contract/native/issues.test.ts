@@ -157,11 +157,11 @@ test("network and tag commands take effect and appear in muster events", async (
     "no tags",
   ]);
   await expect(muster.run("tags", "--host", "nobody")).rejects.toThrow("nobody does not exist");
-  expect(await muster.run("events")).toMatch(/Z {2}changed {2}networks +lan$/m);
+  expect(await muster.run("events")).toMatch(/Z {2}network lan: changed tags$/m);
   await expect(muster.run("networks", "delete", "lan")).rejects.toThrow("still in use");
   await muster.run("networks", "disconnect", "lan");
   await muster.run("networks", "delete", "lan");
-  expect(await muster.run("events", "-n", "3")).toMatch(/Z {2}deleted {2}networks/);
+  expect(await muster.run("events", "-n", "3")).toMatch(/Z {2}network lan was deleted/);
 });
 
 test("undrain leaves the candidacy of an in-service host unchanged", async () => {

@@ -121,6 +121,9 @@ const ROUTES: Readonly<Record<string, { readonly path: string; readonly woken: r
     woken: ["instance", "scalingGroup", "profile", "job"],
   },
   "/muster/v1/certificates": { path: "/muster/v1/certificates", woken: ["instance", "scalingGroup"] },
+  "/muster/v1/tasks": { path: "/muster/v1/tasks", woken: [] },
+  "/muster/v1/tasks/:task": { path: "/muster/v1/tasks/job", woken: [] },
+  "/muster/v1/runs/:run": { path: "/muster/v1/runs/1", woken: [] },
   "/muster/v1/networks": { path: "/muster/v1/networks", woken: ["network", "group", "instance"] },
   "/muster/v1/tags": { path: "/muster/v1/tags", woken: INSTANCE_CHANGES },
   "/muster/v1/users": { path: "/muster/v1/users", woken: ["user"] },
@@ -260,6 +263,7 @@ const NON_REGISTRY_ROUTES = [
   "/muster/v1/live-snapshot",
   "/muster/v1/settings/effective",
   "/muster/v1/events",
+  "/muster/v1/elastic-clusters/:id/logs",
   "/muster/v1/events/recent",
   "/muster/v1/health/live",
   "/muster/v1/health/ready",
@@ -272,6 +276,7 @@ const NON_REGISTRY_ROUTES = [
   "/muster/v1/openapi",
   "/muster/v1/openapi/:api",
   "/muster/v1/overview",
+  "/muster/v1/runs/:run/log",
   "/muster/v1/session",
   "/muster/v1/users/:name/made",
   "/v1/bdbs/:uid/availability",
@@ -408,10 +413,23 @@ async function yieldEventLoop(count = 20): Promise<void> {
 
 const index = (): number => api.registry.state.index;
 
-/** Images and secrets are refused below their rules level. */
+/** Images, secrets and tasks are refused below their rules level. */
 async function populateFor(path: string): Promise<void> {
   await populate();
   if (/\/(?:images|secrets)$/.test(path)) Object.assign(api.registry.state, { level: SUPPORTED_LEVEL });
+  if (!/\/(?:tasks|runs)/.test(path)) return;
+  Object.assign(api.registry.state, { level: SUPPORTED_LEVEL });
+  const template = { image: "web", memory: 64, vcpus: 0 };
+  await change({
+    type: "task.define",
+    id: "t",
+    name: "job",
+    template,
+    schedule: null,
+    timeZone: "UTC",
+    timeoutS: 1,
+  });
+  await change({ type: "run.request", kind: "task", owner: "t" });
 }
 
 describe("the route table", () => {

@@ -25,6 +25,7 @@ const JOB = { own: "2", foreign: ["1"] };
 /** Native routes for one object. */
 const FOR_OWN_OBJECTS: Readonly<Record<string, Probe>> = {
   "GET /elastic-clusters/:id": GROUP,
+  "GET /elastic-clusters/:id/logs": GROUP,
   "GET /elastic-clusters/:id/releases": GROUP,
   "PATCH /elastic-clusters/:id": { ...GROUP, body: { memory: 64 } },
   "POST /elastic-clusters/:id/restart": GROUP,

@@ -343,7 +343,7 @@ async function drainAndRestoreHost(): Promise<void> {
   expect(drainOutput).toContain("moved the primary of shop to another host\nmoved to other hosts: web1\n");
   const output = await runOrFail(`muster host ${writer}`);
   expect(output).toMatch(/^state +alive,drained$[^]*^databases +shop\ninstances +none$/m);
-  expect(await runOrFail("muster events -n 200")).toMatch(new RegExp(`changed +members +${writer}$`, "m"));
+  expect(await runOrFail("muster events -n 200")).toMatch(new RegExp(`host ${writer} is drained$`, "m"));
   await resolveIssue("host_drained", new RegExp(`${writer} is drained`));
 }
 

@@ -4,5 +4,6 @@ import type { Diagnostics } from "#agent/ports/issues-and-diagnostics.ts";
 export const DIAGNOSTICS_STUB: Diagnostics = {
   lags: async () => new Map(),
   logs: async (host, query) => ({ text: JSON.stringify({ host, ...query }), cursor: "1.0" }),
+  keptOutputs: async () => [],
   examine: async () => [],
 };

@@ -1,0 +1,44 @@
+import { isActive, type Run, type Task } from "#shared/registry/records/task.ts";
+import { because, changedFields, type Describer, type Describers } from "./describer.ts";
+
+const TASK_FIELDS = {
+  template: "what it runs",
+  schedule: "schedule",
+  timeZone: "time_zone",
+  timeoutS: "timeout_s",
+};
+
+const tasks: Describer<Task> = {
+  created: ({ name }) => [`task ${name} was created`],
+  changed: (before, after) => [changedFields(`task ${after.name}`, before, after, TASK_FIELDS)],
+  deleted: ({ name }) => [`task ${name} was deleted`],
+};
+
+/** A user's command is not quoted, since its arguments may hold secrets. */
+function describeRun(run: Run): string | false {
+  const { owner, number, status, by, reason, missedCount = 1 } = run;
+  const subject =
+    owner.kind === "task" ? `task ${owner.name}: run ${number}` : `${owner.name}: a command of ${by}`;
+  if (isActive(run))
+    return (
+      status === "running" &&
+      `${subject} started${by === null || owner.kind !== "task" ? "" : `, requested by ${by}`}`
+    );
+  if (status === "missed")
+    return because(
+      `task ${owner.name}: ${missedCount === 1 ? "a run was" : `${missedCount} runs were`} missed`,
+      reason,
+    );
+  return status === "succeeded"
+    ? `${subject} succeeded`
+    : because(`${subject} ${status === "stopped" ? "was stopped" : "failed"}`, reason);
+}
+
+const runs: Describer<Run> = {
+  created: (run) => [describeRun(run)],
+  changed: (before, after) => [
+    (before.status !== after.status || before.missedCount !== after.missedCount) && describeRun(after),
+  ],
+};
+
+export const TASK_EVENTS: Describers = { tasks, runs };
