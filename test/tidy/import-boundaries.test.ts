@@ -37,6 +37,7 @@ const FORBIDDEN_IMPORTS: readonly (readonly [file: string, imported: string])[] 
   ["shared/cluster/bootstrap/a.ts", "#agent/ports/clock.ts"],
   ["shared/issues/a.ts", "#shared/contract/native-api.ts"],
   ["shared/manifest/a.ts", "typebox"],
+  ["shared/events/a.ts", "#agent/ports/registry.ts"],
   ["shared/tasks/a.ts", "typebox"],
   ["shared/lib/cron-schedule.ts", "typebox"],
   ["agent/instances/images/a.ts", "#agent/instances/definitions/os-installer.ts"],
