@@ -54,7 +54,7 @@ const JOURNEYS = [
 const VM_AND_CONTAINERS = [
   "integration/engines/{containers,container-*,virtual-machines}",
   "integration/programs/container-network",
-  "package/systemd/{vms-and-containers,compose-stack,container-fields,health-checks,containers-on-debian,lvm-volumes,wordpress,recover-everything}",
+  "package/systemd/{vms-and-containers,compose-stack,container-fields,container-processes,health-checks,containers-on-debian,lvm-volumes,wordpress,recover-everything}",
 ];
 const INSTANCE_DRIVERS = [
   "integration/engines/{*instance*,scaling-groups,haproxy-*,os-definitions,process-*}",

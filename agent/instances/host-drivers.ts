@@ -149,7 +149,7 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
     };
     const unisolated = new ProcessDriver({ clock, log, uptimeMs, end, onEnd: notify }, own);
     if (privileged === null) return unisolated;
-    return new IsolatedDriver({ privileged, unisolated, ports, onEnd: notify }, own);
+    return new IsolatedDriver({ clock, log, privileged, unisolated, ports, onEnd: notify }, own);
   };
   const runner = runnerOf(driverOptions, onEnd);
   // Tool containers keep their state elsewhere, or they would be taken for orphaned instances.

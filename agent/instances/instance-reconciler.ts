@@ -174,6 +174,7 @@ export class InstanceReconciler implements AsyncDisposable {
       ...(isHeld && { isHeld }),
       ...(exposure && { exposure: exposure.slice(0, INSTANCE_WHY_CHARS_MAX) }),
       ...(outdated && { outdated }),
+      ...(outcome.isOverLimit && { isOverLimit: outcome.isOverLimit }),
     };
     this.#report = state === null ? null : { uuid: this.#uuid, state, memory, vcpus, why: text, ...more };
     if (JSON.stringify(this.#report) !== before) this.#deps.onChange();

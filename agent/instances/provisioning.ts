@@ -11,6 +11,7 @@ import type { RegistryImages } from "./images/registry-images.ts";
 import { withSecretFiles, type ContainerFiles } from "#shared/model/container-mounts.ts";
 import { isSet } from "#shared/model/instance-fields.ts";
 import { bindsClusterAddress } from "#shared/instances/listen-addresses.ts";
+import { isNewWorkload } from "#shared/registry/queries/private-ports.ts";
 import { targetsOf } from "#shared/registry/queries/workload-references.ts";
 
 const QUORUM_TIMEOUT_MS = 1000;
@@ -71,6 +72,7 @@ export function provisioningOf({ registry, images, environment }: Deps, host: Ho
         ...environment?.networkOf(instance),
         needsIsolation,
         takesCommands: isStored,
+        enforcesMemory: isNewWorkload(registry.state, instance),
         ...(imageDirectory !== undefined && { imageDirectory }),
       };
     },

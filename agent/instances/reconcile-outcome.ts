@@ -22,6 +22,7 @@ export interface ReconcileOutcome extends Partial<AssignedPorts> {
   /** See `InstanceReport`. */
   readonly exposure?: string;
   readonly outdated?: OutdatedSecrets;
+  readonly isOverLimit?: true;
   /** Uuids of disks that are lost. */
   readonly lost?: readonly string[];
   /** True if the instance matches the registry, or reconciling it has failed. */
@@ -47,9 +48,15 @@ export function trimOutputTail(output: string): string {
   return (end.length < lines.length ? end.slice(end.indexOf("\n") + 1) : end).toWellFormed();
 }
 
-export function runningOutcome({ port, furtherPorts }: RunningStatus): ReconcileOutcome {
+export function runningOutcome({ port, furtherPorts, isOverLimit }: RunningStatus): ReconcileOutcome {
   const where = port === undefined ? {} : { port, ...(furtherPorts && { furtherPorts }) };
-  return { state: "up", settled: true, waitMs: LIVENESS_POLL_MS, ...where };
+  return {
+    state: "up",
+    settled: true,
+    waitMs: LIVENESS_POLL_MS,
+    ...where,
+    ...(isOverLimit && { isOverLimit }),
+  };
 }
 
 export const STOPPING: ReconcileOutcome = { state: "stopping", settled: false, waitMs: STOP_POLL_MS };

@@ -324,6 +324,8 @@ export interface PrivilegedResponse {
   readonly pid?: number;
   /** Human-readable exit status. */
   readonly ended?: string;
+  /** Set if the unit ended because the kernel killed one of its processes for lack of memory. */
+  readonly isOutOfMemory?: true;
   /** Exit time in milliseconds since the epoch. */
   readonly at?: number;
   readonly output?: string;

@@ -213,6 +213,7 @@ async function handleRequest(request: PrivilegedRequest): Promise<PrivilegedResp
         pid: Number(state["MainPID"]),
         output,
         ...(cursor !== undefined && { cursor }),
+        ...(state["Result"] === "oom-kill" && { isOutOfMemory: true }),
         ...exitTimeOf(state),
       };
     }

@@ -121,6 +121,28 @@ const Variables = Type.Record(
   },
 );
 
+/** For the CLI, which checks the lines of an `env_file`. */
+export const VARIABLE_RULES = { name: VariableName, text: VariableText };
+
+const LocalPath = Type.String({ minLength: 1, maxLength: 4096 });
+const EnvFile = Type.Union(
+  [
+    LocalPath,
+    Type.Object(
+      {
+        path: LocalPath,
+        required: Type.Optional(Type.Boolean()),
+        format: Type.Optional(Type.Literal("raw")),
+      },
+      { additionalProperties: false },
+    ),
+  ],
+  { description: "the path of a local file, or a map with path and, if needed, required and format" },
+);
+const EnvFiles = Type.Union([...EnvFile.anyOf, Type.Array(EnvFile, { maxItems: 16 })], {
+  description: "the path of a local file, a map with path and required, or a list of up to 16 of those",
+});
+
 const Nic = fields({
   network: about(Name, "The network that the NIC is in."),
   ip: about(Text, "Default: a free address of the network."),
@@ -169,6 +191,7 @@ const INSTANCE_SPEC = {
     "A container's read-only files, by path.",
   ),
   env: Variables,
+  env_file: EnvFiles,
   params: Type.Record(
     Type.String({ pattern: `^.{1,${limits.INSTANCE_TEXT_CHARS_MAX}}$` }),
     Type.String({ maxLength: limits.INSTANCE_LONG_PARAM_CHARS_MAX }),

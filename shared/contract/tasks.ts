@@ -16,6 +16,7 @@ export const TASK_TEMPLATE_FIELDS = [
   "memory",
   "vcpus",
   "env",
+  "env_file",
   "params",
   "files",
   "uses",

@@ -128,7 +128,7 @@ export function instanceTaskLosses(
       return [
         dataLoss(`${replacement} of instance ${name}. ${retention(view.registry, instance)}`),
         ...notes.map((note) => dataLoss(`Instance ${name}: ${note}.`)),
-        ...(desired === "up" ? [uptimeLoss(`Instance ${name} restarts.`)] : []),
+        ...(desired === "up" ? [uptimeLoss(`Instance ${name} is down while it restarts.`)] : []),
       ];
     if (work !== EXPORT_TASK) return [];
     const overwrites = findExport(view, name, [host]) !== null;
@@ -180,7 +180,9 @@ function reinstallLoss(state: State, before: Instance, after: Instance): Loss {
   if (assignedHostOf(after) !== assignedHostOf(before))
     return dataLoss(`Instance ${name} gets empty disks, and loses ${contentOf(disks)} on ${host}.`);
   if (hasOnlyVolumes(before))
-    return uptimeLoss(`Instance ${name} restarts from its image. Only its volumes are kept.`);
+    return uptimeLoss(
+      `Instance ${name} is down while it restarts from its image. Only its volumes are kept.`,
+    );
   if (disks.length > 1 && !keepsFiles(state, before))
     return sideEffectLoss(
       `All disks of instance ${name} are erased, because ${host} runs a muster older than 0.4.0.`,
@@ -206,7 +208,7 @@ function downtime(before: Instance, after: Instance): Loss[] {
   if (before.wanted !== "up") return [];
   if (after.wanted !== "up") return [uptimeLoss(`Instance ${before.name} stops.`)];
   const restarts = after.restarted > before.restarted || after.host !== before.host;
-  return restarts ? [uptimeLoss(`Instance ${before.name} restarts.`)] : [];
+  return restarts ? [uptimeLoss(`Instance ${before.name} is down while it restarts.`)] : [];
 }
 
 function contentOf(disks: Instance["disks"]): string {

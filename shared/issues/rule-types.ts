@@ -72,6 +72,7 @@ export const ISSUE_KINDS = {
   disks_backup_overdue: "warning",
   disks_backed_up_on_host: "warning",
   instance_exposed: "warning",
+  instance_over_memory: "warning",
   containers_cannot_restart: "warning",
   instance_secret_outdated: "warning",
   elastic_degraded: "warning",

@@ -38,6 +38,7 @@ export function workloadIssues(context: IssueContext): DetectedIssue[] {
     ...members.flatMap((member) => [
       ...instanceIssues(context, member),
       ...exposureIssues(context, member),
+      ...memoryIssues(context, member),
       ...containerNetworkIssues(context, member),
       ...serviceIssues(context, member),
     ]),
@@ -170,6 +171,26 @@ function exposureIssues(
           command: `muster instances show ${cliNameOrId(instance.name, uuid)}`,
         },
       ];
+    },
+  );
+}
+
+function memoryIssues({ registry, membership }: IssueContext, { peer, name: host }: Member): DetectedIssue[] {
+  return (membership.view(peer).report?.instances?.instances ?? []).flatMap(
+    ({ uuid, isOverLimit, memory }) => {
+      const instance = registry.instances.get(uuid);
+      if (!isOverLimit || instance?.host !== peer) return [];
+      return {
+        kind: "instance_over_memory",
+        subject: instance.name,
+        hosts: [host],
+        since: null,
+        summary: `Instance ${instance.name} on ${host} uses more than its memory limit of ${memory} MiB`,
+        meaning:
+          "Its host has no memory controller, and spares workloads from before 0.6.0. Another host may kill it.",
+        remedy: "Raise its `memory`. To see what it uses:",
+        command: `muster instances show ${cliNameOrId(instance.name, uuid)}`,
+      } as const;
     },
   );
 }

@@ -16,7 +16,13 @@ import { pinImage } from "#shared/instances/image-offers.ts";
 import { POOL } from "#shared/instances/nics.ts";
 import { pickFields } from "#shared/lib/pick-fields.ts";
 import type { Environment } from "#shared/model/instance-environment.ts";
-import { fieldsWith, isSet, maskedSpec, type FieldWith } from "#shared/model/instance-fields.ts";
+import {
+  ENV_FILE_IS_LOCAL,
+  fieldsWith,
+  isSet,
+  maskedSpec,
+  type FieldWith,
+} from "#shared/model/instance-fields.ts";
 import { DISK_TEMPLATES } from "#shared/model/instance-reports.ts";
 import { laterPropertiesOf } from "#shared/registry/records/instance-template.ts";
 import { sortedTags } from "#shared/registry/records/shared-field-schemas.ts";
@@ -148,6 +154,7 @@ export function requireSharableFields(view: ClusterView, path: DocumentPath, gro
       [...path, "disk_template"],
       "a scaling group replaces a lost instance, so it keeps no disk replicas; use sharedfile to keep the disks",
     );
+  if (isSet(group.env_file)) throw invalid([...path, "env_file"], ENV_FILE_IS_LOCAL);
   const filesRule = whyInvalidFiles(group.files ?? {}, Object.keys(group.volumes ?? {}));
   if (filesRule !== null) throw invalid([...path, "files"], filesRule);
   if (group.group !== undefined && findGroup(view.registry, group.group) === undefined)

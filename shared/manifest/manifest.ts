@@ -33,6 +33,7 @@ import { waitStep } from "#shared/scaling-groups/reconciler/group-orders.ts";
 import { awaitedStep } from "#shared/registry/queries/jobs.ts";
 import { groupWaitOf } from "#shared/registry/queries/reconciled-groups.ts";
 import { hasEnded, type Job } from "#shared/registry/records/job.ts";
+import { noteDefaultMemory } from "./omitted-fields.ts";
 import { addPulledImages } from "./pulled-images.ts";
 import { withCreationBatches } from "#shared/planner/creation-batches.ts";
 import { healthWaitStages } from "#shared/instances/health-wait.ts";
@@ -88,6 +89,7 @@ export function* planManifest(
   guardOtherCluster(draft, manifest);
   requireChallengePort(draft);
   if (deployer) requireOwnImages(draft.before.registry, draft.state, deployer);
+  noteDefaultMemory(draft, manifest);
   draft.notes.push(...(deployer ? retentionNotes(draft) : clusterNotes(draft, manifest)));
   if (draft.locks.size <= LOCKS_MAX) return draft;
   const reason = `it changes more than ${LOCKS_MAX} existing objects; apply it in parts`;

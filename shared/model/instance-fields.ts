@@ -26,7 +26,7 @@ interface Related {
 export interface FieldTraits {
   /**
    * What a change does to an existing instance. `restarts-vm` and `restarts-unless-vm` restart only those kinds; the
-   * others see the change while they run. `ignored`: the field only places a new instance.
+   * others see the change while they run. `ignored`: no instance keeps the field.
    */
   readonly change: "live" | "restarts" | "restarts-vm" | "restarts-unless-vm" | "immutable" | "ignored";
   /** Masks the field if it may hold secrets. A backup keeps such a field out of its unencrypted manifest. */
@@ -42,6 +42,7 @@ export interface FieldTraits {
   readonly rule?: (subject: Subject, value: never, spec: Related) => string | null;
 }
 
+export const ENV_FILE_IS_LOCAL = "names a local file, which only `muster apply` reads; use `env`";
 const CHOOSES_HOSTS = "muster spreads a scaling group's instances over hosts; `group` limits them";
 
 /** An image in a host's settings may run as a configured user, so only that host chooses its command. */
@@ -157,6 +158,14 @@ export const FIELD_TRAITS = {
   uses: { change: "restarts", secret: false, exported: "report", inGroup: true, rule: whyNoNames },
   files: { change: "restarts", secret: maskedFiles, exported: "files", inGroup: true, rule: whyNoFiles },
   env: { change: "restarts", secret: maskedEnvironment, exported: "files", inGroup: true },
+  // The CLI merges the file into `env`, so no instance has this field.
+  env_file: {
+    change: "ignored",
+    secret: false,
+    exported: false,
+    inGroup: true,
+    rule: () => ENV_FILE_IS_LOCAL,
+  },
   params: { change: "restarts", secret: withoutSecrets, exported: "files", inGroup: true },
   hvparams: {
     change: "restarts",

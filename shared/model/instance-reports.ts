@@ -165,6 +165,8 @@ export const InstanceReport = Type.Object({
   lost: Type.Optional(Type.Array(Text, { maxItems: 64 })),
   /** An unsafe setup that the instance runs with, and its remedy. Absent if there is none. */
   exposure: Type.Optional(Type.String({ maxLength: INSTANCE_WHY_CHARS_MAX })),
+  /** Set while the instance uses more than its memory limit, which its host does not enforce for an older workload. */
+  isOverLimit: Type.Optional(Type.Literal(true)),
   /** Absent unless the running instance is known to have an outdated value. */
   outdated: Type.Optional(OutdatedSecrets),
   /** Absent without a health check, and before its first result. */

@@ -23,6 +23,7 @@ import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { checkRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { beginTransaction, cloneState } from "#shared/registry/state-transaction.ts";
+import { groupsStoppingFirst, releaseDowntime } from "#shared/scaling-groups/release-downtime.ts";
 import { configurationLosses } from "./configuration-losses.ts";
 import type { IsOverridden } from "./setting-losses.ts";
 import { expandJob, type PlanningContext } from "./job-planner.ts";
@@ -128,11 +129,13 @@ function orderOf(step: StepSpec): { readonly what?: string; readonly instance?: 
 }
 
 function* simulateCommands(
-  { clusterView: { registry }, at }: PlanningContext,
+  { clusterView, at }: PlanningContext,
   facts: DatabaseFacts,
   all: readonly Command[],
   compare: Compare,
 ): Steps<Forecast> {
+  const { registry } = clusterView;
+  const stopping = groupsStoppingFirst(registry, all);
   const transaction = beginTransaction(registry);
   let refusal: Refusal | null = null;
   let after;
@@ -144,6 +147,7 @@ function* simulateCommands(
     }
     after = {
       losses: [
+        ...stopping.flatMap((one) => releaseDowntime({ ...clusterView, registry: transaction.state }, one)),
         ...transaction.formerInstances().flatMap((instance) => instanceLosses(instance, transaction.state)),
         ...compare(transaction.state),
       ],

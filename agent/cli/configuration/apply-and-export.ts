@@ -167,8 +167,8 @@ function formatDiff({ changes, losses, notes }: ManifestDiff): string {
 
 function formatChange({ action, kind, name, fields }: ManifestChange): readonly string[] {
   const show = (value: unknown): string => {
-    const text =
-      value === null ? "(none)" : typeof value === "string" && value !== "" ? value : JSON.stringify(value);
+    if (value === null) return "(removed)";
+    const text = typeof value === "string" && value !== "" ? value : JSON.stringify(value);
     return text.length > VALUE_CHARS_MAX ? `${text.slice(0, VALUE_CHARS_MAX)}…` : text;
   };
   return [

@@ -81,13 +81,16 @@ export class LocalImageFiles implements AsyncDisposable {
     this.#scratch ??= await mkdtemp(join(process.env["TMPDIR"] ?? "/var/tmp", "muster-pull-"));
     const directory = await mkdtemp(join(this.#scratch, "image-"));
     const { images, architecture, storesLayers, has } = (this.#stored ??= await this.#fetchStored());
+    const withDigest = (digest: string) => images.findLast(({ file }) => file?.name.includes(`@${digest}`));
+    const isComplete = async (image: Image): Promise<boolean> =>
+      (await Promise.all(filesOf(image).map((one) => has(one.checksum)))).every(Boolean);
+    // A reference by digest needs no request to its container registry.
+    const [, stated] = /^docker:\/\/.*@(sha256:[\da-f]{64})$/.exec(reference) ?? [];
+    const stored = stated && withDigest(stated);
+    if (stored && (await isComplete(stored))) return pulledSpecOf(stored);
     const pinned = await pinImage(reference, directory, architecture);
-    const known = images.findLast(({ file }) => file?.name.includes(`@${pinned.digest}`));
-    if (
-      known !== undefined &&
-      (await Promise.all(filesOf(known).map((one) => has(one.checksum)))).every(Boolean)
-    )
-      return pulledSpecOf(known);
+    const known = withDigest(pinned.digest);
+    if (known !== undefined && (await isComplete(known))) return pulledSpecOf(known);
     if (known === undefined ? !storesLayers : known.blobs === undefined)
       return { file: await this.describe({ path: await pullArchive(pinned, directory) }) };
     const { manifest, paths, ...layered } = await pullLayers(pinned, directory, has, known?.file?.checksum);

@@ -3,10 +3,13 @@ import { createHash } from "node:crypto";
 import { existsSync } from "node:fs";
 import { mkdir, open, readFile, rm, writeFile } from "node:fs/promises";
 import { join, resolve } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 
 import { CliError } from "#agent/cli/client/api-client.ts";
 import { withProgress } from "#agent/cli/output/progress-line.ts";
+import { printError } from "#agent/cli/output/terminal-output.ts";
+import { backoffMs } from "#shared/lib/backoff.ts";
 import { IMAGE_REFERENCE } from "#shared/contract/images-and-secrets.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
 import { tryParseJson } from "#shared/lib/json.ts";
@@ -17,6 +20,10 @@ const run = promisify(execFile);
 const PULL_TIMEOUT_MS = 7_200_000;
 /** As with Docker, a registry on this machine needs no TLS. */
 const LOOPBACK_REGISTRY = /^docker:\/\/(?:localhost|127(?:\.\d+){3}|\[::1\])[:/]/;
+/** How skopeo reports the status 429. It retries some requests by itself, but only briefly. */
+const RATE_LIMITED = /too ?many ?requests|(?:status|code)\D{0,20}\b429\b/i;
+const RETRIES_MAX = 6;
+const RETRY_MS = { first: 1000, max: 30_000 };
 const DAEMON = "docker-daemon:";
 /** With one version of skopeo, the same image always gives the same archive. */
 const REPRODUCIBLE = "--sort=name --mtime=@0 --owner=0 --group=0 --numeric-owner --mode=a=rX --format=gnu";
@@ -215,14 +222,26 @@ async function skopeo(command: readonly string[], source: string, ...rest: strin
     source,
     ...rest,
   ];
-  try {
-    return (await run("skopeo", args, { encoding: "buffer" })).stdout;
-  } catch (error) {
-    if (errorCode(error) === "ENOENT")
-      throw new CliError("container images are pulled with skopeo; run `apt-get install skopeo`");
-    const output = String((error as { readonly stderr: Buffer }).stderr).trim();
-    const reason = /level=fatal msg="(.*)"/.exec(output)?.[1]?.replaceAll(String.raw`\"`, '"') ?? output;
-    const hint = /unauthorized|denied/i.test(reason) ? "; log in with `skopeo login` or `docker login`" : "";
-    throw new CliError(`${source.replace(/@sha256:\w+$/, "")} cannot be pulled: ${reason}${hint}`);
+  const name = source.replace(/@sha256:\w+$/, "");
+  for (let retry = 0; ; retry += 1) {
+    const result = await run("skopeo", args, { encoding: "buffer" }).catch(failureOf);
+    if (typeof result !== "string") return result.stdout;
+    const isLimited = RATE_LIMITED.test(result);
+    if (!isLimited || retry === RETRIES_MAX) {
+      const needsLogin = isLimited || /unauthorized|denied/i.test(result);
+      const hint = needsLogin ? "; log in with `skopeo login` or `docker login`" : "";
+      throw new CliError(`${name} cannot be pulled: ${result}${hint}`);
+    }
+    const waitMs = backoffMs(retry, RETRY_MS.first, RETRY_MS.max);
+    printError(`note: the registry of ${name} limits requests; trying again in ${waitMs / 1000} s`);
+    await sleep(waitMs);
   }
+}
+
+/** Returns why skopeo has failed. */
+function failureOf(error: unknown): string {
+  if (errorCode(error) === "ENOENT")
+    throw new CliError("container images are pulled with skopeo; run `apt-get install skopeo`");
+  const output = String((error as { readonly stderr: Buffer }).stderr).trim();
+  return /level=fatal msg="(.*)"/.exec(output)?.[1]?.replaceAll(String.raw`\"`, '"') ?? output;
 }

@@ -84,7 +84,7 @@ async function waitForExit(
   const { unit, pid } = identity;
   return unit === undefined || privileged === null
     ? "ended"
-    : collectUnitExit(directory, { unit, pid }, privileged);
+    : (await collectUnitExit(directory, { unit, pid }, privileged)).cause;
 }
 
 /** Returns a unit's exit reason, and saves its output to the usual log file with the exit time as mtime. */
@@ -92,12 +92,13 @@ export async function collectUnitExit(
   directory: string,
   { unit, pid: exited }: { readonly unit: string; readonly pid: number },
   privileged: Privileged,
-): Promise<string> {
-  const { ended = "ended", output = "", at = Date.now(), pid = 0 } = await privileged({ do: "tell", unit });
+): Promise<{ readonly cause: string; readonly isOutOfMemory: boolean }> {
+  const exit = await privileged({ do: "tell", unit });
+  const { ended = "ended", output = "", at = Date.now(), pid = 0, isOutOfMemory = false } = exit;
   await writeFileAtomic(outputLogPath(directory), output, 0o600);
   await utimes(outputLogPath(directory), at / 1000, at / 1000);
   // A restart through systemd can succeed right after the unit's first start.
-  return pid === 0 || pid === exited ? ended : UNIT_RESTARTED;
+  return { cause: pid === 0 || pid === exited ? ended : UNIT_RESTARTED, isOutOfMemory };
 }
 
 /** Returns why a command cannot be isolated although the root helper is present, or null. Creates its directory. */
@@ -189,7 +190,8 @@ async function followUnit(
   signal: AbortSignal,
 ): Promise<RunningProcess> {
   const identity = identify(pid);
-  if (identity === null) throw new Error(await collectUnitExit(workDir, { unit, pid }, deps.privileged));
+  if (identity === null)
+    throw new Error((await collectUnitExit(workDir, { unit, pid }, deps.privileged)).cause);
   const known = { ...identity, unit };
   writePidFile(workDir, known);
   return { pid, unit, ended: waitForExit(workDir, known, deps, signal) };

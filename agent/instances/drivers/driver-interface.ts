@@ -93,6 +93,8 @@ export interface Provisions extends Partial<Listening> {
   readonly needsIsolation: boolean;
   /** Set if API users may choose the instance's commands, because its image is from the registry. */
   readonly takesCommands?: boolean;
+  /** Set if the agent kills a systemd unit at its memory limit where the kernel cannot. Older workloads are spared. */
+  readonly enforcesMemory?: boolean;
 }
 
 export type Provide = (instance: Instance, signal: AbortSignal) => Promise<Provisions>;
@@ -116,6 +118,8 @@ export interface AssignedPorts {
 export interface RunningStatus extends Limits, Partial<AssignedPorts> {
   readonly state: "up";
   readonly run: number;
+  /** Set while the process uses more than its memory limit, which nothing enforces. */
+  readonly isOverLimit?: true;
   /** Absent if an agent before 0.5.0 started the process. */
   readonly delivery?: Delivery;
   /** Set if the VM is or was the source or target of a migration, in which case it may be paused. */

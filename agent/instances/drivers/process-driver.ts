@@ -44,6 +44,7 @@ import type {
   RunningStatus,
 } from "./driver-interface.ts";
 import { writeStopMarker } from "./stop-marker.ts";
+import { MEMORY_POLL_MS, outOfMemoryReason } from "./memory-limits.ts";
 import { findOverMemoryLimit } from "./process-stats.ts";
 import { InstancePortAllocator } from "./port-allocator.ts";
 import { readOutputLog } from "./output-reader.ts";
@@ -64,7 +65,6 @@ import { SnapshotInterrupted } from "./snapshot-interrupted.ts";
 const LAUNCH_FILE = fileURLToPath(new URL("./launch.sh", import.meta.url));
 const OUTPUT_SCRIPT = "keep-output.sh";
 const MIB = 1024 * 1024;
-const MEMORY_POLL_MS = 1000;
 /**
  * Memory that a process without a cgroup may reserve beyond its limit, e.g. for 500 thread stacks. The kernel refuses
  * larger allocations.
@@ -166,7 +166,7 @@ export class ProcessDriver implements Runner {
     const isOutOfMemory =
       end.code === undefined &&
       (existsSync(this.#path(uuid, "greedy")) || (await hasOomKill(tracked.started.groups)));
-    const why = isOutOfMemory ? `killed for exceeding the memory limit of ${memory} MiB` : end.why;
+    const why = isOutOfMemory ? outOfMemoryReason(memory) : end.why;
     return { state: "ended", run, well: code === "0", ...end, why, at, outputTail };
   }
 

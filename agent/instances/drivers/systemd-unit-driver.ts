@@ -7,6 +7,9 @@ import { Type, type Static } from "typebox";
 import { Value } from "typebox/value";
 
 import { ProcessTrees } from "#agent/host/supervision/process-tree.ts";
+import { Loop } from "#agent/lib/clock/loop.ts";
+import type { Clock } from "#agent/ports/clock.ts";
+import type { Log } from "#agent/ports/log.ts";
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
 import { FurtherPorts, HOST_RESTARTED } from "#shared/model/instance-reports.ts";
 import type { InstanceUsage, ImageSetting } from "#agent/ports/instances.ts";
@@ -37,6 +40,8 @@ import { SECRETS_MOUNT_POINT, UNIT_RESTARTED, type SharedDirectory } from "#agen
 import { containerOf } from "./container/own-network.ts";
 import { Delivery } from "./delivered-secrets.ts";
 import { runningStatusOf } from "./running-status.ts";
+import { hasMemoryController, MEMORY_POLL_MS, outOfMemoryReason } from "./memory-limits.ts";
+import { findOverMemoryLimit } from "./process-stats.ts";
 import { ProgramChecks } from "./program-checks.ts";
 import { pauseUnit, type PauseOptions, type WritePause } from "./write-pause.ts";
 
@@ -47,6 +52,7 @@ const KILL_TIMEOUT_MS = 10_000;
 const KILL_POLL_MS = 50;
 /** Marks that a unit may be running although it has no start record, because its start was interrupted. */
 const START_MARKER = "unit-requested";
+const OUT_OF_MEMORY_MARKER = "out-of-memory";
 
 /** Persisted record of how an instance's unit was started. */
 const StartRecord = Type.Object({
@@ -61,10 +67,14 @@ const StartRecord = Type.Object({
   boot: Type.String(),
   folders: Type.Array(Type.Object({ path: Type.String(), names: Type.Array(Type.String()) })),
   delivery: Type.Optional(Delivery),
+  /** See `Provisions`. */
+  enforcesMemory: Type.Optional(Type.Literal(true)),
 });
 type StartRecord = Readonly<Static<typeof StartRecord>>;
 
 interface Deps {
+  readonly clock: Clock;
+  readonly log: Log;
   readonly privileged: Privileged;
   /** Fallback runner for instances that cannot be isolated or that were already running without isolation. */
   readonly unisolated: Runner;
@@ -92,6 +102,11 @@ export class IsolatedDriver implements Runner {
   /** Instances whose directories the agent has reclaimed from the unit's user. */
   readonly #reclaimed = new Set<string>();
   readonly #trees = new ProcessTrees();
+  /** The running instances whose memory the kernel does not limit, and those of them that exceed their limit. */
+  readonly #unlimited = new Set<string>();
+  readonly #overLimit = new Set<string>();
+  readonly #unlimitedTrees = new ProcessTrees();
+  readonly #memoryChecks: Loop;
   readonly #traffic = new UnitTraffic();
   readonly #shutdown = new AbortController();
   readonly #checks: ProgramChecks;
@@ -100,6 +115,10 @@ export class IsolatedDriver implements Runner {
     this.#deps = deps;
     this.#options = options;
     this.#checks = new ProgramChecks(options.directory);
+    this.#memoryChecks = new Loop(deps, () => this.#enforceMemoryLimits(), {
+      everyMs: MEMORY_POLL_MS,
+      onError: (err) => deps.log.debug({ err }, "failed to enforce the memory limits of instances"),
+    });
   }
 
   async list(): Promise<readonly string[]> {
@@ -111,7 +130,8 @@ export class IsolatedDriver implements Runner {
   async inspect(uuid: string): Promise<DriverStatus> {
     const record = await this.#loadRecord(uuid);
     if (record === null) return this.#deps.unisolated.inspect(uuid);
-    if (isAlive(record)) return runningStatusOf(record);
+    if (isAlive(record))
+      return { ...runningStatusOf(record), ...(this.#overLimit.has(uuid) && { isOverLimit: true }) };
     const { run } = record;
     const known = this.#ended.get(uuid);
     if (known !== undefined) return known;
@@ -178,6 +198,7 @@ export class IsolatedDriver implements Runner {
       ...identity,
       boot,
       folders: isLocal ? directories : [],
+      ...(launch.enforcesMemory && { enforcesMemory: true as const }),
     };
     await this.#saveRecord(uuid, { ...record, ...(launch.delivery && { delivery: launch.delivery }) });
     this.#watch(uuid, record);
@@ -328,16 +349,19 @@ export class IsolatedDriver implements Runner {
     this.#records.delete(uuid);
     this.#ended.delete(uuid);
     this.#reclaimed.delete(uuid);
+    this.#unlimited.delete(uuid);
+    this.#overLimit.delete(uuid);
     this.#deps.ports.release(uuid);
     await this.#checks.forget(uuid);
     await this.#deps.unisolated.clearState(uuid);
-    for (const name of ["apart.json", "reason", START_MARKER])
+    for (const name of ["apart.json", "reason", OUT_OF_MEMORY_MARKER, START_MARKER])
       await rm(this.#path(uuid, name), { force: true });
   }
 
   /** Stops monitoring and leaves the instances running. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#shutdown.abort();
+    this.#memoryChecks[Symbol.dispose]();
     await this.#deps.unisolated[Symbol.asyncDispose]();
   }
 
@@ -370,26 +394,48 @@ export class IsolatedDriver implements Runner {
   async #exitStatusOf(uuid: string, record: StartRecord): Promise<Omit<ExitedStatus, "state" | "run">> {
     if (!isThisBoot(record.boot)) return { well: false, why: HOST_RESTARTED };
     const directory = join(this.#options.directory, uuid);
-    const exitCause = await collectUnitExit(
-      directory,
-      { unit: unitOf(uuid), pid: record.pid },
-      this.#deps.privileged,
-    );
+    const unit = { unit: unitOf(uuid), pid: record.pid };
+    const { cause: exitCause, isOutOfMemory } = await collectUnitExit(directory, unit, this.#deps.privileged);
     if (await exists(this.#path(uuid, "asked"))) return { well: false, why: "stopped on request" };
     const outputTail = await readOutputTail(directory);
     const reason = await readFile(this.#path(uuid, "reason"), "utf8").catch(() => null);
     if (reason !== null) return { well: true, why: reason || "stopped by muster", outputTail };
     const at = Math.round((await stat(outputLogPath(directory))).mtimeMs);
+    if (isOutOfMemory || (await exists(this.#path(uuid, OUT_OF_MEMORY_MARKER))))
+      return { well: false, why: outOfMemoryReason(record.memory), at, outputTail };
     if (exitCause === UNIT_RESTARTED) return { well: false, why: exitCause, at, outputTail };
     const [, code] = /^exit code (\d+)$/.exec(exitCause) ?? [];
     if (code === undefined) return { well: false, why: `killed by ${exitCause}`, at, outputTail };
     return { well: code === "0", why: `exited with code ${code}`, code: Number(code), at, outputTail };
   }
 
+  /** Stands in for the memory controller, by the same measure as `ProcessDriver`. */
+  async #enforceMemoryLimits(): Promise<void> {
+    const watched = [...this.#records].filter(
+      ([uuid, record]) => this.#unlimited.has(uuid) && isAlive(record),
+    );
+    const bytesMax = new Map(watched.map(([, { pid, memory }]) => [pid, memory * 2 ** 20]));
+    const over = new Set(
+      (await findOverMemoryLimit(this.#unlimitedTrees, bytesMax)).map(({ session }) => session),
+    );
+    for (const [uuid, record] of watched) {
+      if (!over.has(record.pid)) this.#overLimit.delete(uuid);
+      else if (!record.enforcesMemory) this.#overLimit.add(uuid);
+      else if (isAlive(record)) {
+        writeStopMarker(this.#path(uuid, OUT_OF_MEMORY_MARKER));
+        await this.#deps.privileged({ do: "signal", unit: unitOf(uuid), signal: "SIGKILL" });
+      }
+    }
+  }
+
   /** Polls for the process's exit. It is not a child of the agent, so there is no exit event. */
   #watch(uuid: string, record: StartRecord): void {
     const { signal } = this.#shutdown;
     const watch = async (): Promise<void> => {
+      if (!(await hasMemoryController(record.pid, serviceOf(uuid))) && isAlive(record) && !signal.aborted) {
+        this.#unlimited.add(uuid);
+        this.#memoryChecks.start();
+      }
       while (isAlive(record)) await sleep(LIVENESS_POLL_MS, undefined, { signal, ref: false });
       this.#deps.onEnd(uuid);
     };

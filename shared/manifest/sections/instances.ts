@@ -36,6 +36,7 @@ import {
   tagCommands,
   type Section,
 } from "#shared/manifest/section.ts";
+import { withRemovedFields } from "#shared/manifest/omitted-fields.ts";
 import { requireReferences, shortImageName } from "#shared/manifest/workload-references.ts";
 import { fieldsWith, maskedSpec } from "#shared/model/instance-fields.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
@@ -67,10 +68,13 @@ export function planInstance(draft: Draft, name: string, spec: InstanceSpec): vo
   for (const field of ["disks", "volumes"] as const)
     if (Object.keys(after[field]).length > Object.keys(spec[field] ?? {}).length)
       draft.notes.push(`Instance ${name} keeps the ${field} that are not listed; --prune deletes them.`);
+  const defaults = instanceDefaults(view, after, desired.kind);
+  // The disks decide the template, whether or not a spec has ever named it.
+  const stated = { ...spec, disk_template: after.disk_template };
   const fields =
     existing === undefined
-      ? diff(null, compact(after, instanceDefaults(view, after, desired.kind)), () => maskedSpec(after))
-      : diff(describeInstance(view, existing), after, maskedSpec);
+      ? diff(null, compact(after, defaults), () => maskedSpec(after))
+      : withRemovedFields(diff(describeInstance(view, existing), after, maskedSpec), stated, defaults);
   if (fields.length === 0) return;
   requireReferences(view, path, desired, draft.newDatabases);
   draft.notes.push(...unbackedVolumeNotes(draft.state, `Instance ${name}`, desired));

@@ -19,6 +19,7 @@ import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { asPolicies, shortened, type ShortGroup } from "#shared/manifest/group-shorthand.ts";
 import { namedInheritedFields, withInheritedValues } from "#shared/manifest/inherited-behavior.ts";
+import { withRemovedFields } from "#shared/manifest/omitted-fields.ts";
 import { definitionSteps } from "#shared/manifest/reconciled-group-steps.ts";
 import { ScriptedGroupPlan } from "#shared/manifest/scripted-group-steps.ts";
 import { isReconcilable, ownedId, unusedSpecsOf } from "#shared/registry/queries/reconciled-groups.ts";
@@ -68,11 +69,15 @@ export function* planGroup(
   const fields = [
     ...(existing === undefined || before === null
       ? diff(null, compact(shown, scalingGroupDefaults(view)), () => maskedScalingGroup(shown))
-      : changedFields(draft.before.registry, existing, {
-          before: shortened(before),
-          desired: shown,
-          isExport,
-        })),
+      : withRemovedFields(
+          changedFields(draft.before.registry, existing, {
+            before: shortened(before),
+            desired: shown,
+            isExport,
+          }),
+          spec,
+          scalingGroupDefaults(view),
+        )),
     ...(outdated === 0 ? [] : [{ field: "instances of an unfinished update", from: outdated, to: 0 }]),
   ];
   if (fields.length === 0) return;

@@ -100,6 +100,8 @@ const INSTANCE_LIMITS = {
   uses: withOwnNames,
   files: withoutNewAccess,
   env: withoutNewAccess,
+  // The CLI merges this into `env`, so no record has it.
+  env_file: "free",
   params: withoutNewPort,
   hvparams: "fixed",
   health: "free",

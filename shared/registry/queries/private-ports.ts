@@ -9,6 +9,11 @@ import { groupNodeOf } from "./scaling-groups.ts";
  */
 export function hasPrivatePorts(state: Readonly<RegistryState>, instance: Instance): boolean {
   if (Array.isArray(instance.container_port) || instance.uses !== undefined) return true;
+  return isNewWorkload(state, instance);
+}
+
+/** Whether an instance's scaling group, or else the instance itself, was created at rules level 6. */
+export function isNewWorkload(state: Readonly<RegistryState>, instance: Instance): boolean {
   const group = state.scalingGroups.get(groupNodeOf(state, instance.uuid)?.cluster ?? "");
   return isCreatedAtLevelSix(state, group?.initAt ?? instance.createdAt);
 }

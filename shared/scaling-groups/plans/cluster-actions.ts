@@ -20,7 +20,7 @@ import {
 } from "./action-steps.ts";
 import { withDraining } from "./load-balancer-drain.ts";
 import { STANDALONE_PLACEMENT, growCommand, planNewInstances } from "./new-node-instances.ts";
-import { recreateCommands } from "./recreate-nodes.ts";
+import { preparationSteps, recreateCommands } from "./recreate-nodes.ts";
 import { rolloutSteps } from "./rollout.ts";
 import { namedRemovalSteps, policyFailure } from "./resize-actions.ts";
 import { countedNodesOf } from "#shared/registry/queries/reconciled-groups.ts";
@@ -127,7 +127,11 @@ export function updatePlan(
   ]);
   // Switch the cluster's profile last, so that future nodes only use one that has proven to work.
   const adoptProfile = commands({ type: "elasticcluster.set", id, profile: profile.id });
-  return [...withDraining(context, cluster, steps), adoptProfile];
+  const preparation = preparationSteps(context, all.flat());
+  const opening = commands({ type: "elasticcluster.begin", id, action: context.action, ...begin }, set);
+  const prepared =
+    preparation.length === 0 ? steps : [opening, ...preparation, commands(...first), ...steps.slice(1)];
+  return [...withDraining(context, cluster, prepared), adoptProfile];
 }
 
 /** An address leads to a name. */

@@ -1,3 +1,7 @@
+import { isPreparable, PREPARE_IMAGE_TASK } from "#shared/instances/image-preparation.ts";
+import { DISK_TASK_TIMEOUT_MS } from "#shared/instances/job-steps.ts";
+import type { StepSpec } from "#shared/jobs/job-spec.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import type { GroupNode } from "#shared/registry/records/group-node.ts";
 import type { Profile } from "#shared/registry/records/profile-and-policy.ts";
@@ -41,4 +45,23 @@ export function recreateCommands(
       { type: "elasticnode.recreate", nodes, action, work, template: first.template, profile: profile.id },
     ];
   });
+}
+
+/**
+ * Has the hosts of an update's new instances prepare their image. A failure is left to the new instances, since the
+ * action undoes an update only for those.
+ */
+export function preparationSteps(
+  { clusterView: { registry } }: PlanContext,
+  all: readonly Command[],
+): readonly StepSpec[] {
+  const recreations = all.filter((one) => one.type === "elasticnode.recreate");
+  const { template } = recreations[0] ?? {};
+  if (template === undefined || registry.level < SINCE.preparedMoves || !isPreparable(registry, template))
+    return [];
+  const hosts = new Set(recreations.flatMap(({ nodes }) => nodes.flatMap(({ place }) => place.host ?? [])));
+  const tasks = [...hosts].map((peer) => ({ peer, params: { image: template.system } }));
+  return tasks.length === 0
+    ? []
+    : [{ do: "hosts", work: PREPARE_IMAGE_TASK, tasks, timeout_ms: DISK_TASK_TIMEOUT_MS, lenient: true }];
 }

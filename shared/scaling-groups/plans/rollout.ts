@@ -6,7 +6,7 @@ import type { Profile } from "#shared/registry/records/profile-and-policy.ts";
 import { balancingOf } from "#shared/scaling-groups/effective-policies.ts";
 import { orderStep, commands, failureSteps, idleStep, pauseSteps, type PlanContext } from "./action-steps.ts";
 import { drainSteps, JOIN_S } from "./load-balancer-drain.ts";
-import { recreateCommands } from "./recreate-nodes.ts";
+import { preparationSteps, recreateCommands } from "./recreate-nodes.ts";
 import { planSpares, spareRemovalSteps } from "./spare-nodes.ts";
 
 // A rollout replaces a cluster's instances batch by batch. Behind a load balancer, spares with the new profile come
@@ -159,6 +159,7 @@ function replacementSteps(
   const nodes = recreations.flatMap(placementsOf).flatMap(({ ids }) => ids);
   if (nodes.length === 0) return [];
   return [
+    ...preparationSteps(context, recreations),
     ...(isBalanced(context, cluster) ? drainSteps(context, cluster, nodes) : []),
     commands(...recreations),
   ];

@@ -88,7 +88,7 @@ test.each(["evacuate", "migrate"])(
       payload: action === "evacuate" ? { mode: "all" } : {},
     });
     expect([body, registry.state.index]).toEqual([
-      expect.stringMatching(/(?=.*mail restarts).*web restarts/),
+      expect.stringMatching(/(?=.*mail is down).*web is down/),
       index,
     ]);
   },

@@ -211,8 +211,8 @@ test.each([5, 4])("at rules level %i, a drain has one dry run for all moves", as
   const path = "/muster/v1/hosts/node2.gnt.test/drain";
   const { losses, digest } = (await native.send("POST", `/muster/v1/dry-run${path}`, {})).json();
   expect(losses.map(({ text }: { text: string }) => text).toSorted()).toEqual([
-    "Instance db restarts.",
-    "Instance web restarts.",
+    "Instance db is down while it restarts.",
+    "Instance web is down while it restarts.",
   ]);
   const { job } = (await native.send("POST", path, {}, { "muster-accepted-losses": digest })).json();
   expect((await native.cluster.job(job)).answer).toMatchObject({ status: "success" });

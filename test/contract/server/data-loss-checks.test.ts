@@ -156,7 +156,7 @@ describe("a dry run", () => {
       ["POST /2/instances/web/reinstall", /erases the first disk .* other disks are kept/],
       ["POST /2/instances/web/recreate-disks", /replaced by empty ones/],
       ["PUT /2/instances/web/shutdown", /^Instance web stops\.$/],
-      ["POST /2/instances/web/reboot", /^Instance web restarts\.$/],
+      ["POST /2/instances/web/reboot", /^Instance web is down while it restarts\.$/],
       [`DELETE ${farm}`, /is deleted with its directory/],
       [
         `POST ${farm}/actions`,
@@ -266,6 +266,7 @@ describe("a dry run", () => {
       "instances delete-backup",
       "scaling-groups rollback",
       "scaling-groups restart",
+      "tasks delete",
       "sharding drain",
     ]);
     expect([api.registry.state.index, api.removals, api.leaves]).toEqual([index, [], []]);

@@ -1,3 +1,7 @@
+import { once } from "node:events";
+import { createServer, request } from "node:http";
+import type { AddressInfo } from "node:net";
+
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
 import type { ImageList } from "#shared/contract/images-and-secrets.ts";
@@ -11,6 +15,24 @@ import { runShellOn } from "#test/support/host-shell.ts";
 import { makeOciLayout, OCI_SKIP_REASON, startRegistry } from "#test/support/instances/oci-images.ts";
 
 // Tests how the CLI pulls images from a real registry into a cluster. test/package/systemd/ runs such images.
+
+/** Forwards to a registry with its login, but refuses the first requests for manifests with 429. */
+async function startRateLimit(registry: string, refusals: number) {
+  let requests = 0;
+  const server = createServer(({ url = "", method, headers }, response) => {
+    if (url.includes("/manifests/") && (requests += 1) <= refusals)
+      return void response.writeHead(429, { "Retry-After": "0" }).end();
+    request(`http://${registry}${url}`, { method, headers, auth: "ci:s3cret" }, (reply) =>
+      reply.pipe(response.writeHead(reply.statusCode ?? 502, reply.headers)),
+    ).end();
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  return {
+    shop: `docker://127.0.0.1:${(server.address() as AddressInfo).port}/team/shop`,
+    requests: () => requests,
+    [Symbol.asyncDispose]: () => server[Symbol.asyncDispose](),
+  };
+}
 
 describe.skipIf(OCI_SKIP_REASON !== null)(OCI_SKIP_REASON ?? "pulled images", () => {
   const stack = new AsyncDisposableStack();
@@ -67,6 +89,21 @@ describe.skipIf(OCI_SKIP_REASON !== null)(OCI_SKIP_REASON ?? "pulled images", ()
       "image shop is at version 1\n".repeat(3),
     );
     await expect(typed(`muster images add shop --file ${shop}:3`)).rejects.toThrow("manifest unknown");
+  });
+
+  test("a digest that the cluster has needs no registry, and a tag outlasts a rate limit", async () => {
+    // skopeo itself gives up after five attempts.
+    await using limited = await startRateLimit(new URL(shop).host, 6);
+    const [, digest] = (await versionsOf("shop"))[0]?.file?.name.split("@") ?? [];
+    const apply = (file: string) =>
+      typed(`echo 'images: {shop: {file: "${file}"}}' | muster apply -f - 2>&1`);
+    expect([await apply(`${limited.shop}@${digest}`), limited.requests()]).toEqual([
+      "nothing to change\n",
+      0,
+    ]);
+    expect(await apply(`${limited.shop}:1`)).toMatch(
+      /limits requests; trying again in 1 s\nnothing to change/,
+    );
   });
 
   test("a changed image downloads and stores only its manifest, its configuration and the changed layer", async () => {

@@ -7,6 +7,7 @@ import { PERMISSIONS } from "./permissions.ts";
 import { POSTGRES_FAILOVER, POSTGRES_TIMELINES } from "./postgres-failover.ts";
 import { STALE_INPUTS } from "./stale-inputs.ts";
 import { STATUS } from "./status.ts";
+import { STOPPING } from "./stopping.ts";
 import { SHARDING } from "./sharding.ts";
 
 export const MUTATION_GROUPS: readonly MutationGroup[] = [
@@ -20,5 +21,6 @@ export const MUTATION_GROUPS: readonly MutationGroup[] = [
   PERMISSIONS,
   STALE_INPUTS,
   STATUS,
+  STOPPING,
   CONSENSUS,
 ];

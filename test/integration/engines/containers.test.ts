@@ -300,7 +300,7 @@ describe.skipIf(CONTAINER_SKIP_REASON !== null)(CONTAINER_SKIP_REASON ?? "contai
       expect(await printed()).not.toContain("granted");
       await succeeds(changeInstance(host.clusterView, container(), { memory: { min: 256, max: 256 } }));
       const end = {
-        why: "killed for exceeding the memory limit of 256 MiB",
+        why: "killed for exceeding the memory limit of 256 MiB; raise its `memory`",
         said: expect.stringContaining("granted"),
       };
       await vi.waitFor(() => expect(report()).toMatchObject({ end }), LONG);

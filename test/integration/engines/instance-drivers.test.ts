@@ -92,7 +92,7 @@ async function createProcessHarness(
     if (units === undefined) return unisolated;
     const privileged = units.carryOut;
     return new IsolatedDriver(
-      { privileged, unisolated, ports, onEnd },
+      { clock: new SystemClock(), log: new RecordingLog(), privileged, unisolated, ports, onEnd },
       { directory, local: root, imageSettings: images },
     );
   };
@@ -256,7 +256,7 @@ describe.skipIf(groups === null)("process in cgroups (skipped if none can be cre
     await vi.waitFor(async () => {
       expect((await harness.driver.inspect(launch.uuid)).state).toBe("ended");
     }, LONG);
-    const why = "killed for exceeding the memory limit of 32 MiB";
+    const why = "killed for exceeding the memory limit of 32 MiB; raise its `memory`";
     expect(await harness.driver.inspect(launch.uuid)).toMatchObject({ well: false, why });
   });
 });
@@ -277,8 +277,22 @@ test("without cgroups, a process that exceeds its memory limit is killed and the
   const launch = { ...(await harness.launch(1)), system: "hoarder", memory: 64 };
   await harness.driver.start(launch);
   await vi.waitFor(async () => {
-    const why = "killed for exceeding the memory limit of 64 MiB";
+    const why = "killed for exceeding the memory limit of 64 MiB; raise its `memory`";
     expect(await harness.driver.inspect(launch.uuid)).toMatchObject({ state: "ended", well: false, why });
+  }, LONG);
+});
+
+test("in a unit without the memory controller, only a new workload is killed at its limit", async () => {
+  using units = new FakeSystemdUnits();
+  await using harness = await createProcessHarness(null, units);
+  const hoarder = { system: "hoarder", memory: 64 };
+  await harness.driver.start({ ...(await harness.launch(1)), ...hoarder, enforcesMemory: true });
+  await harness.driver.start({ ...(await harness.launch(2)), ...hoarder });
+  await vi.waitFor(async () => {
+    expect([await harness.driver.inspect("drv-1"), await harness.driver.inspect("drv-2")]).toMatchObject([
+      { state: "ended", why: "killed for exceeding the memory limit of 64 MiB; raise its `memory`" },
+      { state: "up", isOverLimit: true },
+    ]);
   }, LONG);
 });
 

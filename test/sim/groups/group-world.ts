@@ -422,8 +422,9 @@ export class GroupWorld {
         return [{ ...common, state: "up", port: 15_000, ...(health && { health }) }];
       },
     );
+    const incomingImages = this.unpacking.has(peer) ? [] : [{ image: "box", why: "" }];
     const view = makeHostView(
-      { instances, systems: IMAGES, balancer: "0.0.0.0" },
+      { instances, incomingImages, systems: IMAGES, balancer: "0.0.0.0" },
       { memory: this.#options.memory },
     );
     const { facts } = view.report ?? {};

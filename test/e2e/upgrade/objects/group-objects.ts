@@ -128,6 +128,16 @@ export const GROUP_OBJECTS: readonly TestObject[] = [
     },
   },
   {
+    name: "a group with a drain timeout",
+    since: "0.5.0",
+    manifest: { scaling_groups: { patient: { ...TEMPLATE, size: 1, update: { drain_timeout_s: 90 } } } },
+  },
+  {
+    name: "a group with a stop timeout",
+    since: "0.6.0",
+    manifest: { scaling_groups: { careful: { ...TEMPLATE, size: 1, stop_timeout_s: 90 } } },
+  },
+  {
     name: "a group with a stopped instance",
     since: "0.3.0",
     create: async (cluster) => cluster.muster(`instances stop ${(await createGroup(cluster, "paused"))[0]}`),

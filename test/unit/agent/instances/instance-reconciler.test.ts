@@ -58,12 +58,13 @@ async function startReconciler({
   const { uuid, ...spec } = makeInstanceSpec(1, { kind: "fake", ...fields });
   await submit({ type: "instance.create", uuid, ...spec, nics: [], host: SELF });
   const driver = new FakeDriver(runs);
+  const log = new RecordingLog();
   const reports: InstanceReconciler["report"][] = [];
   const reconciler: InstanceReconciler = new InstanceReconciler(
     {
       registry,
       clock: new SystemClock(),
-      log: new RecordingLog(),
+      log,
       self: SELF,
       drivers: forAllKinds(driver),
       leases: { ...GRANTED_LEASES, ...leases },
@@ -81,6 +82,7 @@ async function startReconciler({
     reconciler,
     registry,
     driver,
+    log,
     reports,
     uuid,
     submit,
@@ -119,6 +121,19 @@ test("a stop right after a restart shuts the instance down without waiting out t
   expect(await settled()).toBe("up");
   await submit({ type: "instance.stop", uuid, grace_s: GRACE_S });
   expect(await settled()).toBe("down");
+});
+
+test.each([
+  [1, ["killed an instance that did not stop in time"]],
+  [0, []],
+])("an instance that ignores a stop with a grace period of %i s logs %j", async (grace_s, warnings) => {
+  const { uuid, driver, log, submit, settled } = await startReconciler();
+  await settled();
+  const end = driver.requestStop.bind(driver);
+  Object.assign(driver, { requestStop: async () => undefined, kill: end });
+  await submit({ type: "instance.stop", uuid, grace_s });
+  expect(await settled()).toBe("down");
+  expect(log.lines.filter(({ level }) => level === "warn").map(({ text }) => text)).toEqual(warnings);
 });
 
 test("a running instance is reported as up while its agent cannot take over its lease", async () => {

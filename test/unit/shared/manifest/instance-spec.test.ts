@@ -399,7 +399,7 @@ test.each([
   const image = cluster.registry.images.get("box+1") ?? expect.unreachable();
   const definition = { ...image.definition, volumes: ["/data", "/var/log/"] };
   (cluster.registry as RegistryState).images.set(image.id, { ...image, definition });
-  const one = { image: "box", ...fields };
+  const one = { image: "box", memory: "256M", ...fields };
   const warnings = paths.map((path) => expect.stringContaining(` ${path}, `));
   expect(plan(cluster, { scaling_groups: { one } }).notes).toEqual(warnings);
   const { view, notes } = plan(cluster, { instances: { one: { ...one, host: "tnt1.public.i" } } });

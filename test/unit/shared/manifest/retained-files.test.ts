@@ -11,7 +11,7 @@ import { clusterViewOf, makeHostView, withHosts } from "#test/support/instances/
 
 // What a plan says about the disks that it removes. test/e2e/instances/retained-files.test.ts runs its commands.
 
-const APP = { image: "web", disks: ["1G"] };
+const APP = { image: "web", memory: "128M", disks: ["1G"] };
 const KEPT = "The previous files stay on the host for a day, if there is free space.";
 
 function plan(clusterView: ClusterView, manifest: Manifest) {

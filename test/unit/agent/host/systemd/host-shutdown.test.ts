@@ -107,6 +107,22 @@ test("moves the leadership, then the primaries, and waits for those and for the 
   expect([events.at(-1), log.lines.filter(({ level }) => level === "warn")]).toEqual(["ready", []]);
 });
 
+test("stops an instance that has a stop timeout after its last request, and waits for it", async () => {
+  const own = state.instances.values().find(({ host }) => host === SELF) as Instance;
+  state.instances.set(own.uuid, { ...own, stop_timeout_s: 600 });
+  inProgress = routed();
+  handover.resolve();
+  beginShutdown();
+  await pass(10_000);
+  expect(events.at(-1)).toBe("primaries");
+  inProgress = [];
+  await pass(500_000);
+  expect(events.at(-1)).toBe(`stop ${own.uuid}`);
+  stopped.resolve();
+  await pass(100);
+  expect(events.at(-1)).toBe("ready");
+});
+
 test("a group's last instances serve until the primaries have moved", async () => {
   place(1, SELF);
   beginShutdown();
