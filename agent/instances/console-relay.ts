@@ -1,4 +1,4 @@
-import { randomUUID } from "node:crypto";
+import { randomBytes, randomUUID } from "node:crypto";
 import { once } from "node:events";
 import type { Duplex } from "node:stream";
 
@@ -190,7 +190,9 @@ export class MeshConsoles implements Consoles, Disposable {
     const of = `${uuid} ${kind}`;
     for (const connection of this.#connections.values())
       if (connection.of === of && kind !== "exec") connection.close("another client opened the console");
-    const session = randomUUID();
+    // The API admits a deployer to a session by the instance that its ID names.
+    const session =
+      attached === undefined ? randomUUID() : `${uuid}_${randomBytes(16).toString("base64url")}`;
     const isText = kind === "serial" || kind === "output";
     this.#connections.set(session, new ConsoleConnection(socket, { of, isText }));
     this.#idleTimer ??= this.#deps.clock.every(IDLE_MS, () => this.#closeIdle());

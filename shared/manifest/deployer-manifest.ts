@@ -23,7 +23,7 @@ FIELD_LIMITS satisfies Record<keyof InstanceSpec | keyof ScalingGroupSpec, unkno
 /** Whether a path of a manifest lies in one of the deployer's workloads. */
 export function isOwnPath(state: State, deployer: Deployer, [section, key]: DocumentPath): boolean {
   const name = String(key);
-  if (section === "instances") return isInScope(deployer.scope, section, name);
+  if (section === "instances" || section === "tasks") return isInScope(deployer.scope, section, name);
   if (section !== "scaling_groups") return false;
   const [group] = clustersNamed(state, name);
   return group === undefined ? isInScope(deployer.scope, section, name) : ownsGroup(deployer, group);

@@ -18,6 +18,7 @@ import { foreignChange, isOwnPath, workloadAt } from "./deployer-manifest.ts";
 import { invalid, type Draft } from "./draft.ts";
 import { isSame } from "./section.ts";
 import { imageAddition, planImage } from "./sections/images.ts";
+import { taskNamed } from "#shared/registry/queries/tasks.ts";
 
 /** A workload's image, as its manifest names it and as the CLI has pulled it. */
 interface Pull {
@@ -60,6 +61,7 @@ export function addPulledImages(draft: Draft, manifest: Manifest): Manifest {
 
 function presentVersion({ state }: Draft, section: string, name: string): ImageVersion | undefined {
   if (section === "instances") return state.images.get(instanceNamed(state, name)?.system ?? "");
+  if (section === "tasks") return state.images.get(taskNamed(state, name)?.template.image ?? "");
   const [group] = clustersNamed(state, name);
   return state.images.get(fieldsOfProfile(state.profiles.get(group?.profile ?? "")?.spec ?? {}).image ?? "");
 }

@@ -1,4 +1,4 @@
-import type { FastifyContextConfig } from "fastify";
+import type { FastifyContextConfig, FastifyRequest } from "fastify";
 
 import { NO_CONTENT } from "#agent/api/openapi/operation.ts";
 import { CONSOLE_INPUT_BYTES_MAX } from "#shared/contract/instances.ts";
@@ -7,7 +7,10 @@ import { startFrame } from "#shared/contract/exec-frames.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 
 import { requireInstance } from "./instances.ts";
-import { defineRoutes } from "./route-access.ts";
+import { defineRoutes, orDeployer } from "./route-access.ts";
+import { reachOf } from "#agent/api/http/caller-reach.ts";
+import { ownsRun } from "#shared/registry/deployers/own-objects.ts";
+import type { Run } from "#shared/registry/records/task.ts";
 
 /** Administrators only, since a console gives full control of the VM. Works without quorum, for emergencies. */
 const CONSOLE_ACCESS: FastifyContextConfig = {
@@ -26,7 +29,18 @@ export function requireCommandFits(what: string, { command }: { readonly command
 /** Proxies VM serial and VNC consoles, and other instances' output, through any agent. */
 export const consoleRoutes = defineRoutes("Instances", (route, { queries, consoles }, app) => {
   if (consoles === undefined) return;
-  const splitSessionId = (session: string) => session.split(".") as [host: string, session: string];
+  /** Splits a request's session ID. A deployer has only the sessions of its own commands. */
+  const sessionOf = (request: FastifyRequest & { readonly params: { readonly session: string } }) => {
+    const { registry } = queries;
+    const [host, session] = request.params.session.split(".") as [host: string, session: string];
+    const { deployer, refuseDeployer } = reachOf(request, registry);
+    const isOwn = (run: Run): boolean =>
+      deployer?.name === run.by &&
+      session.startsWith(`${run.instance?.uuid}_`) &&
+      ownsRun(registry, deployer, run);
+    if (deployer !== null && !registry.runs.values().some(isOwn)) refuseDeployer("this session");
+    return [host, session] as const;
+  };
 
   route("POST /instances/:instance/console", CONSOLE_ACCESS)
     .describe("openConsole", "Open a console")
@@ -69,24 +83,24 @@ export const consoleRoutes = defineRoutes("Instances", (route, { queries, consol
       return { session: `${host}.${session}` };
     });
 
-  route("GET /consoles/:session", IN_SESSION)
+  route("GET /consoles/:session", orDeployer(IN_SESSION))
     .describe("readConsole", "Read console output")
     .about(
       "Waits up to 15 s for data after the byte offset `from`. To continue, pass the response's `next` as `from`. A session that is not read closes within a minute.",
     )
-    .handle(({ params, query }) => consoles.read(...splitSessionId(params.session), query.from ?? 0));
+    .handle((request) => consoles.read(...sessionOf(request), request.query.from ?? 0));
 
-  route("POST /consoles/:session", IN_SESSION)
+  route("POST /consoles/:session", orDeployer(IN_SESSION))
     .describe("writeConsole", "Send input to a console", NO_CONTENT)
-    .handle(async ({ params, body }, reply) => {
-      await consoles.write(...splitSessionId(params.session), body.data);
+    .handle(async (request, reply) => {
+      await consoles.write(...sessionOf(request), request.body.data);
       return reply.code(204).send();
     });
 
-  route("DELETE /consoles/:session", CONSOLE_ACCESS)
+  route("DELETE /consoles/:session", orDeployer(CONSOLE_ACCESS))
     .describe("closeConsole", "Close a console", NO_CONTENT)
-    .handle(async ({ params }, reply) => {
-      await consoles.close(...splitSessionId(params.session));
+    .handle(async (request, reply) => {
+      await consoles.close(...sessionOf(request));
       return reply.code(204).send();
     });
 });

@@ -14,8 +14,10 @@ import { nextOccurrence } from "#shared/tasks/due-occurrences.ts";
 import { reportOfRun, whyNoCommand } from "#shared/tasks/run-steps.ts";
 
 import { requireCommandFits } from "./consoles.ts";
-import { defineRoutes, OPERATE, READ_CLUSTER, READ_LOGS, WRITE } from "./route-access.ts";
+import { defineRoutes, OPERATE, orDeployer, READ_CLUSTER, READ_LOGS, WRITE } from "./route-access.ts";
 import { GROUP_PATH, requireGroup } from "./scaling-groups.ts";
+import { reachOf } from "#agent/api/http/caller-reach.ts";
+import { ownsRun } from "#shared/registry/deployers/own-objects.ts";
 
 const READ_TASKS: FastifyContextConfig = {
   ...READ_CLUSTER,
@@ -37,37 +39,39 @@ export const taskRoutes = defineRoutes("Tasks", (route, deps, app) => {
   const requestRun = async (request: FastifyRequest, kind: Run["owner"]["kind"], owner: string) => {
     const command = { type: "run.request", kind, owner } as const;
     const { result } = await commands.submit(command, writeContext(request));
-    return toRunView(queries, requireRun(queries, result.value.id));
+    return toRunView(queries, requireRun(queries, request, result.value.id));
   };
 
-  route("GET /tasks", READ_TASKS)
+  route("GET /tasks", orDeployer(READ_TASKS))
     .describe("listTasks", "List tasks")
-    .handle(async () => ({
-      tasks: allTasks(queries.registry).map((task) => toTaskView(queries, task, clock.now(), LISTED_RUNS)),
-    }));
+    .handle(async (request) => {
+      const { hasTask } = reachOf(request, queries.registry);
+      const tasks = allTasks(queries.registry).filter(({ name }) => hasTask(name));
+      return { tasks: tasks.map((task) => toTaskView(queries, task, clock.now(), LISTED_RUNS)) };
+    });
 
-  route("GET /tasks/:task", READ_TASKS)
+  route("GET /tasks/:task", orDeployer(READ_TASKS))
     .describe("getTask", "Get a task with its last runs", TASK_PATH)
-    .handle(async ({ params }) => toTaskView(queries, requireTask(queries, params.task), clock.now()));
+    .handle(async (request) => toTaskView(queries, requireTask(queries, request), clock.now()));
 
   route("DELETE /tasks/:task", WRITE)
     .describe("deleteTask", "Delete a task, and stop its active run", { ...TASK_PATH, ...NO_CONTENT })
     .handle(async (request, reply) => {
-      const { id } = requireTask(queries, request.params.task);
+      const { id } = requireTask(queries, request);
       await commands.submit({ type: "task.remove", id }, writeContext(request));
       return reply.code(204).send();
     });
 
-  route("POST /tasks/:task/runs", OPERATE)
+  route("POST /tasks/:task/runs", orDeployer(OPERATE))
     .describe("runTask", "Start a run of a task now", TASK_PATH)
     .about("Refused while another run of the task is active. The run goes on after the response.")
     .handle(async (request, reply) => {
-      const run = await requestRun(request, "task", requireTask(queries, request.params.task).id);
+      const run = await requestRun(request, "task", requireTask(queries, request).id);
       reply.code(201);
       return run;
     });
 
-  route("POST /elastic-clusters/:id/runs", WRITE)
+  route("POST /elastic-clusters/:id/runs", orDeployer(WRITE))
     .describe("prepareCommand", "Start an instance of a scaling group's release for one command", GROUP_PATH)
     .about(
       "The instance has no disks or volumes. It ends unless a command is attached within a minute of its start.",
@@ -83,17 +87,18 @@ export const taskRoutes = defineRoutes("Tasks", (route, deps, app) => {
       return run;
     });
 
-  route("GET /runs/:run", READ_RUN)
+  route("GET /runs/:run", orDeployer(READ_RUN))
     .describe("getRun", "Get a run of a task or of a command", RUN_PATH)
-    .handle(async ({ params }) => toRunView(queries, requireRun(queries, params.run)));
+    .handle(async (request) => toRunView(queries, requireRun(queries, request, request.params.run)));
 
-  route("GET /runs/:run/log", READ_LOGS)
+  route("GET /runs/:run/log", orDeployer(READ_LOGS))
     .describe("readRunLog", "Get the output of a run", RUN_PATH)
     .about(
       "Returns the last `lines` lines. Pass the `cursor` of an earlier response to get only newer lines.",
     )
-    .handle(async ({ params, query }) => {
-      const { instance } = requireRun(queries, params.run);
+    .handle(async (request) => {
+      const { params, query } = request;
+      const { instance } = requireRun(queries, request, params.run);
       const member = queries.registry.members.get(instance?.host ?? "");
       if (instance === null || member === undefined)
         throw new AppError("not_found", { what: "the output of the run" });
@@ -108,22 +113,22 @@ export const taskRoutes = defineRoutes("Tasks", (route, deps, app) => {
       return { text, cursor: `${member.uid}:${cursor}` };
     });
 
-  route("POST /runs/:run/stop", OPERATE)
+  route("POST /runs/:run/stop", orDeployer(OPERATE))
     .describe("stopRun", "Stop a run", RUN_PATH)
     .handle(async (request) => {
-      const { id } = requireRun(queries, request.params.run);
+      const { id } = requireRun(queries, request, request.params.run);
       await commands.submit({ type: "run.stop", id }, writeContext(request));
-      return toRunView(queries, requireRun(queries, id));
+      return toRunView(queries, requireRun(queries, request, id));
     });
 
   if (consoles === undefined) return;
-  route("POST /runs/:run/attach", { ...WRITE, routine: "probe" })
+  route("POST /runs/:run/attach", orDeployer({ ...WRITE, routine: "probe" }))
     .describe("attachCommand", "Run a command in the instance that was started for it", RUN_PATH)
     .about(
       "Returns a console session with the frames of `execInContainer`. The instance ends with the session. `session` is null while the instance does not run yet, or if the run has ended.",
     )
     .handle(async (request) => {
-      const run = requireRun(queries, request.params.run);
+      const run = requireRun(queries, request, request.params.run);
       const { id, owner, instance, status } = run;
       const what = `run a command in ${owner.name}`;
       if (owner.kind !== "group" || status === "running" || run.by !== writeContext(request).by.name)
@@ -146,14 +151,23 @@ export const taskRoutes = defineRoutes("Tasks", (route, deps, app) => {
     });
 });
 
-function requireTask({ registry }: Queries, name: string): Task {
+function requireTask(
+  { registry }: Queries,
+  request: FastifyRequest & { readonly params: { readonly task: string } },
+): Task {
+  const { task: name } = request.params;
+  const reach = reachOf(request, registry);
+  if (!reach.hasTask(name)) reach.refuseDeployer(`task ${name}`);
   const task = taskNamed(registry, name);
   if (task === undefined) throw new AppError("not_found", { what: `the task ${name}` });
   return task;
 }
 
-function requireRun({ registry }: Queries, id: number): Run {
+function requireRun({ registry }: Queries, request: FastifyRequest, id: number): Run {
+  const { deployer, refuseDeployer } = reachOf(request, registry);
   const run = registry.runs.get(id);
+  if (deployer !== null && (run === undefined || !ownsRun(registry, deployer, run)))
+    refuseDeployer(`run ${id}`);
   if (run === undefined) throw new AppError("not_found", { what: `the run ${id}` });
   return run;
 }

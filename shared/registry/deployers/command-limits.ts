@@ -1,19 +1,29 @@
 import type { Refusal } from "#shared/errors/kinds.ts";
 import { pickFields } from "#shared/lib/pick-fields.ts";
-import { oneOffOwnerOf } from "#shared/model/one-off-instances.ts";
+import { BEFORE_RELEASE_OF, isRun } from "#shared/model/one-off-instances.ts";
 import { instanceNamed, isStandalone } from "#shared/registry/queries/instances.ts";
 import { OPTION_NAMES, type Instance } from "#shared/registry/records/instance.ts";
 import type { Outcome } from "#shared/registry/reducers/result-types.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { accessOf, refusedPartOf, type Holdings } from "./field-limits.ts";
 import { ownImageFilter, whyNoNewVersion } from "./own-images.ts";
-import { outOfScope, ownGroups, ownsGroup, ownsInstance, type Deployer } from "./own-objects.ts";
+import {
+  outOfScope,
+  ownGroups,
+  ownsGroup,
+  ownsInstance,
+  ownsRun,
+  ownTasks,
+  type Deployer,
+} from "./own-objects.ts";
 import {
   fieldsOfInstance,
   deployedReleases,
   releasesOfGroup,
   type WorkloadFields,
 } from "./workload-fields.ts";
+import { isInScope } from "#shared/model/user-roles.ts";
+import { taskNamed } from "#shared/registry/queries/tasks.ts";
 
 // The commands that the registry accepts from a deployer. Each is validated by its effect on the state in which it is
 // applied, so nothing that changes between a plan and its commit can widen it. These are rules of level 6.
@@ -76,6 +86,16 @@ const changesInstance: Guard = (state, deployer, { id, uuid = id }) => {
   };
 };
 
+const changesTask: Guard = (state, deployer, { name }) => {
+  const workload = `task ${String(name)}`;
+  const task = taskNamed(state, String(name));
+  if (task === undefined) return forbidden(`create ${workload}`);
+  if (!isInScope(deployer.scope, "tasks", task.name)) return outOfScope(deployer, `change ${workload}`);
+  const holdings = holdingsOf(state, deployer);
+  return () =>
+    checkChange({ state, holdings, workload }, [task.template], (state.tasks.get(task.id) ?? task).template);
+};
+
 /** Returns what a one-off instance takes over from its workload. It has no disks, and addresses of its own. */
 function runnablePart({ networks }: State, fields: WorkloadFields): WorkloadFields {
   const uuidOf = (text: string) => networks.values().find(({ name }) => name === text)?.uuid ?? text;
@@ -87,7 +107,7 @@ function runnablePart({ networks }: State, fields: WorkloadFields): WorkloadFiel
 
 /** Returns the releases of the deployer's object whose `before_release` an instance runs. */
 function ownerReleasesOf(state: State, deployer: Deployer, instance: Instance): WorkloadFields[] {
-  const owner = oneOffOwnerOf(instance);
+  const owner = isRun(instance) ? undefined : instance.metadata[BEFORE_RELEASE_OF];
   const namesake = owner === undefined ? undefined : instanceNamed(state, owner);
   const isOwn = namesake !== undefined && isStandalone(namesake) && ownsInstance(state, deployer, namesake);
   return [
@@ -103,7 +123,7 @@ const createsOneOff: Guard = (state, deployer, { uuid, name }) => {
     const formers = instance === undefined ? [] : ownerReleasesOf(state, deployer, instance);
     if (instance === undefined || formers.length === 0) return forbidden(`create instance ${String(name)}`);
     return checkChange(
-      { state, holdings, workload: oneOffOwnerOf(instance) ?? "" },
+      { state, holdings, workload: instance.metadata[BEFORE_RELEASE_OF] ?? "" },
       formers.map((one) => runnablePart(state, one)),
       runnablePart(state, fieldsOfInstance(instance)),
     );
@@ -129,6 +149,7 @@ const IN_JOBS: ReadonlyMap<string, Guard> = new Map<string, Guard>([
   ["scalinggroup.define", changesGroup()],
   ["scalinggroup.restart", changesGroup()],
   ["scalinggroup.roll_back", changesGroup({ isRollback: true })],
+  ["task.define", changesTask],
   ["instance.create", createsOneOff],
   ["instance.change", changesInstance],
   ["instance.reinstall", changesInstance],
@@ -159,8 +180,28 @@ export function reduceAsDeployer(
   return refusal === null ? outcome : { ok: false, refusal };
 }
 
+type Permit = (state: State, deployer: Deployer, command: AnyCommand) => boolean;
+
+const OUTSIDE_JOBS: ReadonlyMap<string, Permit> = new Map<string, Permit>([
+  ["job.submit", (_state, deployer, { by, uid }) => by === deployer.name && uid === deployer.uid],
+  ["job.cancel", ({ jobs }, deployer, { id }) => jobs.get(Number(id))?.uid === deployer.uid],
+  [
+    "run.request",
+    (state, deployer, { kind, owner }) =>
+      kind === "task"
+        ? ownTasks(state, deployer).some(({ id }) => id === owner)
+        : ownsGroup(deployer, state.scalingGroups.get(String(owner))),
+  ],
+  [
+    "run.stop",
+    (state, deployer, { id }) => {
+      const run = state.runs.get(Number(id));
+      return run !== undefined && ownsRun(state, deployer, run);
+    },
+  ],
+]);
+
 /** Whether a deployer may submit a command outside a job. */
-export function mayDeployerSubmit({ jobs }: State, deployer: Deployer, command: AnyCommand): boolean {
-  if (command.type === "job.cancel") return jobs.get(Number(command["id"]))?.uid === deployer.uid;
-  return command.type === "job.submit" && command["by"] === deployer.name && command["uid"] === deployer.uid;
+export function mayDeployerSubmit(state: State, deployer: Deployer, command: AnyCommand): boolean {
+  return OUTSIDE_JOBS.get(command.type)?.(state, deployer, command) ?? false;
 }

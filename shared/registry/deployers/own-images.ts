@@ -3,6 +3,7 @@ import { versionsOfImage } from "#shared/registry/queries/images.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { ownsGroup, ownsInstance, type Deployer } from "./own-objects.ts";
 import { fieldsOfProfile, deployedReleases } from "./workload-fields.ts";
+import { isInScope } from "#shared/model/user-roles.ts";
 
 type State = Readonly<RegistryState>;
 
@@ -34,6 +35,9 @@ function isUsedByOthers(state: State, deployer: Deployer, name: string): boolean
     if (ownsGroup(deployer, group)) ownProfiles.add(group.profile);
     else if (nameOf(imageOf(group.profile)) === name) return true;
   return (
+    state.tasks
+      .values()
+      .some((one) => nameOf(one.template.image) === name && !isInScope(deployer.scope, "tasks", one.name)) ||
     state.profiles.keys().some((id) => imageOf(id) === name && !ownProfiles.has(id)) ||
     state.instances
       .values()

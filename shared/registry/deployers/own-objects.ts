@@ -1,6 +1,6 @@
 import type { Refusal } from "#shared/errors/kinds.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
-import { oneOffOwnerOf } from "#shared/model/one-off-instances.ts";
+import { BEFORE_RELEASE_OF, COMMAND_OF, TASK_OF } from "#shared/model/one-off-instances.ts";
 import { isInScope, objectsIn, type DeployScope } from "#shared/model/user-roles.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
@@ -9,6 +9,8 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { instanceNamed, isStandalone } from "#shared/registry/queries/instances.ts";
 import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import { clustersNamed, groupNodeOf } from "#shared/registry/queries/scaling-groups.ts";
+import { taskNamed } from "#shared/registry/queries/tasks.ts";
+import type { Run, Task } from "#shared/registry/records/task.ts";
 
 // Which objects are a deployer's. Reducers use these functions: they are rules of level 6.
 
@@ -30,11 +32,12 @@ export function ownsGroup({ scope }: Deployer, group: ScalingGroup | undefined):
   return isReconciled(group) && isInScope(scope, "scaling_groups", group.name);
 }
 
-/** Whether an instance is named in the scope, belongs to such a group, or runs a command for either. */
+/** Whether an instance is named in the scope, belongs to such a group, or runs a command for one of its objects. */
 export function ownsInstance(state: State, deployer: Deployer, instance: Instance): boolean {
   if (isStandalone(instance)) return isInScope(deployer.scope, "instances", instance.name);
-  const owner = oneOffOwnerOf(instance);
-  if (owner !== undefined) return ownsAllNamed(state, deployer, owner);
+  const { [TASK_OF]: task, [COMMAND_OF]: group, [BEFORE_RELEASE_OF]: released = group } = instance.metadata;
+  if (task !== undefined) return isInScope(deployer.scope, "tasks", task);
+  if (released !== undefined) return ownsAllNamed(state, deployer, released);
   return ownsGroup(deployer, state.scalingGroups.get(groupNodeOf(state, instance.uuid)?.cluster ?? ""));
 }
 
@@ -46,6 +49,20 @@ export function ownsAllNamed(state: State, deployer: Deployer, name: string): bo
     ...(instance && isStandalone(instance) ? [ownsInstance(state, deployer, instance)] : []),
   ];
   return owned.length > 0 && owned.every(Boolean);
+}
+
+export function ownsRun(
+  { scalingGroups }: State,
+  deployer: Deployer,
+  { owner }: Pick<Run, "owner">,
+): boolean {
+  return owner.kind === "task"
+    ? isInScope(deployer.scope, "tasks", owner.name)
+    : ownsGroup(deployer, scalingGroups.get(owner.id));
+}
+
+export function ownTasks(state: State, { scope }: Deployer): Task[] {
+  return (scope.tasks ?? []).flatMap((name) => taskNamed(state, name) ?? []);
 }
 
 export function ownGroups(state: State, deployer: Deployer): ScalingGroup[] {

@@ -7,7 +7,7 @@ import { volumeSizesOf, withoutVolumes } from "#shared/registry/queries/instance
 import { optionsOf, type Instance } from "#shared/registry/records/instance.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { ownGroups, ownStandaloneInstances, type Deployer } from "./own-objects.ts";
+import { ownGroups, ownStandaloneInstances, ownTasks, type Deployer } from "./own-objects.ts";
 
 // Reads the records of workloads under the names of their spec's fields, so that ./field-limits.ts can compare them.
 
@@ -86,5 +86,6 @@ export function deployedReleases(state: State, deployer: Deployer): WorkloadFiel
   return [
     ...ownGroups(state, deployer).flatMap((group) => releasesOfGroup(state, group)),
     ...ownStandaloneInstances(state, deployer).map(fieldsOfInstance),
+    ...ownTasks(state, deployer).map(({ template }) => template),
   ];
 }

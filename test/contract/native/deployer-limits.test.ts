@@ -16,6 +16,7 @@ import {
   teamWith,
 } from "#test/support/instances/deployer-cluster.ts";
 import type { ManifestCluster } from "#test/support/instances/manifest-cluster.ts";
+import { taskNamed } from "#shared/registry/queries/tasks.ts";
 
 let cluster: ManifestCluster;
 afterEach(async () => {
@@ -27,6 +28,7 @@ const apply = (manifest: object, more = {}) =>
   postAsCi(cluster, "manifest/apply?force=true", { manifest, ...more });
 const web = (fields: object, base: object = TEAM) => teamWith("scaling_groups", "web", fields, base);
 const worker = (fields: object, base: object = TEAM) => teamWith("instances", "worker", fields, base);
+const mail = (fields: object, base: object = TEAM) => teamWith("tasks", "mail", fields, base);
 const exported = async (section: string, name: string) => (await cluster.export())[section]?.[name];
 
 /** Returns the refusal of a manifest, after checking that its dry run has the same and that nothing has changed. */
@@ -46,11 +48,12 @@ test("a deployer releases its objects from the team's whole file, with before_re
     "images",
     "shop",
     container("c"),
-    worker(migrating, web({ ...migrating, size: 2 })),
+    worker(migrating, web({ ...migrating, size: 2 }, mail({ schedule: "@daily" }))),
   );
   expect(await apply(release)).toBe("done");
   expect(await exported("scaling_groups", "web")).toMatchObject({ image: "shop", size: 2 });
   expect(instanceNamed(cluster.state, "worker")?.system).toBe("shop+2");
+  expect(await exported("tasks", "mail")).toMatchObject({ image: "shop", schedule: "@daily" });
   expect(await postAsCi(cluster, "elastic-clusters/web/rollback", { to: 1 })).toBe("done");
   expect(await exported("scaling_groups", "web")).toMatchObject({ image: "shop+1" });
   const { entries } = (await cluster.send("GET", "audit?user=ci")).json();
@@ -67,7 +70,7 @@ test("an administrator's export changes nothing when a deployer applies it", asy
 test("any difference in another object is refused before anything changes, without its values", async () => {
   cluster = await startTeam();
   const own = web({ memory: 256 });
-  const limit = "the deployer ci is limited to scaling group web, instance worker";
+  const limit = "the deployer ci is limited to scaling group web, instance worker, task mail";
   const admin = "only an administrator can do that";
   const cases: readonly [object, string][] = [
     [
@@ -86,6 +89,8 @@ test("any difference in another object is refused before anything changes, witho
       teamWith("users", "ci", { deploys: { instances: ["ledger"] } }, own),
       "users/ci: you cannot change your own role; use `muster users role`",
     ],
+    [teamWith("tasks", "wages", { schedule: "@daily" }, own), `change the schedule of task wages: ${limit}`],
+    [teamWith("tasks", "web", { image: "shop" }, own), `create task web: ${admin}`],
     [teamWith("users", "mallory", { role: "admin" }, own), `create user mallory: ${admin}`],
     [{ ...own, databases: { cache: {} } }, `create database cache: ${admin}`],
     [{ ...own, networks: { lan: { subnet: "192.0.2.0/24" } } }, `create network lan: ${admin}`],
@@ -117,8 +122,12 @@ test("any difference in another object is refused before anything changes, witho
   expect(await refusalOf(TEAM, { prune: true })).toBe("use --prune: a deployer deletes nothing");
 });
 
-test("an image that another workload shares gets no new version", async () => {
-  const shared = teamWith("instances", "ledger", { image: "shop" });
+test.each([
+  ["instances", "ledger"],
+  ["scaling_groups", "payroll"],
+  ["tasks", "wages"],
+] as const)("an image that %s.%s shares gets no new version", async (section, name) => {
+  const shared = teamWith(section, name, { image: "shop" });
   cluster = await startTeam(shared);
   expect(await refusalOf(teamWith("images", "shop", container("c"), shared))).toMatch(
     /^add a version of the image shop/,
@@ -130,7 +139,7 @@ test("an image that another workload shares gets no new version", async () => {
 
 type Field = keyof InstanceSpec | keyof ScalingGroupSpec;
 type Guarded = { [F in Field]: (typeof FIELD_LIMITS)[F] extends "free" ? never : F }[Field];
-type Case = readonly [on: "web" | "worker" | "both" | "vm", fields: object, refusal: RegExp];
+type Case = readonly [on: "web" | "worker" | "mail" | "both" | "all" | "vm", fields: object, refusal: RegExp];
 
 const fixed = (on: Case[0], field: string, value: unknown): Case[] => [
   [on, { [field]: value }, new RegExp(`^change the ${field} of`)],
@@ -141,37 +150,41 @@ const SCALING = { type: "senlin.policy.scaling", version: "1.0", properties: { e
 /** What a deployer cannot do with each field that is not free. A new one does not compile without a case. */
 const REFUSED: Readonly<Record<Guarded, readonly Case[]>> = {
   image: [
-    ["both", { image: "books" }, /^give .* the image books/],
+    ["all", { image: "books" }, /^give .* the image books/],
     ["web", { image: "script", uses: [] }, /^give .* an image of the kind process/],
     ["web", { image: "dummy+one", uses: [] }, /^move .* to or from an image in a host's settings/],
   ],
   env: [
-    ["both", { env: { A: { secret: "payroll-key" } } }, PAYROLL],
+    ["all", { env: { A: { secret: "payroll-key" } } }, PAYROLL],
     ["both", { env: { A: { secret_file: "payroll-key" } } }, PAYROLL],
     ["both", { env: { A: { secret: "payroll-key" } }, before_release: ["env"] }, PAYROLL],
-    ["both", { env: { A: { address: "ledger", field: "port" } } }, /^give .* the address of ledger/],
+    ["all", { env: { A: { address: "ledger", field: "port" } } }, /^give .* the address of ledger/],
   ],
-  files: [["both", { files: { "/key": { secret: "payroll-key" } } }, PAYROLL]],
+  files: [["all", { files: { "/key": { secret: "payroll-key" } } }, PAYROLL]],
   uses: [
-    ["both", { uses: ["ledger"] }, /^give .* the address of ledger/],
+    ["all", { uses: ["ledger"] }, /^give .* the address of ledger/],
     ["web", { uses: [] }, /^move .* to its host's network/],
   ],
   params: [["both", { params: { port: "22" } }, /^change the parameter port of/]],
   state: [["worker", { state: "offline" }, /^take instance worker offline/]],
-  container_port: [...fixed("both", "container_port", [80, 81]), ...fixed("worker", "container_port", 0)],
+  container_port: [...fixed("all", "container_port", [80, 81]), ...fixed("worker", "container_port", 0)],
   disks: fixed("vm", "disks", ["1G", "1G"]),
   volumes: [
     ["both", { volumes: { "/data": "64M" } }, /^change the (?:volumes|backup_interval_h|disk_template) of/],
   ],
   disk_template: fixed("vm", "disk_template", "sharedfile"),
   disk_format: fixed("vm", "disk_format", "qcow2"),
-  nics: [...fixed("vm", "nics", [{ link: "br0" }]), ...fixed("worker", "nics", [{}, {}])],
+  nics: [
+    ...fixed("vm", "nics", [{ link: "br0" }]),
+    ...fixed("worker", "nics", [{}, {}]),
+    ...fixed("mail", "nics", [{ name: "a" }]),
+  ],
   hvparams: fixed("vm", "hvparams", { kernel_args: "init=/bin/sh" }),
   https: fixed("both", "https", "bank.test"),
   backup_interval_h: fixed("vm", "backup_interval_h", 12),
   tags: [["both", { tags: ["x"] }, /^change (?:the )?tags/]],
   auto_balance: fixed("both", "auto_balance", false),
-  group: fixed("web", "group", "default"),
+  group: [...fixed("web", "group", "default"), ...fixed("mail", "group", "default")],
   // The test of before_release's placement covers these.
   host: [],
   replica_host: [],
@@ -196,7 +209,14 @@ test("its objects gain no secret, name, port, host name or privilege", async () 
   cluster = await startTeam(base);
   const vm = (fields: object) => teamWith("scaling_groups", "vm", fields, base);
   for (const [on, fields, refusal] of Object.values(REFUSED).flat())
-    for (const change of { web: [web], worker: [worker], both: [web, worker], vm: [vm] }[on])
+    for (const change of {
+      web: [web],
+      worker: [worker],
+      mail: [mail],
+      all: [web, worker, mail],
+      both: [web, worker],
+      vm: [vm],
+    }[on])
       expect
         .soft(await refusalOf(change(fields, base)), `${change.name} ${JSON.stringify(fields)}`)
         .toMatch(refusal);
@@ -319,11 +339,23 @@ test("the registry refuses a deployer's other commands, even if an agent submits
     ops: [{ name: "TEST", params: {}, steps: [{ do: "commands", commands: [command] }] }],
   });
   const stopLedger = { type: "instance.stop", uuid: uuidOf("ledger"), grace_s: 1 } as const;
-  for (const command of [stopLedger, { type: "job.cancel", id: 1 } as const, jobOf(stopLedger, null)])
+  const wages = taskNamed(cluster.state, "wages")?.id ?? "";
+  await cluster.send("POST", "tasks/wages/runs");
+  const runs = [
+    { type: "run.request", kind: "task", owner: wages },
+    { type: "run.stop", id: 1 },
+  ] as const;
+  for (const command of [
+    ...runs,
+    stopLedger,
+    { type: "job.cancel", id: 1 } as const,
+    jobOf(stopLedger, null),
+  ])
     expect.soft(await submit(command), command.type).toMatchObject({ refusal: { kind: "forbidden" } });
   for (const command of [
     stopLedger,
     { type: "instance.delete", uuid: uuidOf("worker") },
+    { type: "task.remove", id: wages },
     { type: "instance.rename", uuid: uuidOf("worker"), name: "other" },
     { type: "user.declare", name: "ci", role: "admin" },
   ] as const) {

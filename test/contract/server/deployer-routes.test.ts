@@ -3,7 +3,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import type { Route } from "#agent/api/http/route-table.ts";
 import { PROBE_OFFSET } from "#shared/contract/images-and-secrets.ts";
 import { instanceNamed } from "#shared/registry/queries/instances.ts";
-import { ADMIN, FakeApi } from "#test/support/fakes/fake-api.ts";
+import { ADMIN, FakeApi, SELF_PEER } from "#test/support/fakes/fake-api.ts";
 import { CI, outcomeOf, SCOPE, startTeam, teamWith } from "#test/support/instances/deployer-cluster.ts";
 import type { ManifestCluster } from "#test/support/instances/manifest-cluster.ts";
 
@@ -21,6 +21,14 @@ const GROUP = { own: "web", foreign: ["payroll", "worker", "missing"] };
 const INSTANCE = { own: "worker", foreign: ["ledger", "payroll-1", "missing"] };
 /** The administrator has submitted job 1, and the deployer job 2. */
 const JOB = { own: "2", foreign: ["1"] };
+const TASK = { own: "mail", foreign: ["wages", "web", "missing"] };
+/** The administrator has requested runs 1 and 2, and the deployer run 3, a command in `web`. */
+const RUN = { own: "3", foreign: ["1", "2", "99"] };
+const OWN_INSTANCE = "00000000-0000-4000-8000-000000000003";
+const SESSION = {
+  own: `host.${OWN_INSTANCE}_random`,
+  foreign: ["1", "2"].map((run) => `host.${OWN_INSTANCE.replace(/3$/, run)}_random`),
+};
 
 /** Native routes for one object. */
 const FOR_OWN_OBJECTS: Readonly<Record<string, Probe>> = {
@@ -34,6 +42,16 @@ const FOR_OWN_OBJECTS: Readonly<Record<string, Probe>> = {
   "PATCH /instances/:instance": { ...INSTANCE, body: { memory: 64 } },
   "POST /instances/:instance/restart": { ...INSTANCE, body: {} },
   "GET /logs/:name": { own: "web-2", foreign: [...INSTANCE.foreign, "node1.gnt.test"] },
+  "GET /tasks/:task": TASK,
+  "POST /tasks/:task/runs": TASK,
+  "POST /elastic-clusters/:id/runs": GROUP,
+  "GET /runs/:run": RUN,
+  "GET /runs/:run/log": RUN,
+  "POST /runs/:run/stop": RUN,
+  "POST /runs/:run/attach": { ...RUN, body: { command: ["env"] } },
+  "GET /consoles/:session": SESSION,
+  "POST /consoles/:session": { ...SESSION, body: { data: "" } },
+  "DELETE /consoles/:session": SESSION,
   "GET /jobs/:id": JOB,
   "DELETE /jobs/:id": JOB,
 };
@@ -49,6 +67,7 @@ const FILTERED = [
   "GET /manifest/schema",
   "GET /session",
   "GET /status",
+  "GET /tasks",
 ];
 
 /** Native routes that other tests cover. */
@@ -84,7 +103,7 @@ const WITHOUT_LOGIN = [
   "POST /v3/auth/tokens",
 ];
 
-const FOREIGN = /payroll|ledger|books|private|script/;
+const FOREIGN = /payroll|ledger|wages|books|private|script/;
 
 describe("with a login token", () => {
   let api: FakeApi;
@@ -139,6 +158,12 @@ describe("with a login token", () => {
 });
 
 describe("beside the objects of others", () => {
+  const consoles = {
+    open: async () => "",
+    read: async () => ({ data: "", next: 0, ended: null }),
+    write: async () => undefined,
+    close: async () => undefined,
+  };
   let cluster: ManifestCluster;
   beforeEach(async () => {
     const site = (host: string) => ({ https: { host } });
@@ -149,11 +174,20 @@ describe("beside the objects of others", () => {
         site("ledger.test"),
         teamWith("instances", "worker", site("shop.test")),
       ),
+      { consoles },
     );
     await outcomeOf(
       cluster,
       (await cluster.send("PATCH", "elastic-clusters/web", { memory: 96 }, CI)).json().job,
     );
+    await cluster.send("POST", "tasks/wages/runs");
+    await cluster.send("POST", "elastic-clusters/payroll/runs");
+    await cluster.send("POST", "elastic-clusters/web/runs", undefined, CI);
+    // No leader places the runs here.
+    for (const [id, run] of cluster.state.runs) {
+      const instance = { uuid: OWN_INSTANCE.replace(/3$/, String(id)), host: SELF_PEER, image: "shop+1" };
+      cluster.state.runs.set(id, { ...run, instance });
+    }
   });
   afterEach(() => cluster[Symbol.asyncDispose]());
 
@@ -168,7 +202,10 @@ describe("beside the objects of others", () => {
         scalingGroups.values().find(({ name }) => name === "payroll")?.id,
         instanceNamed(cluster.state, "ledger")?.uuid,
       ];
-      for (const name of [...foreign, ...(pattern.startsWith("/jobs") ? [] : ids.map(String))]) {
+      for (const name of [
+        ...foreign,
+        ...(/^\/(?:jobs|runs|consoles)/.test(pattern) ? [] : ids.map(String)),
+      ]) {
         const { statusCode, body: text } = await send(name);
         expect([403, 404], name).toContain(statusCode);
         expect(text, name).toContain("deployer");
@@ -179,7 +216,7 @@ describe("beside the objects of others", () => {
       const response = await send(own);
       expect(response.statusCode, response.body).toBeLessThan(300);
       expect(response.body).not.toMatch(FOREIGN);
-      if (method !== "GET" && response.json().job)
+      if (method !== "GET" && response.statusCode !== 204 && response.json().job)
         expect(await outcomeOf(cluster, response.json().job)).toBe("done");
     },
   );
@@ -193,7 +230,7 @@ describe("beside the objects of others", () => {
     }
     expect(texts.join()).not.toMatch(FOREIGN);
     expect(texts.join()).not.toContain("b".repeat(64));
-    for (const own of ['"web"', '"web-', '"worker"', '"shop+1"', '"shop.test"'])
+    for (const own of ['"web"', '"web-', '"worker"', '"mail"', '"shop+1"', '"shop.test"'])
       expect(texts.join()).toContain(own);
     const { jobs } = (await cluster.send("GET", "jobs", undefined, CI)).json();
     expect(jobs).toMatchObject([{ id: 2, by: "ci" }]);

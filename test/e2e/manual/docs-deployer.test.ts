@@ -37,6 +37,7 @@ async function prepare(
       web: { ...shop, update, before_release: ["/bin/true"] },
       payroll: { image: "idle", size: payroll, env: { KEY: { secret: "payroll" } } },
     },
+    tasks: { invoices: { ...shop, command: ["/bin/sh", "-c", "echo invoiced with $KEY | cut -c-17"] } },
     instances: { worker: shop, ledger: { image: "idle" } },
   };
   await writeFile(join(fleet.root, "cluster.yaml"), JSON.stringify(manifest));
@@ -63,7 +64,7 @@ afterAll(() => fleet[Symbol.asyncDispose]());
 test("a pipeline releases, reads logs, restarts and rolls back", { timeout: 180_000 }, async () => {
   await prepare("two");
   expect(await asPipeline(`${apply} --dry-run`)).toContain("Dry run: nothing was changed");
-  expect(await asPipeline(apply)).toContain("applied 3 changes");
+  expect(await asPipeline(apply)).toContain("applied 4 changes");
   expect(await asPipeline(logs)).toContain("release two starts");
   expect(await asPipeline(`${logs} -f --timeout 2s`)).toContain("release two starts");
   expect(await asPipeline("muster instances restart worker; muster logs worker")).toContain(
@@ -76,6 +77,12 @@ test("a pipeline releases, reads logs, restarts and rolls back", { timeout: 180_
 
   await prepare("three", { program: "echo no such table; exit 1" });
   await expect(asPipeline(apply)).rejects.toThrow("no such table");
+});
+
+test("it runs its task, and a command in its group", async () => {
+  expect(await asPipeline("muster run invoices")).toContain("invoiced with");
+  expect(await asPipeline("muster run web -- sh -c 'echo $((6 * 7))' </dev/null")).toBe("42\n");
+  await expect(asPipeline("muster run payroll -- env")).rejects.toThrow("deployer");
 });
 
 test("it is refused what is not its own", async () => {

@@ -6,10 +6,10 @@ import { IMAGES_AND_SECRETS_STUB } from "#test/support/fakes/images-and-secrets-
 import { ManifestCluster } from "./manifest-cluster.ts";
 import { HOST } from "./planned-clusters.ts";
 
-// A team's cluster, in which the deployer `ci` has the group `web` and the instance `worker`.
+// A team's cluster, in which the deployer `ci` has the group `web`, the instance `worker` and the task `mail`.
 
 export const CI = basic("ci", "deploys!");
-export const SCOPE = { scaling_groups: ["web"], instances: ["worker"] };
+export const SCOPE = { scaling_groups: ["web"], instances: ["worker"], tasks: ["mail"] };
 
 export const container = (content: string) => ({ kind: "container", file: { checksum: content.repeat(64) } });
 
@@ -23,17 +23,24 @@ export const TEAM = {
     web: { image: "shop", size: 1, uses: ["worker"], env: { KEY: { secret: "shop-key" } } },
     payroll: { image: "books", size: 1, env: { KEY: { secret: "payroll-key" } } },
   },
+  tasks: {
+    mail: { image: "shop", container_port: 80, command: ["mail"] },
+    wages: { image: "books", command: ["wages"] },
+  },
   users: { ci: { role: "deployer", deploys: SCOPE } },
 };
 
-export async function startTeam(manifest: object = TEAM): Promise<ManifestCluster> {
+export async function startTeam(
+  manifest: object = TEAM,
+  ports: Parameters<typeof ManifestCluster.start>[0] = {},
+): Promise<ManifestCluster> {
   const imageFiles = {
     ...IMAGES_AND_SECRETS_STUB.imageFiles,
     exists: async () => true,
     write: async () => true,
     read: async () => ({ size: 1, offset: 0, data: "" }),
   };
-  const cluster = await ManifestCluster.start({ imageFiles }, HOST);
+  const cluster = await ManifestCluster.start({ imageFiles, ...ports }, HOST);
   for (const name of ["shop-key", "worker-key", "payroll-key"])
     await cluster.api.registry.submit({ type: "secret.set", name, ciphertext: "x" }, { by: "admin" });
   await cluster.apply(manifest);
