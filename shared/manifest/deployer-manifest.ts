@@ -12,13 +12,14 @@ import { assignedHostOf, instanceNamed } from "#shared/registry/queries/instance
 import { clustersNamed } from "#shared/registry/queries/scaling-groups.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { groupOf } from "#shared/registry/queries/host-groups.ts";
+import type { TaskSpec } from "#shared/contract/tasks.ts";
 
 // A deployer applies its team's whole manifest. Other objects in it must be as they are; its own have the limits of
 // shared/registry/deployers/, which the draft tries and the registry enforces.
 
 type State = Readonly<RegistryState>;
 
-FIELD_LIMITS satisfies Record<keyof InstanceSpec | keyof ScalingGroupSpec, unknown>;
+FIELD_LIMITS satisfies Record<keyof InstanceSpec | keyof ScalingGroupSpec | keyof TaskSpec, unknown>;
 
 /** Whether a path of a manifest lies in one of the deployer's workloads. */
 export function isOwnPath(state: State, deployer: Deployer, [section, key]: DocumentPath): boolean {

@@ -136,6 +136,7 @@ muster cluster set --automatic-failover off
 muster cluster yield --dry-run
 muster users list
 muster users create oncall --role operator
+muster users create ci --role deployer --scaling-groups web --tasks invoices
 muster users password oncall --new-password-file password.txt
 muster users role oncall viewer
 muster users revoke oncall --since 36h

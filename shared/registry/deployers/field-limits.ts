@@ -134,6 +134,8 @@ export const FIELD_LIMITS = {
   timeout_s: "free",
   metadata: "fixed",
   config: "fixed",
+  schedule: "free",
+  time_zone: "free",
 } as const satisfies Record<string, Limit>;
 
 const LIMITS: ReadonlyMap<string, Limit> = new Map(Object.entries(FIELD_LIMITS));

@@ -17,6 +17,9 @@ import {
 } from "#test/support/instances/deployer-cluster.ts";
 import type { ManifestCluster } from "#test/support/instances/manifest-cluster.ts";
 import { taskNamed } from "#shared/registry/queries/tasks.ts";
+import { clientCommand, targetOf, type ConnectionOptions } from "#agent/cli/command/connection-options.ts";
+import { fetchStoredImages } from "#agent/cli/images/stored-images.ts";
+import { CliRunner } from "#test/support/clients/cli-runner.ts";
 
 let cluster: ManifestCluster;
 afterEach(async () => {
@@ -410,7 +413,7 @@ describe("images that a manifest names by their source", () => {
     expect(await refusalOf(manifest, { pulled })).toMatch(/^change the image of instance ledger/);
   });
 
-  test("others learn which versions a deployer has added, since it chooses the digest in their names", async () => {
+  test("another user's pull does not rely on a deployer's version, whose digest is only a claim", async () => {
     cluster = await startTeam();
     expect(await apply(teamWith("images", "shop", pulledAs("postgres:17", "c")))).toBe("done");
     const marked = async (headers?: typeof CI) =>
@@ -418,5 +421,12 @@ describe("images that a manifest names by their source", () => {
         .json<{ images: { id: string; is_from_deployer?: true }[] }>()
         .images.flatMap((one) => (one.is_from_deployer ? one.id : []));
     expect([await marked(), await marked(CI)]).toEqual([["shop+2"], []]);
+    await using cli = await CliRunner.start(cluster.api, (program) => {
+      clientCommand(program, "stored", "").action(async (options: ConnectionOptions) => {
+        const { images } = await fetchStoredImages(await targetOf(options));
+        process.stdout.write(images.map(({ id }) => id).join());
+      });
+    });
+    expect(await cli.run("stored")).toBe("books+1,script+1,shop+1");
   });
 });

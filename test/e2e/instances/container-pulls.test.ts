@@ -8,6 +8,7 @@ import type { ImageList } from "#shared/contract/images-and-secrets.ts";
 import {
   formCluster,
   TestFleet,
+  untilCertified,
   untilSupportedLevel,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
@@ -138,6 +139,22 @@ describe.skipIf(OCI_SKIP_REASON !== null)(OCI_SKIP_REASON ?? "pulled images", ()
     await expect(typed(`echo 'instances: {c: {image: "${shop}:3"}}' | muster apply -f -`)).rejects.toThrow(
       /stdin:1:24: instances.c.image: .*cannot be pulled/,
     );
+  });
+
+  test("a deployer pulls and uploads its group's image, and an administrator's pull then changes nothing", async () => {
+    const applying = (tag: string) =>
+      `echo 'scaling_groups: {own: {image: "${shop}:${tag}", size: 0}, other: {image: "${shop}:1", size: 0}}' | muster apply -f -`;
+    const asDeployer = `export MUSTER_URL=https://${agent.address}:${agent.apiPort} MUSTER_CA=ca.pem MUSTER_LOGIN_TOKEN_FILE=ci.token`;
+    await untilCertified([agent]);
+    await typed(`${applying("1")}; muster ca >ca.pem
+      muster users create ci --role deployer --scaling-groups own; muster users tokens create ci --note test >ci.token
+      echo released >note; umoci insert --image layout:1 --tag 4 note /note`);
+    await push("4", "--format v2s2");
+    expect(await typed(`${asDeployer}; ${applying("4")}`)).toMatch(
+      /image oci.shop.u2\+1[^]*applied 2 changes/,
+    );
+    for (const login of [asDeployer, "true"])
+      expect(await typed(`${login}; ${applying("4")}`)).toContain("nothing to change");
   });
 
   test.each(["instances create d", "scaling-groups create d --size 1"])(

@@ -15,6 +15,8 @@ const LATER = [
   "database.promote",
   "instance.reserve",
   "rehearsal.start",
+  "run.request",
+  "run.stop",
   "sharding.change",
 ];
 
