@@ -3,6 +3,7 @@ import { planOnLeader } from "#shared/instances/leader-placement-steps.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import { pickFields } from "#shared/lib/pick-fields.ts";
 import { BEFORE_RELEASE_OF, BEFORE_RELEASE_TIMEOUT_S } from "#shared/model/one-off-instances.ts";
+import type { OutputOwner } from "#shared/model/kept-output.ts";
 import { fieldsWith, isSet } from "#shared/model/instance-fields.ts";
 import { oneOffOrder, type OneOffContext } from "./one-off-order.ts";
 import { compact, isSame } from "./section.ts";
@@ -22,7 +23,7 @@ type Workload = Release &
 /** Returns the steps that run a workload's `before_release`; none if it has none, or its release is among `known`. */
 export function beforeReleaseSteps(
   context: OneOffContext,
-  owner: string,
+  owner: OutputOwner,
   workload: Workload,
   known: readonly Release[] = [],
 ): readonly StepSpec[] {
@@ -31,7 +32,11 @@ export function beforeReleaseSteps(
   if (!isSet(command) || known.some((one) => isSame(releaseOf(one), releaseOf(workload)))) return [];
   return planOnLeader({
     what: "run_before_release",
-    ...oneOffOrder(context, { ...workload, command }, { owner, purpose: "release", key: BEFORE_RELEASE_OF }),
+    ...oneOffOrder(
+      context,
+      { ...workload, command },
+      { owner: owner.name, purpose: "release", key: BEFORE_RELEASE_OF, keptFor: owner },
+    ),
     timeout_s: Math.max(1, workload.timeout_s ?? BEFORE_RELEASE_TIMEOUT_S),
   }).steps;
 }

@@ -38,7 +38,7 @@ export function creationJob(
   const subject = clusterSubject({ ...owner, timeoutS: group.timeout_s });
   if (isReconcilable(view.registry, undefined)) {
     const steps = [
-      ...beforeReleaseSteps(request, owner.name, group),
+      ...beforeReleaseSteps(request, { kind: "group", ...owner }, group),
       ...definitionSteps(request, group),
       waitStep(action.action, [owner.id]),
     ];

@@ -107,8 +107,9 @@ export const instanceRoutes = defineRoutes("Instances", (route, deps) => {
             },
       );
       const params = { instance_name: name, os_type: spec.image };
+      const owner = { kind: "instance", id: instance.uuid, name } as const;
       const creation = jobOfStages({ name: "OP_INSTANCE_CREATE", params }, [
-        { text: `run before_release of ${name}`, steps: beforeReleaseSteps(context, name, spec) },
+        { text: `run before_release of ${name}`, steps: beforeReleaseSteps(context, owner, spec) },
         { text: `create instance ${name}`, steps },
         ...healthWaitStages(queries, instance.health && instance.wanted === "up" ? [instance] : []),
       ]);

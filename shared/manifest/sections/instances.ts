@@ -81,7 +81,8 @@ export function planInstance(draft: Draft, name: string, spec: InstanceSpec): vo
   requireAddressTargets(view, path, desired, draft);
   const known = existing === undefined ? [] : [describeInstance(view, existing)];
   const workload = { ...after, ...pickFields(spec, ["host", "group"]) };
-  draft.addBeforeRelease(path, name, beforeReleaseSteps(context, name, workload, known));
+  const owner = { kind: "instance", id: desired.uuid, name } as const;
+  draft.addBeforeRelease(path, name, beforeReleaseSteps(context, owner, workload, known));
   if (desired.health !== undefined && desired.wanted === "up") draft.awaitedInstances.push(desired);
   const change = { kind: "instance", name, fields, path };
   if (existing === undefined) {

@@ -103,7 +103,11 @@ export function* planGroup(
   const known = [existing?.profile, existing?.desiredState?.stable?.profile].flatMap((profile) =>
     existing && profile ? describeScalingGroup(draft.before, { ...existing, profile }) : [],
   );
-  draft.addBeforeRelease(path, name, beforeReleaseSteps(request, name, desired, known));
+  draft.addBeforeRelease(
+    path,
+    name,
+    beforeReleaseSteps(request, { kind: "group", id, name }, desired, known),
+  );
   const script = new ScriptedGroupPlan(request, desired);
   const steps = reconciles
     ? definitionSteps(request, desired, { isUnfinished: outdated > 0, prunesVolumes })

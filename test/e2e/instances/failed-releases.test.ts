@@ -1,10 +1,15 @@
-import { readFile, writeFile } from "node:fs/promises";
+import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
-import { formCluster, TestFleet, untilSupportedLevel, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
-import { runShellOn } from "#test/support/host-shell.ts";
+import {
+  formCluster,
+  TestFleet,
+  untilSupportedLevel,
+  type AgentProcess,
+} from "#test/support/fleet/agent-processes.ts";
+import { runShellOn, terminalOn } from "#test/support/host-shell.ts";
 import { commandsOf, mentioned, printed } from "#test/support/manual/doc-commands.ts";
 
 const LONG = { timeout: 60_000, interval: 200 };
@@ -32,7 +37,10 @@ describe("releases of a group", { timeout: 120_000 }, () => {
       before_release: ["sh", "-c", MIGRATION],
       update: { min_healthy_s: version === "broken" ? 5 : 0, batch: 2 },
     };
-    const manifest = { images: { app: { command: ["sh", join(root, "app.sh")] } }, scaling_groups: { [name]: group } };
+    const manifest = {
+      images: { app: { command: ["sh", join(root, "app.sh")] } },
+      scaling_groups: { [name]: group },
+    };
     await writeFile(join(root, "cluster.json"), JSON.stringify(manifest));
     return typed('muster apply -f cluster.json 2>&1 || echo "status $?"');
   }
@@ -53,33 +61,41 @@ describe("releases of a group", { timeout: 120_000 }, () => {
     const [logs, releases, events, rollback] = commandsOf(printed("RELEASES", "muster logs farm"), 4);
     for (const version of ["one", "two"]) await release("farm", version);
     const applied = await release("farm", "broken");
-    expect(applied).toMatch(/^The last output of farm-\d .*\n {2}starting broken\n {2}the setting TEAPOT[^]*^status 1$/m);
+    expect(applied).toMatch(
+      /^The last output of farm-\d .*\n {2}starting broken\n {2}the setting TEAPOT[^]*^status 1$/m,
+    );
     expect(await typed(logs)).toMatch(/^farm-\d \(removed\) \| the setting TEAPOT is missing$/m);
     expect(await typed(logs)).toMatch(/^farm-release-\w+ \(removed\) \| migrating to broken$/m);
-    expect(await typed(releases)).toMatch(/^3 +\S+ +local +failed +app\+1 +env.VERSION: two -> broken\n +failed: farm-\d: .*code 3/m);
+    expect(await typed(releases)).toMatch(
+      /^3 +\S+ +local +failed +app\+1 +env.VERSION: two -> broken\n +failed: farm-\d: .*code 3/m,
+    );
     expect(await typed(events)).toMatch(/ {2}farm: release 3 failed, and 2 stays live: farm-\d/);
     await typed(rollback);
     expect(await typed(mentioned("muster logs farm-3"))).toBe("starting two\nstopping two\n");
-    expect(await typed(releases)).toMatch(/^4 .* live .* rollback to 1\n +env.VERSION: two -> one$[^]*^2 .* rolled back /m);
+    expect(await typed(releases)).toMatch(
+      /^4 .* live .* rollback to 1\n +env.VERSION: two -> one$[^]*^2 .* rolled back /m,
+    );
   });
 
   test("following a group prints every line of a release once", async () => {
-    const followed = async () => (await readFile(join(root, "followed"), "utf8")).split("\n").filter(Boolean).toSorted();
     await release("shop", "one");
-    const follow = mentioned("muster logs farm -f").replace("farm", "shop");
-    const pid = await typed(`${follow} --timeout 100s >followed 2>&1 & echo $!`);
-    try {
-      await expect.poll(followed, LONG).toHaveLength(3);
-      await release("shop", "two");
-      await expect.poll(async () => (await followed()).map((line) => line.replace(/-release-.* \|/, " |").replace(" (removed)", "")).toSorted(), LONG).toEqual([
+    await using terminal = terminalOn(own, mentioned("muster logs farm -f").replace("farm", "shop"), root);
+    const followed = () =>
+      terminal.output
+        .split(/\r?\n/)
+        .filter(Boolean)
+        .map((line) => line.replace(/-release-\w+/, "").replace(" (removed)", ""))
+        .toSorted();
+    await expect.poll(followed, LONG).toHaveLength(3);
+    await release("shop", "two");
+    await expect
+      .poll(followed, LONG)
+      .toEqual([
         "shop | migrating to one",
         "shop | migrating to two",
         ...[1, 2].flatMap((n) => [`shop-${n} | starting one`, `shop-${n} | stopping one`]),
         ...[3, 4].map((n) => `shop-${n} | starting two`),
       ]);
-    } finally {
-      await typed(`kill ${pid}`);
-    }
   });
 
   test("the output of a failed first before_release is found under the name of the group", async () => {
