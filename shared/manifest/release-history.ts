@@ -1,6 +1,7 @@
 import type { Release } from "#shared/contract/releases.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { neededBy } from "#shared/instances/image-and-secret-references.ts";
+import { resolveImage } from "#shared/instances/image-offers.ts";
 import { withoutSecrets } from "#shared/lib/mask-secrets.ts";
 import { addressTargetOf } from "#shared/registry/queries/addresses.ts";
 import { isDatabaseName } from "#shared/registry/queries/databases.ts";
@@ -53,7 +54,7 @@ export function whyNotRestorable(view: ClusterView, profile: GroupRelease["profi
     `needs the ${what}, which was removed; ${remedy} it again first`;
   for (const [table, id] of neededBy(profile.spec)) {
     if (table === "secrets" && !registry.secrets.has(id)) return removed(`secret ${id}`, "set");
-    if (table === "images" && registry.removedImages.has(id)) return removed(`image ${id}`, "add");
+    if (table === "images" && isRemovedImage(view, id)) return removed(`image ${id}`, "add");
   }
   const { env = {}, uses = [] } = describeProfile(view, typedSpecOf(profile));
   const { databases, addresses } = targetsOf(registry, { env, uses });
@@ -61,6 +62,11 @@ export function whyNotRestorable(view: ClusterView, profile: GroupRelease["profi
   if (database !== undefined) return removed(`database ${database}`, "create");
   const address = addresses.find((name) => addressTargetOf(registry, name) === null);
   return address === undefined ? null : removed(`address of ${address}`, "create");
+}
+
+/** The registry remembers only the latest removals. */
+function isRemovedImage(view: ClusterView, id: string): boolean {
+  return view.registry.removedImages.has(id) || (/\+\d+$/.test(id) && resolveImage(view, id) === null);
 }
 
 const typedSpecOf = ({ spec }: GroupRelease["profile"]) => ({ properties: {}, ...spec }) as TypedSpec;

@@ -85,7 +85,7 @@ export const PROFILE_SPEC_CHARS_MAX = 160 * 1024;
 /** Maximum timeout of a scaling group action, and maximum wait for a node. */
 export const GROUP_TIMEOUT_S_MAX = 7 * 86_400;
 
-/** Maximum releases in a scaling group's history, and the encoded size of their specs that all groups share equally. */
+/** Maximum releases in a scaling group's history, and the encoded size of releases that all groups share equally. */
 export const RELEASES_MAX = 10;
 export const ALL_RELEASES_CHARS_MAX = 8 * 1024 * 1024;
 

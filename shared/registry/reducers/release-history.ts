@@ -138,7 +138,7 @@ function failedInstanceOf(state: RegistryState, group: string, failure: string) 
 /** Drops the oldest releases beyond the limits. The newest and the live one always stay. */
 function withinLimits({ scalingGroups }: RegistryState, history: History): History {
   const mustStay = (one: GroupRelease): boolean => one === history.at(-1) || one.status === "live";
-  const sizeOf = ({ profile }: GroupRelease): number => JSON.stringify(profile).length;
+  const sizeOf = (one: GroupRelease): number => JSON.stringify(one).length;
   const kept = new Set(history.filter(mustStay));
   let room = ALL_RELEASES_CHARS_MAX / Math.max(SHARES_MIN, scalingGroups.size);
   for (const one of kept) room -= sizeOf(one);

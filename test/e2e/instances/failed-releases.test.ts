@@ -18,7 +18,7 @@ const PROGRAM = `
 echo "starting $VERSION"
 [ "$VERSION" != broken ] || { echo "the setting TEAPOT is missing"; echo "giving up"; exit 3; }
 trap 'echo "stopping $VERSION"; exit' TERM
-while :; do sleep 0.1; done`;
+while :; do sleep 0.1; done 2>/dev/null`;
 const MIGRATION = 'echo "migrating to $VERSION"; [ "$VERSION" != unmigratable ]';
 
 describe("releases of a group", { timeout: 120_000 }, () => {
@@ -65,7 +65,9 @@ describe("releases of a group", { timeout: 120_000 }, () => {
       /^The last output of farm-\d .*\n {2}starting broken\n {2}the setting TEAPOT[^]*^status 1$/m,
     );
     expect(await typed(logs)).toMatch(/^farm-\d \(removed\) \| the setting TEAPOT is missing$/m);
-    expect(await typed(logs)).toMatch(/^farm-release-\w+ \(removed\) \| migrating to broken$/m);
+    expect(await typed(mentioned("muster logs farm"))).toMatch(
+      /^farm-release-\w+ \(removed\) \| migrating to broken$/m,
+    );
     expect(await typed(releases)).toMatch(
       /^3 +\S+ +local +failed +app\+1 +env.VERSION: two -> broken\n +failed: farm-\d: .*code 3/m,
     );

@@ -8,8 +8,28 @@ export const PERMISSIONS: MutationGroup = {
     "test/contract/server/secret-masking.test.ts",
     "test/contract/server/deployer-routes.test.ts",
     "test/contract/native/deployer-limits.test.ts",
+    "test/contract/native/scaling-group-logs.test.ts",
   ],
   mutations: [
+    {
+      name: "a deployer reads the kept output of any group",
+      edits: [{ file: "agent/api/native/logs.ts", find: "reach.hasOwner(owner)", put: "owner" }],
+    },
+    {
+      name: "a group's log finds kept output by the group's name, which may have been reused",
+      edits: [
+        {
+          file: "shared/model/kept-output.ts",
+          find: "owner.id === query.owner",
+          put: 'owner.name === "web"',
+        },
+        {
+          file: "shared/registry/queries/kept-outputs.ts",
+          find: "hasSeenOwner && !ownerExists(state, owner)",
+          put: "false",
+        },
+      ],
+    },
     {
       name: "operators see database passwords",
       edits: [

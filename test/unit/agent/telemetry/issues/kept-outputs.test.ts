@@ -7,7 +7,13 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 import type { Privileged } from "#agent/host/supervision/root-helper-client.ts";
 import { instanceOutputIn, KeptOutputs } from "#agent/telemetry/issues/kept-outputs.ts";
 import { readOutput } from "#agent/telemetry/issues/workload-output.ts";
-import { KEPT_OUTPUT_BYTES_MAX, ownerMetadata, type KeptOutput } from "#shared/model/kept-output.ts";
+import {
+  KEPT_OUTPUT_BYTES_MAX,
+  KEPT_OUTPUT_MS,
+  ownerMetadata,
+  type KeptOutput,
+} from "#shared/model/kept-output.ts";
+import { TASK_OF } from "#shared/model/one-off-instances.ts";
 import { excessOutputs, outputOwnerOf } from "#shared/registry/queries/kept-outputs.ts";
 import { deterministicId } from "#shared/registry/queries/scaling-groups.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -97,6 +103,20 @@ test("the output of a first before_release waits for its group, and is erased wi
   api.registry.state.scalingGroups.clear();
   await store.expire();
   expect(await readdir(join(dataDir, "kept-output"))).toEqual([]);
+});
+
+test("a task's listed runs outlast the time limit", async () => {
+  const { tasks, runs } = api.registry.state;
+  tasks.set("t", { id: "t" } as never);
+  runs.set(1, { owner: { kind: "task" }, instance: { uuid: "u" } } as never);
+  const store = await start();
+  await store.keep(instanceWith({ [TASK_OF]: "monthly", ...ownerMetadata({ kind: "task", id: "t" }) }));
+  api.clock.jumpWall(5 * KEPT_OUTPUT_MS);
+  await store.expire();
+  expect(store.list({ owner: "t" })).toHaveLength(1);
+  runs.clear();
+  await store.expire();
+  expect(store.list({ owner: "t" })).toEqual([]);
 });
 
 test("a deleted standalone instance leaves nothing", async () => {
