@@ -11,6 +11,7 @@ import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import { clustersNamed, groupNodeOf } from "#shared/registry/queries/scaling-groups.ts";
 import { taskNamed } from "#shared/registry/queries/tasks.ts";
 import type { Run, Task } from "#shared/registry/records/task.ts";
+import { outputOwnerOf } from "#shared/registry/queries/kept-outputs.ts";
 
 // Which objects are a deployer's. Reducers use these functions: they are rules of level 6.
 
@@ -37,8 +38,14 @@ export function ownsInstance(state: State, deployer: Deployer, instance: Instanc
   if (isStandalone(instance)) return isInScope(deployer.scope, "instances", instance.name);
   const { [TASK_OF]: task, [COMMAND_OF]: group, [BEFORE_RELEASE_OF]: released = group } = instance.metadata;
   if (task !== undefined) return isInScope(deployer.scope, "tasks", task);
-  if (released !== undefined) return ownsAllNamed(state, deployer, released);
-  return ownsGroup(deployer, state.scalingGroups.get(groupNodeOf(state, instance.uuid)?.cluster ?? ""));
+  if (released === undefined)
+    return ownsGroup(deployer, state.scalingGroups.get(groupNodeOf(state, instance.uuid)?.cluster ?? ""));
+  // A new workload's `before_release` runs before that workload exists, perhaps under the name of a deployer's object.
+  const owner = outputOwnerOf(state, instance);
+  if (owner === null) return ownsAllNamed(state, deployer, released);
+  return owner.kind === "group"
+    ? ownsGroup(deployer, state.scalingGroups.get(owner.id))
+    : ownStandaloneInstances(state, deployer).some(({ uuid }) => uuid === owner.id);
 }
 
 /** Whether a name that does not say its kind, as a site's or a `before_release`'s, can only mean the deployer's objects. */

@@ -3,7 +3,7 @@ import { afterEach, describe, expect, test, vi } from "vitest";
 import type { InstanceSpec } from "#shared/contract/manifest-fields.ts";
 import type { ScalingGroupSpec } from "#shared/contract/scaling-groups.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
-import type { FIELD_LIMITS } from "#shared/registry/deployers/field-limits.ts";
+import { accessOf, type FIELD_LIMITS } from "#shared/registry/deployers/field-limits.ts";
 import { loginOf } from "#shared/registry/permissions.ts";
 import { instanceNamed } from "#shared/registry/queries/instances.ts";
 import {
@@ -20,6 +20,10 @@ import { taskNamed } from "#shared/registry/queries/tasks.ts";
 import { clientCommand, targetOf, type ConnectionOptions } from "#agent/cli/command/connection-options.ts";
 import { fetchStoredImages } from "#agent/cli/images/stored-images.ts";
 import { CliRunner } from "#test/support/clients/cli-runner.ts";
+import type { Environment } from "#shared/model/instance-environment.ts";
+import { ownerMetadata } from "#shared/model/kept-output.ts";
+import { BEFORE_RELEASE_OF, TASK_OF } from "#shared/model/one-off-instances.ts";
+import { clustersNamed } from "#shared/registry/queries/scaling-groups.ts";
 
 let cluster: ManifestCluster;
 afterEach(async () => {
@@ -253,6 +257,37 @@ test("a deployer does not choose the host of a before_release", async () => {
   });
   expect(await apply(worker({ host: "node3.gnt.test", before_release: ["migrate"] }))).toBe("done");
   expect([...hosts]).toEqual(["12D3KooWnode2"]);
+});
+
+test("a deployer sees a one-off instance only if its owner is the deployer's, whatever its name", async () => {
+  cluster = await startTeam();
+  const template = instanceNamed(cluster.state, "ledger") ?? expect.unreachable();
+  const group = clustersNamed(cluster.state, "web")[0]?.id ?? "";
+  const isShown = async (metadata: Record<string, string>) => {
+    cluster.state.instances.set(template.uuid, { ...template, metadata });
+    return (await cluster.send("GET", "logs/ledger", undefined, CI)).statusCode === 200;
+  };
+  const releasing = (kind: "group" | "instance", id: string) => ({
+    [BEFORE_RELEASE_OF]: "web",
+    ...ownerMetadata({ kind, id }),
+  });
+  expect([await isShown(releasing("group", group)), await isShown({ [TASK_OF]: "mail" })]).toEqual([
+    true,
+    true,
+  ]);
+  expect([await isShown(releasing("instance", "new")), await isShown({ [TASK_OF]: "web" })]).toEqual([
+    false,
+    false,
+  ]);
+});
+
+test("a database's address grants no password, and a password grants the address", async () => {
+  cluster = await startTeam();
+  const accessTo = (env: Environment) => accessOf(cluster.state, { env });
+  const [password, address] = ["the password of database shop", "the address of database shop"];
+  expect(accessTo({ A: { database: "shop", field: "port" } })).toEqual([address]);
+  expect(accessTo({ A: { database: "shop", field: "password" } })).toEqual([password, address]);
+  expect(accessTo({ A: { database: "shop" } })).toEqual([password, address]);
 });
 
 test("a rollback does not bring back a secret that an administrator has withdrawn", async () => {

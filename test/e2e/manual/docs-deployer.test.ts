@@ -25,14 +25,18 @@ const asPipeline = (script: string) => asAdmin(`${login}\n${script}`);
 /** Writes the team's manifest, and the program that is the image of `web` and `worker`. */
 async function prepare(
   release: string,
-  { program = "exec sleep infinity", payroll = 0, secret = "shop" } = {},
+  { program = "exec sleep infinity", payroll = 0, secret = "shop", database = "cache" } = {},
 ) {
   const script = `#!/bin/sh\n[ "$1" = migrate ] && exit\necho "release ${release} starts"\n${program}\n`;
   await writeFile(join(fleet.root, "shop"), script);
-  const shop = { image: "shop", env: { KEY: { secret } } };
+  const shop = {
+    image: "shop",
+    env: { KEY: { secret }, URL: { database }, PORT_OF_BOOKS: { database: "books", field: "port" } },
+  };
   const update = { min_healthy_s: 1, start_timeout_s: 10 };
   const manifest = {
     images: { shop: { file: "shop" }, idle: { command: ["/bin/sleep", "infinity"] } },
+    databases: { cache: { replicas: 1 }, books: { replicas: 1 } },
     scaling_groups: {
       web: { ...shop, update, before_release: ["/bin/true"] },
       payroll: { image: "idle", size: payroll, env: { KEY: { secret: "payroll" } } },
@@ -92,7 +96,10 @@ test("it is refused what is not its own", async () => {
   );
   await prepare("four", { secret: "payroll" });
   await expect(asPipeline(apply)).rejects.toThrow("the secret payroll: only an administrator can do that");
+  await prepare("four", { database: "books" });
+  await expect(asPipeline(apply)).rejects.toThrow("the password of database books");
   for (const command of [
+    "logs cache",
     "logs ledger",
     "logs payroll",
     `logs ${agent.name}`,
