@@ -27,6 +27,7 @@ import { DeployerNotice, PreLoginLayout, Login } from "./pages/login.tsx";
 import { Overview } from "./pages/overview.tsx";
 import { Services } from "./pages/services.tsx";
 import { Settings } from "./pages/settings.tsx";
+import { Task } from "./pages/task.tsx";
 import { Users } from "./pages/users.tsx";
 import { Page } from "./components/page-layout.tsx";
 import { Icon, type IconName } from "./components/icon.tsx";
@@ -51,6 +52,7 @@ const SECTIONS: readonly Section[] = [
     icon: "application",
     pages: {
       applications: (id) => (id ? <ScalingGroup id={id} /> : <Applications />),
+      tasks: (name) => <Task name={name} />,
       // Earlier releases link to a scaling group like this.
       elastic: (id) => <ScalingGroup id={id} />,
     },

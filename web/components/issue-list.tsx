@@ -111,6 +111,7 @@ function detailRouteOf({ kind, subject, hosts: [host] }: Issue): readonly string
   if (kind.startsWith("database_")) return ["databases", subject.replace(/ on \S+$|:\d+$/, "")];
   if (kind.startsWith("instance_")) return ["instances", subject];
   if (kind.startsWith("elastic_")) return ["applications", subject];
+  if (kind.startsWith("task_")) return ["tasks", subject];
   if (kind.startsWith("service_")) return ["services"];
   return host === undefined ? null : ["hosts", host];
 }

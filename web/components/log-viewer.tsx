@@ -1,6 +1,7 @@
 import { useState } from "preact/hooks";
 
 import { nativeRequest } from "#shared/contract/native-request.ts";
+import { plainOutput } from "#web/data/log-lines.ts";
 import { useWatched } from "#web/data/query-hooks.ts";
 
 import { useHasRole } from "./action-button.tsx";
@@ -36,7 +37,9 @@ export function Log({ of }: { readonly of: readonly Source[] }) {
   );
   return (
     <Card title="Log" aside={of.length > 1 ? choice : one.label}>
-      <Loaded read={query}>{({ text }) => <Output text={text} label={`Log of ${one.label}`} />}</Loaded>
+      <Loaded read={query}>
+        {({ text }) => <Output text={plainOutput(text)} label={`Log of ${one.label}`} />}
+      </Loaded>
     </Card>
   );
 }

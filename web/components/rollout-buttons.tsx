@@ -6,17 +6,16 @@ import {
   imageChoicesOf,
   ImageField,
   imageLabel,
+  imageNameOf,
   ResourceFields,
   useImages,
   workloadOf,
 } from "./workload-fields.tsx";
 
-const nameOf = (image: string | null): string | undefined => image?.split("+")[0];
-
 /** Rolls out a new version of a scaling group, restarts it, or undoes the last rollout. */
 export function RolloutButtons({ group }: { readonly group: ScalingGroupDetail }) {
   const { id, name, image, previous_image: previous, instances, spec } = group;
-  const isOwn = (one: string): number => Number(nameOf(one) === nameOf(image));
+  const isOwn = (one: string): number => Number(imageNameOf(one) === imageNameOf(image));
   // The newest version of the group's own image comes first, and so is preselected.
   const choices = imageChoicesOf(useImages().value).toSorted((a, b) => isOwn(b.id) - isOwn(a.id));
   const other = instances.find((one) => one.image !== null && one.image !== image)?.image;

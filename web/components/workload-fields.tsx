@@ -39,6 +39,11 @@ export function imageChoicesOf(list: ImageList | null): readonly ImageChoice[] {
   }));
 }
 
+/** Returns an image's name without its version. */
+export function imageNameOf(id: string | null): string | undefined {
+  return id?.split("+")[0];
+}
+
 export function imageLabel(id: string): string {
   return id.replace(/\+(\d+)$/, ", version $1");
 }

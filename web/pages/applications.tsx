@@ -6,12 +6,14 @@ import { capitalize } from "#web/data/formatting.ts";
 import { CreateScalingGroupButton } from "#web/components/create-workload-buttons.tsx";
 import { Empty, Loaded, Page } from "#web/components/page-layout.tsx";
 import { StatusBadge } from "#web/components/status-badge.tsx";
+import { TaskList, useTasks } from "#web/components/task-list.tsx";
 import { imageChoicesOf, useImages } from "#web/components/workload-fields.tsx";
 
 import { sizeText } from "./scaling-group.tsx";
 
 export function Applications() {
   const groups = useWatched(nativeRequest("GET /elastic-clusters"));
+  const tasks = useTasks();
   const images = useImages();
   return (
     <Page
@@ -52,6 +54,7 @@ export function Applications() {
           )
         }
       </Loaded>
+      <Loaded read={tasks}>{(all) => <TaskList tasks={all.tasks} />}</Loaded>
     </Page>
   );
 }

@@ -5,6 +5,7 @@ import { useSnapshot } from "#web/data/live-state.ts";
 import { useQuery, useWatched } from "#web/data/query-hooks.ts";
 import { capitalize, count } from "#web/data/formatting.ts";
 import { Action, withLossPreview } from "#web/components/action-button.tsx";
+import { GroupLog } from "#web/components/group-log.tsx";
 import { GroupCharts } from "#web/components/group-metrics.tsx";
 import { Issues } from "#web/components/issue-list.tsx";
 import { Releases } from "#web/components/release-list.tsx";
@@ -14,7 +15,8 @@ import { Card, DefinitionList, Item, Loaded, Page } from "#web/components/page-l
 import { RolloutButtons } from "#web/components/rollout-buttons.tsx";
 import { Badge, CopyableText, HostLink } from "#web/components/small-display-components.tsx";
 import { StatusBadge, toneOfStatus } from "#web/components/status-badge.tsx";
-import { imageLabel } from "#web/components/workload-fields.tsx";
+import { TaskList, useTasks } from "#web/components/task-list.tsx";
+import { imageLabel, imageNameOf } from "#web/components/workload-fields.tsx";
 import type { ScalingGroupDetail, ScalingGroupSummary } from "#shared/contract/scaling-groups.ts";
 
 const POLICY_TYPES: Readonly<Record<string, string>> = {
@@ -44,6 +46,7 @@ export function ScalingGroup({ id }: { readonly id: string }) {
   const one = query.value;
   const status = one && shownGroupStatus(one);
   const releases = useQuery(nativeRequest("GET /elastic-clusters/:id/releases", { id }), RELEASE_TOPICS);
+  const tasks = useTasks().value?.tasks ?? [];
   const issues = useSnapshot().issues.filter(
     ({ kind, subject }) => kind.startsWith("elastic_") && subject === one?.name,
   );
@@ -102,9 +105,13 @@ export function ScalingGroup({ id }: { readonly id: string }) {
               </div>
               <div class="column">
                 <Details {...group} />
+                <TaskList
+                  tasks={tasks.filter(({ image }) => imageNameOf(image) === imageNameOf(group.image))}
+                />
                 <Policies {...group} />
               </div>
             </div>
+            <GroupLog id={group.id} />
           </>
         )}
       </Loaded>

@@ -66,6 +66,7 @@ databases:
   orders: { memory: 256M }
 images:
   shop: { file: app.py }
+  tool: { command: [/bin/true] }
 scaling_groups:
   web:
     image: shop
@@ -75,6 +76,10 @@ scaling_groups:
     health: /health
     update: { ${update} }
     env: { THEME: ${theme}, REDIS_URL: { database: orders } }
+tasks:
+  invoices: { image: shop, command: [/run/image/app.py, invoices], schedule: "0 3 29 2 *", time_zone: Europe/Berlin }
+  export: { image: shop, command: [/run/image/app.py, export] }
+  unrelated: { image: tool }
 `,
     );
     return new MusterCommand(agent).run("apply", "-f", file);
@@ -155,6 +160,12 @@ scaling_groups:
     await waitForText(row("Release 3"), "Live");
     await waitForText(row("Release 2"), "Variable THEME");
     expect(await page.getByRole("main").innerText()).not.toContain("theme-");
+    // The page has followed the log through the releases, and a new visit finds the removed instance too.
+    for (const isNewVisit of [false, true]) {
+      if (isNewVisit) await page.reload();
+      await waitForText(card("Log"), /^web-\d+ cannot load the templates$/);
+      await waitForText(card("Log"), new RegExp(`^web-\\d+ listening ${MARKUP.replaceAll(/[()]/g, ".")}$`));
+    }
     await auditPage(page, "application-releases", VIEWS);
 
     await press(row("Release 1"), "Roll back");
@@ -163,6 +174,31 @@ scaling_groups:
     expect(await nextNotice(page)).toBe("web runs release 1 again");
     await waitForText(row("Release 5"), "Live");
     expect((await get(agent)).text).toBe("theme-1");
+  });
+
+  test("a group lists the tasks of its image, which can be run, and whose runs have logs", async () => {
+    const runNow = async (name: string) => {
+      await press(card("Tasks").getByRole("listitem").filter({ hasText: name }), "Run now");
+      await press(page.getByRole("dialog"), "Run now");
+      expect(await nextNotice(page)).toBe(`A run of ${name} is started`);
+    };
+    await go("applications/web");
+    await waitForText(row("invoices"), /^0 3 29 2 \* \(Europe\/Berlin\) · next in \d/);
+    expect(await card("Tasks").getByRole("link").allTextContents()).toEqual(["export", "invoices"]);
+    await runNow("invoices");
+    await runNow("export");
+    await waitForText(row(/^invoices/), "Succeeded");
+    await waitForText(row(/^export/), /^Last run .*code 3/);
+    await go("applications");
+    await waitForText(row("unrelated"), "No runs yet");
+    await auditPage(page, "applications-tasks", VIEWS);
+    await runNow("export");
+    await page.getByRole("link", { name: "export" }).click();
+    await waitForText(row(/^Run 2/), "Failed");
+    await waitForText(card("Log of run 2"), `sent 12 invoices ${MARKUP}`);
+    await press(row(/^Run 1/), "Log");
+    await waitForText(card("Log of run 1"), "sent 12 invoices");
+    await auditPage(page, "task", VIEWS);
   });
 
   test("a deployer is created and edited, and learns at its login what to use instead", async () => {
