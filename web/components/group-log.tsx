@@ -1,8 +1,8 @@
 import { useEffect, useMemo, useState } from "preact/hooks";
 
-import { nativeRequest } from "#shared/contract/native-request.ts";
+import type { GroupLogQuery } from "#shared/contract/group-log.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
-import { sendRequest } from "#web/data/api-client.ts";
+import { callApi } from "#web/data/api-client.ts";
 import { formatList } from "#web/data/formatting.ts";
 import { plainOutput, withOutput, type LogLine } from "#web/data/log-lines.ts";
 import type { QueryResult } from "#web/data/query-hooks.ts";
@@ -74,11 +74,8 @@ async function follow(
   while (!signal.aborted) {
     let [error, pauseMs]: [string | null, number] = [null, POLL_MS];
     try {
-      const request = nativeRequest("GET /elastic-clusters/:id/logs", {
-        id,
-        query: { lines: FIRST_LINES, cursor },
-      });
-      const log = await sendRequest(request);
+      const query: GroupLogQuery = { lines: FIRST_LINES, ...(cursor !== undefined && { cursor }) };
+      const log = await callApi("GET /elastic-clusters/:id/logs", { id, query });
       for (const { name, text } of log.instances) lines = withOutput(lines, name, text);
       const unread = log.instances.filter((one) => one.error !== null);
       if (unread.length > 0)

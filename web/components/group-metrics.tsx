@@ -85,7 +85,10 @@ function Resources({
   readonly metrics: GroupMetrics;
 }) {
   const { id, size, vcpus = 0, memory_mb: memoryMb = 0 } = group;
-  const { at_ms: atMs, cpus, memory_bytes: memory } = metrics;
+  const { at_ms: atMs } = metrics;
+  // No memory means that no instance has been measured, as in the first seconds of a release.
+  const memory = metrics.memory_bytes.map((used) => used || null);
+  const cpus = metrics.cpus.map((used, at) => (memory[at] === null ? null : used));
   const sizes = useWatched(nativeRequest("GET /elastic-clusters/:id/sizes", { id }));
   const limit = memoryMb * MIB;
   return (

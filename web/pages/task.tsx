@@ -13,7 +13,8 @@ import { HostLink, Output, RelativeTime } from "#web/components/small-display-co
 import { currentRunOf, RunBadge, RunButton, Schedule, TASK_TOPICS } from "#web/components/task-list.tsx";
 import { imageLabel } from "#web/components/workload-fields.tsx";
 
-const hasOutput = ({ started_ms: startedMs, host }: RunView): boolean => startedMs !== null && host !== null;
+const hasOutput = ({ status, host }: RunView): boolean =>
+  host !== null && status !== "pending" && status !== "starting";
 
 export function Task({ name }: { readonly name: string }) {
   const query = useQuery(nativeRequest("GET /tasks/:task", { task: name }), TASK_TOPICS);
@@ -93,6 +94,7 @@ export function Task({ name }: { readonly name: string }) {
 
 function RunFacts(run: RunView) {
   const { status, reason, by, host, started_ms: startedMs, ended_ms: endedMs, missed_count: missed } = run;
+  const tookMs = startedMs === null || endedMs === null ? 0 : endedMs - startedMs;
   return (
     <>
       <RelativeTime ms={startedMs ?? run.due_ms} /> · {by === null ? "scheduled" : `by ${by}`}
@@ -102,7 +104,12 @@ function RunFacts(run: RunView) {
           <HostLink name={host} />
         </>
       )}
-      {startedMs !== null && endedMs !== null && ` · took ${duration(Math.max(0, endedMs - startedMs))}`}
+      {tookMs >= 1000 && (
+        <>
+          {" "}
+          · <span class="whole">took {duration(tookMs)}</span>
+        </>
+      )}
       {missed > 1 && ` · missed ${count(missed, "time")}`}
       {reason && <div class={status === "failed" ? "fault" : ""}>{capitalize(reason)}</div>}
     </>

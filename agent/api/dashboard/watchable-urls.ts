@@ -51,6 +51,7 @@ const WATCHABLE: Readonly<Record<string, RefreshTriggers>> = {
   },
   // This route queries every host.
   "/muster/v1/elastic-clusters/*/metrics": { topics: [], everyMs: 5000 },
+  "/muster/v1/runs/*/log?lines=100": { topics: ["runs"], everyMs: 3000 },
   "/muster/v1/logs/*?kind=agent&host=*&lines=100": { topics: [], logged: true, everyMs: 10_000 },
   "/muster/v1/logs/*?kind=database&host=*&lines=100": { topics: [], everyMs: 3000 },
   "/muster/v1/logs/*?kind=instance&host=*&lines=100": { topics: [], everyMs: 3000 },

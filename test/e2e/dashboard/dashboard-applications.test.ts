@@ -188,7 +188,7 @@ tasks:
     await runNow("invoices");
     await runNow("export");
     await waitForText(row(/^invoices/), "Succeeded");
-    await waitForText(row(/^export/), /^Last run .*code 3/);
+    await waitForText(row(/^export/), /Last run .*code 3/);
     await go("applications");
     await waitForText(row("unrelated"), "No runs yet");
     await auditPage(page, "applications-tasks", VIEWS);
