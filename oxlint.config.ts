@@ -236,6 +236,7 @@ export const WALLS: Walls = {
     "#shared/contract/**",
     "#shared/lib/backup-choice.ts",
     "#shared/lib/error-message.ts",
+    "#shared/lib/escape-control-chars.ts",
     "#shared/lib/human-readable-format.ts",
     "preact",
     "preact/*",
