@@ -326,7 +326,7 @@ export const DatabaseAccess = Type.Object({
   memory_limit_bytes: Type.Optional(Nullable(Type.Number())),
   /** Hours between scheduled backups; null if none are scheduled. Since 0.6. */
   backup_interval_h: Type.Optional(Nullable(Type.Number())),
-  /** The database's backup status; null if backups are disabled or no host reports it. */
+  /** The database's backup status; null if backups are disabled, it has no data yet, or no host reports it. */
   backup: Nullable(
     Type.Object({ newest_ms: Nullable(Type.Number()), error: Nullable(Type.String()), late: Type.Boolean() }),
   ),

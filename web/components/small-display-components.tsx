@@ -52,13 +52,20 @@ export function Stat(props: {
   );
 }
 
-export function RelativeTime({ ms }: { readonly ms: number }) {
+/** `isDue` marks the time at which something will happen. */
+export function RelativeTime({ ms, isDue }: { readonly ms: number; readonly isDue?: true }) {
   useStore(changedTopics);
   const ago = Date.now() - ms;
   const at = new Date(ms);
   return (
     <time dateTime={at.toISOString()} title={at.toLocaleString()}>
-      {Math.abs(ago) < 10_000 ? "just now" : ago > 0 ? `${duration(ago)} ago` : `in ${duration(-ago)}`}
+      {Math.abs(ago) < 10_000
+        ? isDue
+          ? "now"
+          : "just now"
+        : ago > 0
+          ? `${duration(ago)} ago`
+          : `in ${duration(-ago)}`}
     </time>
   );
 }

@@ -114,8 +114,8 @@ function TaskItem(task: TaskView) {
             <Schedule {...task} />
             {nextMs !== null && (
               <>
-                {" · next "}
-                <RelativeTime ms={nextMs} />
+                {" · next run "}
+                <RelativeTime ms={nextMs} isDue />
               </>
             )}
           </div>

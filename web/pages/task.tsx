@@ -75,7 +75,7 @@ export function Task({ name }: { readonly name: string }) {
                     Schedule: <Schedule {...task} />,
                     "Next run": task.next_ms !== null && (
                       <>
-                        {new Date(task.next_ms).toLocaleString()}, <RelativeTime ms={task.next_ms} />
+                        {new Date(task.next_ms).toLocaleString()}, <RelativeTime ms={task.next_ms} isDue />
                       </>
                     ),
                     Timeout: duration(task.timeout_s * 1000),

@@ -183,7 +183,7 @@ tasks:
       expect(await nextNotice(page)).toBe(`A run of ${name} is started`);
     };
     await go("applications/web");
-    await waitForText(row("invoices"), /^0 3 29 2 \* \(Europe\/Berlin\) · next in \d/);
+    await waitForText(row("invoices"), /^0 3 29 2 \* \(Europe\/Berlin\) · next run in \d/);
     expect(await card("Tasks").getByRole("link").allTextContents()).toEqual(["export", "invoices"]);
     await runNow("invoices");
     await runNow("export");

@@ -11,6 +11,26 @@ export const STATUS: MutationGroup = {
   ],
   mutations: [
     {
+      name: "graphs: an agent's restart shows all earlier requests as new ones",
+      edits: [
+        {
+          file: "agent/telemetry/issues/group-load-sampler.ts",
+          find: "initAt > this.#startedAt ? null : now",
+          put: "initAt > this.#startedAt ? null : null",
+        },
+      ],
+    },
+    {
+      name: "graphs: every reader asks all hosts",
+      edits: [
+        {
+          file: "agent/telemetry/issues/group-metrics-rpc.ts",
+          find: "FRESH_MS_PER_HOST * registry.state.members.size",
+          put: "FRESH_MS_PER_HOST",
+        },
+      ],
+    },
+    {
       name: "a Redis replica whose host has died counts toward the write quorum",
       edits: [
         {
