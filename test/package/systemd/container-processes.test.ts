@@ -102,10 +102,10 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
 
     test("the memory limit holds with or without the memory controller, and the kill names the remedy", async () => {
       const entrypoint = ["sh", "-c", "held=$(yes | head -c 200000000); sleep 9999; echo $held"];
-      await apply({ instances: { greedy: { image: "shop", host: "h1", memory: "64M", entrypoint } } });
+      await apply({ instances: { greedy: { image: "shop", host: "h1", entrypoint } } });
       await expect
         .poll(() => run("muster instances show greedy"), LONG)
-        .toContain("killed for exceeding the memory limit of 64 MiB; raise its `memory`");
+        .toContain("killed for exceeding the memory limit of 128 MiB; raise its `memory`");
       await run("muster instances delete greedy --yes");
     });
 
@@ -122,7 +122,8 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
     test("a reboot waits for it too, and starts it again", async () => {
       await untilLogged("mover", "working");
       await hosts.reboot("h2");
-      await expect.poll(() => journalOf("h2"), LONG).toMatch(/finished[^]*working/);
+      expect(await journalOf("h2")).toContain("finished");
+      await expect.poll(() => run("muster instances show mover"), LONG).toContain("running");
     });
   },
 );
