@@ -5,6 +5,7 @@ import { pickFields } from "#shared/lib/pick-fields.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 import { requireAddressTargets } from "#shared/manifest/address-targets.ts";
 import { invalid, type Draft } from "#shared/manifest/draft.ts";
+import { withRemovedFields } from "#shared/manifest/omitted-fields.ts";
 import { oneOffOrder } from "#shared/manifest/one-off-order.ts";
 import { compact, diff, formatSize, stepsOf, unmask, type Section } from "#shared/manifest/section.ts";
 import { requireReferences, shortImageName } from "#shared/manifest/workload-references.ts";
@@ -69,7 +70,7 @@ function planTask(draft: Draft, name: string, spec: TaskSpec): void {
   const existing = taskNamed(draft.state, name);
   const definition = defineTask(draft, path, name, spec);
   const fields = existing
-    ? diff(describeTask(existing), describeTask(definition), maskedSpec)
+    ? withRemovedFields(diff(describeTask(existing), describeTask(definition), maskedSpec), spec, DEFAULTS)
     : diff(null, compact(describeTask(definition), DEFAULTS), maskedSpec);
   if (fields.length === 0) return;
   const id = existing?.id ?? draft.options.newUuid();
