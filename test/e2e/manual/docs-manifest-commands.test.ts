@@ -62,7 +62,7 @@ test("the example applies, changes, exports, and rebuilds another cluster", asyn
   );
   await save("cluster.yaml", example());
   expect(await run(dryRun)).toMatch(/^\+ database shop$[^]*^Dry run: nothing was changed/m);
-  expect(await run(apply)).toContain("applied 10 changes");
+  expect(await run(apply)).toContain("applied 12 changes");
   expect(await run(apply)).toBe("nothing to change\n");
   expect(await run(`${exporting}; ${mentioned("muster apply")} -f cluster.yaml --prune`)).toBe(
     "nothing to change\n",
@@ -76,7 +76,7 @@ test("the example applies, changes, exports, and rebuilds another cluster", asyn
   );
   await save("part.yaml", "databases: { shop: { replicas: 2, memory: 300M } }");
   expect(await run("muster apply -f part.yaml --force")).toMatch(
-    /memory: 256M -> 300M[^]*allkeys-lru -> \(none\)/,
+    /memory: 256M -> 300M[^]*allkeys-lru -> \(removed\)/,
   );
 
   const whole = await run("muster export --with-secrets --files images | tee whole.yaml");
