@@ -122,8 +122,8 @@ const commandLine = (description: string) =>
 const orUnset = <T extends Type.TSchema>(schema: T, description: string) =>
   Type.Union([Type.Null(), schema], { description });
 
-export const ContainerUser = Type.String({ pattern: String.raw`^\w[\w.$-]{0,63}(?::\w[\w.$-]{0,63})?$` });
-export const StopTimeout = Type.Integer({ minimum: 1, maximum: INSTANCE_GRACE_S_MAX });
+const ContainerUser = Type.String({ pattern: String.raw`^\w[\w.$-]{0,63}(?::\w[\w.$-]{0,63})?$` });
+const StopTimeout = Type.Integer({ minimum: 1, maximum: INSTANCE_GRACE_S_MAX });
 
 /**
  * The optional fields that have the same name and form in specs, commands, templates and records, with the rules levels
