@@ -46,7 +46,7 @@ const DRIVERS = [
 const JOURNEYS = [
   "e2e/clients/{bootstrap-scripts,orchestrator-api,ganeti-clients,openstack-clients}",
   "e2e/databases/{sentinel,database-restore,postgres-changes}",
-  "e2e/instances/{rollouts,site-certificates,standalone-site,volume-backups}",
+  "e2e/instances/{rollouts,site-certificates,standalone-site,tasks,volume-backups}",
   "e2e/dashboard/dashboard",
   "e2e/upgrade/rolling-upgrade",
 ];
@@ -54,7 +54,7 @@ const JOURNEYS = [
 const VM_AND_CONTAINERS = [
   "integration/engines/{containers,container-*,virtual-machines}",
   "integration/programs/container-network",
-  "package/systemd/{vms-and-containers,compose-stack,container-fields,container-processes,health-checks,containers-on-debian,lvm-volumes,wordpress,recover-everything}",
+  "package/systemd/{vms-and-containers,compose-stack,deployer-pipeline,container-fields,container-processes,health-checks,containers-on-debian,lvm-volumes,wordpress,recover-everything}",
 ];
 const INSTANCE_DRIVERS = [
   "integration/engines/{*instance*,scaling-groups,haproxy-*,os-definitions,process-*}",

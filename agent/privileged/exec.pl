@@ -89,9 +89,8 @@ sub serve {
 		open(STDIN, '<&', $ends[0]) && open(STDOUT, '>&', $ends[1]) && open(STDERR, '>&', $ends[2]) or exit 125;
 		my @command = split /\0/, $words, -1;
 		runDirectly($isTerminal, @command) if !@runtime;
-		my @terminal = $isTerminal ? ('--tty', $isLast ? '--env=TERM=xterm' : ()) : ();
-		# The runtime reads no option after the container's name. Without a user, crun would choose root.
-		exec(@runtime, 'exec', "--user=$ENV{MUSTER_USER}", @terminal, 'guest', @command) or exit 125;
+		writeProcess("/run/command-$$.json", \@command, $isTerminal) or exit 125;
+		exec(@runtime, 'exec', "--process=/run/command-$$.json", $isTerminal ? '--tty' : (), 'guest') or exit 125;
 	}
 	close $_ for @ends;
 	$SIG{PIPE} = 'IGNORE';
@@ -122,8 +121,24 @@ sub serve {
 		}
 	}
 	waitpid $command, 0;
+	unlink "/run/command-$command.json" if @runtime;
 	writeAll($client, pack('CN/a*', $EXIT, chr($? & 127 ? 128 + ($? & 127) : $? >> 8)));
 	waitpid $reader, 0;
+}
+
+# Describes a command as the container's own process, from its `env` on. With options instead, crun would drop its user
+# and its directory. MARKER is a further variable.
+sub writeProcess {
+	my ($path, $command, $isTerminal, $marker) = @_;
+	open(my $config, '<', '/run/config.json') or return;
+	my ($settings) = <$config> =~ /"env":\[(.*?),"mounts":\[/ or return;
+	my $arguments = join ',', map { '"' . s/["\\\0-\x1f]/sprintf '\\u%04x', ord $&/ger . '"' } @$command;
+	$settings = qq("$marker",$settings) if defined $marker;
+	$settings = qq("TERM=xterm",$settings) if $isTerminal && $settings !~ /(?:^|,)"TERM=/;
+	my $terminal = $isTerminal ? 'true' : 'false';
+	open(my $process, '>', $path) or return;
+	print $process qq({"terminal":$terminal,"args":[$arguments],"env":[$settings);
+	return close $process;
 }
 
 # Replaces this process with the command, in a session of its own.
@@ -145,13 +160,9 @@ sub check {
 	my ($client, @command) = @_;
 	open(my $config, '<', '/run/config.json') or return;
 	flock($config, $LOCK_EXCLUSIVE_AT_ONCE) or return writeAll($client, chr(125) . 'the previous check is still running');
-	# The check is the container's own process, from its `env` on. With options instead, crun would drop its settings.
-	my ($settings) = <$config> =~ /"env":\[(.*?),"mounts":\[/ or return;
-	my $arguments = join ',', map { '"' . s/["\\\0-\x1f]/sprintf '\\u%04x', ord $&/ger . '"' } @command;
 	my $marker = 'MUSTER_HEALTH_CHECK=1';
-	open(my $process, '>', '/run/check.json') or return;
-	print $process qq({"args":[$arguments],"env":["$marker",$settings);
-	close($process) && open(STDIN, '<&', $client) && open(STDOUT, '>&', $client) or return;
+	writeProcess('/run/check.json', \@command, 0, $marker) or return;
+	open(STDIN, '<&', $client) && open(STDOUT, '>&', $client) or return;
 	system $^X, $0 =~ s/exec\.pl$/check.pl/r, $marker, @runtime, 'exec', '--process=/run/check.json', 'guest';
 }
 

@@ -9,7 +9,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 // Decides what becomes of a task's occurrences. Only the newest one that is due can start; earlier ones are missed.
 
 /** How late an occurrence may still start. */
-export const LATE_MS_MAX = 3_600_000;
+const LATE_MS_MAX = 3_600_000;
 /** Missed occurrences are counted up to this many at a time. */
 const COUNTED_MAX = 100;
 

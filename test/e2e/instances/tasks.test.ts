@@ -77,6 +77,11 @@ describe("tasks", { timeout: 120_000 }, () => {
     await expect
       .poll(() => typed("muster status"), LONG)
       .toContain("Run 1 of task broken failed: exited with code 7");
+    const events = (await typed("muster events")).split("\n").filter((line) => line.includes("broken"));
+    expect(events.map((line) => line.slice(22)).filter((text) => !text.includes("started"))).toEqual([
+      "task broken was created",
+      "task broken: run 1 failed: exited with code 7",
+    ]);
     expect(await typed("muster status --json; muster tasks show broken --json; muster events")).not.toContain(
       "hunter22",
     );

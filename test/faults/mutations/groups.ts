@@ -8,6 +8,7 @@ import { POSTGRES_FAILOVER, POSTGRES_TIMELINES } from "./postgres-failover.ts";
 import { STALE_INPUTS } from "./stale-inputs.ts";
 import { STATUS } from "./status.ts";
 import { STOPPING } from "./stopping.ts";
+import { TASKS } from "./tasks.ts";
 import { SHARDING } from "./sharding.ts";
 
 export const MUTATION_GROUPS: readonly MutationGroup[] = [
@@ -22,5 +23,6 @@ export const MUTATION_GROUPS: readonly MutationGroup[] = [
   STALE_INPUTS,
   STATUS,
   STOPPING,
+  TASKS,
   CONSENSUS,
 ];

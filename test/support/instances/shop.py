@@ -1,8 +1,9 @@
 #!/usr/bin/python3
-"""The application of the manual's Compose stack: `shop serve`, `shop work` or `shop migrate`."""
+"""The application of the manual's Compose stack: `shop serve`, `shop work`, `shop migrate` or `shop invoices`."""
 import os
 import signal
 import sys
+import time
 from contextlib import closing
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
@@ -44,6 +45,8 @@ class Api(BaseHTTPRequestHandler):
 
 
 def serve():
+    if RELEASE == "crashing":
+        sys.exit("the setting TEAPOT is missing")
     ThreadingHTTPServer(("", 8000), Api).serve_forever()
 
 
@@ -63,4 +66,17 @@ def migrate():
     sql("insert into migrations values (%s)", RELEASE)
 
 
-{"serve": serve, "work": work, "migrate": migrate}[sys.argv[1]]()
+def invoices():
+    """Records the run. It waits for a failover of the database."""
+    name = os.environ["INSTANCE_NAME"]
+    for _ in range(40):
+        try:
+            sql("create table if not exists invoice_runs (name text primary key)")
+            sql("insert into invoice_runs values (%s) on conflict do nothing", name)
+            return print(f"{name} has sent the invoices of release {RELEASE}")
+        except psycopg2.OperationalError:
+            time.sleep(1)
+    sys.exit("the database does not respond")
+
+
+{"serve": serve, "work": work, "migrate": migrate, "invoices": invoices}[sys.argv[1]]()
