@@ -44,8 +44,6 @@ export const Image = Type.Object({
   version: Type.Integer(),
   ...ImageDefinition.properties,
   by: Type.String(),
-  /** Set if a deployer other than the caller added the version. A digest in its file's name is then only a claim. */
-  is_from_deployer: Type.Optional(Type.Literal(true)),
   created_at_ms: Type.Integer(),
   ...Usage.properties,
 });

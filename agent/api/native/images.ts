@@ -143,8 +143,7 @@ export async function requireFiles(
 function listImages(queries: Queries, showsSecrets: boolean): Image[] {
   const references = findReferences(queries).images;
   return allImageVersions(queries.registry).map((version) => ({
-    ...toImage(version, showsSecrets),
-    ...(version.deployer !== undefined && { is_from_deployer: true }),
+    ...toImage(withTrustedDigest(version, null), showsSecrets),
     ...toUsage(references.get(version.id)),
   }));
 }
@@ -153,11 +152,18 @@ function listImages(queries: Queries, showsSecrets: boolean): Image[] {
 function ownImages({ registry }: Queries, deployer: Deployer): Image[] {
   return allImageVersions(registry)
     .filter(ownImageFilter(registry, deployer))
-    .map((version) => ({
-      ...toImage(version, false),
-      ...((version.deployer ?? deployer.uid) !== deployer.uid && { is_from_deployer: true }),
-      ...toUsage(),
-    }));
+    .map((version) => ({ ...toImage(withTrustedDigest(version, deployer.uid), false), ...toUsage() }));
+}
+
+/**
+ * A pull reuses the version whose file's name has its digest. A deployer could give any content the digest of another
+ * image, so only that deployer sees the digests of its versions.
+ */
+function withTrustedDigest(version: ImageVersion, callerUid: number | null): ImageVersion {
+  const { deployer = callerUid, definition } = version;
+  if (deployer === callerUid || definition.file === undefined) return version;
+  const name = definition.file.name.replace(/@.*/s, "") || "image";
+  return { ...version, definition: { ...definition, file: { ...definition.file, name } } };
 }
 
 function toImage({ id, name, version, definition, by, createdAt }: ImageVersion, showsSecrets: boolean) {

@@ -26,7 +26,5 @@ export async function fetchStoredImages(target: Target): Promise<StoredImages> {
       () => true,
       (error: unknown) => (error instanceof ResponseError ? false : Promise.reject(error as Error)),
     );
-  // A deployer could give any content the digest of another image, so a pull does not rely on its versions.
-  const images = list.images.filter((one) => one.is_from_deployer !== true);
-  return { ...list, images, storesLayers: (cluster?.level ?? 0) >= SINCE.imageLayers, has };
+  return { ...list, storesLayers: (cluster?.level ?? 0) >= SINCE.imageLayers, has };
 }

@@ -1,6 +1,6 @@
 import { type Command, Option } from "commander";
 
-import { callApi, CliError, parserOf, type Target } from "#agent/cli/client/api-client.ts";
+import { callApi, CliError, parserOf, ResponseError, type Target } from "#agent/cli/client/api-client.ts";
 import { callGaneti } from "#agent/cli/client/ganeti-client.ts";
 import { reviewLosses, type ForceOptions } from "#agent/cli/command/confirm-data-loss.ts";
 import {
@@ -61,6 +61,12 @@ interface CreateOptions {
   readonly stopped?: true;
 }
 
+/** Ganeti's API is closed to deployers, who get the native objects instead. */
+function unlessDeployer(error: unknown): null {
+  if (error instanceof ResponseError && error.status === 403) return null;
+  throw error;
+}
+
 export function instanceCommands(program: Command): void {
   const instances = program
     .command("instances")
@@ -70,8 +76,10 @@ export function instanceCommands(program: Command): void {
     const target = await targetOf(options);
     const used = await fetchAllUsage(target);
     // With `--json`, `list` and `show` print the Ganeti API's objects, on which users' scripts rely.
-    if (options.json) {
-      const all = await callGaneti(target, "GET", "/2/instances?bulk=1", parserOf(GanetiObjects));
+    const all =
+      options.json &&
+      (await callGaneti(target, "GET", "/2/instances?bulk=1", parserOf(GanetiObjects)).catch(unlessDeployer));
+    if (all) {
       const found = all.map((one) => ({ ...one, usage: used.get(one.uuid) ?? null }));
       return print(options, found, () => "");
     }
@@ -87,8 +95,12 @@ export function instanceCommands(program: Command): void {
       const usageReport = found.status === "running" ? await fetchInstanceUsage(target, found.uuid) : null;
       const json =
         options.json &&
-        (await callGaneti(target, "GET", `/2/instances/${found.uuid}`, parserOf(GanetiObjects.items)));
-      print(options, { ...json, usage: usageReport?.usage ?? null }, () => instanceTable(found, usageReport));
+        (await callGaneti(target, "GET", `/2/instances/${found.uuid}`, parserOf(GanetiObjects.items)).catch(
+          unlessDeployer,
+        ));
+      print(options, { ...(json || found), usage: usageReport?.usage ?? null }, () =>
+        instanceTable(found, usageReport),
+      );
     });
 
   clientCommand(instances, "create", "create and start an instance")

@@ -17,9 +17,6 @@ import {
 } from "#test/support/instances/deployer-cluster.ts";
 import type { ManifestCluster } from "#test/support/instances/manifest-cluster.ts";
 import { taskNamed } from "#shared/registry/queries/tasks.ts";
-import { clientCommand, targetOf, type ConnectionOptions } from "#agent/cli/command/connection-options.ts";
-import { fetchStoredImages } from "#agent/cli/images/stored-images.ts";
-import { CliRunner } from "#test/support/clients/cli-runner.ts";
 import type { Environment } from "#shared/model/instance-environment.ts";
 import { ownerMetadata } from "#shared/model/kept-output.ts";
 import { BEFORE_RELEASE_OF, TASK_OF } from "#shared/model/one-off-instances.ts";
@@ -451,17 +448,13 @@ describe("images that a manifest names by their source", () => {
   test("another user's pull does not rely on a deployer's version, whose digest is only a claim", async () => {
     cluster = await startTeam();
     expect(await apply(teamWith("images", "shop", pulledAs("postgres:17", "c")))).toBe("done");
-    const marked = async (headers?: typeof CI) =>
+    const nameFor = async (headers?: typeof CI) =>
       (await cluster.send("GET", "images", undefined, headers))
-        .json<{ images: { id: string; is_from_deployer?: true }[] }>()
-        .images.flatMap((one) => (one.is_from_deployer ? one.id : []));
-    expect([await marked(), await marked(CI)]).toEqual([["shop+2"], []]);
-    await using cli = await CliRunner.start(cluster.api, (program) => {
-      clientCommand(program, "stored", "").action(async (options: ConnectionOptions) => {
-        const { images } = await fetchStoredImages(await targetOf(options));
-        process.stdout.write(images.map(({ id }) => id).join());
-      });
-    });
-    expect(await cli.run("stored")).toBe("books+1,script+1,shop+1");
+        .json<{ images: { id: string; file?: { name: string } }[] }>()
+        .images.find(({ id }) => id === "shop+2")?.file?.name;
+    expect([await nameFor(), await nameFor(CI)]).toEqual([
+      "postgres:17",
+      `postgres:17@sha256:${"c".repeat(64)}`,
+    ]);
   });
 });

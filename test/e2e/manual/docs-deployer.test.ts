@@ -74,6 +74,10 @@ test("a pipeline releases, reads logs, restarts and rolls back", { timeout: 180_
   expect(await asPipeline("muster instances restart worker; muster logs worker")).toContain(
     "release two starts",
   );
+  expect(JSON.parse(await asPipeline("muster instances show worker --json"))).toMatchObject({
+    name: "worker",
+  });
+  expect(await asPipeline("muster instances --json")).toMatch(/^(?![^]*ledger)[^]*"worker"/);
   expect(JSON.parse(await asPipeline("muster scaling-groups restart web --json"))).toMatchObject({
     image: "shop+2",
   });
