@@ -93,3 +93,14 @@ test("an archive runs as the user, in a directory too deep for sockets; its daem
   await rmdir(dirname(sockets[0]));
   await expect(muster("status")).rejects.toThrow("cannot reach unix:/run/muster/muster.sock");
 });
+
+test("a program's new host unpacks its image before the move stops it", async () => {
+  const { cwd, muster } = await startTrial("move", 2);
+  const count = `find ${cwd} -path "*/image-files/unpacked/*/app.sh" | wc -l >${cwd}/unpacked`;
+  await writeFile(join(cwd, "app.sh"), `trap '${count}; exit' TERM\ntouch ${cwd}/ready\nsleep 1000 & wait\n`);
+  await muster("images", "add", "app", "--file", "app.sh", "--", "/bin/sh", "/run/image/app.sh");
+  await muster("instances", "create", "one", "--image", "app");
+  await expect.poll(() => readFile(join(cwd, "ready"), "utf8")).toBe("");
+  await muster("instances", "move", "one");
+  expect(await readFile(join(cwd, "unpacked"), "utf8")).toBe("2\n");
+});
