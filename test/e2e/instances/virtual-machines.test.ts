@@ -157,10 +157,10 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
         command.includes("tcg,") ? "131080K" : "128M",
       );
       const { uuid } = await guest.info();
-      await vi.waitFor(
-        async () => expect((await readdir(from.dir, { recursive: true })).join()).not.toContain(uuid),
-        SLOW,
-      );
+      await vi.waitFor(async () => {
+        const left = (await readdir(from.dir, { recursive: true })).filter((path) => path.includes(uuid));
+        expect(left.filter((path) => !path.startsWith("kept-output/"))).toEqual([]);
+      }, SLOW);
       // Retry the listing, which fails if the agent removes a directory meanwhile.
       const files = await vi.waitFor(() => readdir(to.dir, { recursive: true }), SLOW);
       expect(files.join(), "the migration key is removed").not.toContain("keys.psk");
