@@ -107,7 +107,8 @@ export class Participant {
   // ---- Registry requests from this agent
 
   submit<C extends Command>(command: C, options: SubmitOptions): Promise<Submitted<C>> {
-    if (this.#components.machine.halted !== null) return Promise.reject(this.#haltedError());
+    const unavailable = this.#whyUnavailable();
+    if (unavailable !== null) return Promise.reject(unavailable);
     const refusal = checkRulesLevel(this.state, command, options.expect, this.#deps.clock.now());
     if (refusal !== null) return Promise.reject(AppError.of(refusal));
     if (MAY_BE_LARGE.test(command.type) && this.#components.snapshotter.full) {
@@ -133,7 +134,8 @@ export class Participant {
   }
 
   async readBarrier(options: WaitOptions): Promise<number> {
-    if (this.#components.machine.halted !== null) throw this.#haltedError();
+    const unavailable = this.#whyUnavailable();
+    if (unavailable !== null) throw unavailable;
     this.#timer?.resume();
     const { clock } = this.#deps;
     const endMs = clock.monotonicMs() + options.timeoutMs;
@@ -177,16 +179,19 @@ export class Participant {
   }
 
   propose(from: MemberId, items: readonly ForwardedCommand[]) {
-    if (this.#components.machine.halted !== null) return Promise.reject(this.#haltedError());
+    const unavailable = this.#whyUnavailable();
+    if (unavailable !== null) return Promise.reject(unavailable);
     return this.#components.submitter.propose(from, items);
   }
 
   pull(from: MemberId, request: PullRequest, signal: AbortSignal) {
+    if (this.#stopped !== null) return Promise.reject(this.#stopped);
     this.#timer?.resume();
     return this.#components.pulls.serve(from, request, signal);
   }
 
   readIndex(from: MemberId, timeoutMs: number) {
+    if (this.#stopped !== null) return Promise.reject(this.#stopped);
     this.#timer?.resume();
     this.#components.controllers.recordReadIndexRequest(from);
     return this.#components.barriers.serve(timeoutMs);
@@ -252,6 +257,11 @@ export class Participant {
   #failRequests(reason: AppError): void {
     this.#components.submitter.failAll(reason);
     this.#components.barriers.failAll(reason);
+  }
+
+  /** A stopped participant serves until a recovery has replaced it, but no longer checks any deadline. */
+  #whyUnavailable(): AppError | null {
+    return this.#components.machine.halted === null ? this.#stopped : this.#haltedError();
   }
 
   #haltedError(): AppError {

@@ -166,6 +166,22 @@ describe("a recovery", () => {
     expect((await replicas.createZone(fourth, "without it")).result.ok).toBe(true);
   });
 
+  test("refuses the requests that arrive between the two incarnations, which would wait forever", async () => {
+    const { replicas, last } = await lastOfThree();
+    const { identity, state } = (await last.replica.copy()) ?? expect.unreachable();
+    state.index += 10;
+    const outcomes: string[] = [];
+    const request = (): void => {
+      for (const pending of [
+        last.replica.readBarrier({ timeoutMs: 1000 }),
+        last.replica.submit({ type: "zone.create", name: "between" }, { by: "agent", timeoutMs: 1000 }),
+      ])
+        pending.catch((error: { kind: string }) => outcomes.push(error.kind));
+    };
+    await replicas.wait(last.replica.recover({ ...identity, incarnation: 2, lineage: "l" }, state, request));
+    expect(outcomes).toEqual(["not_in_cluster", "not_in_cluster"]);
+  });
+
   test("works from another host's copy", async () => {
     const { replicas, last } = await lastOfThree();
     await replicas.restart(replicas.host(1)).catch(() => undefined);
