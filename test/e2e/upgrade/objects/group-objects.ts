@@ -138,6 +138,20 @@ export const GROUP_OBJECTS: readonly TestObject[] = [
     manifest: { scaling_groups: { careful: { ...TEMPLATE, size: 1, stop_timeout_s: 90 } } },
   },
   {
+    name: "a task with a finished run",
+    since: "0.6.0",
+    manifest: { tasks: { mail: { image: "program", schedule: "0 0 29 2 *", time_zone: "Europe/Berlin" } } },
+    async create(cluster) {
+      await cluster.muster("run mail --no-wait");
+      const { name } = await vi.waitFor(async () => {
+        const start = (await readStarts(cluster)).find((one) => one.name.startsWith("mail-run-"));
+        return start ?? expect.unreachable("the run has not started");
+      }, LONG);
+      await exitWith(cluster, name, 0);
+      await expect.poll(() => cluster.muster("tasks show mail"), LONG).toContain("succeeded");
+    },
+  },
+  {
     name: "a group with a stopped instance",
     since: "0.3.0",
     create: async (cluster) => cluster.muster(`instances stop ${(await createGroup(cluster, "paused"))[0]}`),
