@@ -6,6 +6,7 @@ import { promisify } from "node:util";
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
+import { isActiveRun } from "#shared/contract/run-words.ts";
 import type { TaskView } from "#shared/contract/tasks.ts";
 import { CONTAINER_SKIP_REASON } from "#test/support/instances/container-image.ts";
 import { debianImages, OCI_SKIP_REASON } from "#test/support/instances/oci-images.ts";
@@ -43,6 +44,7 @@ const LOOP_DEVICES = "mknod /dev/loop-control c 10 237; for n in {0..255}; do mk
 const AS_DEPLOYER =
   "export MUSTER_CA=ca.pem MUSTER_LOGIN_TOKEN_FILE=ci.token MUSTER_URL=https://203.0.113.2:9443";
 const MINUTE = 60_000;
+const LONG = { timeout: MINUTE, interval: 1000 };
 
 describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== null)(
   "a deployer outside the cluster",
@@ -164,10 +166,14 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
       await on(killed, "systemctl kill --kill-who=main --signal=KILL muster");
       await untilMs(first + 5 * MINUTE - 20_000);
       const lost = await leader();
-      await untilMs(first + 5 * MINUTE - 1000);
+      await untilMs(first + 5 * MINUTE - 3000);
       await hosts.cutPower([lost], () => untilMs(first + 6.5 * MINUTE));
       await on(lost, `${LOOP_DEVICES}; systemctl restart muster`);
-      await untilMs(first + 9.8 * MINUTE);
+      await untilMs(first + 9 * MINUTE);
+      // An eleventh run would evict the first.
+      await expect.poll(async () => (await runs())[0]?.due_ms, LONG).toBe(first + 9 * MINUTE);
+      await deployer(`sed 's/schedule: "[^"]*", //' shop.yaml >paused.yaml; muster apply -f paused.yaml`);
+      await expect.poll(async () => (await runs()).some(isActiveRun), LONG).toBe(false);
 
       const expected = Array.from({ length: 10 }, (_, n) => [first + n * MINUTE, "succeeded"]);
       const all = (await runs()).toReversed();
