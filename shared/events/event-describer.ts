@@ -49,7 +49,7 @@ export class EventDescriber {
     const events = [
       ...eventsOf(byTopic.get("cluster")?.[0], cluster),
       ...eventsOf(stagedChangeIn(entry), ["a change of the topology was staged"]),
-      ...TABLES.flatMap(({ topic, describer }) => {
+      ...TABLES.filter(({ topic }) => byTopic.has(topic)).flatMap(({ topic, describer }) => {
         const lastById = new Map(byTopic.get(topic)?.map((change) => [change.id, change]));
         return [...lastById.values()].flatMap((change) =>
           eventsOf(change, this.#sentences(describer, change, entry)),
