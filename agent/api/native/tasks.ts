@@ -5,6 +5,7 @@ import { NO_CONTENT } from "#agent/api/openapi/operation.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import type { RunView, TaskView } from "#shared/contract/tasks.ts";
 import { AppError } from "#shared/errors/app-error.ts";
+import { LOG_LINES_DEFAULT } from "#shared/lib/limits.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { allTasks, runsOf, taskNamed } from "#shared/registry/queries/tasks.ts";
@@ -31,7 +32,6 @@ const TASK_PATH = { pathParams: { task: "Name of a task." } };
 const RUN_PATH = { pathParams: { run: "ID of a run." } };
 /** Enough to show both an active run and how the one before it ended. */
 const LISTED_RUNS = 2;
-const LINES_DEFAULT = 50;
 
 /** Routes for tasks and their runs. A manifest creates and changes tasks. */
 export const taskRoutes = defineRoutes("Tasks", (route, deps, app) => {
@@ -104,7 +104,7 @@ export const taskRoutes = defineRoutes("Tasks", (route, deps, app) => {
         throw new AppError("not_found", { what: "the output of the run" });
       // A run that has not started yet can move to another host, where the cursor means nothing.
       const [uid, own = ""] = query.cursor?.split(":") ?? [];
-      const part = { lines: query.lines ?? LINES_DEFAULT, cursor: Number(uid) === member.uid ? own : "" };
+      const part = { lines: query.lines ?? LOG_LINES_DEFAULT, cursor: Number(uid) === member.uid ? own : "" };
       const { text, cursor } = await diagnostics.logs(member.peer, {
         kind: "instance",
         uuid: instance.uuid,

@@ -171,14 +171,14 @@ test("following prints each line once: old instances to their last, and new ones
 
 test("a replaced instance's output is shown by both names, with the group's only for an hour, and then expires", async () => {
   vi.spyOn(process.stderr, "write").mockReturnValue(true);
-  await print("web-1", "farewell\n");
+  await print("web-1", "last line\n");
   await release(2);
   await print("web-3", "hello\n");
-  expect(await muster("logs web")).toBe("web-1 (removed) | farewell\nweb-3 | hello");
+  expect(await muster("logs web")).toBe("web-1 (removed) | last line\nweb-3 | hello");
   cluster.api.clock.jumpWall(2 * 3_600_000);
   expect(await muster("logs web")).toBe("web-3 | hello");
-  expect(await muster("logs web --all")).toContain("farewell");
-  expect(await muster("logs web-1")).toBe("farewell");
+  expect(await muster("logs web --all")).toContain("last line");
+  expect(await muster("logs web-1")).toBe("last line");
   cluster.api.clock.jumpWall(KEPT_OUTPUT_MS);
   for (const store of stores.values()) await store.expire();
   await expect(muster("logs web-1")).rejects.toThrow("does not exist");
