@@ -238,6 +238,7 @@ export const WALLS: Walls = {
     "#shared/lib/error-message.ts",
     "#shared/lib/escape-control-chars.ts",
     "#shared/lib/human-readable-format.ts",
+    "#shared/lib/run-status.ts",
     "preact",
     "preact/*",
     "uplot",

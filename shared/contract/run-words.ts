@@ -2,10 +2,6 @@ import type { RunView } from "./tasks.ts";
 
 // How the CLI and the dashboard describe a run.
 
-export function isActiveRun({ status }: Pick<RunView, "status">): boolean {
-  return status === "pending" || status === "starting" || status === "running";
-}
-
 /** Such as `failed: exited with code 3`, or `missed 4 times: …`. */
 export function describeRun({ status, reason, missed_count: count }: RunView): string {
   if (status === "stopped") return reason || status;

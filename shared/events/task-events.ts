@@ -1,4 +1,5 @@
-import { isActive, type Run, type Task } from "#shared/registry/records/task.ts";
+import { isActiveRun } from "#shared/lib/run-status.ts";
+import type { Run, Task } from "#shared/registry/records/task.ts";
 import { because, changedFields, type Describer, type Describers } from "./describer.ts";
 
 const TASK_FIELDS = {
@@ -19,7 +20,7 @@ function describeRun(run: Run): string | false {
   const { owner, number, status, by, reason, missedCount = 1 } = run;
   const subject =
     owner.kind === "task" ? `task ${owner.name}: run ${number}` : `${owner.name}: a command of ${by}`;
-  if (isActive(run))
+  if (isActiveRun(run))
     return (
       status === "running" &&
       `${subject} started${by === null || owner.kind !== "task" ? "" : `, requested by ${by}`}`

@@ -1,5 +1,7 @@
 import { Type } from "typebox";
 
+import { RUN_STATUSES } from "#shared/lib/run-status.ts";
+
 /** Leaves room for the suffix of a run's instance. */
 export const TASK_NAME_CHARS_MAX = 63;
 export const TaskName = Type.String({ pattern: `^[\\w-][\\w.-]{0,${TASK_NAME_CHARS_MAX - 1}}$` });
@@ -16,16 +18,4 @@ export const TASK_TIMEOUT_S_MAX = 7 * 86_400;
 export const COMMAND_TIMEOUT_S = 86_400;
 export const TIME_ZONE_DEFAULT = "UTC";
 
-/**
- * `pending`: the run waits for a host, a database or an address. `starting`: its host prepares it. `stopped`: a user has
- * ended it. `missed`: the occurrence was never started.
- */
-export const RunStatus = Type.Enum([
-  "pending",
-  "starting",
-  "running",
-  "succeeded",
-  "failed",
-  "stopped",
-  "missed",
-]);
+export const RunStatus = Type.Enum([...RUN_STATUSES]);

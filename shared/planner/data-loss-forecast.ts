@@ -24,6 +24,7 @@ import { checkRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { beginTransaction, cloneState } from "#shared/registry/state-transaction.ts";
 import { groupsStoppingFirst, releaseDowntime } from "#shared/scaling-groups/release-downtime.ts";
+import { taskRemovalLosses } from "#shared/tasks/removal-losses.ts";
 import { configurationLosses } from "./configuration-losses.ts";
 import type { IsOverridden } from "./setting-losses.ts";
 import { expandJob, type PlanningContext } from "./job-planner.ts";
@@ -136,6 +137,7 @@ function* simulateCommands(
 ): Steps<Forecast> {
   const { registry } = clusterView;
   const stopping = groupsStoppingFirst(registry, all);
+  const removals = all.flatMap((command) => taskRemovalLosses(registry, command));
   const transaction = beginTransaction(registry);
   let refusal: Refusal | null = null;
   let after;
@@ -147,6 +149,7 @@ function* simulateCommands(
     }
     after = {
       losses: [
+        ...removals,
         ...stopping.flatMap((one) => releaseDowntime({ ...clusterView, registry: transaction.state }, one)),
         ...transaction.formerInstances().flatMap((instance) => instanceLosses(instance, transaction.state)),
         ...compare(transaction.state),

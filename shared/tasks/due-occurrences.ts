@@ -3,7 +3,8 @@ import { epochMs } from "#shared/lib/time.ts";
 import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import { isRehearsal } from "#shared/registry/queries/rehearsal.ts";
 import { hasStarted, runsOf } from "#shared/registry/queries/tasks.ts";
-import { isActive, type Task } from "#shared/registry/records/task.ts";
+import { isActiveRun } from "#shared/lib/run-status.ts";
+import type { Task } from "#shared/registry/records/task.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 // Decides what becomes of a task's occurrences. Only the newest one that is due can start; earlier ones are missed.
@@ -47,7 +48,7 @@ export function scheduleStep(state: State, task: Task, nowMs: number): CommandOf
   const startable = candidate === undefined || hasStarted(task, candidate) ? undefined : candidate;
   const passedMs = startable === undefined ? nowMs : startable - 1;
   const skipped = occurrencesIn(next, cursor, passedMs).filter((ms) => !hasStarted(task, ms));
-  const active = runsOf(state, id).find(isActive);
+  const active = runsOf(state, id).find(isActiveRun);
   const [firstSkipped] = skipped;
   const missed = firstSkipped !== undefined && {
     missed: {

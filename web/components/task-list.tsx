@@ -1,5 +1,5 @@
 import { nativeRequest } from "#shared/contract/native-request.ts";
-import { isActiveRun } from "#shared/contract/run-words.ts";
+import { isActiveRun } from "#shared/lib/run-status.ts";
 import type { RunView, TaskView } from "#shared/contract/tasks.ts";
 import { callApi } from "#web/data/api-client.ts";
 import { capitalize, type Tone } from "#web/data/formatting.ts";

@@ -18,6 +18,8 @@ import { findMember } from "./name-lookup.ts";
 import { databaseOf } from "#shared/registry/queries/databases.ts";
 import { reachOf, type Reach } from "#agent/api/http/caller-reach.ts";
 
+type LogChunk = { readonly text: string; readonly cursor: string };
+
 type LogSource = {
   readonly kind: WorkloadLogQuery["kind"] | "agent";
   readonly uuid: string;
@@ -39,17 +41,26 @@ export const logRoutes = defineRoutes("Diagnostics", (route, deps) => {
       const { params, query } = request;
       const reach = reachOf(request, queries.registry);
       const { kind, uuid, member, keptAt } = await resolveLogSource(deps, reach, params.name, query);
-      // A log cursor is valid only on the host that issued it, and instances can move.
-      const [uid, own = ""] = query.cursor?.split(":") ?? [];
-      const part = { lines: query.lines ?? LOG_LINES_DEFAULT, cursor: Number(uid) === member.uid ? own : "" };
-      const chunk = await (kind === "agent"
-        ? agentLogs?.read(member.peer, part)
-        : diagnostics.logs(member.peer, { kind, uuid, ...part, ...(query.kept && { prefersKept: true }) }));
-      const { text = "", cursor = "" } = chunk ?? {};
-      const removal = keptAt !== undefined && { removed_at_ms: keptAt };
-      return { kind, host: member.name, text, cursor: `${member.uid}:${cursor}`, ...removal };
+      const chunk = await readHostLog(member, query, async (range) =>
+        kind === "agent"
+          ? agentLogs?.read(member.peer, range)
+          : diagnostics.logs(member.peer, { kind, uuid, ...range, ...(query.kept && { prefersKept: true }) }),
+      );
+      return { kind, host: member.name, ...chunk, ...(keptAt !== undefined && { removed_at_ms: keptAt }) };
     });
 });
+
+/** Reads a part of a log. A cursor names the host that issued it and is ignored on any other, since workloads can move. */
+export async function readHostLog(
+  member: Member,
+  { lines = LOG_LINES_DEFAULT, cursor: given }: { readonly lines?: number; readonly cursor?: string },
+  read: (range: { readonly lines: number; readonly cursor: string }) => Promise<LogChunk | undefined>,
+): Promise<LogChunk> {
+  const [uid, own = ""] = given?.split(":") ?? [];
+  const { text = "", cursor = "" } =
+    (await read({ lines, cursor: Number(uid) === member.uid ? own : "" })) ?? {};
+  return { text, cursor: `${member.uid}:${cursor}` };
+}
 
 async function resolveLogSource(
   deps: SearchDeps,

@@ -5,16 +5,17 @@ import { NO_CONTENT } from "#agent/api/openapi/operation.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import type { RunView, TaskView } from "#shared/contract/tasks.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { LOG_LINES_DEFAULT } from "#shared/lib/limits.ts";
 import { SINCE } from "#shared/lib/rules-levels.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { allTasks, runsOf, taskNamed } from "#shared/registry/queries/tasks.ts";
-import { isActive, type Run, type Task } from "#shared/registry/records/task.ts";
+import { isActiveRun } from "#shared/lib/run-status.ts";
+import type { Run, Task } from "#shared/registry/records/task.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import { nextOccurrence } from "#shared/tasks/due-occurrences.ts";
 import { reportOfRun, whyNoCommand } from "#shared/tasks/run-steps.ts";
 
 import { requireCommandFits } from "./consoles.ts";
+import { readHostLog } from "./logs.ts";
 import { defineRoutes, OPERATE, orDeployer, READ_CLUSTER, READ_LOGS, WRITE } from "./route-access.ts";
 import { GROUP_PATH, requireGroup } from "./scaling-groups.ts";
 import { reachOf } from "#agent/api/http/caller-reach.ts";
@@ -102,15 +103,9 @@ export const taskRoutes = defineRoutes("Tasks", (route, deps, app) => {
       const member = queries.registry.members.get(instance?.host ?? "");
       if (instance === null || member === undefined)
         throw new AppError("not_found", { what: "the output of the run" });
-      // A run that has not started yet can move to another host, where the cursor means nothing.
-      const [uid, own = ""] = query.cursor?.split(":") ?? [];
-      const part = { lines: query.lines ?? LOG_LINES_DEFAULT, cursor: Number(uid) === member.uid ? own : "" };
-      const { text, cursor } = await diagnostics.logs(member.peer, {
-        kind: "instance",
-        uuid: instance.uuid,
-        ...part,
-      });
-      return { text, cursor: `${member.uid}:${cursor}` };
+      return readHostLog(member, query, (range) =>
+        diagnostics.logs(member.peer, { kind: "instance", uuid: instance.uuid, ...range }),
+      );
     });
 
   route("POST /runs/:run/stop", orDeployer(OPERATE))
@@ -137,7 +132,7 @@ export const taskRoutes = defineRoutes("Tasks", (route, deps, app) => {
           reason: "this run does not wait for a command of yours",
         });
       requireCommandFits(what, request.body);
-      if (instance === null || !isActive(run) || reportOfRun(queries, run)?.state !== "up")
+      if (instance === null || !isActiveRun(run) || reportOfRun(queries, run)?.state !== "up")
         return { session: null, run: toRunView(queries, run) };
       await registry.submit({ type: "run.start", id, instance: instance.uuid }, { by: "agent" });
       const session = await consoles
@@ -175,7 +170,7 @@ function requireRun({ registry }: Queries, request: FastifyRequest, id: number):
 function toTaskView(queries: Queries, task: Task, nowMs: number, runsMax = Infinity): TaskView {
   const { id, name, template, schedule, timeZone, timeoutS } = task;
   const nextMs = nextOccurrence(queries.registry, task, nowMs);
-  const runs = runsOf(queries.registry, id).filter((run, at) => at < runsMax || isActive(run));
+  const runs = runsOf(queries.registry, id).filter((run, at) => at < runsMax || isActiveRun(run));
   return {
     id,
     name,

@@ -9,7 +9,7 @@ import {
 } from "#agent/cli/client/api-client.ts";
 import { printError } from "#agent/cli/output/terminal-output.ts";
 import { sanitizeOutput } from "#agent/cli/output/log-output.ts";
-import { isActiveRun } from "#shared/contract/run-words.ts";
+import { isActiveRun } from "#shared/lib/run-status.ts";
 import type { RunView } from "#shared/contract/tasks.ts";
 
 const POLL_MS = 500;

@@ -13,7 +13,8 @@ import { relayCommand, terminalOption } from "#agent/cli/instances/instance-exec
 import { EXIT } from "#agent/cli/output/exit-codes.ts";
 import { withProgress } from "#agent/cli/output/progress-line.ts";
 import { printError } from "#agent/cli/output/terminal-output.ts";
-import { describeRun, isActiveRun } from "#shared/contract/run-words.ts";
+import { isActiveRun } from "#shared/lib/run-status.ts";
+import { describeRun } from "#shared/contract/run-words.ts";
 import { LOG_LINES_MAX } from "#shared/lib/limits.ts";
 
 import { followRun, RunOutput } from "./follow-run.ts";

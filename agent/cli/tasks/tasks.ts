@@ -13,7 +13,8 @@ import {
 } from "#agent/cli/command/connection-options.ts";
 import { formatTime, keyValueTable, table } from "#agent/cli/output/format-table.ts";
 import { nativeRequest } from "#shared/contract/native-request.ts";
-import { describeRun, isActiveRun } from "#shared/contract/run-words.ts";
+import { isActiveRun } from "#shared/lib/run-status.ts";
+import { describeRun } from "#shared/contract/run-words.ts";
 import type { RunView, TaskView } from "#shared/contract/tasks.ts";
 import { formatSeconds } from "#shared/lib/duration.ts";
 import { LOG_LINES_MAX } from "#shared/lib/limits.ts";

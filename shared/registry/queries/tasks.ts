@@ -1,13 +1,14 @@
 import { byText } from "#shared/lib/canonical-json.ts";
 import { defineIndex } from "#shared/lib/indexed-map.ts";
-import { isActive, type Run, type Task } from "#shared/registry/records/task.ts";
+import { isActiveRun } from "#shared/lib/run-status.ts";
+import type { Run, Task } from "#shared/registry/records/task.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 type State = Pick<Readonly<RegistryState>, "tasks" | "runs">;
 
 const tasksByName = defineIndex((one: Task) => [one.name]);
 const runsByOwner = defineIndex((one: Run) => [one.owner.id]);
-const runsByActivity = defineIndex((one: Run) => [isActive(one) ? "active" : undefined]);
+const runsByActivity = defineIndex((one: Run) => [isActiveRun(one) ? "active" : undefined]);
 
 export function taskNamed({ tasks }: Pick<State, "tasks">, name: string): Task | undefined {
   const [task] = tasksByName(tasks).get(name);
@@ -36,5 +37,5 @@ export function hasStarted({ started }: Pick<Task, "started">, dueAt: number): b
 
 /** Returns the run that says whether a task works: its newest that has ended without a user's help. */
 export function lastOutcomeOf(state: State, { id }: Pick<Task, "id">): Run | undefined {
-  return runsOf(state, id).find((run) => !isActive(run) && run.status !== "stopped");
+  return runsOf(state, id).find((run) => !isActiveRun(run) && run.status !== "stopped");
 }

@@ -74,7 +74,3 @@ export const Run = Type.Object({
   reason: Type.String(),
 });
 export type Run = Readonly<Static<typeof Run>>;
-
-export function isActive({ status }: Pick<Run, "status">): boolean {
-  return status === "pending" || status === "starting" || status === "running";
-}

@@ -7,7 +7,8 @@ import { COMMAND_RUNS_MAX, RUNS_KEPT } from "#shared/model/tasks.ts";
 import { byNewestRun, runsOf } from "#shared/registry/queries/tasks.ts";
 import { stopTimeoutOf } from "#shared/registry/queries/stop-timeouts.ts";
 import { Count, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
-import { isActive, type Run } from "#shared/registry/records/task.ts";
+import { isActiveRun } from "#shared/lib/run-status.ts";
+import type { Run } from "#shared/registry/records/task.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { ruleSince, type EntryContext } from "./define-command.ts";
 import { instanceRules } from "./instance.ts";
@@ -30,7 +31,9 @@ export function addRun(state: RegistryState, run: NewRun): Touched[] {
   const others = isOfTask
     ? runsOf(state, run.owner.id)
     : [...state.runs.values()].filter(({ owner }) => owner.kind === "group").toSorted(byNewestRun);
-  const evicted = others.slice((isOfTask ? RUNS_KEPT : COMMAND_RUNS_MAX) - 1).filter((one) => !isActive(one));
+  const evicted = others
+    .slice((isOfTask ? RUNS_KEPT : COMMAND_RUNS_MAX) - 1)
+    .filter((one) => !isActiveRun(one));
   for (const one of evicted) state.runs.delete(one.id);
   const [id, number] = [
     state.nextRunId,
@@ -69,14 +72,14 @@ export function refuseOverlap(
   state: RegistryState,
   { id, name }: Omit<Run["owner"], "kind">,
 ): Refused | null {
-  const active = runsOf(state, id).find(isActive);
+  const active = runsOf(state, id).find(isActiveRun);
   if (active === undefined) return null;
   const reason = `run ${active.number} has not ended; wait for it, or run \`muster tasks stop ${name}\``;
   return refuse("change_refused", { what: `run ${name}`, reason });
 }
 
 function refuseMoreCommands(state: RegistryState, { id, name }: Omit<Run["owner"], "kind">): Refused | null {
-  return runsOf(state, id).filter(isActive).length < COMMAND_RUNS_MAX
+  return runsOf(state, id).filter(isActiveRun).length < COMMAND_RUNS_MAX
     ? null
     : refuse("limit_reached", { what: `commands that run in ${name}`, limit: COMMAND_RUNS_MAX });
 }
@@ -100,12 +103,12 @@ const stop = ruleSince(SINCE.tasks, { id: Count }, (state, { id }, entry) => {
   const run = state.runs.get(id);
   if (run === undefined) return refuse("not_found", { what: `the run ${id}` });
   const ending = { status: "stopped", reason: `stopped by ${entry.by}` } as const;
-  return done(isActive(run) ? endRun(state, run, ending, entry) : []);
+  return done(isActiveRun(run) ? endRun(state, run, ending, entry) : []);
 });
 
 function seenRun(state: RegistryState, seen: { id: number; instance: string | null }): Run | undefined {
   const run = state.runs.get(seen.id);
-  return run && isActive(run) && (run.instance?.uuid ?? null) === seen.instance ? run : undefined;
+  return run && isActiveRun(run) && (run.instance?.uuid ?? null) === seen.instance ? run : undefined;
 }
 
 const stale = (id: number): Refused => refuse("precondition_failed", { what: `the run ${id}` });

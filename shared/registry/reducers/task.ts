@@ -8,7 +8,8 @@ import { TASKS_MAX } from "#shared/model/tasks.ts";
 import { PROFILE_SPEC_CHARS_MAX } from "#shared/registry/limits.ts";
 import { activeRuns, allTasks, hasStarted, runsOf, taskNamed } from "#shared/registry/queries/tasks.ts";
 import { Count, Timestamp, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
-import { isActive, TASK_DEFINITION, type Task } from "#shared/registry/records/task.ts";
+import { isActiveRun } from "#shared/lib/run-status.ts";
+import { TASK_DEFINITION, type Task } from "#shared/registry/records/task.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { ruleSince, type EntryContext } from "./define-command.ts";
 import { checkFreeFormSize } from "./profile-and-policy.ts";
@@ -47,7 +48,7 @@ const define = ruleSince(SINCE.tasks, { id: Uuid, ...TASK_DEFINITION }, (state, 
 const remove = ruleSince(SINCE.tasks, { id: Uuid }, (state, { id }, entry) => {
   if (!state.tasks.delete(id)) return refuse("not_found", { what: `the task ${id}` });
   const touched = runsOf(state, id).flatMap((run) => {
-    const ended = isActive(run) ? endRun(state, run, { status: "stopped", reason: "" }, entry) : [];
+    const ended = isActiveRun(run) ? endRun(state, run, { status: "stopped", reason: "" }, entry) : [];
     state.runs.delete(run.id);
     return [...ended.filter(({ topic }) => topic !== "runs"), recordDeleted("runs", String(run.id))];
   });

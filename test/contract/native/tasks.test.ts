@@ -97,3 +97,18 @@ test("a repeated request starts one run", async () => {
   const [first, second] = [(await start()).json(), (await start()).json()];
   expect([first.number, second.id]).toEqual([1, first.id]);
 });
+
+test("deleting or pruning a task that has runs says what is lost", async () => {
+  await applyTask({});
+  const lossesOf = async (...request: Parameters<ManifestCluster["send"]>) =>
+    (await cluster.send(...request)).json().losses;
+  const deletion = () => lossesOf("DELETE", "dry-run/muster/v1/tasks/invoices");
+  expect(await deletion()).toEqual([]);
+
+  await cluster.send("POST", "tasks/invoices/runs");
+  const text = "Task invoices is deleted with the record and the output of its runs.";
+  const loss = { of: "data", text, needs_force: false };
+  expect(await deletion()).toEqual([loss]);
+  const pruning = { manifest: { tasks: {} }, prune: true };
+  expect(await lossesOf("POST", "dry-run/muster/v1/manifest/apply", pruning)).toEqual([loss]);
+});

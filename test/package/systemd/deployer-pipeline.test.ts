@@ -6,7 +6,7 @@ import { promisify } from "node:util";
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
-import { isActiveRun } from "#shared/contract/run-words.ts";
+import { isActiveRun } from "#shared/lib/run-status.ts";
 import type { TaskView } from "#shared/contract/tasks.ts";
 import { CONTAINER_SKIP_REASON } from "#test/support/instances/container-image.ts";
 import { debianImages, OCI_SKIP_REASON } from "#test/support/instances/oci-images.ts";
