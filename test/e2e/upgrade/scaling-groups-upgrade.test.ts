@@ -43,6 +43,7 @@ class Answer(web.BaseHTTPRequestHandler):
     do_POST = do_GET
     def log_message(self, *all):
         pass
+print("serving", flush=True)
 web.ThreadingHTTPServer(("", int(os.environ["PORT"])), Answer).serve_forever()
 `;
 const MANIFEST = `
@@ -218,6 +219,13 @@ async function expectOutdatedSecretOnFirst(): Promise<void> {
   await vi.waitFor(async () => expect(await secretIssues(first)).toMatchObject([{ summary }]), LONG);
 }
 
+async function expectLogsFromOlderHosts(): Promise<void> {
+  const { instances } = await groupOf("api");
+  expect(instances.map(({ host }) => host)).toContain(second.name);
+  const lines = (await muster("logs api", new MusterCommand(first))).trim().split("\n");
+  expect(lines.toSorted()).toEqual(instances.map(({ name }) => `${name} | serving`).toSorted());
+}
+
 async function changeWhileMixed(): Promise<void> {
   await muster("scaling-groups update web --env OSP_RELEASE=second");
   await makeLeader(first);
@@ -291,6 +299,7 @@ test("groups of 0.4.0 pass to the reconciler without a restart or a failed reque
     await upgrade(first);
     expect(await processesOf("web")).toEqual(created);
     await expectOutdatedSecretOnFirst();
+    await expectLogsFromOlderHosts();
     await changeWhileMixed();
     // An agent of 0.4.0 responds here, and counts an instance only if it has accepted its report.
     expect(await processesOf("api", "store", "heat")).toEqual(untouched);
