@@ -136,6 +136,20 @@ test.each([
   expect(log.lines.filter(({ level }) => level === "warn").map(({ text }) => text)).toEqual(warnings);
 });
 
+test.each([
+  [true, ["killed an instance that did not stop in time"]],
+  [false, []],
+])(
+  "an instance that ends while it stops, with an expired lease: %s, logs %j",
+  async (isExpired, warnings) => {
+    const { uuid, log, submit, settled } = await startReconciler({ leases: { hasExpired: () => isExpired } });
+    await settled();
+    await submit({ type: "instance.stop", uuid, grace_s: GRACE_S });
+    expect(await settled()).toBe("down");
+    expect(log.lines.filter(({ level }) => level === "warn").map(({ text }) => text)).toEqual(warnings);
+  },
+);
+
 test("a running instance is reported as up while its agent cannot take over its lease", async () => {
   let hasQuorum = true;
   const { reconciler, settled } = await startReconciler({

@@ -75,6 +75,23 @@ test("only old files without an image are removed, and never what an instance wa
   ]);
 });
 
+test("a VM that brings its disk needs only its kernel prepared, and a new one also its disk image", async () => {
+  await upload("kernel");
+  const kernel = { name: "vmlinuz", checksum: checksumOf("kernel") };
+  const file = { name: "disk", checksum: checksumOf("disk"), url: "http://127.0.0.1:1/disk" };
+  const definition = { kind: "vm", kernel, file } as const;
+  await cluster.api.registry.submit(
+    { type: "image.add", name: "vm", version: 1, definition },
+    { by: "agent" },
+  );
+
+  await images.prepare("vm+1", { isInstalled: true }, signal);
+  await expect(images.prepare("vm+1", {}, signal)).rejects.toThrow("is a local or reserved address");
+  rmSync(pathOf("kernel"));
+  const prepared = await images.directoryFor("moved-instance", "vm+1", signal);
+  expect(readFileSync(join(prepared ?? "", "kernel"), "utf8")).toBe("kernel");
+});
+
 test("a URL from the registry cannot reach this host's own services", async () => {
   const file = { checksum: checksumOf("a"), url: "http://127.0.0.1:1/a" };
   await expect(images.fetch(file, signal)).rejects.toThrow("is a local or reserved address");
