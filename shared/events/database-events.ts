@@ -8,6 +8,7 @@ import { isManaged } from "#shared/registry/queries/managed-replica-sets.ts";
 import type { Configuration, ConfigVersion } from "#shared/registry/records/database-config.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
+import { STAGED_TOPICS } from "#shared/registry/tables.ts";
 import {
   because,
   changedFields,
@@ -119,17 +120,8 @@ const masters: Describer<Primary> = {
 
 export const DATABASE_EVENTS: Describers = { configVersions, masters };
 
-const DRAFT_TOPICS: ReadonlySet<string> = new Set([
-  "zones",
-  "weights",
-  "nodes",
-  "replicaSets",
-  "routers",
-  "shardings",
-]);
-
 /** Returns a change that only stages something. Applying a version, or electing a primary, also updates the draft. */
 export function stagedChangeIn({ changes }: EntryView) {
   const isApplied = changes.some(({ topic }) => topic === "configVersions" || topic === "masters");
-  return isApplied ? undefined : changes.find(({ topic }) => DRAFT_TOPICS.has(topic));
+  return isApplied ? undefined : changes.find(({ topic }) => STAGED_TOPICS.some((one) => one === topic));
 }

@@ -30,9 +30,10 @@ function describeRun(run: Run): string | false {
       `task ${owner.name}: ${missedCount === 1 ? "a run was" : `${missedCount} runs were`} missed`,
       reason,
     );
-  return status === "succeeded"
-    ? `${subject} succeeded`
-    : because(`${subject} ${status === "stopped" ? "was stopped" : "failed"}`, reason);
+  // The end of a command's session stops its instance, and only its user gets the exit code.
+  if (status === "stopped")
+    return `${subject} ${owner.kind === "task" ? `was ${reason || status}` : "ended"}`;
+  return status === "succeeded" ? `${subject} succeeded` : because(`${subject} failed`, reason);
 }
 
 const runs: Describer<Run> = {

@@ -57,6 +57,9 @@ interface Table {
 export const SCALING_GROUPS_TOPIC = "elasticClusters";
 export const GROUP_NODES_TOPIC = "elasticNodes";
 
+/** The tables of the staged topology, which a configuration version snapshots. */
+export const STAGED_TOPICS = ["zones", "weights", "nodes", "replicaSets", "routers", "shardings"] as const;
+
 /**
  * All registry collections, by their stored names. Drives the empty state, snapshots, hashing, recovery and
  * invariants. The order affects the state hash, so append new collections at the end.

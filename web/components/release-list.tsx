@@ -104,8 +104,8 @@ function ReleaseItem({ group, release }: { readonly group: ScalingGroupDetail; r
           done={`${group.name} runs release ${number} again`}
         >
           <p>
-            The instances are replaced in batches, with the image, variables and resources of that release. Their
-            number stays the same, and databases keep their data.
+            The instances are replaced in batches, with the image, variables and resources of that release.
+            Their number stays the same, and databases keep their data.
           </p>
         </Action>
       )}

@@ -93,6 +93,7 @@ describe("tasks", { timeout: 120_000 }, () => {
     expect(await withStatus("muster run endless")).toContain("run 1 has not ended");
     const stop = mentioned("muster tasks stop invoices", { invoices: "endless" });
     expect(await typed(stop)).toBe("run 1 of endless stopped by local\n");
+    expect(await typed("muster events")).toContain("task endless: run 1 was stopped by local\n");
     await typed("muster run endless --no-wait");
     const status = async () =>
       (JSON.parse(await typed("muster tasks show endless --json")) as TaskView).runs[0]?.status;
@@ -112,6 +113,7 @@ describe("tasks", { timeout: 120_000 }, () => {
     );
     expect(await typed("muster audit")).toMatch(/instance\.exec +scaling-groups\/web/);
     await untilOnlyWebRuns();
+    expect(await typed("muster events")).toMatch(/ web: a command of local ended$/m);
   });
 
   test("a command has a controlling terminal", async () => {

@@ -3,6 +3,7 @@ import type { FastifyContextConfig } from "fastify";
 import { CHANGES_REGISTRY, READS_REGISTRY, type ResponseSource } from "#agent/api/http/access-control.ts";
 import { routePlugin } from "#agent/api/http/declare-route.ts";
 import type { ApiDeps } from "#agent/api/ports.ts";
+import { STAGED_TOPICS } from "#shared/registry/tables.ts";
 
 export const defineRoutes = routePlugin<Pick<ApiDeps, "commands" | "queries">>;
 
@@ -32,15 +33,6 @@ export const READ_STATUS = shows({
 export const READ_NODE_HEALTH = shows({ topics: ["nodes", "members"], hasLiveData: true });
 export const READ_SHARDING_STATUS = shows({ topics: ["configVersions", "masters"], hasLiveData: true });
 export const READ_VERSIONS = shows({ topics: ["configVersions"] });
-/** All topics that a configuration version snapshots. */
-const STAGED = [
-  "zones",
-  "weights",
-  "nodes",
-  "replicaSets",
-  "routers",
-  "shardings",
-  "configVersions",
-] as const;
+const STAGED = [...STAGED_TOPICS, "configVersions"] as const;
 export const READ_STAGED = shows({ topics: STAGED });
 export const READ_SHARDING = shows({ topics: STAGED, target: () => ({ topic: "shardings", id: "" }) });
