@@ -137,8 +137,8 @@ export const PERMISSIONS: MutationGroup = {
       edits: [
         {
           file: "agent/privileged/systemd-units.ts",
-          find: "? SANDBOX_PROPERTIES :",
-          put: '? SANDBOX_PROPERTIES.filter((one) => one !== "PrivateNetwork=yes") :',
+          find: '? ["PrivateNetwork=yes"] :',
+          put: "? [] :",
         },
       ],
     },
