@@ -24,9 +24,9 @@ import { checkRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { beginTransaction, cloneState } from "#shared/registry/state-transaction.ts";
 import { groupsStoppingFirst, releaseDowntime } from "#shared/scaling-groups/release-downtime.ts";
-import { taskRemovalLosses } from "#shared/tasks/removal-losses.ts";
 import { configurationLosses } from "./configuration-losses.ts";
 import type { IsOverridden } from "./setting-losses.ts";
+import { taskRemovalLosses } from "./task-removal-losses.ts";
 import { expandJob, type PlanningContext } from "./job-planner.ts";
 import type { Steps } from "#shared/lib/time-slicing.ts";
 
