@@ -45,10 +45,13 @@ export function copyright(own: string, packages: readonly BundledPackage[]): str
 /** Matches the Apache licence text, which is replaced by a reference to Debian's shared copy. */
 const APACHE =
   /^ *Apache License\s+Version 2\.0, January 2004[^]*?(?:limitations under the License\.|END OF TERMS AND CONDITIONS)$/gm;
+/** node-forge offers this as an alternative to its BSD license. */
+const GPL_2 = /GNU GENERAL PUBLIC LICENSE\s+Version 2, June 1991[^]*?POSSIBILITY OF SUCH DAMAGES\./g;
 
 function indented(text: string): string {
   return text
     .replaceAll(APACHE, "On Debian systems the whole text is in /usr/share/common-licenses/Apache-2.0.")
+    .replaceAll(GPL_2, "On Debian systems the text of the GPL is in /usr/share/common-licenses/GPL-2.")
     .trim()
     .split(/\r?\n/)
     .map((line) => (line.trim() === "" ? " ." : ` ${line}`))
