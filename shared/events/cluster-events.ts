@@ -142,7 +142,7 @@ export const CLUSTER_EVENTS: Describers = {
 };
 
 export function describeClusterChange(before: ClusterInfo | null, after: ClusterInfo | null): Sentences {
-  if (after === null) return [];
+  if (after === null || after === before) return [];
   if (before === null) return [`cluster ${after.name} was created`];
   return [
     renamed("cluster", before, after),
