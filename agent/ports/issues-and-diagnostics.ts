@@ -58,7 +58,7 @@ export interface Diagnostics {
   /** Lists what a host keeps of removed instances' output. Rejects with `AppError`. */
   keptOutputs(host: MemberId, query: KeptOutputQuery): Promise<readonly KeptOutput[]>;
   /** Reads a workload's output from its host, also if that is kept output. Rejects with `AppError`. */
-  logs(host: MemberId, query: WorkloadLogQuery): Promise<{ readonly text: string; readonly cursor: string }>;
+  logs(host: MemberId, query: WorkloadLogQuery): Promise<LogText>;
   /** Checks this host and its connectivity with a sample of others. Never rejects. */
   examine(): Promise<readonly Finding[]>;
 }

@@ -2,6 +2,7 @@ import type { Static } from "typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
 import type { WorkloadLogQuery } from "#agent/ports/issues-and-diagnostics.ts";
+import type { LogRange, LogText } from "#agent/ports/log.ts";
 import type { LogQuery } from "#shared/contract/issues-and-diagnostics.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { resolveInstance, assignedHostOf } from "#shared/registry/queries/instances.ts";
@@ -17,8 +18,6 @@ import { defineRoutes, orDeployer, READ_LOGS } from "./route-access.ts";
 import { findMember } from "./name-lookup.ts";
 import { databaseOf } from "#shared/registry/queries/databases.ts";
 import { reachOf, type Reach } from "#agent/api/http/caller-reach.ts";
-
-type LogChunk = { readonly text: string; readonly cursor: string };
 
 type LogSource = {
   readonly kind: WorkloadLogQuery["kind"] | "agent";
@@ -54,8 +53,8 @@ export const logRoutes = defineRoutes("Diagnostics", (route, deps) => {
 export async function readHostLog(
   member: Member,
   { lines = LOG_LINES_DEFAULT, cursor: given }: { readonly lines?: number; readonly cursor?: string },
-  read: (range: { readonly lines: number; readonly cursor: string }) => Promise<LogChunk | undefined>,
-): Promise<LogChunk> {
+  read: (range: LogRange) => Promise<LogText | undefined>,
+): Promise<LogText> {
   const [uid, own = ""] = given?.split(":") ?? [];
   const { text = "", cursor = "" } =
     (await read({ lines, cursor: Number(uid) === member.uid ? own : "" })) ?? {};

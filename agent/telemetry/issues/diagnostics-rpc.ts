@@ -4,6 +4,7 @@ import type { DatabaseBackupSetting } from "#agent/ports/database-backups.ts";
 import type { DatagramKey } from "#agent/ports/database-logins.ts";
 import type { Inventory } from "#agent/ports/inventory.ts";
 import type { Diagnostics, WorkloadLogQuery } from "#agent/ports/issues-and-diagnostics.ts";
+import type { LogText } from "#agent/ports/log.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
@@ -22,7 +23,7 @@ import type { Member } from "#shared/registry/records/member.ts";
 import { RPC } from "./host-rpcs.ts";
 
 import { probeMemberPorts, probeWatchdog, measureSyncLatency } from "./port-and-disk-probes.ts";
-import { readOutput, type OutputChunk, type OutputLocation } from "./workload-output.ts";
+import { readOutput, type OutputLocation } from "./workload-output.ts";
 import type { KeptOutputs } from "./kept-outputs.ts";
 import type { KeptOutput, KeptOutputQuery } from "#shared/model/kept-output.ts";
 import { isRehearsal, isVacant } from "#shared/registry/queries/rehearsal.ts";
@@ -96,7 +97,7 @@ export class MeshDiagnostics implements Diagnostics {
     );
   }
 
-  async logs(host: MemberId, query: WorkloadLogQuery): Promise<OutputChunk> {
+  async logs(host: MemberId, query: WorkloadLogQuery): Promise<LogText> {
     const { transport, registry } = this.#deps;
     if (host === transport.self) return this.#output(query);
     const peer = nameOf(registry.state, host);
@@ -210,7 +211,7 @@ export class MeshDiagnostics implements Diagnostics {
     return { path, fault: await raceTimeout(this.#deps.clock, SYNC_MS_MAX, this.#backupProbe, late) };
   }
 
-  async #output(query: WorkloadLogQuery): Promise<OutputChunk> {
+  async #output(query: WorkloadLogQuery): Promise<LogText> {
     const program = this.#deps.programOf(query);
     if (program === null)
       throw new AppError("not_found", {

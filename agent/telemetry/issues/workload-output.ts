@@ -1,5 +1,6 @@
 import { UnsafePath, WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { WorkloadLogQuery } from "#agent/ports/issues-and-diagnostics.ts";
+import type { LogText } from "#agent/ports/log.ts";
 import { outputLogPath } from "#agent/host/supervision/output-log.ts";
 import type { Privileged } from "#agent/host/supervision/root-helper-client.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -11,7 +12,6 @@ const LINE_END = 0x0a;
 /** A file cursor is `inode.offset`. Journal cursors have a different format. */
 const FILE_CURSOR = /^(\d+)\.(\d+)$/;
 
-export type OutputChunk = { readonly text: string; readonly cursor: string };
 type OutputRange = Pick<WorkloadLogQuery, "lines" | "cursor" | "fromStart">;
 
 /** Where a copy begins in its original file, so that the original's cursors stay valid. */
@@ -32,7 +32,7 @@ export async function readOutput(
   location: OutputLocation,
   range: OutputRange,
   privileged: Privileged | null,
-): Promise<OutputChunk> {
+): Promise<LogText> {
   const { unit, origin } = location;
   const { lines, cursor, fromStart } = range;
   if (privileged !== null && !FILE_CURSOR.test(cursor) && (origin === undefined || cursor !== "")) {
@@ -66,7 +66,7 @@ export async function copyOutput(
 async function readFile(
   { directory, origin }: OutputLocation,
   { lines, cursor, fromStart }: OutputRange,
-): Promise<OutputChunk> {
+): Promise<LogText> {
   await using log = await openLog(directory);
   if (log === null) return { text: "", cursor: "" };
   const { inode, offset: start } = origin ?? { inode: log.inode, offset: 0 };
