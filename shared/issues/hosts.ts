@@ -251,7 +251,7 @@ function describeHostIssue(
         summary: `Database credentials cannot be read on ${name}: ${why}`,
         meaning: "The host's agent cannot configure these databases or show their connection details.",
         remedy:
-          "The agent requests the decryption key from the other hosts. If no host has the key, restoring a lost database gives it new credentials; for others, see docs/guides/RECOVERY.md. To check that the other hosts are reachable:",
+          "The agent requests the decryption key from the other hosts. If no host has the key, restoring a lost database gives it new credentials; for others, see docs/guides/DISASTER-RECOVERY.md. To check that the other hosts are reachable:",
         command: "muster doctor",
       };
     default:

@@ -202,7 +202,10 @@ test("the CLI creates, joins, backs up and recovers a cluster", async () => {
     1,
     expect.stringMatching(/^muster: config_error: recovery_filename/) as string,
   ]);
-  const fromFile = printed("RECOVERY", "install", { "-o muster ": "", "/var/lib/muster": first.dir });
+  const fromFile = printed("DISASTER-RECOVERY", "install", {
+    "-o muster ": "",
+    "/var/lib/muster": first.dir,
+  });
   expect(await runShellOn(first, fromFile, fleet.root)).toContain("this host is in the cluster with uid 1");
   await second.start();
   expect(await runOrFail(second, "join", at(first), ...admin, "--uid", "2")).toBe(

@@ -297,7 +297,7 @@ test("the manual's commands work as written", async () => {
   const visit = () => vi.waitFor(() => typed(application), LONG);
   expect(await visit()).toBe("1\n");
   await typed(printed("DATABASES", "muster databases switchover"));
-  const [backUp, list, restoreAsNew, restore] = commandsOf(printed("BACKUPS", "muster databases backup"), 4);
+  const [backUp, list, restoreAsNew, restore] = commandsOf(printed("RESTORE", "muster databases backup"), 4);
   expect(await typed(`${backUp}; ${list}`)).toContain("shop");
   expect(await typed(printed("DATA-LOSS", "muster databases delete"))).toMatch(/^Database shop \(1 key, /);
   expect(await typed("muster databases restore shop --force --dry-run")).toMatch(/is replaced by backup/);

@@ -56,7 +56,7 @@ describe.skipIf(installation === undefined)("moving a PostgreSQL's data", () => 
   }
 
   test("an export and a running server each become a database, and the password is recorded nowhere", async () => {
-    const script = printed("POSTGRESQL", "muster databases export", {
+    const script = printed("POSTGRESQL-MIGRATION", "muster databases export", {
       "postgresql://app@db.example.com/app?sslmode=verify-full": shopUrl(),
     });
     for (const command of commandsOf(script, 3)) await typed(command);
@@ -73,7 +73,7 @@ describe.skipIf(installation === undefined)("moving a PostgreSQL's data", () => 
   test("a copy on another major version is made by the manual's command", async () => {
     const major = String(installation?.major);
     await typed(
-      printed("POSTGRESQL", "muster databases create shop18", {
+      printed("POSTGRESQL-MIGRATION", "muster databases create shop18", {
         "--engine-version 18": `--engine-version ${major}`,
         "postgresql://shop@10.0.0.11:10000/shop": shopUrl(),
         "shop.password": "old.password",

@@ -110,7 +110,7 @@ test.runIf(HAS_TOOLS)(
     );
     expect(await read()).toBe("a secret");
 
-    expect(await run(printed("POSTGRESQL", "muster backup list", { "14:05": second }))).toContain(
+    expect(await run(printed("RESTORE", "muster backup list", { "14:05": second }))).toContain(
       "shop can be restored to any moment from",
     );
     expect([await read("copy"), await read()]).toEqual(["second", "second"]);

@@ -48,7 +48,7 @@ web.ThreadingHTTPServer(("", int(os.environ["PORT"])), Answer).serve_forever()
 `;
 
 const stack = new AsyncDisposableStack();
-const [ROLLBACK, RESTART] = commandsOf(printed("APPLICATIONS", "muster scaling-groups rollback"), 2);
+const [ROLLBACK, RESTART] = commandsOf(printed("ROLLOUTS", "muster scaling-groups rollback"), 2);
 
 let agents: AgentProcess[];
 let balancer: AgentProcess;

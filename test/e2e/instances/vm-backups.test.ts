@@ -73,7 +73,7 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "backups of VMs", () 
 
   test("the manual's commands save unflushed files and all disks at one instant, and restore them", async () => {
     const [snapshot, list, clone, restore] = commandsOf(
-      printed("BACKUPS", "muster instances snapshot").replaceAll("shop", "vm"),
+      printed("RESTORE", "muster instances snapshot").replaceAll("shop", "vm"),
       4,
     );
     await create("vm1", "--disk 1G,1G,1G --param secret=hunter2");

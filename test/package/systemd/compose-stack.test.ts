@@ -21,7 +21,7 @@ import { NAMES, untilAlive } from "./wait-for-members.ts";
 
 const deb = uncompressedPackage();
 const SHOP = new URL("../../support/instances/shop.py", import.meta.url).pathname;
-const PAGE = readPage("CONTAINERS");
+const PAGE = readPage("COMPOSE");
 const MANIFEST = blocksIn(PAGE, "yaml").find((block) => block.startsWith("x-shop")) ?? "";
 const IMAGES = {
   nginx: "library/nginx:1.27",
@@ -132,7 +132,7 @@ describe
 
     test("runs from one apply of at most 35 lines, and a second changes nothing", async () => {
       expect(MANIFEST.split("\n").length).toBeLessThanOrEqual(35);
-      expect(await run(printed("CONTAINERS", "muster secrets set shop-cert"))).not.toContain("has no volume");
+      expect(await run(printed("COMPOSE", "muster secrets set shop-cert"))).not.toContain("has no volume");
       for (const host of NAMES) await run(`${curl(host)} --fail -X POST`);
       orders = NAMES.length;
       await expectShop("release 1, migrations 1");

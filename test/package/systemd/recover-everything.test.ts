@@ -73,7 +73,7 @@ const sql = (text: string): string =>
   `muster instances exec db -- sh -c 'MYSQL_PWD=$MARIADB_PASSWORD exec mariadb -N -u bank bank' <<'SQL'\n${text}\nSQL`;
 const redis = (name: string): string =>
   `redis-cli --no-auth-warning -u "$(muster databases show ${name} --json | grep -om 1 'redis://[^"]*')"`;
-const RECOVER = printed("RECOVERY", "muster recover --allow-images", FROM_STORE);
+const RECOVER = printed("DISASTER-RECOVERY", "muster recover --allow-images", FROM_STORE);
 const LIST_BUCKET = `${CURL} '${ENDPOINT}/backups?list-type=2' | grep -oP '<(Key|ETag|LastModified|Size)>[^<]*'`;
 
 describe.skipIf(SKIP_REASON !== null)("a cluster with MariaDB that loses all hosts", () => {

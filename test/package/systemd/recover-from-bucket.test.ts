@@ -42,7 +42,7 @@ describe.skipIf(deb === "" || !HAS_SEAWEED)("a cluster that has lost all hosts",
   const recover = (more = "", changes: Readonly<Record<string, string>> = {}) =>
     hosts.run(
       "h5",
-      `cd /srv; ${printed("RECOVERY", "muster recover --allow-images", { ...FROM_STORE, ...changes })} ${more}`,
+      `cd /srv; ${printed("DISASTER-RECOVERY", "muster recover --allow-images", { ...FROM_STORE, ...changes })} ${more}`,
     );
 
   async function install(names: readonly string[]): Promise<void> {

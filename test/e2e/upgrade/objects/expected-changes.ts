@@ -5,7 +5,7 @@ interface ExpectedChange {
   readonly pattern: RegExp;
 }
 
-/** What an upgrade may change. A change that a user can notice must also be in docs/guides/UPGRADES.md. */
+/** What an upgrade may change. A change that a user can notice must also be in docs/reference/VERSIONS.md. */
 export const EXPECTED_CHANGES: readonly ExpectedChange[] = [
   // Hosts report their new version, and the cluster its new level.
   { pattern: /^(?:added|changed) record (?:members .* (?:software_version|changedAt)|cluster changedAt):/ },
