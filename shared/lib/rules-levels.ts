@@ -171,4 +171,10 @@ export const SINCE = {
   jobWarnings: 6,
   /** The target of a move prepares the image first, and hosts prepare the images of programs and VMs. */
   preparedMoves: 6,
+  /** The registry records that a database's single replica is a choice. */
+  singleByChoice: 6,
+  /** A renewal of the CA can have an overlap. */
+  authorityOverlap: 6,
+  /** Expired script tokens stay in the registry for a while. */
+  expiredTokensKept: 6,
 } as const;
