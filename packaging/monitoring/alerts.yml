@@ -2,6 +2,17 @@
 groups:
   - name: muster
     rules:
+      # Marks the scrape jobs of muster. A dead cluster exports nothing, so the mark renews itself while its job has targets.
+      - record: job:muster:scraped
+        expr: group by (job) (muster_build_info or up{job="muster"} or (last_over_time(job:muster:scraped[7d]) and on (job) up))
+      # A host that has left the cluster may still respond, and does not count.
+      - alert: MusterClusterDown
+        expr: job:muster:scraped and on (job) up == 0 unless on (job) (up == 1 unless on (job, instance) muster_bootstrap_state{state="completed"} == 0)
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "No host of the cluster {{ $labels.job }} is responding"
+          description: "Check the hosts' power and network, and the errors on Prometheus's page of targets. If the cluster is gone on purpose, remove its scrape job."
       - alert: MusterCriticalIssue
         expr: max by (job, kind) (muster_issues{severity="critical"}) > 0
         for: 1m

@@ -69,9 +69,13 @@ const CASES: readonly (readonly [name: string, alert: string | null, Series])[] 
     null,
     { "muster_registry_writable{}": NO, 'muster_bootstrap_state{state="completed"}': NO },
   ],
-  ["something else is down", null, { "up{}": NO, 'muster_build_info{version="1"}': "_" }],
+  ["something else is down", null, { 'up{instance="b"}': NO }],
   ["a database in no replica set", null, { 'muster_database_up{node="3"}': YES }],
-  ["a dead agent", "AgentDown", { "up{}": "1 0x29", 'muster_build_info{version="1"}': "1 stale" }],
+  [
+    "a dead agent",
+    "AgentDown",
+    { 'up{instance="b"}': "1 0x29", 'muster_build_info{instance="b"}': "1 stale" },
+  ],
   ["a critical issue", "CriticalIssue", { 'muster_issues{kind="a",severity="critical"}': YES }],
   ["another issue", "Issue", { 'muster_issues{kind="b",severity="warning"}': YES }],
   ["no majority", "WritesRefused", { "muster_registry_writable{}": NO }],
@@ -109,7 +113,10 @@ test("each alert fires for its fault and for no other", () => {
     name,
     interval: "1m",
     input_series: Object.entries({ ...HEALTHY, ...series }).map(([text, values]) => ({
-      series: text.replace("{", '{job="muster",instance="a",'),
+      series: text.replace(
+        "{",
+        text.includes("instance=") ? '{job="muster",' : '{job="muster",instance="a",',
+      ),
       values,
     })),
     promql_expr_test: [
@@ -124,7 +131,45 @@ test("each alert fires for its fault and for no other", () => {
     promtool(["test", "rules", writeYaml("tests.yml", { rule_files: [join(ROOT, ALERTS)], tests })]),
   ).toBe("");
   const tested = new Set(CASES.flatMap(([, alert]) => (alert === null ? [] : `Muster${alert}`)));
-  expect(tested).toEqual(new Set(alertQueries().keys()));
+  expect(tested.add("MusterClusterDown")).toEqual(new Set(alertQueries().keys()));
+});
+
+/** The series of a scrape target, one sample per hour for ten days. All but `up` and `other` change after two hours. */
+const TARGETS = {
+  up: { up: "1x240", muster_build_info: "1x240" },
+  dies: { up: "1x2 0x238", muster_build_info: "1x2 stale" },
+  unlisted: { up: "1x2 stale", muster_build_info: "1x2 stale" },
+  left: { up: "1x240", muster_build_info: "1x240", muster_bootstrap_state: "1x2 0x238" },
+  other: { up: "0x240" },
+};
+type Jobs = Readonly<Record<string, readonly (keyof typeof TARGETS)[]>>;
+
+test.each<readonly [name: string, Jobs, down: readonly string[]]>([
+  ["all hosts", { shop: ["dies", "dies", "dies"] }, ["shop"]],
+  ["one or two hosts of three", { muster: ["dies", "up", "up"], shop: ["dies", "dies", "up"] }, []],
+  ["one of two clusters", { muster: ["up", "up"], shop: ["dies", "dies"] }, ["shop"]],
+  ["removed hosts", { muster: ["unlisted", "left", "dies", "up"] }, []],
+  ["a removed cluster", { muster: ["unlisted", "unlisted"], shop: ["left"] }, []],
+  ["all hosts but one that has left", { shop: ["dies", "dies", "left"] }, ["shop"]],
+  ["the guide's job, which never responded", { muster: ["other", "other"] }, ["muster"]],
+  ["another exporter", { muster: ["up"], node: ["other"] }, []],
+])("the alert for a dead cluster, at once and after ten days: %s", (_name, jobs, down) => {
+  const series = Object.entries(jobs).flatMap(([job, targets]) =>
+    targets.flatMap((target, host) =>
+      Object.entries(TARGETS[target]).map(([metric, values]) => ({
+        series: `${metric}{job="${job}",instance="${host}"${metric.endsWith("state") ? ',state="completed"' : ""}}`,
+        values,
+      })),
+    ),
+  );
+  const checks = ["4h", "26h", "240h"].map((time) => ({
+    expr: 'count by (job, alertname) (ALERTS{alertstate="firing", severity="critical"})',
+    eval_time: time,
+    exp_samples: down.map((job) => ({ labels: `{job="${job}",alertname="MusterClusterDown"}`, value: 1 })),
+  }));
+  const tests = [{ interval: "1h", input_series: series, promql_expr_test: checks }];
+  const file = writeYaml("down.yml", { rule_files: [join(ROOT, ALERTS)], evaluation_interval: "1h", tests });
+  expect(promtool(["test", "rules", file])).toBe("");
 });
 
 test("promtool accepts the alert rules and dashboard queries", () => {
