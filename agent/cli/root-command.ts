@@ -36,7 +36,7 @@ import { runDev } from "./dev/run-cluster.ts";
 import { doctorCommand } from "./diagnosis/doctor.ts";
 import { scalingGroupCommands } from "./instances/scaling-groups.ts";
 import { subcommand } from "./command/command-tree.ts";
-import { configureHelp } from "./help/help.ts";
+import { configureHelp, orchestratorCommand } from "./help/help.ts";
 import { addLegacyAliases } from "./command/legacy-aliases.ts";
 import { eventAndLogCommands } from "./status/events-and-logs.ts";
 import { hostCommands } from "./hosts/hosts.ts";
@@ -220,6 +220,7 @@ export function musterCommand(): Command {
   tagCommands(program);
   jobCommands(program);
   tokenCommands(program);
+  orchestratorCommand(program);
   weightCommands(zoneCommands(program));
   nodeCommands(program);
   replicaSetCommands(program);

@@ -176,6 +176,7 @@ muster recover --file registry.backup
 muster recover --rehearsal --backup-path /mnt/backups --backup-key-file backup.key
 muster recover --s3-endpoint https://s3.example.com --s3-bucket backups --s3-key-file s3.key --dry-run
 
+muster orchestrator
 muster nodes list
 muster nodes register host1:db --zone east --uri 10.0.0.1:3301
 muster nodes change host1:db --zone west

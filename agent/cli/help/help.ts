@@ -2,12 +2,13 @@ import type { Command, Help, HelpConfiguration } from "commander";
 
 import { allCommands, commandPath, subcommand } from "#agent/cli/command/command-tree.ts";
 import { EXIT_CODES_HELP } from "#agent/cli/output/exit-codes.ts";
+import { printLine } from "#agent/cli/output/terminal-output.ts";
 import { closestMatch } from "#shared/lib/closest-match.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { examplesOf } from "./help-examples.ts";
 
-/** The commands that stage changes through the orchestrator's API. Few users need them, so the help only names them. */
+/** The commands that stage changes through the orchestrator's API. Few users need them, so only `muster orchestrator` lists them. */
 const HAND_ASSEMBLED = "Replica sets assembled by hand";
 
 /** The top-level commands by task, in the order of `muster --help` and of the manual page. */
@@ -39,7 +40,17 @@ export const COMMAND_GROUPS: Readonly<Record<string, readonly string[]>> = {
     "groups",
   ],
   Setup: ["up", "create", "join", "token", "bootstrap", "agent", "dev", "completion"],
-  Administration: ["cluster", "users", "audit", "ca", "networks", "services", "sharding", "tags"],
+  Administration: [
+    "cluster",
+    "users",
+    "audit",
+    "ca",
+    "networks",
+    "services",
+    "sharding",
+    "tags",
+    "orchestrator",
+  ],
   "Diagnosis and recovery": ["doctor", "debug", "backup", "recover"],
   [HAND_ASSEMBLED]: ["nodes", "replicasets", "zones", "routers", "topology"],
 };
@@ -59,25 +70,42 @@ export function configureHelp(program: Command): void {
   program.configureHelp({ formatHelp: rootHelp });
 }
 
-function rootHelp(program: Command, help: Help): string {
-  const section = (title: string, rows: readonly (readonly [string, string])[], width: number): string =>
-    [`${title}:`, ...rows.map(([term, text]) => help.formatItem(term, width, text, help))].join("\n");
+export function orchestratorCommand(program: Command): void {
+  const list = (): string => groupSection(program, program.createHelp(), HAND_ASSEMBLED, "muster ");
+  program
+    .command("orchestrator")
+    .description("list the commands that assemble replica sets by hand")
+    .addHelpText("after", () => `\n${list()}`)
+    .action(() => printLine(list()));
+}
+
+function section(
+  help: Help,
+  title: string,
+  rows: readonly (readonly [string, string])[],
+  width: number,
+): string {
+  return [`${title}:`, ...rows.map(([term, text]) => help.formatItem(term, width, text, help))].join("\n");
+}
+
+function groupSection(program: Command, help: Help, title: string, prefix = ""): string {
   const nameWidth = Math.max(...program.commands.map((command) => command.name().length));
-  const groups = Object.entries(COMMAND_GROUPS).map(([title, names]) =>
-    title === HAND_ASSEMBLED
-      ? `${title}: ${names.join(", ")}`
-      : section(
-          title,
-          names.map((name) => [name, subcommand(program, name).description()]),
-          nameWidth,
-        ),
+  const rows = (COMMAND_GROUPS[title] ?? []).map(
+    (name) => [prefix + name, subcommand(program, name).description()] as const,
   );
+  return section(help, title, rows, prefix.length + nameWidth);
+}
+
+function rootHelp(program: Command, help: Help): string {
+  const groups = Object.keys(COMMAND_GROUPS)
+    .filter((title) => title !== HAND_ASSEMBLED)
+    .map((title) => groupSection(program, help, title));
   const flags = help.visibleOptions(program).map((option) => [option.flags, option.description] as const);
   return [
     "Usage: muster [options] <command>",
     program.description(),
     ...groups,
-    section("Common options", flags, help.longestOptionTermLength(program, help)),
+    section(help, "Common options", flags, help.longestOptionTermLength(program, help)),
     EXIT_CODES_HELP,
     "Run `muster <command> --help` for a command's options and examples.\n",
   ].join("\n\n");

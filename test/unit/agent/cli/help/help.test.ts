@@ -18,10 +18,23 @@ test("every top-level command is in exactly one group", () => {
 
 test("the main help starts with the daily commands and lists the common flags", () => {
   const { output } = parse("muster --help");
-  expect(output).toMatch(
-    /\n\nDaily work:\n {2}status .*\n\nReplica sets assembled by hand: nodes, [^\n]*\n\nCommon options:.* --insecure /s,
-  );
+  expect(output).toMatch(/\n\nDaily work:\n {2}status .*\n\nCommon options:.* --insecure /s);
   expect(output.split("\n").filter((line) => line.length > 80)).toEqual([]);
+});
+
+test("the orchestrator's commands are behind one line of the main help", () => {
+  const listed = (line: string) =>
+    parse(line).output.match(
+      /(?<=^ {2}(?:muster )?)(?:nodes|replicasets|zones|routers|topology|orchestrator)(?= {2})/gm,
+    );
+  expect(listed("muster --help")).toEqual(["orchestrator"]);
+  expect(listed("muster orchestrator --help")).toEqual([
+    "nodes",
+    "replicasets",
+    "zones",
+    "routers",
+    "topology",
+  ]);
 });
 
 test.each(allCommands(program).slice(1).map(commandPath))(
