@@ -47,7 +47,7 @@ export function databaseIssues(context: IssueContext): DetectedIssue[] {
   ];
 }
 
-/** Reports replicas that protect less than they seem to. One replica, or failover turned off, is a plain choice. */
+/** Reports replicas that protect less than they seem to. Failover turned off is a plain choice; for one replica, see single-replicas.ts. */
 function failoverIssues(
   { registry, consensus }: IssueContext,
   { set, name, cliName, replicas }: SetInfo,

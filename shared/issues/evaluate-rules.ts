@@ -11,6 +11,7 @@ import { lostDataIssues } from "./lost-data.ts";
 import { portAdmissionIssues } from "./port-admission.ts";
 import { settingsIssues } from "./settings.ts";
 import { shardingIssues } from "./sharding.ts";
+import { singleReplicaIssues } from "./single-replicas.ts";
 import { siteCertificateIssues } from "./site-certificates.ts";
 import { unboundedDataIssues } from "./unbounded-data.ts";
 import { uncoveredDataIssues } from "./uncovered-data.ts";
@@ -30,6 +31,7 @@ const RULES = [
   heldWorkloadIssues,
   databaseIssues,
   databaseHostIssues,
+  singleReplicaIssues,
   sharedNameIssues,
   stagedTopologyIssues,
   shardingIssues,

@@ -109,6 +109,14 @@ export function switchPrimary(set: Named): Remedy {
   );
 }
 
+export function scaleDatabase(set: Named, replicas: number): Remedy {
+  return remedy(
+    `databases scale ${cliName(set)} ${replicas}`,
+    { label: `Scale to ${replicas} replicas`, done: `Database ${set.name} has ${replicas} replicas` },
+    { method: "POST", path: `${setPath(set)}/scale`, body: { copies: replicas } },
+  );
+}
+
 export function refuseDirectWrites(set: Named): Remedy {
   return remedy(
     `databases change ${cliName(set)} --refuse-direct-writes`,

@@ -66,7 +66,10 @@ export class ReplicaSetCreator {
     const isKeyLost = logins.status().lost?.nodes.includes(database?.record.master ?? "") === true;
     const resetsLogins = isKeyLost && fresh.length === nodes.length;
     const isStored =
-      database !== undefined && hasNodes(database.record, spec) && isApplied(registry.state, spec);
+      database !== undefined &&
+      hasNodes(database.record, spec) &&
+      isApplied(registry.state, spec) &&
+      (spec.single_by_choice === undefined || database.record.isSingleByChoice === true);
     if (!isStored)
       await commitChange(this.#deps, task, {
         uuid: replicaset,
@@ -201,13 +204,15 @@ export class ReplicaSetCreator {
 function settingsOf(spec: JoinTaskParams, database: Database | undefined): SetSettings {
   const { name, promise: durability, port, uid, nodes, tls, source } = spec;
   const count = nodes.length > 0 && { copies: nodes.length };
+  const choice = spec.single_by_choice && { single_by_choice: spec.single_by_choice };
   // A set whose replicas the operator manages does not get an automatic replica count.
   if (database !== undefined)
-    return { ...(database.isManaged && database.replicaCount !== nodes.length && count) };
+    return { ...(database.isManaged && database.replicaCount !== nodes.length && count), ...choice };
   return {
     name,
     promise: durability,
     ...count,
+    ...choice,
     ...(port === null ? {} : { port }),
     ...(spec.private_port && { private_port: true }),
     ...(uid === undefined ? {} : { uid }),

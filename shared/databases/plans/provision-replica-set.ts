@@ -88,7 +88,10 @@ export function createDatabaseSteps(
   const nodes = hosts.map(({ peer }, i) => ({ uuid: replicas[i] ?? "", peer, port: own }));
   const steps: StepSpec[] = [
     hostStep(view.registry, { name, engine }, nodes),
-    joinStep({ ...spec, ...found.recorded, port, nodes }, nodes[0]?.peer ?? ""),
+    joinStep(
+      { ...spec, ...found.recorded, ...choiceOf(view.registry, nodes.length), port, nodes },
+      nodes[0]?.peer ?? "",
+    ),
     ...(spec.source === undefined ? [] : [sourceStep(nodes, "synced"), ...readySteps(view.registry, nodes)]),
     // Such replicas start by copying the primary's files, and commits wait until enough of them have.
     ...(ENGINES[engine].hasStorageFields && restore === undefined ? readySteps(view.registry, nodes) : []),
@@ -113,6 +116,16 @@ export function createDatabaseSteps(
       ...found.warnings,
     ],
   };
+}
+
+/** A request for one replica is a choice only if the cluster has the hosts for failover. */
+function choiceOf(
+  { level, members }: Readonly<RegistryState>,
+  count: number,
+): Pick<JoinTaskParams, "single_by_choice"> {
+  return count === 1 && members.size >= REPLICAS_DEFAULT && level >= SINCE.singleByChoice
+    ? { single_by_choice: true }
+    : {};
 }
 
 export interface PlacedReplica extends Replica {
@@ -168,11 +181,12 @@ export function scaleSteps(
   const stay = retained.map(({ uuid, place }) => ({ uuid, peer: place?.peer ?? "-", port: own }));
   const [at] = [...stay, ...added].filter(({ peer }) => liveReportOf(view, peer) !== null);
   if (at === undefined) return refused(what, "none of the database's hosts is responding");
+  const choice = database.isManaged && lost.length === 0 && choiceOf(registry, count);
   const left = gone.filter(({ place }) => liveReportOf(view, place?.peer ?? "") !== null);
   return {
     steps: [
       ...(added.length === 0 ? [] : [hostStep(registry, { name, engine }, added)]),
-      joinStep({ ...spec, nodes: [...stay, ...added] }, at.peer),
+      joinStep({ ...spec, ...choice, nodes: [...stay, ...added] }, at.peer),
       ...(database.source === null || added.length === 0 ? [] : [sourceStep(added, "synced")]),
       ...(left.length === 0
         ? []

@@ -48,6 +48,8 @@ export const JoinTaskParams = Type.Object({
   port: SetPort,
   /** See `isPortPrivate` of `ReplicaSet`. */
   private_port: Type.Optional(Type.Literal(true)),
+  /** See `isSingleByChoice` of `ReplicaSet`. */
+  single_by_choice: Type.Optional(Type.Literal(true)),
   /** A uid reserved for the replica set. Defaults to the next free one. */
   uid: Type.Optional(Count),
   /** Engine options other than the memory limit. */

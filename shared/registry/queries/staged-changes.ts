@@ -26,6 +26,7 @@ const SET_FIELDS: Readonly<Record<string, string | null>> = {
   master: "primary",
   nodes: "replicas",
   copies: "replicas",
+  isSingleByChoice: "replicas",
   promise: "durability",
   isPortPrivate: "port",
   readPort: "read port",

@@ -22,6 +22,8 @@ export const ReplicaSet = Type.Object({
   name: Type.Optional(Id),
   /** Number of set members that the cluster maintains automatically; absent if the operator manages them. */
   copies: Type.Optional(Count),
+  /** Set if one replica was requested although the cluster had enough hosts for failover. */
+  isSingleByChoice: Type.Optional(Type.Literal(true)),
   /** Port on every host that proxies to the current primary, if any. Unique among replica sets. */
   port: Type.Optional(Count),
   /** Set if muster chose `port`, which then listens only at the cluster address and loopback by default. */

@@ -52,6 +52,8 @@ export const SetSettings = {
   promise: DurabilityMode,
   name: Name,
   copies: ReplicaCount,
+  /** Lasts until the set has another number of replicas. */
+  single_by_choice: newSince(SINCE.singleByChoice, Type.Optional(Type.Literal(true))),
   port: Port,
   /** If absent, a private port stays private until its number changes. */
   private_port: newSince(SINCE.privatePorts, Type.Optional(Type.Boolean())),
@@ -188,6 +190,7 @@ export function withSettings(before: ReplicaSet, given: SetSettings): ReplicaSet
   const { name = before.name, port = before.port, read_port: readPort = before.readPort ?? null } = given;
   const { tls = before.tls ?? "off", source = before.source ?? null } = given;
   const { private_port: isPortPrivate = before.isPortPrivate === true && port === before.port } = given;
+  const { single_by_choice: isSingleByChoice = before.isSingleByChoice } = given;
   const { backup_interval_h: backupIntervalH = before.backupIntervalH ?? null } = given;
   return {
     uuid,
@@ -197,6 +200,7 @@ export function withSettings(before: ReplicaSet, given: SetSettings): ReplicaSet
     ...(durability === "safe" ? { promise: "safe" } : {}),
     ...(name === undefined ? {} : { name }),
     ...(replicas === undefined ? {} : { copies: replicas }),
+    ...(isSingleByChoice && replicas === 1 && { isSingleByChoice }),
     ...(port === undefined ? {} : { port }),
     ...(isPortPrivate && port !== undefined && { isPortPrivate }),
     ...(readPort === null ? {} : { readPort }),

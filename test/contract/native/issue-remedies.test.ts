@@ -102,6 +102,7 @@ beforeEach(async () => {
     allowFailover: remedies.allowFailover(),
     reinitializeReplica: remedies.reinitializeReplica(copy, { uuid: copy.uuid, name: "shop" }),
     switchPrimary: remedies.switchPrimary(shop),
+    scaleDatabase: remedies.scaleDatabase(shop, 3),
     raiseMemoryLimit: remedies.raiseMemoryLimit(shop, 64),
     raiseDiskReservation: remedies.raiseDiskReservation(shop, 4),
     refuseDirectWrites: remedies.refuseDirectWrites(shop),
