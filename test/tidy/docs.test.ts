@@ -36,6 +36,14 @@ test("the README links to every page, and no two have the same name", () => {
   expect(new Set(pages.map((page) => basename(page))).size).toBe(pages.length);
 });
 
+const GUIDE_WORDS_MAX = 899;
+
+test("each guide has under 900 words (else split it, or move its corner cases to the reference)", () => {
+  const guides = files.filter((path) => /^docs\/(START|guides\/.*)\.md$/.test(path));
+  expect(guides.length).toBeGreaterThan(20);
+  expect(guides.filter((path) => read(path).trim().split(/\s+/).length > GUIDE_WORDS_MAX)).toEqual([]);
+});
+
 test("every page that a message or comment names exists", () => {
   const sources = files.filter((path) => /^(agent|shared|web|systemd|packaging)\//.test(path));
   const named = sources.flatMap((path) => read(path).match(/\bdocs\/[\w/-]+\.md\b/g) ?? []);
