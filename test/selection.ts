@@ -28,6 +28,7 @@ const SLOW = [
   "unit/agent/host/inventory/facts-collector",
   "unit/agent/instances/storage/{archives/extractor,disks/disk-store-interface}",
   "unit/agent/privileged/copy-volume",
+  "unit/agent/telemetry/notifications/*",
   "unit/agent/services/{many-services,service-manager}",
   "unit/shared/cluster/voters/voter-planning-properties",
   "unit/shared/databases/{ha/failsafe-lease,proxy/read-only-filters}",

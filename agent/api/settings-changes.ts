@@ -7,6 +7,7 @@ import type { HostSettingsList, SettingsOutcome } from "#shared/contract/setting
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
+import { CHANNELS, urlSettingOf } from "#shared/registry/queries/notification-settings.ts";
 import { assignedSettings, scopesOf, type SettingChange } from "#shared/registry/queries/settings.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { ApiDeps, Queries, WriteContext } from "./ports.ts";
@@ -114,6 +115,7 @@ async function validateOnHosts(
     .filter(({ status }) => status === "active")
     .map((member) => ({ peer: member.peer, name: member.name, ...proposalFor(member) }))
     .filter(({ keys }) => keys.length > 0);
+  for (const proposal of affected) requireUsableChannels(deps.registry.state, proposal);
   const { responses, unreachable } = await queryHosts(deps, affected, ({ peer, settings, keys }) =>
     deps.settings.validate(peer, settings, keys),
   );
@@ -131,6 +133,18 @@ async function validateOnHosts(
   if (reasons.length > 0)
     throw new AppError("change_refused", { what: "change the settings", reason: reasons.join("; ") });
   return { members: responses.map(({ host }) => host), unreachable };
+}
+
+/** Any host may become the sender, so skipping an older one would leave the cluster silent. */
+function requireUsableChannels(state: Readonly<RegistryState>, { settings, keys }: Proposal): void {
+  for (const field of CHANNELS.map(urlSettingOf).filter((key) => keys.includes(key))) {
+    const name = settings[field]?.value;
+    if (typeof name !== "string") continue;
+    requireRulesLevel(state, SINCE.notifications, field);
+    if (state.secrets.has(name)) continue;
+    const rule = `names no secret; store the URL with \`muster secrets set ${name}\``;
+    throw new AppError("bad_request", { field, rule });
+  }
 }
 
 async function queryHosts<H extends Host, T>(

@@ -3,6 +3,7 @@ import { Command, Option } from "commander";
 import { nativeRequest } from "#shared/contract/native-request.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 
+import { notificationCommands } from "./diagnosis/notifications.ts";
 import { auditCommand } from "./administration/audit.ts";
 import { authorityCommands } from "./administration/certificate-authority.ts";
 import { backupCommands } from "./administration/registry-backup-commands.ts";
@@ -206,6 +207,7 @@ export function musterCommand(): Command {
 
   userCommands(program);
   auditCommand(program);
+  notificationCommands(program);
   authorityCommands(program);
   instanceCommands(program);
   instanceMaintenanceCommands(subcommand(program, "instances"));

@@ -3,6 +3,7 @@ import { Type, type TSchema } from "typebox";
 import { DEFAULT_DIRECTORY } from "#shared/acme/settings.ts";
 import { S3_DEFAULTS } from "#shared/model/registry-backups.ts";
 import { JOIN_CLOCK_OFFSET_MS_MAX } from "#shared/lib/limits.ts";
+import { SecretName } from "#shared/model/instance-environment.ts";
 import { IMAGES_PER_HOST_MAX } from "#shared/model/instance-reports.ts";
 import { SERVICES_PER_HOST_MAX } from "#shared/model/service-reports.ts";
 import { ACME_URL_CHARS_MAX, ENGINES_PER_HOST_MAX } from "#shared/registry/limits.ts";
@@ -28,6 +29,10 @@ function path(description: string, defaultText: string): Setting {
 }
 
 const LIST = Type.Array(Type.String({ minLength: 1, maxLength: 4096 }), { maxItems: LIST_ITEMS_MAX });
+
+const URL_SECRET = Type.With(SecretName, {
+  description: "the name of a secret; store the URL with `muster secrets set NAME`",
+});
 
 function list(description: string, fallback: readonly string[] = []): Setting {
   return { kind: "list", schema: LIST, description, fallback };
@@ -247,6 +252,19 @@ const TABLE = {
     "file with the PEM certificates to trust for acme.directory, instead of the public CAs",
     "none",
   ),
+  "notify.webhook_secret": optionalText(
+    "name of the secret with the URL to which issues are sent when they begin and end; only for the whole cluster; see docs/guides/MONITORING.md",
+    URL_SECRET,
+  ),
+  "notify.min_severity": choice(
+    "least severity of the issues that are sent to the webhook; only for the whole cluster",
+    ["warning", "critical"],
+    "warning",
+  ),
+  "notify.heartbeat_secret": optionalText(
+    "name of the secret with a URL that the leader requests every minute; only for the whole cluster; see docs/guides/MONITORING.md",
+    URL_SECRET,
+  ),
   service_down_s: integer(
     "seconds without a heartbeat after which a service with a heartbeat check counts as down",
     1,
@@ -322,7 +340,7 @@ const TABLE = {
     "none",
   ),
   "senlin.webhooks_to": list(
-    "networks (CIDR) that webhooks of scaling groups may reach despite the default block on loopback, link-local and cloud metadata addresses; see docs/reference/SECURITY.md",
+    "networks (CIDR) that webhooks, of scaling groups and of notify.*, may reach despite the default block on loopback, link-local and cloud metadata addresses; see docs/reference/SECURITY.md",
   ),
   "senlin.delete_in_use": choice(
     "how the Senlin API handles deleting a scaling group that still has policies or receivers; refuse: respond with 409; detach: delete it anyway, which OpenStack Heat requires",

@@ -1,5 +1,6 @@
 import { BlockedAddressError } from "#agent/lib/outbound/ssrf-guard.ts";
 import { outboundAddressFilter, type Network } from "#agent/lib/outbound/address-filter.ts";
+import { callWebhook } from "#agent/lib/outbound/call-webhook.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { HostTask, TaskHandler } from "#agent/ports/jobs.ts";
 import type { Log } from "#agent/ports/log.ts";
@@ -8,7 +9,6 @@ import { effectivePolicies } from "#shared/scaling-groups/effective-policies.ts"
 import { DELETION_HOOK_TASK, type DeletionHookParams } from "#shared/scaling-groups/plans/deletion-hook.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
 import type { PendingNodeRemoval } from "#shared/registry/records/pending-group-node-removal.ts";
-import { postJson } from "./http-post.ts";
 import { isRehearsal } from "#shared/registry/queries/rehearsal.ts";
 
 const CONCURRENT_CALLS_MAX = 8;
@@ -37,10 +37,11 @@ export function deletionHookHandler(
       if (registry.state.departures.get(id)?.waits !== true) return;
       const call = AbortSignal.any([signal, AbortSignal.timeout(CALL_TIMEOUT_MS)]);
       try {
-        const status = await postJson(url, body, {
+        const response = await callWebhook(url, body, {
           isAllowed: outboundAddressFilter(options.allowed),
           signal: call,
         });
+        const { statusCode: status = 0 } = response.destroy();
         if (status >= 200 && status < 300) return;
         log.warn({ job, status }, "webhook rejected the notification");
       } catch (error) {

@@ -27,6 +27,7 @@ import type {
   RecentHistory,
   LocalHostIssues,
 } from "#agent/ports/issues-and-diagnostics.ts";
+import type { Notifications } from "#agent/ports/notifications.ts";
 import type { Services } from "#agent/services/service-manager.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
@@ -213,6 +214,7 @@ interface ServerDeps extends BootstrapComponents {
   readonly services: Services;
   readonly issues: Issues;
   readonly diagnostics: Diagnostics;
+  readonly notifications: Notifications;
   readonly agentLogs: AgentLogs;
   readonly metricHistory: RecentHistory;
   readonly instances: Pick<InstanceManager, "consoles" | "usages" | "backups" | "retainedFiles">;
@@ -253,6 +255,7 @@ function buildServer(
       settings: components.clusterSettings,
       issues: served.issues,
       diagnostics: served.diagnostics,
+      notifications: served.notifications,
       agentLogs: served.agentLogs,
       metricHistory: served.metricHistory,
       consoles: instances.consoles,

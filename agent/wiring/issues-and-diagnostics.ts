@@ -21,6 +21,8 @@ import { HistoryRecorder } from "#agent/telemetry/issues/metric-history-recorder
 import { HostIssueMonitor } from "#agent/telemetry/issues/host-issue-monitor.ts";
 import { issueMetrics } from "#agent/telemetry/metrics/issue-metrics.ts";
 import { siteCertificateMetrics } from "#agent/telemetry/metrics/site-certificate-metrics.ts";
+import { Notifier } from "#agent/telemetry/notifications/notifier.ts";
+import { receiversOf } from "#agent/telemetry/notifications/receivers.ts";
 import { secretExpiryReader } from "#agent/lib/secret-expiry.ts";
 import { certificateStatusesOf } from "#shared/acme/certificate-status.ts";
 import type { BackupHealth, StoreBackupHealth } from "#agent/ports/registry-backup.ts";
@@ -84,7 +86,15 @@ export function openIssues(
     backsUp: database.backups.intervalMs > 0,
     isTrial: config.instances.isTrial,
   }));
-  const hostIssues = stack.use(new HostIssueMonitor({ ...known, ...own }, options));
+  const receivers = receiversOf(
+    { registry, clock, secrets: logins.secrets },
+    settings.options(({ senlin }) => ({ allowed: senlin.webhooksTo })),
+  );
+  const notifier: Notifier = new Notifier(
+    { ...known, transport: mesh, log: part("notify"), receivers, issues: { list: () => issues.list() } },
+    config,
+  );
+  const hostIssues = stack.use(new HostIssueMonitor({ ...known, ...own, notifier }, options));
   hostIssues.start();
   const probePorts = (replicaset: string) => portProbes.reachedFrom(mesh.self, replicaset);
   const leased = stack.use(
@@ -100,6 +110,7 @@ export function openIssues(
     leased: () => leased.current,
     refresh: () => hostIssues.refresh(),
   });
+  stack.use(notifier).start();
   timings.add(issueMetrics(issues));
   timings.add(
     siteCertificateMetrics(() =>
@@ -135,5 +146,5 @@ export function openIssues(
   groups.start();
   const metricHistory = stack.use(new HistoryRecorder({ ...known, transport: mesh, groups }));
   metricHistory.start();
-  return { hostIssues, issues, diagnostics, agentLogs, metricHistory };
+  return { hostIssues, issues, diagnostics, agentLogs, metricHistory, notifications: notifier };
 }

@@ -5,6 +5,7 @@ import type { InstanceBackup } from "#shared/model/instance-backups.ts";
 import { isOwnBackup } from "#shared/registry/queries/backup-ids.ts";
 import { findImageVersion } from "#shared/registry/queries/images.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
+import { CHANNELS, urlSecretOf, urlSettingOf } from "#shared/registry/queries/notification-settings.ts";
 import { storedReleasesOf } from "#shared/registry/queries/releases.ts";
 import { usersOfImages, usersOfSecrets } from "#shared/registry/queries/workload-references.ts";
 import type { ClusterView } from "./cluster-view.ts";
@@ -45,6 +46,10 @@ export function findReferences({
       for (const name of names) add([table, id], { kind: "workload", name });
   for (const [reference, spec] of storedSpecs(state))
     for (const needed of neededBy(spec)) add(needed, reference);
+  for (const channel of CHANNELS) {
+    const secret = urlSecretOf(state, channel);
+    if (secret !== null) add(["secrets", secret], { kind: "setting", name: urlSettingOf(channel) });
+  }
   // A host that is down still has the exports of its last report.
   for (const peer of state.members.keys())
     for (const { name, system: image } of membership.view(peer).report?.instances?.exports ?? [])

@@ -245,6 +245,19 @@ function describeHostIssue(
           "Fix the reported error; the agent retries the backup automatically. To save a backup in the current directory now:",
         command: "muster backup save registry.backup",
       };
+    case "notification_failed":
+      return {
+        kind,
+        subject: of,
+        summary: `Host ${name} cannot call the ${of} URL: ${why}`,
+        meaning:
+          of === "webhook"
+            ? "No notifications arrive. The host tries again, at least every 5 minutes."
+            : "The service that expects the heartbeat will report the cluster as down.",
+        remedy:
+          "Fix the receiver, or store another URL with `muster secrets set`. To see the receiver's response:",
+        command: "muster notify test",
+      };
     case "logins_unreadable":
       return {
         kind,

@@ -88,6 +88,7 @@ export const ISSUE_KINDS = {
   authority_constrained: "warning",
   certificate_self_signed: "warning",
   backup_failed: "warning",
+  notification_failed: "warning",
   settings_rejected: "warning",
   restart_required: "warning",
   settings_differ: "warning",

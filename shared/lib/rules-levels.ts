@@ -177,4 +177,6 @@ export const SINCE = {
   authorityOverlap: 6,
   /** Expired script tokens stay in the registry for a while. */
   expiredTokensKept: 6,
+  /** Every host can send notifications. */
+  notifications: 6,
 } as const;

@@ -27,6 +27,7 @@ export type HostIssueKind =
   | "authority_unreadable"
   | "backup_failed"
   | "backup_gap"
+  | "notification_failed"
   | "leftovers"
   | "firewall_failed"
   | "ports_public"

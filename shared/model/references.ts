@@ -2,11 +2,13 @@ import { Type, type Static } from "typebox";
 
 /** Something that needs an image version or a secret. */
 export const Reference = Type.Object({
-  kind: Type.Enum(["workload", "rollback", "history", "profile", "job", "export"], {
+  kind: Type.Enum(["workload", "rollback", "history", "profile", "job", "export", "setting"], {
     description:
-      "An instance or scaling group, a group's last release or an older one in its history, a profile of the Senlin API, an unfinished job, or an instance's export.",
+      "An instance or scaling group, a group's last release or an older one in its history, a profile of the Senlin API, an unfinished job, an instance's export, or a setting.",
   }),
-  name: Type.String({ description: "The name of the instance, scaling group or profile, or the job's ID." }),
+  name: Type.String({
+    description: "The name of the instance, scaling group, profile or setting, or the job's ID.",
+  }),
 });
 export type Reference = Readonly<Static<typeof Reference>>;
 
@@ -19,5 +21,6 @@ export function describeReference({ kind, name }: Reference): string {
     profile: `profile ${name}`,
     job: `job ${name}`,
     export: `the export of ${name}`,
+    setting: `the setting ${name}`,
   }[kind];
 }

@@ -25,6 +25,7 @@ import { networkRoutes } from "./networks.ts";
 import { taskRoutes } from "./tasks.ts";
 import { tagRoutes } from "./tags.ts";
 import { issueRoutes } from "./issues.ts";
+import { notificationRoutes } from "./notifications.ts";
 import { jobRoutes } from "./jobs.ts";
 import { metricHistoryRoutes } from "./metric-history.ts";
 import { leaderRoutes } from "./leader-transfer.ts";
@@ -79,6 +80,7 @@ export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }>
   await app.register(settingsRoutes, options);
   await app.register(restartRoutes, options);
   await app.register(issueRoutes, options);
+  await app.register(notificationRoutes, options);
   await app.register(logRoutes, options);
   await app.register(groupLogRoutes, options);
   await app.register(eventRoutes, options);

@@ -6,6 +6,7 @@ import type { ImageFiles } from "#agent/ports/images.ts";
 import type { Consoles, RetainedFileListing, Usages } from "#agent/ports/instances.ts";
 import type { AgentLogs, Diagnostics, Issues, RecentHistory } from "#agent/ports/issues-and-diagnostics.ts";
 import type { Metrics } from "#agent/ports/metrics.ts";
+import type { Notifications } from "#agent/ports/notifications.ts";
 import type { LocalServices } from "#agent/ports/services.ts";
 import type { ClusterSettings } from "#agent/ports/settings.ts";
 import type { BackupHeader } from "#shared/contract/registry-backup-format.ts";
@@ -38,6 +39,8 @@ export interface NativeDeps extends ApiDeps {
   readonly leftovers?: LeftoverListing;
   /** Source of recent metrics. If absent, the metric history routes are disabled. */
   readonly metricHistory?: RecentHistory;
+  /** Tests the webhook and the heartbeat. If absent, neither counts as configured. */
+  readonly notifications?: Notifications;
   /** Reads the agents' logs. If absent, the API returns them empty. */
   readonly agentLogs?: AgentLogs;
   /** Packs the local registry replica as a backup. Throws `not_in_cluster`. */

@@ -163,6 +163,7 @@ muster tags add production --instance web1
 muster tags remove production --instance web1
 
 muster doctor
+muster notify test
 muster debug bundle
 muster backup list
 muster backup restore-lost --dry-run

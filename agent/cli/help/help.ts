@@ -51,7 +51,7 @@ export const COMMAND_GROUPS: Readonly<Record<string, readonly string[]>> = {
     "tags",
     "orchestrator",
   ],
-  "Diagnosis and recovery": ["doctor", "debug", "backup", "recover"],
+  "Diagnosis and recovery": ["doctor", "notify", "debug", "backup", "recover"],
   [HAND_ASSEMBLED]: ["nodes", "replicasets", "zones", "routers", "topology"],
 };
 

@@ -42,6 +42,7 @@ interface Deps extends CheckDeps {
   readonly storeBackups?: StoreBackupHealth;
   readonly firewall?: { readonly issues: readonly IssueObservation[] };
   readonly leftoverMonitor?: { readonly issues: readonly IssueObservation[] };
+  readonly notifier?: { readonly issues: readonly IssueObservation[] };
   readonly certificate: () => LocalAgentStatus["certificate"];
 }
 
@@ -130,6 +131,7 @@ export class HostIssueMonitor implements LocalHostIssues, Disposable {
     seen.push(
       ...(this.#deps.firewall?.issues ?? []).filter(({ kind }) => !this.#isTrial || kind !== "ports_public"),
       ...(this.#deps.leftoverMonitor?.issues ?? []),
+      ...(this.#deps.notifier?.issues ?? []),
     );
     // An empty list would claim that this host's databases work.
     const { engines = [] } = (this.#databaseCheck.firstMs === null && registry.state.members.get(self)) || {};

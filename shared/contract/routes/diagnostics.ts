@@ -19,6 +19,7 @@ import {
   Overview,
   RecentEvents,
 } from "#shared/contract/issues-and-diagnostics.ts";
+import { NotificationTest } from "#shared/contract/notifications.ts";
 import { EVENT_QUEUE_MAX } from "#shared/lib/limits.ts";
 
 import { HostParams } from "./hosts.ts";
@@ -48,6 +49,7 @@ export const DIAGNOSTIC_ROUTES = {
   "GET /issues": { response: { 200: IssueList } },
   "GET /overview": { response: { 200: Overview } },
   "GET /doctor": { response: { 200: Findings } },
+  "POST /notifications/test": { response: { 200: NotificationTest } },
   "GET /logs/:name": { params: LogParams, querystring: LogQuery, response: { 200: LogPiece } },
   "GET /audit": { querystring: AuditQuery, response: { 200: AuditList } },
   "GET /events/recent": { querystring: RecentEventsQuery, response: { 200: RecentEvents } },

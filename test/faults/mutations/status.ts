@@ -5,11 +5,28 @@ export const STATUS: MutationGroup = {
   tests: [
     "test/unit/shared/issues",
     "test/unit/agent/telemetry/issues",
+    "test/unit/agent/telemetry/notifications",
     "test/unit/agent/cluster/membership/swim-driver.test.ts",
     "test/unit/faults/status-check.test.ts",
     "test/contract/native/database-state.test.ts",
   ],
   mutations: [
+    {
+      name: "notifications: a new leader repeats what was sent",
+      edits: [
+        {
+          file: "agent/telemetry/notifications/webhook-sender.ts",
+          find: "ledgerHolders(view).map(",
+          put: "ledgerHolders(view).slice(0, 0).map(",
+        },
+      ],
+    },
+    {
+      name: "notifications: every survivor reports a lost quorum",
+      edits: [
+        { file: "shared/notifications/sender-choice.ts", find: " && candidates(view)[0] === self", put: "" },
+      ],
+    },
     {
       name: "graphs: an agent's restart shows all earlier requests as new ones",
       edits: [

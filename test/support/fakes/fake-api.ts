@@ -173,6 +173,7 @@ export class FakeApi implements AsyncDisposable {
         | "ganetiUsers"
         | "imageFiles"
         | "metricHistory"
+        | "notifications"
         | "secrets"
         | "services"
         | "settings"
