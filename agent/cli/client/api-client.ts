@@ -213,11 +213,19 @@ export function responseError(
 }
 
 function explainResponse(
-  { url, credentials }: Target,
+  { url, credentials, token }: Target,
   method: Method,
   path: string,
   { status, json, text }: ApiResponse,
 ): string {
+  if (status === 401 && token !== undefined) {
+    // Each API has its own form of errors, and most pass this message on.
+    const expiry = /the login token expired at [\dTZ:-]+/.exec(text)?.[0];
+    const reason =
+      expiry ??
+      `${url} does not accept this login token: it has expired or was revoked, or its user's password has changed`;
+    return `${reason}; create a new one with \`muster users tokens create\``;
+  }
   if (status === 401)
     return credentials === null
       ? `${url} requires credentials; specify --user and --password-file`
