@@ -23,6 +23,8 @@ const HOST_SHUTDOWN_TIMEOUT_MS = SHUTDOWN_MS_MAX + SHUTDOWN_STOP_MS_MAX + 30_000
 const RESTART_MS_MAX = 15_000;
 /** Exit code for invalid configuration (sysexits(3)). The systemd unit does not restart on it. */
 const EX_CONFIG = 78;
+/** Exit code for which the systemd unit starts a new agent, without counting a failure. */
+const EX_TEMPFAIL = 75;
 /** Signals this close together count as one, since the terminal and npm both deliver a Ctrl-C. */
 const DUPLICATE_SIGNAL_MS = 500;
 
@@ -88,11 +90,24 @@ async function run(local: LocalSettings): Promise<number> {
     );
     // Flush the compile cache (NODE_COMPILE_CACHE) now. Node would wait until exit, which a power cut skips.
     setTimeout(flushCompileCache, 0);
-    while (await Promise.race([stopRequested.then(() => false), agent.restartRequired.then(() => true)])) {
+    const nextEnding = () =>
+      Promise.race([
+        stopRequested.then(() => "stop" as const),
+        agent.restartRequired.then(() => "restart" as const),
+        agent.newProcessRequired.then(() => "new_process" as const),
+      ]);
+    let ending = await nextEnding();
+    for (; ending === "restart"; ending = await nextEnding()) {
       log.info({}, "restarting the agent");
       restartEndsMs = performance.now() + RESTART_MS_MAX;
       agent = await agent.restart();
       log.info({ urls: agent.urls }, "agent is ready");
+    }
+    if (ending === "new_process") {
+      log.info({}, "exiting, so that systemd starts an agent with the installed libraries");
+      exitAfter(SHUTDOWN_TIMEOUT_MS, log);
+      await agent.stop("restart");
+      return EX_TEMPFAIL;
     }
     const cause = await stopRequested;
     const stopping = notifier.stopping(isHostShutdown(cause) ? HOST_SHUTDOWN_TIMEOUT_MS : undefined);
@@ -133,11 +148,7 @@ function untilSignal(log: RootLog): Promise<StopCause> {
   const beginStop = async (signal: string): Promise<StopCause> => {
     const cause = await queryStopCause();
     log.info({ signal, cause }, "stopping");
-    const limitMs = isHostShutdown(cause) ? HOST_SHUTDOWN_TIMEOUT_MS : SHUTDOWN_TIMEOUT_MS;
-    setTimeout(() => {
-      log.fatal({ limit_ms: limitMs }, "graceful shutdown timed out, exiting");
-      process.exit(1);
-    }, limitMs).unref();
+    exitAfter(isHostShutdown(cause) ? HOST_SHUTDOWN_TIMEOUT_MS : SHUTDOWN_TIMEOUT_MS, log);
     return cause;
   };
   return new Promise((resolve) => {
@@ -155,6 +166,13 @@ function untilSignal(log: RootLog): Promise<StopCause> {
       });
     }
   });
+}
+
+function exitAfter(limitMs: number, log: RootLog): void {
+  setTimeout(() => {
+    log.fatal({ limit_ms: limitMs }, "graceful shutdown timed out, exiting");
+    process.exit(1);
+  }, limitMs).unref();
 }
 
 /** Exits on an uncaught error, since the state is then unknown. The supervisor restarts the agent. */

@@ -17,6 +17,8 @@ import {
 } from "./client/cluster-admin-client.ts";
 import { completionCommand } from "./help/shell-completion.ts";
 import { settingsCommands } from "./configuration/cluster-settings.ts";
+import { canRebootCommand } from "./hosts/can-reboot.ts";
+import { restartOutdatedCommand } from "./hosts/restart-outdated.ts";
 import { restartCommand } from "./hosts/rolling-restart.ts";
 import { settingsCheckCommand } from "./diagnosis/agent-settings-check.ts";
 import { callApi } from "./client/api-client.ts";
@@ -107,6 +109,8 @@ export function musterCommand(): Command {
   settingsCommands(config);
   settingsCheckCommand(config);
   restartCommand(program);
+  restartOutdatedCommand(program);
+  canRebootCommand(program);
   upCommand(program);
   bootstrapCommands(program);
 

@@ -13,6 +13,10 @@ import type { Log } from "#agent/ports/log.ts";
 import type { Timings } from "#agent/ports/metrics.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { findPrivileged, type Privileged } from "#agent/host/supervision/root-helper-client.ts";
+import { livePidIn } from "#agent/host/supervision/pid-file.ts";
+import { findReplacedFiles, type ScanTarget } from "#agent/host/supervision/replaced-files.ts";
+import { replicaKey } from "#shared/model/replaced-files.ts";
+import { RESTART_SIGNAL } from "./engines/watchdog/messages.ts";
 import { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -225,6 +229,23 @@ export class Databases implements AsyncDisposable {
     return this.#entries.find(({ localState }) => localState.current.uuid === uuid)?.setting;
   }
 
+  /** Returns the running replicas whose processes muster manages. */
+  async scanTargets(): Promise<readonly ScanTarget[]> {
+    const targets = this.#entries.map(async ({ setting, localState }): Promise<ScanTarget[]> => {
+      const pid = setting.managed ? await livePidIn(setting.workDir) : null;
+      return pid === null ? [] : [{ key: replicaKey(localState.current.uuid), pid, counts: "all" }];
+    });
+    return (await Promise.all(targets)).flat();
+  }
+
+  readonly watchdog = {
+    pid: () => livePidIn(this.#watchdogDirectory),
+    renew: async (): Promise<void> => {
+      const pid = await this.watchdog.pid();
+      if (pid !== null) process.kill(pid, RESTART_SIGNAL);
+    },
+  };
+
   readonly #handlers: readonly TaskHandler[] = [
     { name: REINITIALIZE_TASK, execute: (task) => this.#resync(task) },
     { name: BACKUP_TASK, execute: async (task) => this.#backups.take(this.#databaseFor(task), task) },
@@ -235,7 +256,7 @@ export class Databases implements AsyncDisposable {
     { name: SWITCHOVER_TASK, execute: async (task) => runSwitchoverTask(task, this.#partsFor(task)) },
     { name: VALIDATE_TASK, execute: (task) => this.#validateChange(task) },
     { name: FOLLOW_TASK, execute: async (task) => waitForConfig(task, this.#partsFor(task)) },
-    { name: UPGRADE_TASK, execute: async (task) => runUpgradeTask(task, this.#partsFor(task)) },
+    { name: UPGRADE_TASK, execute: (task) => this.#upgrade(task) },
     {
       name: COMPLETE_UPGRADE_TASK,
       execute: async (task) => runCompleteUpgradeTask(task, this.#partsFor(task)),
@@ -588,6 +609,16 @@ export class Databases implements AsyncDisposable {
     const reason = await database.validateOptions(options);
     if (reason !== null) throw new AppError("cfg_error", { where: `the options of ${name}`, reason });
     return null;
+  }
+
+  async #upgrade(task: HostTask): Promise<unknown> {
+    const parts = this.#partsFor(task);
+    const replacedFiles = async (): Promise<readonly string[]> => {
+      const { privileged = await findPrivileged() } = this.#deps;
+      const own = (await this.scanTargets()).filter(({ key }) => key === replicaKey(parts.uuid));
+      return (await findReplacedFiles(privileged, own)).flatMap(({ files }) => files);
+    };
+    return runUpgradeTask(task, { ...parts, replacedFiles });
   }
 
   async #restore(task: HostTask): Promise<unknown> {

@@ -8,6 +8,9 @@ import { Type, type Static } from "typebox";
 import { Loop } from "#agent/lib/clock/loop.ts";
 import { Debouncer } from "#agent/lib/clock/debounce.ts";
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
+import type { ScanTarget } from "#agent/host/supervision/replaced-files.ts";
+import { instancesOn } from "#shared/registry/queries/host-load.ts";
+import { instanceKey } from "#shared/model/replaced-files.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type {
   ConsoleKind,
@@ -465,6 +468,18 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       allowsImages: this.#hostDrivers.registryImages !== undefined,
       address: registry.state.members.get(transport.self)?.addr,
     });
+  }
+
+  /** Returns the programs and VMs that run here. A container's files come from its image. */
+  async scanTargets(): Promise<readonly ScanTarget[]> {
+    const { registry, transport } = this.#deps;
+    const targets: ScanTarget[] = [];
+    for (const { uuid, kind, host } of instancesOn(registry.state, transport.self).instances) {
+      if (host !== transport.self || kind === "container") continue;
+      const pid = await this.#drivers.process.pidOf(uuid);
+      if (pid !== null) targets.push({ key: instanceKey(uuid), pid, counts: kind === "vm" ? "qemu" : "all" });
+    }
+    return targets;
   }
 
   get usage(): readonly NamedUsage[] {

@@ -19,9 +19,15 @@ interface Deps {
   readonly probe: (host: MemberId, index: number) => Promise<unknown>;
   readonly clock: Clock;
   readonly requestRestart: (job: number) => void;
+  /** Whether the agent runs replaced files, which only a new process cures. */
+  readonly isOutdated: () => Promise<boolean>;
+  readonly requestNewProcess: () => void;
 }
 
-/** The task runs twice: it requests the restart, and completes in the agent that was `restartedFor` its job. */
+/**
+ * The task runs twice: it requests the restart, and completes in the agent that was `restartedFor` its job, or
+ * with `ifOutdated`, in one that is not outdated.
+ */
 export function agentRestartHandler(
   deps: Deps,
   { restartedFor }: { readonly restartedFor: number | null },
@@ -29,14 +35,16 @@ export function agentRestartHandler(
   const { registry, clock } = deps;
   return {
     name: RESTART_TASK,
-    execute: async ({ job, signal }) => {
+    execute: async ({ job, params, signal }) => {
       // Catching up also cancels a task that only reappeared while the log was replayed.
       while ((await registry.readBarrier({ timeoutMs: VOTERS_MS_MAX, signal }).catch(() => null)) === null)
         await clock.sleep(POLL_MS, signal);
-      if (job === restartedFor) return null;
+      const isForUpdate = params["ifOutdated"] === true;
+      if (isForUpdate ? !(await deps.isOutdated()) : job === restartedFor) return null;
       await untilQuorumIsSafe(deps, signal);
       signal.throwIfAborted();
-      deps.requestRestart(job);
+      if (isForUpdate) deps.requestNewProcess();
+      else deps.requestRestart(job);
       return raceAbort(new Promise(() => {}), signal);
     },
   };

@@ -4,6 +4,7 @@ import type { Finding, Issue } from "#shared/contract/issues-and-diagnostics.ts"
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
 import type { KeptOutput, KeptOutputQuery } from "#shared/model/kept-output.ts";
+import type { OutdatedProcess } from "#shared/model/replaced-files.ts";
 
 import type { LogRange, LogText } from "./log.ts";
 
@@ -17,6 +18,12 @@ export interface Issues {
 export interface LocalHostIssues {
   readonly current: readonly HostIssue[];
   onChange(listener: () => void): Disposable;
+}
+
+/** Asks any host which of its processes run replaced files. */
+export interface OutdatedProcesses {
+  /** Resolves with the reason if the host cannot be checked. Never rejects. */
+  on(host: MemberId): Promise<readonly OutdatedProcess[] | { readonly why: string }>;
 }
 
 /** Selects a workload's output. `cursor` continues a previous response; if empty, selects the last `lines`. */

@@ -226,6 +226,24 @@ export interface HoldRequest {
   readonly units: readonly string[];
 }
 
+/**
+ * The parts of a line in `/proc/PID/maps` that maps code from a deleted file. Only the directories of installed programs
+ * count. No workload can write there, so its temporary files, shared memory and compiled code never match.
+ */
+export const DELETED_CODE = {
+  before: String.raw`^\S+ ..x. \S+ \S+ \d+ +`,
+  path: String.raw`/(?:usr|opt|s?bin|lib|lib64)/.{1,200}`,
+  after: String.raw` \(deleted\)$`,
+};
+export const MAPPINGS_PER_PROCESS_MAX = 32;
+export const MAPPED_PIDS_MAX = 1024;
+
+/** Lists the `DELETED_CODE` of workloads' processes, in lines like `/proc/PID/maps:PATH`. Other pids are ignored. */
+interface MapsRequest {
+  readonly do: "maps";
+  readonly pids: readonly number[];
+}
+
 /** Lists or modifies LVM volumes. */
 export interface LvmRequest {
   readonly do: "lvm";
@@ -306,6 +324,7 @@ export type PrivilegedRequest =
   | FenceRequest
   | FirewallRequest
   | HoldRequest
+  | MapsRequest
   | TapRequest
   | VolumeRequest
   | LvmRequest;

@@ -25,6 +25,7 @@ import {
   grantDirectory,
   reclaimDirectory,
 } from "./directory-ownership.ts";
+import { listDeletedMappings } from "./deleted-mappings.ts";
 import { holdConnections, setFirewall } from "./firewall.ts";
 import { setOwnService } from "./own-services.ts";
 import { serveConnection } from "./connection.ts";
@@ -58,7 +59,7 @@ import { pauseCommand } from "./pause.ts";
 // Requests (request-validation.ts): start, limit and stop a unit; reclaim its files; report its output, exit status and disk usage;
 // run the lease watchdog and the database proxy as the agent's user; enforce instance leases; attach a tap device to a
 // bridge; run an OS definition; manage VM disks as volumes; list, enable and repair LVM storage; guard workloads' ports;
-// pause an instance's writes for a backup.
+// pause an instance's writes for a backup; list the replaced system files that workloads still run.
 //
 // No shell parses names or paths, other users' files are never touched, and only known variables reach root. A VM can
 // open /dev/kvm and its own taps and volumes. Volumes are created only in groups that root has allowed, and only those
@@ -87,6 +88,7 @@ async function handleRequest(request: PrivilegedRequest): Promise<PrivilegedResp
   if (request.do === "service") return setOwnService(request);
   if (request.do === "firewall") return setFirewall(request);
   if (request.do === "hold") return holdConnections(request);
+  if (request.do === "maps") return listDeletedMappings(request.pids);
   const { uid, gid } = lstatSync(SOCKET);
   if (request.do === "volume") {
     const unitOf = (unit: string) => [userOf(unit), serviceOf(unit)] as const;

@@ -2,6 +2,7 @@ import { isIP, isIPv4 } from "node:net";
 import { dirname } from "node:path";
 
 import {
+  MAPPED_PIDS_MAX,
   OWN_SERVICES,
   PAUSE_S_MAX,
   type PauseRequest,
@@ -38,6 +39,7 @@ const KINDS = [
   "fence",
   "firewall",
   "hold",
+  "maps",
   "lvm",
   "volume",
   "tap",
@@ -91,6 +93,7 @@ export function parseHelperRequest(text: string): PrivilegedRequest | StreamingR
   if (kind === "firewall") return readFirewall(request);
   if (kind === "pause") return readPause(request);
   if (kind === "hold") return readHold(request);
+  if (kind === "maps") return readMaps(request);
   if (kind === "fence") {
     check(
       unit === "fence-instances" && isSharedDirectory({ path: request["folder"] }, ANY_PATH),
@@ -194,6 +197,14 @@ function readHold({ units }: UntrustedFields): HoldRequest {
     typeof unit === "string" && UNIT.test(unit) && unit.startsWith("balancer-");
   check(Array.isArray(units) && units.every(isBalancer), "bad unit name");
   return { do: "hold", units };
+}
+
+function readMaps({ pids }: UntrustedFields): PrivilegedRequest {
+  check(
+    Array.isArray(pids) && pids.length <= MAPPED_PIDS_MAX && pids.every(Number.isSafeInteger),
+    "bad pid list",
+  );
+  return { do: "maps", pids };
 }
 
 function readPause({ unit, seconds, disks, home }: UntrustedFields): PauseRequest {

@@ -401,6 +401,25 @@ export function pauseArguments(command: readonly string[]): readonly string[] {
   );
 }
 
+/** Returns the systemd-run arguments for a command that reads other users' memory maps, and can change nothing. */
+export function mapsArguments(command: readonly string[]): readonly string[] {
+  return runArguments(
+    ["--collect", "--wait", "--pipe", "--description=looks for replaced files for muster"],
+    [
+      "NoNewPrivileges=yes",
+      "CapabilityBoundingSet=CAP_SYS_PTRACE",
+      "SystemCallFilter=@system-service",
+      "ProtectSystem=strict",
+      "PrivateNetwork=yes",
+      "RuntimeMaxSec=50",
+      // The exit codes of grep(1) if nothing matches, and if a process has exited meanwhile.
+      "SuccessExitStatus=1 2",
+      "Environment=LC_ALL=C",
+    ],
+    command,
+  );
+}
+
 /** Returns a find(1) command that prints the block count of each file a user owns, one per line. */
 export function diskUsageArguments(user: number, directories: readonly string[]): readonly string[] {
   const args = ["-xdev", "-ignore_readdir_race", "-user", String(user), "-printf", String.raw`%b\n`];

@@ -32,6 +32,7 @@ import { isHostShutdown, type StopCause } from "#agent/host/systemd/stop-cause.t
 import { isMember } from "#shared/cluster/bootstrap/state-machine.ts";
 import { startRegistryBackups, startStoreReporter } from "./registry-backups.ts";
 import { startBoundingData } from "./bounded-data.ts";
+import { startReplacedFileMonitor } from "./replaced-files.ts";
 import { restartTriggers } from "./restart-triggers.ts";
 import {
   openBalancers,
@@ -69,6 +70,8 @@ export interface RunningAgent {
    * its databases. API requests are then held until the restart.
    */
   readonly restartRequired: Promise<void>;
+  /** Resolves when a job asks for a new process, because this one runs replaced files. */
+  readonly newProcessRequired: Promise<void>;
   /** Reloads the API certificate and the settings file. Never rejects. */
   reload(): Promise<void>;
   /** Health check for the watchdog. Returns false if the agent should be restarted. */
@@ -117,7 +120,7 @@ async function build(settings: LiveSettings, options: StartOptions, from?: Hando
   const cluster = await startClusterComponents(base, host);
   let ending: StopCause | "in_process" = "stop";
   const willRestart = async () => ending === "in_process" || ending === "restart";
-  const { instances, reports, releaseTasks, ...files } = await openInstances(base, cluster);
+  const { instances, reports, ...files } = await openInstances(base, cluster);
   const balancers = await openBalancers(base, cluster, instances);
   const databases = await openDatabases(base, cluster, { willRestart, files: files.imageFiles });
   const services = await openServices(base, host, cluster, databases);
@@ -125,7 +128,8 @@ async function build(settings: LiveSettings, options: StartOptions, from?: Hando
   const firewall = stack.use(openFirewall(base, host, cluster, reports));
   const bounded = startBoundingData(base, cluster, { instances, databases });
   const served = { ...files, ...bounded, services, certificate, instances, reports, databases, firewall };
-  const api = await buildApi(base, host, cluster, { ...served, balancers });
+  const updates = startReplacedFileMonitor(base, cluster, { databases, instances, balancers, proxy });
+  const api = await buildApi(base, host, cluster, { ...served, balancers, outdated: updates.monitor });
 
   // Resume the previous agent run's bootstrap and cluster membership before accepting any request.
   await resumeAfterRestart(host, cluster, api.bootstrap);
@@ -140,8 +144,8 @@ async function build(settings: LiveSettings, options: StartOptions, from?: Hando
   const shutdown = buildHostShutdown(base, cluster, databases, instances);
   startHostReporting(base, cluster, api, { ...parts, shutdown, backupStore: startStoreReporter(base) });
   stack.defer(() => cluster.replica.transferLeadership(LEADER_TRANSFER_TIMEOUT_MS));
-  const restart = restartTriggers(base, cluster, api.bootstrap, from?.job ?? null);
-  await startWorkloads(base, cluster, api, { ...options, ...served, balancers, releaseTasks, restart });
+  const restart = restartTriggers(base, cluster, api.bootstrap, from?.job ?? null, updates.isAgentOutdated);
+  await startWorkloads(base, cluster, api, { ...options, ...served, balancers, updates, restart });
   await startDatabaseAccess(base, cluster, api, parts);
   stack.use(cluster.settingsReconciler).start({ isMember: isMember(api.bootstrap.state) });
 
@@ -149,6 +153,7 @@ async function build(settings: LiveSettings, options: StartOptions, from?: Hando
   return {
     urls: self.apiUrls,
     restartRequired: Promise.race([restart.required, databases.hasInherited]).then(() => listeners.hold()),
+    newProcessRequired: restart.newProcessRequired,
     reload: () => cluster.settingsReconciler.reload().then(api.reload),
     healthy: () => !running.disposed && cluster.replica.healthy(),
     summary: () => summaryOf(self.apiUrls, cluster.replica),
@@ -160,13 +165,18 @@ async function build(settings: LiveSettings, options: StartOptions, from?: Hando
     restart: async () => {
       ending = "in_process";
       await running.disposeAsync();
-      settings.prepareRestart();
-      return build(settings, options, { listeners, job: restart.job() }).catch(async (error: unknown) => {
-        await listeners.close(0);
-        throw error;
-      });
+      return rebuild(settings, options, { listeners, job: restart.job() });
     },
   };
+}
+
+/** Builds an agent's successor in the same process. If that fails, the API's listeners are closed. */
+function rebuild(settings: LiveSettings, options: StartOptions, from: Handover): Promise<RunningAgent> {
+  settings.prepareRestart();
+  return build(settings, options, from).catch(async (error: unknown) => {
+    await from.listeners.close(0);
+    throw error;
+  });
 }
 
 function summaryOf(urls: readonly string[], registry: Registry): string {
@@ -286,6 +296,7 @@ async function startWorkloads(
     storeIncarnations,
     leftovers,
     restart,
+    updates,
     taskHandlers = () => [],
   }: {
     readonly firewall: WorkloadFirewall;
@@ -296,6 +307,7 @@ async function startWorkloads(
     readonly storeIncarnations: { readonly taskHandler: TaskHandler };
     readonly leftovers: { readonly taskHandler: TaskHandler };
     readonly restart: { readonly handler: TaskHandler };
+    readonly updates: { readonly handler: TaskHandler };
     readonly taskHandlers?: BuildTaskHandlers;
   },
 ): Promise<void> {
@@ -322,6 +334,7 @@ async function startWorkloads(
     deletionHook,
     leftovers.taskHandler,
     restart.handler,
+    updates.handler,
   ];
   stack.use(new HostTasks(parts, { self: mesh.self, handlers: [...own, ...taskHandlers(parts)] })).start();
 }

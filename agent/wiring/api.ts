@@ -24,6 +24,7 @@ import type {
   AgentLogs,
   Diagnostics,
   Issues,
+  OutdatedProcesses,
   RecentHistory,
   LocalHostIssues,
 } from "#agent/ports/issues-and-diagnostics.ts";
@@ -221,6 +222,7 @@ interface ServerDeps extends BootstrapComponents {
   readonly imageFiles: ImageFiles;
   readonly storeIncarnations: IncarnationListing;
   readonly leftovers: LeftoverListing;
+  readonly outdated: OutdatedProcesses;
   readonly inventory: Host["inventory"];
   readonly certificate: CertificateRenewer;
   readonly authority: ClusterCa;
@@ -263,6 +265,7 @@ function buildServer(
       instanceBackups: instances.backups.mesh,
       retainedFiles: instances.retainedFiles,
       leftovers: served.leftovers,
+      outdated: served.outdated,
       imageFiles: served.imageFiles,
       storeIncarnations: served.storeIncarnations,
       secrets: logins.secrets,

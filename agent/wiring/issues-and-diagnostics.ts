@@ -28,6 +28,7 @@ import { certificateStatusesOf } from "#shared/acme/certificate-status.ts";
 import type { BackupHealth, StoreBackupHealth } from "#agent/ports/registry-backup.ts";
 import type { LocalInstances } from "#agent/ports/instances.ts";
 import type { WorkloadLogQuery } from "#agent/ports/issues-and-diagnostics.ts";
+import type { ReplacedFileMonitor } from "#agent/telemetry/issues/replaced-file-monitor.ts";
 import type { LeftoverMonitor } from "#agent/telemetry/issues/leftover-monitor.ts";
 
 export interface LocalWorkloads {
@@ -39,6 +40,7 @@ export interface LocalWorkloads {
   readonly images: Pick<RegistryImages, "lostFiles">;
   readonly storeBackups: StoreBackupHealth;
   readonly firewall: Pick<WorkloadFirewall, "issues">;
+  readonly outdated: Pick<ReplacedFileMonitor, "issues" | "on">;
   readonly leftoverMonitor: Pick<LeftoverMonitor, "issues">;
 }
 
@@ -79,6 +81,7 @@ export function openIssues(
     backups,
     storeBackups,
     firewall,
+    outdated: parts.outdated,
     leftoverMonitor: parts.leftoverMonitor,
     log: part("issues"),
   };

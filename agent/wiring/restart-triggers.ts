@@ -14,6 +14,7 @@ export function restartTriggers(
   { mesh, replica: registry, clusterSettings, settingsReconciler }: ClusterComponents,
   bootstrap: BootstrapDriver,
   restartedFor: number | null,
+  isOutdated: () => Promise<boolean>,
 ) {
   const { promise, resolve } = Promise.withResolvers<void>();
   let wasMember = isMember(bootstrap.state);
@@ -32,6 +33,7 @@ export function restartTriggers(
     if (lacks && wasMember) resolve();
   });
 
+  const newProcess = Promise.withResolvers<void>();
   let job = restartedFor;
   const requestRestart = (id: number): void => {
     job = id;
@@ -44,8 +46,10 @@ export function restartTriggers(
       probe: (host, index) => clusterSettings.describe(host, index),
       clock,
       requestRestart,
+      isOutdated,
+      requestNewProcess: newProcess.resolve,
     },
     { restartedFor },
   );
-  return { required: promise, handler, job: () => job };
+  return { required: promise, newProcessRequired: newProcess.promise, handler, job: () => job };
 }

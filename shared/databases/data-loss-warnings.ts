@@ -257,13 +257,13 @@ function replicaLosses(
 
 function upgradeLosses(
   { registry, statusOf }: DatabaseFacts,
-  { replicaset, restart, reconfigure, warning }: ReplicaUpgradeParams,
+  { replicaset, restart, reconfigure, warning, isOutdated: hasReplacedFiles }: ReplicaUpgradeParams,
 ): Loss[] {
   if (warning === undefined) return [];
   const { replicas = [] } = databaseOf(registry, replicaset) ?? {};
   const isOutdated = ({ uuid }: Nodes[number]): boolean =>
     (statusOf(uuid)?.installed ?? statusOf(uuid)?.report?.pendingOptions) !== undefined;
-  const restarts = restart || reconfigure === true || replicas.some(isOutdated);
+  const restarts = restart || reconfigure === true || hasReplacedFiles === true || replicas.some(isOutdated);
   return restarts ? [requestedLoss("writes", warning)] : [];
 }
 

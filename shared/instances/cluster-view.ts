@@ -1,5 +1,6 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { HostFacts } from "#shared/model/host-facts.ts";
+import type { HostIssue } from "#shared/model/host-issues.ts";
 import type { HostInstances } from "#shared/model/instance-reports.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -17,6 +18,7 @@ interface HostView {
     readonly installations?: EngineInstallations;
     readonly takenPorts?: readonly number[];
     readonly shutdown?: ShutdownNotice;
+    readonly troubles?: readonly HostIssue[];
   } | null;
   readonly liveness: "alive" | "suspect" | "dead" | "left" | "unknown";
 }

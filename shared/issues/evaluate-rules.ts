@@ -8,6 +8,7 @@ import { databaseIssues } from "./databases.ts";
 import { ADVISORY_KINDS, ISSUE_KINDS, type IssueContext } from "./rule-types.ts";
 import { hostIssues } from "./hosts.ts";
 import { lostDataIssues } from "./lost-data.ts";
+import { outdatedWorkloadIssues } from "./outdated-workloads.ts";
 import { portAdmissionIssues } from "./port-admission.ts";
 import { settingsIssues } from "./settings.ts";
 import { shardingIssues } from "./sharding.ts";
@@ -40,6 +41,7 @@ const RULES = [
   siteCertificateIssues,
   balancerIssues,
   settingsIssues,
+  outdatedWorkloadIssues,
   portAdmissionIssues,
   backupGapIssues,
   uncoveredDataIssues,

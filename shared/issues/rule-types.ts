@@ -91,6 +91,8 @@ export const ISSUE_KINDS = {
   notification_failed: "warning",
   settings_rejected: "warning",
   restart_required: "warning",
+  outdated_workload: "warning",
+  outdated_host_processes: "warning",
   settings_differ: "warning",
   images_differ: "warning",
   versions_differ: "warning",

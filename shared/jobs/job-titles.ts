@@ -9,6 +9,7 @@ type Params = Operation["params"];
 const TITLES: Readonly<Record<string, string | ((params: Params) => string)>> = {
   APPLY: manifestTitle,
   RESTART_AGENTS: "Restart agents",
+  RESTART_HOST_PROCESSES: "Restart the outdated processes of host %",
   DRAIN_HOST: "Drain host %",
   DELETE_LEFTOVER: "Delete leftover %",
 

@@ -143,6 +143,7 @@ const CONDITIONS: Readonly<Record<string, string>> = {
 };
 
 export const TASK_DESCRIPTIONS: Readonly<Record<string, string>> = {
+  "host.renew_processes": "replace the outdated load balancer, proxy and watchdog",
   "instances.settle": "create, start or stop the instance",
   "instances.await-references": "wait for addresses and databases to accept connections",
   "instances.await-exit": "run before_release",

@@ -29,6 +29,7 @@ export type HostIssueKind =
   | "backup_gap"
   | "notification_failed"
   | "leftovers"
+  | "files_replaced"
   | "firewall_failed"
   | "ports_public"
   | "logins_unreadable"

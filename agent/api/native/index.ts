@@ -21,6 +21,7 @@ import { groupRoutes } from "./host-groups.ts";
 import { healthRoutes } from "./liveness-and-readiness.ts";
 import { hostRoutes } from "./hosts.ts";
 import { hostOperationRoutes } from "./host-operations.ts";
+import { patchingRoutes } from "./patching.ts";
 import { networkRoutes } from "./networks.ts";
 import { taskRoutes } from "./tasks.ts";
 import { tagRoutes } from "./tags.ts";
@@ -74,6 +75,7 @@ export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }>
   await app.register(statusRoutes, options);
   await app.register(hostRoutes, options);
   await app.register(hostOperationRoutes, options);
+  await app.register(patchingRoutes, options);
   await app.register(groupRoutes, options);
   await app.register(networkRoutes, options);
   await app.register(tagRoutes, options);

@@ -4,7 +4,13 @@ import type { Authorities } from "#agent/ports/credentials.ts";
 import type { Secrets } from "#agent/ports/database-logins.ts";
 import type { ImageFiles } from "#agent/ports/images.ts";
 import type { Consoles, RetainedFileListing, Usages } from "#agent/ports/instances.ts";
-import type { AgentLogs, Diagnostics, Issues, RecentHistory } from "#agent/ports/issues-and-diagnostics.ts";
+import type {
+  AgentLogs,
+  Diagnostics,
+  Issues,
+  OutdatedProcesses,
+  RecentHistory,
+} from "#agent/ports/issues-and-diagnostics.ts";
 import type { Metrics } from "#agent/ports/metrics.ts";
 import type { Notifications } from "#agent/ports/notifications.ts";
 import type { LocalServices } from "#agent/ports/services.ts";
@@ -37,6 +43,8 @@ export interface NativeDeps extends ApiDeps {
   readonly retainedFiles?: RetainedFileListing;
   /** Lists the hosts' leftover directories. If absent, none are listed. */
   readonly leftovers?: LeftoverListing;
+  /** Asks the hosts what runs replaced files. If absent, nothing does. */
+  readonly outdated?: OutdatedProcesses;
   /** Source of recent metrics. If absent, the metric history routes are disabled. */
   readonly metricHistory?: RecentHistory;
   /** Tests the webhook and the heartbeat. If absent, neither counts as configured. */

@@ -213,7 +213,7 @@ export function databaseLifecycleCommands(databases: Command): void {
   clientCommand(
     databases,
     "upgrade",
-    "restart a database's replicas one at a time with the installed engine version",
+    "restart a database's replicas one at a time with the installed engine and libraries",
   )
     .argument("<name>", DATABASE_HELP)
     .option("--restart", "also restart replicas that already run the latest installed version")

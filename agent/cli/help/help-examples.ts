@@ -76,6 +76,9 @@ muster members
 muster host host2
 muster drain host2
 muster undrain host2
+muster can-reboot host2 --timeout 30m
+muster restart-outdated --dry-run
+muster restart-outdated --allow-downtime
 muster role host2 offline
 muster address host2 10.0.0.2
 muster leader --to host2

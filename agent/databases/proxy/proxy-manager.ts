@@ -14,6 +14,7 @@ import type { Log } from "#agent/ports/log.ts";
 import type { Liveness, Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { readOutputTail } from "#agent/host/supervision/output-log.ts";
+import { livePidIn } from "#agent/host/supervision/pid-file.ts";
 import type { Privileged } from "#agent/host/supervision/root-helper-client.ts";
 import { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import {
@@ -138,6 +139,17 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
     if (this.#config === null) return;
     this.#setClosedPorts([]);
     this.#updateRoutes();
+  }
+
+  /** Returns the process that serves the ports. A successor is named before it serves, so the proxy must confirm it. */
+  async pid(): Promise<number | null> {
+    const named = await livePidIn(this.#options.directory);
+    return named === (this.#reported?.pid ?? named) ? named : null;
+  }
+
+  /** Has the proxy hand its ports to a new process, and keep its connections. */
+  renew(): void {
+    this.#send?.({ successor: { command: COMMAND, build: this.#build } });
   }
 
   /** Proxied connections outlive the agent unless `endWithAgent` is set. */
@@ -310,7 +322,7 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
       );
     // Adoption rewrites the pid file, and could undo the successor's entry. The next report repeats this.
     if (this.#supervisor.pidOf(this.#options.directory) === null) return;
-    this.#send?.({ successor: { command: COMMAND, build: this.#build } });
+    this.renew();
   }
 
   /**

@@ -26,7 +26,12 @@ interface Parts extends ReadinessParts {
   readonly installed: () => Promise<string | null>;
 }
 
-export function runUpgradeTask(task: HostTask, parts: Parts): Promise<unknown> {
+interface UpgradeParts extends Parts {
+  /** Names the programs and libraries that the replica runs although they were replaced. */
+  readonly replacedFiles: () => Promise<readonly string[]>;
+}
+
+export function runUpgradeTask(task: HostTask, parts: UpgradeParts): Promise<unknown> {
   return upgradeReplica(Value.Parse(ReplicaUpgradeParams, task.params), task, parts);
 }
 
@@ -50,11 +55,11 @@ export async function runCompleteUpgradeTask(
   return null;
 }
 
-/** Restarts a database with the installed engine version, unless nothing would change. Resolves once it is ready. */
+/** Restarts a database with the installed engine and libraries, unless nothing would change. Resolves once it is ready. */
 async function upgradeReplica(
   { replicaset, node, restart, reconfigure, to, warning }: ReplicaUpgradeParams,
   task: HostTask,
-  parts: Parts,
+  parts: UpgradeParts,
 ): Promise<{ readonly restarted: boolean; readonly version: string | null }> {
   const { signal, appendLog } = task;
   const { registry, report, reinitializer, installed } = parts;
@@ -63,7 +68,8 @@ async function upgradeReplica(
   const version = await installed();
   const isNewest = before !== null && (version === null || before.version === version);
   const isDue = restart || before?.pendingOptions !== undefined || (!isNewest && reconfigure !== true);
-  if (!isDue) return { restarted: false, version: before?.version ?? null };
+  const replaced = isDue || reconfigure === true ? [] : await parts.replacedFiles();
+  if (!isDue && replaced.length === 0) return { restarted: false, version: before?.version ?? null };
   const refused = (reason: string): AppError =>
     new AppError("change_refused", { what: `upgrade the replica on ${host}`, reason });
   if (!reinitializer.isManaged)
@@ -93,7 +99,7 @@ async function upgradeReplica(
   const former = before?.version ?? running;
   appendLog(
     former === running
-      ? `The replica on ${host} restarted with version ${running}.`
+      ? `The replica on ${host} restarted with version ${running}${replaced.length === 0 ? "" : ` and the installed ${replaced.join(", ")}`}.`
       : `The replica on ${host} now runs version ${running} (previously ${former}).`,
   );
   return { restarted: true, version: running };

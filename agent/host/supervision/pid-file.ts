@@ -24,6 +24,12 @@ export async function readPidFile(directory: string): Promise<ProcessIdentity | 
   return (await read(directory))?.identity ?? null;
 }
 
+/** Returns the pid of a directory's process, or null unless it runs. */
+export async function livePidIn(directory: string): Promise<number | null> {
+  const identity = await readPidFile(directory);
+  return identity !== null && isAlive(identity) ? identity.pid : null;
+}
+
 /**
  * Reads the pid file before acting on its process. Rejects if another live agent supervises it, which means that two
  * configurations share a directory.

@@ -69,6 +69,8 @@ export class Haproxy {
   readonly #old: OldWorkers;
   /** The description of the plan that `serve` was last given. */
   #description: string | null = null;
+  /** Makes the next `serve` reload HAProxy, whose master then executes the installed program. */
+  isReloadDue = false;
 
   constructor(deps: Deps, options: { readonly directory: string }) {
     this.#deps = deps;
@@ -88,6 +90,7 @@ export class Haproxy {
     const former = await this.#deps.former.listening();
     const { plan, blocked } = await this.#bindable(setup.plan, worker, former);
     const isCurrent =
+      !this.isReloadDue &&
       (await worker.description()) === descriptionOf(plan) &&
       !pools.some((pool) => isOutgrown(pool, slots.get(pool.name) ?? []));
     const running = new Map([...slotsOfFormer(former), ...slots]);
@@ -177,6 +180,7 @@ export class Haproxy {
   /** Starts and returns a new worker. The old one finishes its connections and exits. */
   async #reload(setup: HaproxySetup, slots: SlotsByPool): Promise<Worker> {
     const { clock } = this.#deps;
+    this.isReloadDue = false;
     await this.#writeFiles(setup, slots, { keepsHealth: true });
     const reloads = async (): Promise<number> => parseReloads(await askMaster(this.#directory, "show proc"));
     const before = await reloads();

@@ -112,6 +112,18 @@ export class Balancers implements AsyncDisposable {
     this.#loop.wake();
   }
 
+  /** Begins to replace HAProxy's worker with one of the installed program. The old one finishes its connections. */
+  reload(): void {
+    [this.#haproxy.isReloadDue, this.#given] = [true, null];
+    this.refresh();
+  }
+
+  /** Returns the worker that accepts connections, or null if there is none or HAProxy is reloading. */
+  async workerPid(): Promise<number | null> {
+    const worker = this.#mayRun ? await this.#haproxy.currentWorker().catch(() => undefined) : undefined;
+    return Number(worker?.pid) || null;
+  }
+
   /** Returns each pool's counters since the last reload. Never rejects. */
   async traffic(): Promise<readonly BalancerTraffic[]> {
     const worker = this.#mayRun ? await this.#haproxy.currentWorker().catch(() => undefined) : undefined;

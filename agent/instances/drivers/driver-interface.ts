@@ -206,6 +206,8 @@ export interface OutputChunk {
 
 /** A driver that runs programs, including those of the VM and container drivers. */
 export interface Runner extends Driver {
+  /** Returns the first process of a running instance, or null. */
+  pidOf(uuid: string): Promise<number | null>;
   /** Returns the user that the instance will run as, given the `user` of its `ImageSetting`. */
   ownerOf(of: Pick<LaunchSpec, "uuid" | "home">, user: string | null): Promise<Owner>;
   /** Reads an instance's output after a cursor from an earlier call or, given null, from shortly before its end. */

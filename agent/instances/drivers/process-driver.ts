@@ -330,6 +330,11 @@ export class ProcessDriver implements Runner {
     );
   }
 
+  async pidOf(uuid: string): Promise<number | null> {
+    const tracked = await this.#find(uuid);
+    return tracked !== null && isAlive(tracked.identity) ? tracked.identity.pid : null;
+  }
+
   async clearState(uuid: string): Promise<void> {
     const tracked = await this.#find(uuid);
     this.#tracked.delete(uuid);

@@ -312,6 +312,12 @@ export class IsolatedDriver implements Runner {
     await this.#saveRecord(uuid, { ...record, delivery });
   }
 
+  async pidOf(uuid: string): Promise<number | null> {
+    const record = await this.#loadRecord(uuid);
+    if (record === null) return this.#deps.unisolated.pidOf(uuid);
+    return isAlive(record) ? record.pid : null;
+  }
+
   async usage(): Promise<readonly InstanceUsage[]> {
     const running: UsageTarget[] = [];
     for (const [uuid, record] of this.#records) {

@@ -43,6 +43,7 @@ interface Deps extends CheckDeps {
   readonly firewall?: { readonly issues: readonly IssueObservation[] };
   readonly leftoverMonitor?: { readonly issues: readonly IssueObservation[] };
   readonly notifier?: { readonly issues: readonly IssueObservation[] };
+  readonly outdated?: { readonly issues: readonly IssueObservation[] };
   readonly certificate: () => LocalAgentStatus["certificate"];
 }
 
@@ -131,6 +132,7 @@ export class HostIssueMonitor implements LocalHostIssues, Disposable {
     seen.push(
       ...(this.#deps.firewall?.issues ?? []).filter(({ kind }) => !this.#isTrial || kind !== "ports_public"),
       ...(this.#deps.leftoverMonitor?.issues ?? []),
+      ...(this.#deps.outdated?.issues ?? []),
       ...(this.#deps.notifier?.issues ?? []),
     );
     // An empty list would claim that this host's databases work.

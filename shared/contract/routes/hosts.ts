@@ -13,6 +13,7 @@ import {
   MemberPatch,
   NewGroup,
 } from "#shared/contract/native-api.ts";
+import { OutdatedList, OutdatedQuery, RebootCheck } from "#shared/contract/patching.ts";
 import {
   LocalService,
   LocalServiceList,
@@ -55,6 +56,9 @@ export const HOST_ROUTES = {
   "GET /hosts/:name": { params: HostParams, response: { 200: Host } },
   "PUT /hosts/:name/role": { params: HostParams, body: RoleRequest, response: { 202: StartedJob } },
   "POST /hosts/:name/drain": { params: HostParams, body: DrainRequest, response: { 202: StartedDrain } },
+  "GET /hosts/:name/reboot-check": { params: HostParams, response: { 200: RebootCheck } },
+  "POST /hosts/:name/restart-outdated": { params: HostParams, response: { 202: StartedJob } },
+  "GET /outdated": { querystring: OutdatedQuery, response: { 200: OutdatedList } },
   "GET /groups": { response: { 200: GroupList } },
   "POST /groups": { body: NewGroup, response: { 201: Group } },
   "PATCH /groups/:name": { params: GroupParams, body: GroupPatch, response: { 200: Group } },

@@ -132,7 +132,7 @@ function forcedPromotionSteps(
 }
 
 /** Returns why a replica cannot be promoted, phrased to follow its name, or null if it can. */
-function whyNotPromotable(view: ClusterView, { off, cfg, place }: PlacedReplica): string | null {
+export function whyNotPromotable(view: ClusterView, { off, cfg, place }: PlacedReplica): string | null {
   if (off) return "is disabled";
   const host = view.registry.members.get(place?.peer ?? "");
   if (place === undefined || host === undefined) return "has not been detected on any host of the cluster";

@@ -3,6 +3,7 @@ import { Type, type Static } from "typebox";
 import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.ts";
 import { PLAN_MS_MAX } from "#shared/instances/job-steps.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
+import { fromHostIssues, replicaKey } from "#shared/model/replaced-files.ts";
 import { REPLICA_SET_NODES_MAX } from "#shared/registry/limits.ts";
 import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { placedReplicasOf, refused, type PlacedReplica, type Plan } from "./provision-replica-set.ts";
@@ -38,6 +39,8 @@ export const ReplicaUpgradeParams = Type.Object({
   to: Nodes,
   /** For the job's log, if the replica is restarted: why writes stop meanwhile. */
   warning: Type.Optional(Type.String()),
+  /** For the forecast: a replica was last seen running replaced files. The task checks for itself. */
+  isOutdated: Type.Optional(Type.Literal(true)),
 });
 export type ReplicaUpgradeParams = Readonly<Static<typeof ReplicaUpgradeParams>>;
 
@@ -67,6 +70,9 @@ export function upgradeSteps(
     .toSorted((a, b) => Number(isReady(a)) - Number(isReady(b)));
   const next = replicas.length > 0 ? replicas : left;
   const warning = whyWritesStop(view, database, reachable);
+  const isOutdated = reachable.some(({ uuid, peer }) =>
+    fromHostIssues(liveReportOf(view, peer)?.troubles).some(({ key }) => key === replicaKey(uuid)),
+  );
   const steps = next.map(({ uuid: node, peer }): StepSpec => {
     const to = all
       .filter((replica) => replica.uuid !== node && isPromotable(view, replica))
@@ -78,6 +84,7 @@ export function upgradeSteps(
       ...(reconfigure && { reconfigure }),
       to,
       ...(warning !== null && { warning }),
+      ...(isOutdated && { isOutdated }),
     };
     const task = { peer, params: { ...params } };
     return { do: "hosts", work: UPGRADE_TASK, timeout_ms: LOAD_MS_MAX, tasks: [task] };
@@ -113,7 +120,7 @@ export function upgradeSteps(
 }
 
 /** Returns why writes stop while a reachable replica restarts, or null if they continue. */
-function whyWritesStop(
+export function whyWritesStop(
   view: ClusterView,
   { name, source, durability, replicas, lastPrimary: primary }: Database,
   reachable: readonly PlacedReplica[],

@@ -64,7 +64,7 @@ lower {ha1}5E8BAD43F47E6C85FED2CA463098A1B3
 /** Instance operating systems that the test hosts offer. */
 const IMAGES = ["dummy+one", "dummy+two"].map((name) => ({ name, kind: "fake" as const }));
 
-type MoreDeps = Partial<Pick<RestApiDeps, "consoles" | "imageFiles" | "secrets" | "usages">>;
+type MoreDeps = Partial<Pick<RestApiDeps, "consoles" | "imageFiles" | "outdated" | "secrets" | "usages">>;
 
 export interface GanetiResponse {
   readonly status: number;

@@ -260,6 +260,8 @@ const NON_REGISTRY_ROUTES = [
   "/muster/v1/dashboard",
   "/muster/v1/dashboard/:file",
   "/muster/v1/doctor",
+  "/muster/v1/hosts/:name/reboot-check",
+  "/muster/v1/outdated",
   "/muster/v1/live-snapshot",
   "/muster/v1/settings/effective",
   "/muster/v1/events",

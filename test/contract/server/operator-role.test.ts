@@ -32,6 +32,7 @@ const OPERATOR_ROUTES = [
   "POST /muster/v1/runs/:run/stop",
   "POST /muster/v1/tasks/:task/runs",
   "POST /muster/v1/hosts/:name/drain",
+  "POST /muster/v1/hosts/:name/restart-outdated",
   "PUT /muster/v1/hosts/:name/role",
   "POST /muster/v1/instances/:instance/migrate",
   "POST /muster/v1/instances/:instance/move",

@@ -21,7 +21,7 @@ const HARMLESS = [
      POST /instances/:instance/snapshot,
      POST /databases/:node/export, POST /databases/sets/:set/logins,
      PATCH /service-clusters/:id, PUT /local/services/:name, PUT /local/services/:name/heartbeat, DELETE /local/services/:name,
-     POST /session, DELETE /session, PUT /live/:id, POST /restart,
+     POST /session, DELETE /session, PUT /live/:id, POST /restart, POST /hosts/:name/restart-outdated,
      POST /users, POST /manifest/diff, POST /elastic-clusters, POST /elastic-clusters/:id/start,
      POST /tasks/:task/runs, POST /elastic-clusters/:id/runs, POST /runs/:run/attach,
      POST /images, PUT /image-files/:checksum, PUT /secrets/:name,

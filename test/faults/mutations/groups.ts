@@ -3,6 +3,7 @@ import { CONSENSUS } from "./consensus.ts";
 import { DURABILITY } from "./durability.ts";
 import { FAILOVER, FAILSAFE } from "./failover.ts";
 import type { MutationGroup } from "./mutation.ts";
+import { PATCHING } from "./patching.ts";
 import { PERMISSIONS } from "./permissions.ts";
 import { POSTGRES_FAILOVER, POSTGRES_TIMELINES } from "./postgres-failover.ts";
 import { STALE_INPUTS } from "./stale-inputs.ts";
@@ -22,6 +23,7 @@ export const MUTATION_GROUPS: readonly MutationGroup[] = [
   PERMISSIONS,
   STALE_INPUTS,
   STATUS,
+  PATCHING,
   STOPPING,
   TASKS,
   CONSENSUS,

@@ -1,14 +1,9 @@
-import { execFile } from "node:child_process";
-import { mkdtempDisposable, writeFile } from "node:fs/promises";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
-import { promisify } from "node:util";
-
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
+import { runAnsible } from "./control-machine.ts";
 import { SystemdHosts } from "./hosts.ts";
 import { NAMES, untilAlive } from "./wait-for-members.ts";
-import { builtPackage, ROOT } from "./package-setup.ts";
+import { builtPackage } from "./package-setup.ts";
 
 const deb = builtPackage();
 const PASSWORD = "choose a long one";
@@ -22,35 +17,14 @@ describe.skipIf(deb === "")("Ansible role", () => {
 
   /** Runs the playbook and returns the number of changed tasks per host. */
   async function runPlaybook(names: readonly string[]): Promise<readonly number[]> {
-    await using dir = await mkdtempDisposable(join(tmpdir(), "muster-ansible-"));
-    const inventory = join(dir.path, "hosts.json");
     const vars = {
-      ansible_become: false,
-      ansible_python_interpreter: "/usr/bin/python3",
-      ansible_ssh_executable: join(ROOT, "test/package/systemd/ssh.sh"),
-      ansible_ssh_transfer_method: "piped",
       muster_package: deb,
       muster_admin_password: PASSWORD,
       muster_settings: { backup: { interval_h: 1 } },
     };
-    const members = Object.fromEntries(names.map((name) => [name, { muster_rack: `rack-${name}` }]));
-    await writeFile(inventory, JSON.stringify({ muster: { hosts: members, vars } }));
-    const { stdout } = await promisify(execFile)(
-      "ansible-playbook",
-      ["--inventory", inventory, join(ROOT, "packaging/ansible/muster.yml")],
-      {
-        env: {
-          PATH: "/usr/bin:/bin",
-          HOME: dir.path,
-          LC_ALL: "C.UTF-8",
-          ANSIBLE_CONFIG: join(ROOT, "packaging/ansible/ansible.cfg"),
-          ANSIBLE_PIPELINING: "1",
-          ANSIBLE_SSH_ARGS: "",
-          ...hosts.env,
-        },
-      },
-    ).catch((error: Error & { readonly stdout?: string }) => {
-      throw new Error(`${error.message}\n${error.stdout ?? ""}`, { cause: error });
+    const stdout = await runAnsible(hosts, "ansible-playbook -i HOSTS packaging/ansible/muster.yml", {
+      names,
+      vars,
     });
     const logs = await Promise.all(names.map((name) => hosts.run(name, "journalctl --no-pager")));
     for (const secret of [PASSWORD, "muster1."]) expect([stdout, ...logs].join("\n")).not.toContain(secret);

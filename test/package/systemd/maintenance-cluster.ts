@@ -41,6 +41,7 @@ export const report = (line: string): void => void process.stdout.write(`${line}
 export class MaintenanceCluster {
   readonly hosts: SystemdHosts;
   readonly databases: CheckedDatabase[] = [];
+  #memberCount: number = NAMES.length;
 
   constructor(hosts: SystemdHosts) {
     this.hosts = hosts;
@@ -75,6 +76,20 @@ export class MaintenanceCluster {
     }
   }
 
+  /** Joins a further host that runs no instances, so that its clients can keep working while all others reboot. */
+  async addClientHost(host: string, deb: string): Promise<void> {
+    const { hosts } = this;
+    for (const file of [deb, CLIENT_FILE]) await hosts.put(host, file, "/srv");
+    const token = (await hosts.run("h1", "muster token create")).trim();
+    await hosts.run(
+      host,
+      `apt-get install -y /srv/${basename(deb)}
+       echo '${token}' | muster join --allow-images --token-file -
+       muster drain ${host}`,
+    );
+    this.#memberCount += 1;
+  }
+
   async primaries(): Promise<Readonly<Record<string, string | undefined>>> {
     const entryOf = async (name: string) =>
       [name, /^primary +(h\d)$/m.exec(await this.#show(name))?.[1]] as const;
@@ -93,7 +108,7 @@ export class MaintenanceCluster {
   /** Waits until every instance runs, every replica follows its primary, and every host serves the ports. */
   async untilRecovered(): Promise<void> {
     const { hosts } = this;
-    await untilAlive(hosts, NAMES.length);
+    await untilAlive(hosts, this.#memberCount);
     for (const group of GROUPS) {
       const running = `muster scaling-groups show ${group} | grep -c '^${group}-[0-9]* *running'`;
       await hosts.run("h1", until(`[ "$(${running})" = 3 ]`));

@@ -174,6 +174,7 @@ export class FakeApi implements AsyncDisposable {
         | "imageFiles"
         | "metricHistory"
         | "notifications"
+        | "outdated"
         | "secrets"
         | "services"
         | "settings"

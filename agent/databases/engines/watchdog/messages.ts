@@ -68,3 +68,6 @@ export interface WatchdogResponse {
 
 /** The ID of the watchdog's own question on a connection that has delegated. The reply is `confirmQuorum`, or none. */
 export const QUORUM_CHECK = 0;
+
+/** Makes the watchdog exit as soon as that delays no fence. Its supervisor then starts the next. */
+export const RESTART_SIGNAL = "SIGUSR2";

@@ -21,6 +21,7 @@ import { FailsafeServer } from "./failsafe-server.ts";
 import {
   DELEGATIONS_FILE,
   QUORUM_CHECK,
+  RESTART_SIGNAL,
   WATCHDOG_SOCKET,
   type DelegateRequest,
   type LeaseRecipient,
@@ -36,6 +37,7 @@ import { ownerOf, StoredEntries } from "./stored-entries.ts";
 
 type Send = (response: WatchdogResponse) => void;
 
+const RESTART_POLL_MS = 20;
 const PENDING = { isReady: false, isPending: true } as const;
 
 const log = logger("");
@@ -72,6 +74,17 @@ async function safeForMs(): Promise<number> {
   return Math.min(...(await Promise.all(enforcements.map((one) => one.safeForMs()))));
 }
 
+/** Whether the next watchdog would be in time for every fence. */
+async function canRestart(): Promise<boolean> {
+  return (await safeForMs()) >= ENGINE_LEASE_MS - 2 * ENGINE_FENCE_MS;
+}
+
+async function exitForRestart(): Promise<void> {
+  await resumed.promise;
+  while (!(await canRestart())) await sleep(RESTART_POLL_MS);
+  process.exit(0);
+}
+
 /** Responds only once neither this watchdog nor the next can act on an earlier delegation. */
 async function delegate(request: DelegateRequest, send: Send): Promise<Omit<WatchdogResponse, "id">> {
   await resumed.promise;
@@ -99,7 +112,7 @@ async function respond(
 async function handle(line: string, send: Send): Promise<void> {
   const request = JSON.parse(line) as WatchdogRequest<HandlerRequest>;
   const response = await respond(request, send);
-  if (isOutdated(request) && (await safeForMs()) >= ENGINE_LEASE_MS - 2 * ENGINE_FENCE_MS) {
+  if (isOutdated(request) && (await canRestart())) {
     // An older watchdog may know nothing of the guards, which would then fence their primaries.
     if (isOlder(request.version, SOFTWARE_VERSION)) for (const one of enforcements) one.dismissGuards();
     process.exit(0);
@@ -154,6 +167,7 @@ if (await isListening(".")) {
   process.exit(1);
 }
 
+process.on(RESTART_SIGNAL, () => void exitForRestart());
 process.umask(0o077);
 const predecessor = await ownerOf(socketPath);
 await rm(WATCHDOG_SOCKET, { force: true });

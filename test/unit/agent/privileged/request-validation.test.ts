@@ -29,6 +29,8 @@ test("accepts a valid request unchanged", () => {
 
 test.each([
   ["an unknown action", { do: "run" }],
+  ["a path in place of a pid", { do: "maps", pids: ["../etc"] }],
+  ["more pids than the limit", { do: "maps", pids: Array.from({ length: 1025 }, () => 2) }],
   ["a foreign unit", { unit: "../ssh" }],
   ["an option in place of a unit", { unit: "--property=User=root" }],
   ["the name of an installation's unit", { unit: "install-0123456789abcdef" }],

@@ -78,6 +78,7 @@ function partsOf(node: string, installed = "7.0.15") {
     neighbours: { reportOf, statusOf },
     report: () => reportOf(node),
     installed: async () => installed,
+    replacedFiles: async (): Promise<readonly string[]> => [],
     reinitializer: { isManaged: true, restart: vi.fn<() => Promise<void>>() },
   } as const;
 }
@@ -184,6 +185,17 @@ test("a rolling restart leaves a PostgreSQL running whose major version is no lo
   await clock.advance(15_000);
   expect(job.outcome).toMatch("no longer installed");
   expect(parts.reinitializer.restart).not.toHaveBeenCalled();
+});
+
+test.each([
+  ["leaves a replica alone that runs the installed files", [], 0],
+  ["restarts a replica whose files were replaced under the same version", ["libssl.so.3"], 1],
+])("an upgrade %s", async (_, files, restarts) => {
+  await start();
+  const parts = { ...partsOf("b"), replacedFiles: async () => files };
+  const job = track(runUpgradeTask({ ...TASK, params: { ...TASK.params, restart: false } }, parts));
+  await clock.advance(15_000);
+  expect([job.outcome, parts.reinitializer.restart.mock.calls.length]).toEqual(["done", restarts]);
 });
 
 test("a rolling restart refuses to stop writes unannounced", async () => {
