@@ -2,6 +2,7 @@ import { basename, dirname, join } from "node:path";
 
 import { expect, test } from "vitest";
 
+import { ADVISORY_KINDS, ISSUE_KINDS } from "#shared/issues/rule-types.ts";
 import { read, repositoryFiles } from "#test/tidy/repository-files.ts";
 import { TABLES, withTable } from "#test/tidy/generate-doc-tables.ts";
 
@@ -49,4 +50,17 @@ test("every page that a message or comment names exists", () => {
   const named = sources.flatMap((path) => read(path).match(/\bdocs\/[\w/-]+\.md\b/g) ?? []);
   expect(named.length).toBeGreaterThan(20);
   expect(named.filter((page) => !files.includes(page))).toEqual([]);
+});
+
+test.each([
+  ["Critical issues", "critical"],
+  ["Warnings", "warning"],
+  ["Advisories", "advisory"],
+])("the API's reference explains all %s", (heading, severity) => {
+  const [, section = ""] = read("docs/reference/api/native.md").split(`\n### ${heading}\n`);
+  const explained = section.split("\n#")[0]?.match(/(?<=^\| `)\w+(?=` \| [^|]+\. \|$)/gm) ?? [];
+  const kinds = Object.entries(ISSUE_KINDS).flatMap(([kind, level]) =>
+    (ADVISORY_KINDS.has(kind) ? "advisory" : level) === severity ? kind : [],
+  );
+  expect(explained.toSorted()).toEqual(kinds.toSorted());
 });
