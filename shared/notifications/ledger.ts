@@ -77,14 +77,18 @@ export function withSent(ledger: Ledger, sent: readonly Notice[], receiver: stri
 
 /** Keeps the latest version of each notice, in a canonical order. Beyond the limit, the oldest ended ones go first. */
 function ledgerOf(atMs: number, versions: readonly Notice[]): Ledger {
-  const inOrder = versions.toSorted(
-    (a, b) => a.changedMs - b.changedMs || byText(JSON.stringify(a), JSON.stringify(b)),
-  );
-  const notices = [...new Map(inOrder.map((one) => [keyOf(one), one])).values()]
+  const notices = [...Map.groupBy(versions, keyOf).values()]
+    .map((all) => all.reduce(later))
     .filter((one) => isOpen(one) || atMs - one.changedMs < ENDED_KEPT_MS)
     .toSorted(
       (a, b) =>
         Number(isOpen(b)) - Number(isOpen(a)) || b.changedMs - a.changedMs || byText(keyOf(a), keyOf(b)),
     );
   return { atMs, notices: notices.slice(0, NOTICES_MAX) };
+}
+
+/** Every host must choose the same of two versions, even if both were made at the same time. */
+function later(one: Notice, other: Notice): Notice {
+  const order = one.changedMs - other.changedMs || byText(JSON.stringify(one), JSON.stringify(other));
+  return order < 0 ? other : one;
 }
