@@ -83,8 +83,16 @@ export class LedgerCopy implements AsyncDisposable {
     this.#saver.wake();
   }
 
-  /** Merges this copy and another host's. Returns whether that host has a quorum, or null if it does not respond. */
-  async exchange(peer: MemberId, signal: AbortSignal): Promise<{ readonly hasQuorum: boolean } | null> {
+  /**
+   * Merges this copy and another host's. Returns whether that host has a quorum, or null if it does not respond.
+   *
+   * @param hasChanged Sends the copy without first comparing digests, so that a sender's death seldom loses the change.
+   */
+  async exchange(
+    peer: MemberId,
+    signal: AbortSignal,
+    hasChanged = false,
+  ): Promise<{ readonly hasQuorum: boolean } | null> {
     const offer = async (theirDigest: string) => {
       const options = { timeoutMs: EXCHANGE_TIMEOUT_MS, signal };
       const response = await EXCHANGE.call(this.#deps.transport, peer, this.#offer(theirDigest), options);
@@ -92,7 +100,7 @@ export class LedgerCopy implements AsyncDisposable {
       return response;
     };
     try {
-      const first = await offer(this.#digest);
+      const first = await offer(hasChanged ? "" : this.#digest);
       return first.digest === this.#digest ? first : await offer(first.digest);
     } catch (err) {
       this.#deps.log.debug({ err, peer }, "failed to exchange which notifications were sent");

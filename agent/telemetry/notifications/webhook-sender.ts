@@ -94,8 +94,9 @@ export class WebhookSender {
 
   async #send(view: SenderView, receiver: Receiver, signal: AbortSignal): Promise<void> {
     const { copy, clock } = this.#deps;
-    const share = () => Promise.all(ledgerHolders(view).map((peer) => copy.exchange(peer, signal)));
-    const others = await share();
+    const share = (hasChanged: boolean) =>
+      Promise.all(ledgerHolders(view).map((peer) => copy.exchange(peer, signal, hasChanged)));
+    const others = await share(false);
     const leadsSinceMs = this.#leadsSinceMs;
     if (leadsSinceMs === null && others.some((one) => one?.hasQuorum)) {
       this.failure = null;
@@ -109,7 +110,7 @@ export class WebhookSender {
     );
     if (receiver.problem !== null) this.failure = receiver.problem;
     else await this.#deliver(view.registry.cluster?.name ?? "", receiver, signal);
-    if (copy.current !== before) await share();
+    if (copy.current !== before) await share(true);
   }
 
   async #deliver(cluster: string, receiver: Receiver, signal: AbortSignal): Promise<void> {
