@@ -10,7 +10,7 @@ import { Nullable } from "#shared/model/nullable.ts";
 /** Keeps a ledger within one mesh frame. */
 export const NOTICES_MAX = 2000;
 /** How long an ended notice is kept, to overrule the copies in which it is still open. */
-export const ENDED_KEPT_MS = 24 * 3_600_000;
+const ENDED_KEPT_MS = 24 * 3_600_000;
 
 /** An issue that has lasted long enough to be sent. Times are in epoch milliseconds. */
 const Notice = Type.Object({

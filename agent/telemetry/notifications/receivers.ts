@@ -21,7 +21,7 @@ import { secretContext } from "#shared/registry/records/secret.ts";
 const CALL_TIMEOUT_MS = 10_000;
 const RESPONSE_CHARS_MAX = 300;
 
-export type Delivery = Omit<TestResult, "channel">;
+type Delivery = Omit<TestResult, "channel">;
 
 export interface Receiver {
   /** Changes with the URL, without revealing it. */
