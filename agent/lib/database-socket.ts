@@ -5,6 +5,8 @@ import type { ConnectionOptions, PeerCertificate, SecureContext } from "node:tls
 export interface DatabaseTls {
   /** The CA of the server's certificate, in PEM. If absent, the caller has verified the server by other means. */
   readonly ca?: string;
+  /** Further CAs that may have issued it. */
+  readonly alsoTrusted?: readonly string[];
   /** The name that the server's certificate must have. Host names are never checked, as in Redis's own tools. */
   readonly commonName?: string;
   readonly cert?: string;
@@ -37,7 +39,9 @@ export function connectToDatabase(
 export function clientOptionsOf(tls: DatabaseTls): ConnectionOptions {
   // The proxy and the lease watchdog load the TLS module only if they need it.
   const { createSecureContext } = process.getBuiltinModule("node:tls");
-  const secureContext = contexts.get(tls) ?? createSecureContext({ ...tls, allowPartialTrustChain: true });
+  const ca = tls.ca === undefined ? undefined : [tls.ca, ...(tls.alsoTrusted ?? [])];
+  const secureContext =
+    contexts.get(tls) ?? createSecureContext({ ...tls, ca, allowPartialTrustChain: true });
   contexts.set(tls, secureContext);
   const checkServerIdentity = (_host: string, { subject }: PeerCertificate): Error | undefined =>
     (tls.commonName ?? subject.CN) === subject.CN

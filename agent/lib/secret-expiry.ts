@@ -1,10 +1,7 @@
-import { X509Certificate } from "node:crypto";
-
+import { certificatesIn } from "./pem-certificates.ts";
 import type { Secrets } from "#agent/ports/database-logins.ts";
 import type { SecretExpiry } from "#shared/acme/certificate-status.ts";
 import { secretContext, type Secret } from "#shared/registry/records/secret.ts";
-
-const FIRST_CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----/;
 
 /** Records are immutable, so each secret is decrypted once. */
 export function secretExpiryReader(secrets: Pick<Secrets, "open">): SecretExpiry {
@@ -19,9 +16,5 @@ export function secretExpiryReader(secrets: Pick<Secrets, "open">): SecretExpiry
 }
 
 function expiryOf(text: string): number | null {
-  try {
-    return new X509Certificate(FIRST_CERTIFICATE.exec(text)?.[0] ?? "").validToDate.getTime();
-  } catch {
-    return null;
-  }
+  return certificatesIn(text)[0]?.validToDate.getTime() ?? null;
 }

@@ -183,4 +183,6 @@ export interface Authorities {
    * `bad_request` if it is unusable.
    */
   createEncrypted(given: { readonly certificate: string; readonly key: string } | null): Promise<Authority>;
+  /** Resolves if this host could issue certificates with a stored CA now. Otherwise rejects with the reason. */
+  requireUsable(stored: Authority): Promise<void>;
 }

@@ -7,10 +7,12 @@ import { CERTIFICATE_CHARS_MAX } from "#shared/registry/limits.ts";
 const Pem = Type.String({ maxLength: CERTIFICATE_CHARS_MAX / 2 });
 
 export const Authority = Type.Object({
-  /** The CA certificate in PEM; null if there is no CA yet. */
+  /** The certificates to trust, in PEM: the CA's, then those that overlap with it. Null if there is no CA yet. */
   certificate: Type.Union([Type.String(), Type.Null()]),
   /** Whether the CA also issues certificates to hosts whose current ones were generated before 0.3.0. */
   for_all: Type.Boolean(),
+  /** The next CA of a pending renewal. Since 0.6.0. */
+  next: Type.Optional(Type.Object({ certificate: Type.String(), created_at_ms: Type.Integer() })),
 });
 
 /** Pass both certificate and key to import a CA, or neither to generate one. */

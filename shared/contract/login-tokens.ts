@@ -27,15 +27,18 @@ export const NewLoginToken = Type.Object({
   expires_at_ms: Type.Integer(),
 });
 
+const ListedToken = Type.Object({
+  id: Type.String(),
+  user: Type.String(),
+  note: Type.String(),
+  created_at_ms: Type.Integer(),
+  expires_at_ms: Type.Integer(),
+});
+
 export const LoginTokenList = Type.Object({
-  tokens: Type.Array(
-    Type.Object({
-      id: Type.String(),
-      user: Type.String(),
-      note: Type.String(),
-      created_at_ms: Type.Integer(),
-      expires_at_ms: Type.Integer(),
-    }),
+  tokens: Type.Array(ListedToken, { description: "The valid tokens." }),
+  expired: Type.Optional(
+    Type.Array(ListedToken, { description: "The tokens that expired within the last 30 days. Since 0.6.0." }),
   ),
 });
 export type LoginTokenList = Static<typeof LoginTokenList>;

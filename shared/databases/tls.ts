@@ -1,3 +1,4 @@
+import { overlappingChainsOf } from "#shared/registry/queries/trusted-authorities.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
@@ -10,6 +11,8 @@ import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 export interface ReplicaTrust {
   /** The cluster CA's certificate chain, in PEM. */
   readonly ca: string;
+  /** The chains of the CAs that are trusted besides. Absent unless a renewal overlaps. */
+  readonly alsoTrusted?: readonly string[];
   readonly commonName: string;
 }
 
@@ -18,9 +21,21 @@ export function replicaTrustOf(
   { cluster }: Pick<RegistryState, "cluster">,
   { uuid, tls }: ReplicaSet,
 ): ReplicaTrust | null {
-  return tls === undefined
-    ? null
-    : { ca: cluster?.authority?.certificate ?? "", commonName: `database ${uuid}` };
+  if (tls === undefined) return null;
+  const alsoTrusted = overlappingChainsOf({ cluster });
+  return {
+    ca: cluster?.authority?.certificate ?? "",
+    ...(alsoTrusted.length > 0 && { alsoTrusted }),
+    commonName: `database ${uuid}`,
+  };
+}
+
+/** Whether `after` still trusts the CA that issued certificates under `before`, so that open connections may stay. */
+export function keepsTrust(before: ReplicaTrust | undefined, after: ReplicaTrust | undefined): boolean {
+  if (before === undefined || after === undefined) return before === after;
+  return (
+    before.commonName === after.commonName && [after.ca, ...(after.alsoTrusted ?? [])].includes(before.ca)
+  );
 }
 
 /** Returns the options that a replica accepts only if it can switch to TLS while it runs. Only Redis may be too old. */

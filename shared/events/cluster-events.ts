@@ -148,6 +148,16 @@ export function describeClusterChange(before: ClusterInfo | null, after: Cluster
     renamed("cluster", before, after),
     differs(before.authority?.certificate, after.authority?.certificate) &&
       "the cluster has a new certificate authority",
+    before.nextAuthority === undefined &&
+      after.nextAuthority !== undefined &&
+      "a renewal of the CA has begun",
+    before.nextAuthority !== undefined &&
+      after.nextAuthority === undefined &&
+      before.nextAuthority.certificate !== after.authority?.certificate &&
+      "the renewal of the CA was canceled",
+    before.formerAuthority !== undefined &&
+      after.formerAuthority === undefined &&
+      "the former CA is no longer trusted",
     changedFields("the cluster", before, after, {
       settings: "settings",
       policy: "policy",

@@ -1,7 +1,10 @@
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
+import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import type { HostIssueKind } from "#shared/model/host-issues.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 
+import { expiryOf } from "./expiry.ts";
 import { hostIssuesAt, type DetectedIssue, type IssueContext } from "./rule-types.ts";
 
 /** Time allowed for a host to fetch the login key after it joins or the key is rotated. */
@@ -39,6 +42,43 @@ export function authorityIssues(context: IssueContext): DetectedIssue[] {
       command: "muster ca extend",
     },
   ];
+}
+
+/** Reports a CA that expires, and a renewal that waits for its switch. */
+export function renewalIssues({ registry, now, validityOf }: IssueContext): DetectedIssue[] {
+  const { authority, nextAuthority: next } = registry.cluster ?? {};
+  const about = { subject: "", hosts: [] };
+  const finish = {
+    remedy: "Give every client, and every secret that holds the CA, the output of `muster ca`. Then switch:",
+    command: "muster ca switch",
+  };
+  const validity = (authority && validityOf?.(authority.certificate)) ?? null;
+  const expiry = validity && expiryOf("authority", validity, now);
+  const issues: DetectedIssue[] = [];
+  if (validity !== null && expiry !== null) {
+    const isExpired = expiry === "expired";
+    const overlaps = registry.level >= SINCE.authorityOverlap;
+    issues.push({
+      ...about,
+      kind: `authority_${expiry}`,
+      since: isExpired ? validity.notAfter : null,
+      summary: `Cluster CA ${isExpired ? "expired" : "expires"} at ${isoSeconds(epochMs(validity.notAfter))}`,
+      meaning: `Clients ${isExpired ? "reject" : "will reject"} the API, and databases with TLS ${isExpired ? "are" : "will be"} unreachable.`,
+      remedy: `${overlaps ? "Start" : "Upgrade all hosts to 0.6, and start"} a renewal. For a CA of your own, use \`muster ca set --overlap\` instead:`,
+      command: "muster ca renew --overlap",
+      ...(next && finish),
+    });
+  }
+  if (next !== undefined)
+    issues.push({
+      ...about,
+      kind: "authority_renewal_pending",
+      since: next.createdAt,
+      summary: "A renewal of the cluster CA is pending",
+      meaning: "The current CA still issues all certificates. `muster ca cancel` discards the next one.",
+      ...finish,
+    });
+  return issues;
 }
 
 /** Hosts with a name that the name constraints of the cluster's CA forbid. */

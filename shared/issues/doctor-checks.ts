@@ -7,7 +7,8 @@ import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { formatDuration, formatNameList } from "#shared/lib/human-readable-format.ts";
 
-import { CERTIFICATE_NOTICE_MS, type CertificateStatus } from "./local-detection.ts";
+import { expiryOf } from "./expiry.ts";
+import type { CertificateStatus } from "./local-detection.ts";
 
 /** Limits for fsync and round trips, which every registry write awaits. More causes spurious elections. */
 const SYNC_MS_MAX = 100;
@@ -203,7 +204,7 @@ function checkCertificate({ certificate: served, now }: DoctorMeasurements): Fin
   const text = `the API certificate ${now > notAfter ? "expired at" : "is valid until"} ${isoSeconds(epochMs(notAfter))}`;
   const remedy =
     origin === "authority"
-      ? "if the CA itself is expiring, run `muster ca renew` or `muster ca set`; otherwise see `muster status` or the agent's log for why the certificate was not renewed"
+      ? "if the CA itself is expiring, run `muster ca renew --overlap`; otherwise see `muster status` or the agent's log for why the certificate was not renewed"
       : `install a new certificate at ${path} and its key in the same directory, then run \`systemctl reload muster\``;
-  return [{ check: "certificate", text, remedy: now > notAfter - CERTIFICATE_NOTICE_MS ? remedy : null }];
+  return [{ check: "certificate", text, remedy: expiryOf("certificate", served, now) && remedy }];
 }

@@ -2,11 +2,12 @@ import type { Issue } from "#shared/model/issues.ts";
 
 import { backupGapIssues } from "./backup-gaps.ts";
 import { balancerIssues } from "./balancers.ts";
-import { authorityIssues, constraintIssues } from "./certificate-authority.ts";
+import { authorityIssues, constraintIssues, renewalIssues } from "./certificate-authority.ts";
 import { clusterIssues } from "./cluster.ts";
 import { databaseIssues } from "./databases.ts";
 import { ADVISORY_KINDS, ISSUE_KINDS, type IssueContext } from "./rule-types.ts";
 import { hostIssues } from "./hosts.ts";
+import { loginTokenIssues } from "./login-tokens.ts";
 import { lostDataIssues } from "./lost-data.ts";
 import { outdatedWorkloadIssues } from "./outdated-workloads.ts";
 import { portAdmissionIssues } from "./port-admission.ts";
@@ -27,7 +28,9 @@ const RULES = [
   clusterIssues,
   hostIssues,
   authorityIssues,
+  renewalIssues,
   constraintIssues,
+  loginTokenIssues,
   lostDataIssues,
   heldWorkloadIssues,
   databaseIssues,

@@ -224,7 +224,7 @@ function describeHostIssue(
         kind,
         summary: `API certificate on ${name} ${isExpired ? "expired" : "expires"} at ${why}`,
         meaning: `Clients that verify the certificate ${isExpired ? "reject" : "will reject"} this host. Traffic between agents is not affected.`,
-        remedy: `If the CA itself is expiring, run \`muster ca renew\`. Otherwise install a new certificate at ${of} and its key in the same directory, then reload the agent:`,
+        remedy: `If the CA itself is expiring, run \`muster ca renew --overlap\`. Otherwise install a new certificate at ${of} and its key in the same directory, then reload the agent:`,
         command: "systemctl reload muster",
       };
     }

@@ -13,6 +13,7 @@ import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 import { detectStorageIssues } from "./database-storage.ts";
+import { expiryOf } from "./expiry.ts";
 import { EXITED, hasIssue, type IssueObservation } from "./issue-tracking.ts";
 import { REGISTRY_AGE_MS_MAX } from "./rule-types.ts";
 import { isLoading, whyNotReady } from "#shared/databases/ha/readiness.ts";
@@ -22,7 +23,6 @@ import { holdsData } from "#shared/databases/ha/replica-set-view.ts";
 // Detects a host's own issues.
 
 const DAY_MS = 86_400_000;
-export const CERTIFICATE_NOTICE_MS = 14 * DAY_MS;
 /** Free space thresholds with hysteresis: the issue starts below `low` and ends at `enough`. */
 const FREE_SHARE = { low: 0.1, enough: 0.12 };
 /** A disk is full below both limits, since a file system may leave its last blocks unused. */
@@ -91,14 +91,11 @@ export function detectAgentIssues(
     seen.push({ kind: "disk_filling", of, why: isFull ? FULL : "" });
   }
 
-  if (certificate !== null && now > certificate.notAfter - CERTIFICATE_NOTICE_MS) {
+  const expiry = certificate && expiryOf("certificate", certificate, now);
+  if (certificate !== null && expiry !== null) {
     const { path: of, notAfter } = certificate;
     const why = isoSeconds(epochMs(notAfter));
-    seen.push(
-      now > notAfter
-        ? { kind: "certificate_expired", of, why, since: notAfter }
-        : { kind: "certificate_expiring", of, why },
-    );
+    seen.push({ kind: `certificate_${expiry}`, of, why, ...(expiry === "expired" && { since: notAfter }) });
   }
   if (certificate?.origin === "older") seen.push({ kind: "certificate_older", of: "", why: "" });
   if (certificate?.lacksKey === true && certificate.origin !== "operator")

@@ -38,6 +38,7 @@ export const ISSUE_KINDS = {
   workload_awaits_data: "critical",
   instance_failing: "critical",
   instance_unhealthy: "critical",
+  authority_expired: "critical",
   certificate_expired: "critical",
   site_certificate_missing: "critical",
   site_certificate_expired: "critical",
@@ -82,8 +83,11 @@ export const ISSUE_KINDS = {
   leader_overloaded: "warning",
   host_behind: "warning",
   clock_off: "warning",
+  authority_expiring: "warning",
   certificate_expiring: "warning",
   site_certificate_expiring: "warning",
+  login_token_expired: "warning",
+  login_token_expiring: "warning",
   authority_unreadable: "warning",
   authority_constrained: "warning",
   certificate_self_signed: "warning",
@@ -102,6 +106,7 @@ export const ISSUE_KINDS = {
   backups_stay_on_hosts: "warning",
   backups_lack_login_keys: "warning",
   backups_lack_older_disks: "warning",
+  authority_renewal_pending: "warning",
   database_single_replica: "warning",
   topology_staged: "warning",
   elastic_inherited_behavior: "warning",
@@ -117,6 +122,7 @@ export const ADVISORY_KINDS: ReadonlySet<string> = new Set<IssueKind>([
   "backups_stay_on_hosts",
   "backups_lack_login_keys",
   "backups_lack_older_disks",
+  "authority_renewal_pending",
   "database_single_replica",
   "topology_staged",
   "elastic_inherited_behavior",
@@ -184,6 +190,8 @@ export interface IssueContext {
   /** The primaries on silent hosts, by replica set. Known only without a quorum. */
   readonly leased?: ReadonlyMap<string, LeasedPrimary> | undefined;
   readonly secretExpiry?: SecretExpiry | undefined;
+  /** Reads when a chain of PEM certificates is valid. */
+  readonly validityOf?: (chain: string) => { readonly notBefore: number; readonly notAfter: number } | null;
   readonly openLogins?: DecryptLogins | undefined;
   readonly split: { readonly incarnation: number; readonly peer: MemberId } | null;
 }

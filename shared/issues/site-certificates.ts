@@ -3,7 +3,7 @@ import { ACCEPT_TERMS_COMMAND } from "#shared/acme/settings.ts";
 import { formatNameList, shellQuote } from "#shared/lib/human-readable-format.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 
-import { CERTIFICATE_NOTICE_MS } from "./local-detection.ts";
+import { expiryOf } from "./expiry.ts";
 import { retryCertificate } from "./remedies.ts";
 import { isRegistryStale, type DetectedIssue, type IssueContext } from "./rule-types.ts";
 
@@ -36,9 +36,8 @@ export function siteCertificateIssues(context: IssueContext): DetectedIssue[] {
 }
 
 function kindOf({ secret, expiresAt, dueAt, obstacle }: SiteCertificateStatus, now: number): Kind | null {
-  if (expiresAt !== null && now > expiresAt) return "site_certificate_expired";
-  if (secret !== null)
-    return expiresAt !== null && now > expiresAt - CERTIFICATE_NOTICE_MS ? "site_certificate_expiring" : null;
+  const expiry = expiryOf("certificate", { notAfter: expiresAt ?? Infinity }, now);
+  if (expiry === "expired" || secret !== null) return expiry && `site_certificate_${expiry}`;
   // Load balancers need a moment to serve the challenges of a new account.
   const isStuck = obstacle !== undefined && obstacle.kind !== "challenge";
   if (!isStuck && now - (dueAt ?? now) < ORDER_MS_MAX) return null;

@@ -11,16 +11,18 @@ import { describeReference, type Reference } from "#shared/model/references.ts";
 import { findReferences } from "#shared/instances/image-and-secret-references.ts";
 import { hasPassword, usersByUid } from "#shared/registry/queries/users.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { authorityReplacementLosses } from "./authority-losses.ts";
 import { settingLosses, type IsOverridden } from "./setting-losses.ts";
 
 type State = Readonly<RegistryState>;
 
-/** Returns what is lost through the settings, users, images and secrets in which `after` differs from the cluster. */
+/** Returns what is lost through the settings, users, CA, images and secrets in which `after` differs from the cluster. */
 export function configurationLosses(view: ClusterView, after: State, isOverridden: IsOverridden): Loss[] {
   const before = view.registry;
   return [
     ...distinctLosses(settingLosses(before, after, isOverridden)),
     ...lockoutLosses(before, after),
+    ...authorityReplacementLosses(before, after),
     ...removalLosses(view, after),
   ];
 }

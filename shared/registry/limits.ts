@@ -104,6 +104,8 @@ export const LOGIN_TOKEN_RETENTION_MS = 3_600_000;
 /** Maximum number of script tokens per user, and their maximum lifetime. */
 export const SCRIPT_TOKENS_MAX = 32;
 export const SCRIPT_TOKEN_TTL_MS_MAX = 366 * 86_400_000;
+/** How long an expired script token is retained, so that its refusal can say why. A user keeps `SCRIPT_TOKENS_MAX` of those. */
+export const SCRIPT_TOKEN_RETENTION_MS = 30 * 86_400_000;
 
 /** Maximum number and total size of stored jobs. The oldest finished jobs are evicted first. */
 export const JOBS_MAX = 4096;

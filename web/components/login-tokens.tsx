@@ -15,7 +15,8 @@ const DAY_S = 86_400;
 /** Every user may create and revoke their own tokens. Only administrators see those of others. */
 export function LoginTokens() {
   const { name } = useSnapshot().user;
-  const tokens = useQuery(nativeRequest("GET /login-tokens"), ["users", "loginTokens"]).value?.tokens ?? [];
+  const list = useQuery(nativeRequest("GET /login-tokens"), ["users", "loginTokens"]).value;
+  const tokens = [...(list?.tokens ?? []), ...(list?.expired ?? [])];
   const [created, setCreated] = useState<ResponseOf<"POST /login-tokens"> | null>(null);
   const create = async (values: FormValues): Promise<void> => {
     const body = { note: values("note"), ttl_s: Number(values("days")) * DAY_S };
@@ -68,7 +69,8 @@ export function LoginTokens() {
             title={note}
             about={
               <>
-                Logs in as {user} · expires <RelativeTime ms={expires_at_ms} />
+                Logs in as {user} · {list?.expired?.some((one) => one.id === id) ? "expired" : "expires"}{" "}
+                <RelativeTime ms={expires_at_ms} />
               </>
             }
           >

@@ -3,6 +3,7 @@ import { sourceThrottleKey, type PasswordVerifier } from "./password-verifier.ts
 import type { Clock } from "#agent/ports/clock.ts";
 import type { LoginThrottle, TokenSecrets } from "#agent/ports/credentials.ts";
 import { AppError } from "#shared/errors/app-error.ts";
+import { isoSeconds } from "#shared/lib/time.ts";
 import type { LoginToken } from "#shared/registry/records/login-token.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
@@ -72,8 +73,15 @@ export class LoginTokens {
 
   #validate(token: LoginToken): ValidToken {
     const { clock, registry, verifier, leaderAheadMs } = this.#deps;
-    if (Math.max(registry.state.at, clock.now() + leaderAheadMs()) >= token.expiresAt)
-      throw new AppError("unauthenticated", {});
+    if (Math.max(registry.state.at, clock.now() + leaderAheadMs()) >= token.expiresAt) {
+      const remedy =
+        token.note === undefined ? "log in again" : "create a new one with `muster users tokens create`";
+      throw new AppError(
+        "unauthenticated",
+        {},
+        `the login token expired at ${isoSeconds(token.expiresAt)}; ${remedy}`,
+      );
+    }
     return { token, principal: { ...verifier.revalidate(token.user, token.login), token: token.id } };
   }
 }

@@ -15,6 +15,8 @@ export const RISKS: ReadonlyMap<string, Risk> = new Map([
   ["POST /muster/v1/hosts/:name/drain", "requested"],
   ["PATCH /muster/v1/users/:name", "guarded"],
   ["DELETE /muster/v1/users/:name", "guarded"],
+  ["PUT /muster/v1/authority", "requested"],
+  ["POST /muster/v1/authority/switch", "guarded"],
   ["DELETE /muster/v1/images/:image", "requested"],
   ["DELETE /muster/v1/secrets/:name", "requested"],
   ["POST /muster/v1/leave", "requested"],

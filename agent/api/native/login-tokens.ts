@@ -5,9 +5,10 @@ import { CHANGES_CLUSTER, CHANGES_REGISTRY } from "#agent/api/http/access-contro
 import type { Principal, Queries } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { byText } from "#shared/lib/canonical-json.ts";
+import { SCRIPT_TOKEN_RETENTION_MS } from "#shared/registry/limits.ts";
+import { scriptTokensOf } from "#shared/registry/queries/script-tokens.ts";
 import type { LoginToken } from "#shared/registry/records/login-token.ts";
-import { isLoginValid, loginOf } from "#shared/registry/permissions.ts";
+import { loginOf } from "#shared/registry/permissions.ts";
 
 import { READ_CLUSTER, defineRoutes, orDeployer } from "./route-access.ts";
 
@@ -40,27 +41,22 @@ export const loginTokenRoutes = defineRoutes("Access", (route, { commands, queri
     });
 
   route("GET /login-tokens", orDeployer(READ_CLUSTER))
-    .describe("listLoginTokens", "List your valid login tokens; administrators see those of all users")
+    .describe("listLoginTokens", "List your login tokens; administrators see those of all users")
     .handle(async ({ principal }) => {
-      const { loginTokens, users, at } = queries.registry;
-      const now = Math.max(at, clock.now());
-      const tokens = [...loginTokens.values()]
-        .filter(
-          (token) =>
-            isVisibleTo(token, principal) &&
-            token.expiresAt > now &&
-            isLoginValid(token.login, users.get(token.user)),
-        )
-        .toSorted((a, b) => a.createdAt - b.createdAt || byText(a.id, b.id));
-      return {
-        tokens: tokens.map(({ id, user, note = "", createdAt, expiresAt }) => ({
+      const now = Math.max(queries.registry.at, clock.now());
+      const all = scriptTokensOf(queries.registry)
+        .filter((token) => isVisibleTo(token, principal) && now < token.expiresAt + SCRIPT_TOKEN_RETENTION_MS)
+        .map(({ id, user, note = "", createdAt, expiresAt }) => ({
           id,
           user,
           note,
           created_at_ms: createdAt,
           expires_at_ms: expiresAt,
-        })),
-      };
+        }));
+      const { tokens = [], expired } = Object.groupBy(all, (one) =>
+        one.expires_at_ms > now ? "tokens" : "expired",
+      );
+      return { tokens, ...(expired && { expired }) };
     });
 
   route("DELETE /login-tokens/:id", orDeployer(REVOKE))

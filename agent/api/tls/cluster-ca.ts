@@ -1,16 +1,20 @@
-import { createPrivateKey, X509Certificate } from "node:crypto";
+import { createPrivateKey } from "node:crypto";
 import { createSecureContext } from "node:tls";
 
 import type { CertificateRenewer } from "./certificate-renewer.ts";
 import { generateInChildProcess, type TlsIdentity } from "./load-or-create-certificate.ts";
 import { Loop } from "#agent/lib/clock/loop.ts";
+import { certificatesIn } from "#agent/lib/pem-certificates.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Authorities } from "#agent/ports/credentials.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Secrets } from "#agent/ports/database-logins.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { AppError } from "#shared/errors/app-error.ts";
+import { isoSeconds } from "#shared/lib/time.ts";
 import { authorityValidityFrom } from "#shared/model/api-certificate.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
+import { FORMER_AUTHORITY_MS } from "#shared/registry/queries/trusted-authorities.ts";
 import type { Authority } from "#shared/registry/records/cluster.ts";
 
 const ENCRYPTION_CONTEXT = "authority";
@@ -19,7 +23,6 @@ const FOLLOWER_DELAY_MS = 5000;
 const RETRY_MS = 2000;
 /** Extended key usages that clients accept for server certificates (RFC 5280, section 4.2.1.12). */
 const SERVER_KEY_USAGES = new Set(["1.3.6.1.5.5.7.3.1", "2.5.29.37.0"]);
-const PEM = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
 
 interface Deps {
   readonly registry: Pick<Registry, "state" | "submit" | "watch" | "status">;
@@ -59,14 +62,20 @@ export class ClusterCa implements Authorities, AsyncDisposable {
   }
 
   async createEncrypted(given: TlsIdentity | null): Promise<Authority> {
-    const { secrets, clock, renewer } = this.#deps;
+    const { secrets, clock } = this.#deps;
     const { certificate, key } = given === null ? await this.#generate() : validateCa(given, clock.now());
-    const { isUsable, forbidden } = await renewer.namesUnder(certificate);
-    if (!isUsable) {
-      const rule = `has name constraints that permit no certificate for this host (requested names: OU=muster agent; ${forbidden.join(", ")}); add a permitted name to api_advertise, or use another CA`;
-      throw new AppError("bad_request", { field: "certificate", rule });
-    }
+    await this.#requirePermittedName(certificate);
     return { certificate, key: await secrets.encrypt(key, ENCRYPTION_CONTEXT) };
+  }
+
+  async requireUsable(stored: Authority): Promise<void> {
+    const issuer = issuerOf(stored, this.#deps.secrets);
+    if (issuer === null) {
+      const reason =
+        "this host cannot decrypt its key; restore `login-keys`, or run `muster ca cancel` and renew again";
+      throw new AppError("change_refused", { what: "use the next CA", reason });
+    }
+    await this.#requirePermittedName(validateCa(issuer, this.#deps.clock.now()).certificate);
   }
 
   /** Whether the cluster has a CA whose key this host cannot decrypt. */
@@ -83,9 +92,16 @@ export class ClusterCa implements Authorities, AsyncDisposable {
     return this.#deps.registry.state.cluster?.authority;
   }
 
+  async #requirePermittedName(certificate: string): Promise<void> {
+    const { isUsable, forbidden } = await this.#deps.renewer.namesUnder(certificate);
+    if (isUsable) return;
+    const rule = `has name constraints that permit no certificate for this host (requested names: OU=muster agent; ${forbidden.join(", ")}); add a permitted name to api_advertise, or use another CA`;
+    throw new AppError("bad_request", { field: "certificate", rule });
+  }
+
   /** Resolves with a delay if it must run again although nothing changes. */
   async #reconcile(): Promise<number | void> {
-    const { registry, secrets, renewer } = this.#deps;
+    const { registry, secrets, renewer, clock } = this.#deps;
     const authority = this.#authority;
     const issuer = issuerOf(authority, secrets);
     this.#isUnreadable = authority !== undefined && issuer === null;
@@ -93,18 +109,45 @@ export class ClusterCa implements Authorities, AsyncDisposable {
     if (issuerId !== this.#appliedIssuer) await renewer.useIssuer(issuer);
     this.#appliedIssuer = issuerId;
     if (registry.state.level < 3 || !secrets.canEncrypt()) return;
-    const isDue = authority === undefined || (issuer !== null && !secrets.isCurrent(authority.key));
-    if (!isDue) this.#createAfterMs = null;
-    if (!isDue) return;
+    const former = registry.state.cluster?.formerAuthority;
+    const retireInMs = former && former.replacedAt + FORMER_AUTHORITY_MS - clock.now();
+    const build = this.#dueCommand(issuer, (retireInMs ?? Infinity) <= 0);
+    if (build === null) {
+      this.#createAfterMs = null;
+      return retireInMs && Math.min(retireInMs, FORMER_AUTHORITY_MS);
+    }
     if (!this.#isOwnTurn()) return FOLLOWER_DELAY_MS;
-    const identity = issuer ?? (await this.#generate());
-    if (this.#stack.disposed) return;
-    const encrypted = { ...identity, key: await secrets.encrypt(identity.key, ENCRYPTION_CONTEXT) };
-    // A rejection means that another agent set the CA first.
-    await registry.submit(
-      { type: "authority.set", ...encrypted, instead_of: authority?.key ?? null },
-      { by: "agent" },
-    );
+    const command = await build();
+    // A rejection means that another agent was first.
+    if (!this.#stack.disposed) await registry.submit(command, { by: "agent" });
+  }
+
+  /** Returns what builds the next due command: to create the CA, re-encrypt a key, or retire the former CA. */
+  #dueCommand(issuer: Authority | null, isFormerDue: boolean): (() => Promise<Command> | Command) | null {
+    const { registry, secrets } = this.#deps;
+    const { authority, nextAuthority: next, formerAuthority: former } = registry.state.cluster ?? {};
+    const encrypt = ({ key }: TlsIdentity) => secrets.encrypt(key, ENCRYPTION_CONTEXT);
+    if (authority === undefined || (issuer !== null && !secrets.isCurrent(authority.key)))
+      return async () => {
+        const identity = issuer ?? (await this.#generate());
+        return {
+          type: "authority.set",
+          ...identity,
+          key: await encrypt(identity),
+          instead_of: authority?.key ?? null,
+        };
+      };
+    const successor = issuerOf(next, secrets);
+    if (next !== undefined && successor !== null && !secrets.isCurrent(next.key))
+      return async () => ({
+        type: "authority.prepare",
+        certificate: next.certificate,
+        key: await encrypt(successor),
+        instead_of: next.key,
+      });
+    return former !== undefined && isFormerDue
+      ? () => ({ type: "authority.retire", replaced_at: former.replacedAt })
+      : null;
   }
 
   #isOwnTurn(): boolean {
@@ -117,7 +160,10 @@ export class ClusterCa implements Authorities, AsyncDisposable {
   #generate(): Promise<TlsIdentity> {
     const { registry, clock } = this.#deps;
     const { notBefore, notAfter } = authorityValidityFrom(clock.now());
-    const names = { commonName: registry.state.cluster?.name ?? "", dnsNames: [], addresses: [] };
+    const name = registry.state.cluster?.name ?? "";
+    // Some clients choose among the CAs of one file by name alone. The time comes first, since a long name is cut.
+    const commonName = this.#authority === undefined ? name : `${isoSeconds(clock.now())} ${name}`;
+    const names = { commonName, dnsNames: [], addresses: [] };
     return generateInChildProcess({
       ...names,
       notBefore: new Date(notBefore),
@@ -142,8 +188,7 @@ function validateCa(given: TlsIdentity, now: number): TlsIdentity {
   const curve = key.asymmetricKeyDetails?.namedCurve;
   if (key.asymmetricKeyType !== "rsa" && curve !== "prime256v1" && curve !== "secp384r1")
     throw invalid("key", "must be RSA, or ECDSA with P-256 or P-384");
-  const chain =
-    orNull(() => (given.certificate.match(PEM) ?? []).map((one) => new X509Certificate(one))) ?? [];
+  const chain = certificatesIn(given.certificate);
   if (chain.length === 0) throw invalid("certificate", "must be one or more certificates in PEM");
   const own = chain.find((one) => one.checkPrivateKey(key));
   if (own === undefined) throw invalid("key", "does not match the certificate");

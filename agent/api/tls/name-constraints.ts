@@ -3,7 +3,7 @@ import { isIP } from "node:net";
 import type { GeneralName } from "@peculiar/asn1-x509";
 import ipaddr from "ipaddr.js";
 
-import { certificatesIn } from "./certificate-chain.ts";
+import { certificatesIn } from "#agent/lib/pem-certificates.ts";
 
 /** The identifier of the X.509 name constraints extension, 2.5.29.30, in DER. */
 const EXTENSION_ID = Buffer.from("0603551d1e", "hex");

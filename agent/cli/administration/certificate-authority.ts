@@ -10,8 +10,9 @@ import {
   clientCommand,
   defaultCommand,
 } from "#agent/cli/command/connection-options.ts";
+import { reviewLosses, type ForceOptions } from "#agent/cli/command/confirm-data-loss.ts";
 import { readText } from "#agent/cli/command/read-text-file.ts";
-import { nativeRequest, type NativeRequest } from "#shared/contract/native-request.ts";
+import { forcedIf, nativeRequest, type NativeRequest } from "#shared/contract/native-request.ts";
 
 const FILE_BYTES_MAX = 64 * 1024;
 /** How long to wait for a new cluster to create its certificate authority. */
@@ -19,6 +20,13 @@ const CA_WAIT_MS_MAX = 10_000;
 const POLL_INTERVAL_MS = 100;
 const REPLACED_MESSAGE =
   "replaced the cluster's CA; distribute the certificate that `muster ca` prints to all clients";
+const OVERLAP_HELP =
+  "keep using the current CA until `muster ca switch`; `muster ca` prints both certificates";
+const OVERLAP_MESSAGE =
+  "created the next CA; give all clients both certificates, which `muster ca` now prints, then run `muster ca switch`";
+const SWITCHED_MESSAGE = "switched to the next CA; clients that have both certificates need no change";
+
+type ReplaceOptions = ConnectionOptions & { readonly overlap?: true };
 
 export function authorityCommands(program: Command): void {
   const authority = program
@@ -26,37 +34,66 @@ export function authorityCommands(program: Command): void {
     .description("manage the CA that issues the agents' TLS certificates");
   const change = async (
     options: ConnectionOptions,
-    request: NativeRequest<"PUT /authority" | "PATCH /authority">,
+    request: NativeRequest<"DELETE /authority/renewal" | "PATCH /authority">,
     message: string,
   ): Promise<void> => print(options, await sendRequest(await targetOf(options), request), () => message);
 
-  defaultCommand(authority, "show", "print the CA certificate for clients to trust").action(
-    async (options: ConnectionOptions) => {
-      const found = await waitForAuthority(await targetOf(options));
-      print(options, found, () => (found.certificate ?? "").trimEnd());
-    },
-  );
+  defaultCommand(
+    authority,
+    "show",
+    "print the CA certificate for clients to trust; during a renewal, both",
+  ).action(async (options: ConnectionOptions) => {
+    const found = await waitForAuthority(await targetOf(options));
+    print(options, found, () => (found.certificate ?? "").trimEnd());
+  });
+
+  const replace = async (options: ReplaceOptions, body: { certificate?: string; key?: string }) => {
+    const target = await targetOf(options);
+    const request = nativeRequest(options.overlap ? "POST /authority/renewal" : "PUT /authority", { body });
+    await reviewLosses(target, options, { ...request, warns: true });
+    print(options, await sendRequest(target, request), () =>
+      options.overlap ? OVERLAP_MESSAGE : REPLACED_MESSAGE,
+    );
+  };
 
   clientCommand(
     authority,
     "renew",
-    "replace the CA with a newly generated one, which clients must then trust",
-  ).action((options: ConnectionOptions) =>
-    change(options, nativeRequest("PUT /authority", { body: {} }), REPLACED_MESSAGE),
-  );
+    "replace the CA with a newly generated one; without --overlap, this cuts off its clients",
+  )
+    .option("--overlap", OVERLAP_HELP)
+    .action((options: ReplaceOptions) => replace(options, {}));
 
-  clientCommand(authority, "set", "replace the CA with your own")
+  clientCommand(
+    authority,
+    "set",
+    "replace the CA with your own; without --overlap, this cuts off its clients",
+  )
     .argument("<certificate>", "PEM file with the CA certificate and its chain")
     .argument("<key>", "PEM file with the CA's private key; - reads from stdin")
-    .action(async (certificateFile: string, keyFile: string, options: ConnectionOptions) => {
+    .option("--overlap", OVERLAP_HELP)
+    .action(async (certificateFile: string, keyFile: string, options: ReplaceOptions) => {
       const certificate = await readText(certificateFile, FILE_BYTES_MAX);
-      const key = await readText(keyFile, FILE_BYTES_MAX);
-      await change(
-        options,
-        nativeRequest("PUT /authority", { body: { certificate, key } }),
-        REPLACED_MESSAGE,
-      );
+      await replace(options, { certificate, key: await readText(keyFile, FILE_BYTES_MAX) });
     });
+
+  clientCommand(authority, "switch", "finish a renewal with an overlap: the next CA issues all certificates")
+    .option("--force", "switch even if a secret holds only the current CA")
+    .action(async (options: ForceOptions) => {
+      const target = await targetOf(options);
+      const request = nativeRequest("POST /authority/switch");
+      const isAccepted = await reviewLosses(target, options, { ...request, force: options.force });
+      print(options, await sendRequest(target, forcedIf(isAccepted, request)), () => SWITCHED_MESSAGE);
+    });
+
+  clientCommand(authority, "cancel", "discard the next CA of a renewal with an overlap").action(
+    (options: ConnectionOptions) =>
+      change(
+        options,
+        nativeRequest("DELETE /authority/renewal"),
+        "canceled the renewal; the current CA stays",
+      ),
+  );
 
   clientCommand(
     authority,

@@ -15,10 +15,12 @@ import { durationMs } from "#shared/lib/duration.ts";
 export function loginTokenCommands(users: Command): void {
   const tokens = users.command("tokens").description("create, list and revoke login tokens for scripts");
 
-  defaultCommand(tokens, "list", "list valid login tokens").action(async (options: ConnectionOptions) => {
-    const found = await callApi(await targetOf(options), "GET /login-tokens");
-    print(options, found.tokens, () => tokensTable(found));
-  });
+  defaultCommand(tokens, "list", "list login tokens, and those that expired lately").action(
+    async (options: ConnectionOptions) => {
+      const found = await callApi(await targetOf(options), "GET /login-tokens");
+      print(options, found.tokens, () => tokensTable(found));
+    },
+  );
 
   clientCommand(tokens, "create", "create a login token for a user; it is shown only once")
     .argument(
@@ -45,10 +47,16 @@ export function loginTokenCommands(users: Command): void {
     });
 }
 
-function tokensTable({ tokens }: LoginTokenList): string {
+function tokensTable({ tokens, expired = [] }: LoginTokenList): string {
+  const rowOf = ({ id, user, expires_at_ms, note }: (typeof tokens)[number], prefix: string) => [
+    id,
+    user,
+    prefix + formatTime(expires_at_ms),
+    note,
+  ];
   return table(
     ["ID", "USER", "EXPIRES", "NOTE"],
-    tokens.map(({ id, user, expires_at_ms, note }) => [id, user, formatTime(expires_at_ms), note]),
+    [...tokens.map((one) => rowOf(one, "")), ...expired.map((one) => rowOf(one, "expired "))],
   );
 }
 

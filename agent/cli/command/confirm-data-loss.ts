@@ -20,6 +20,7 @@ export const RISKY_COMMANDS: readonly (readonly string[])[] = [
   ["databases", "logins", "remove"],
   ...Object.entries({
     backup: ["restore-lost", "delete-incarnation", "delete-leftovers"],
+    ca: ["renew", "set", "switch"],
     databases: ["scale", "switchover", "upgrade", "change", "cutover", "restore", "resync", "delete"],
     instances: [
       "stop",

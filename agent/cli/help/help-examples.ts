@@ -149,6 +149,9 @@ muster users tokens create oncall --note monitoring --ttl 30d
 muster users tokens revoke TOKEN_ID
 muster audit shop --by oncall --since 36h
 muster ca show
+muster ca renew --overlap
+muster ca switch
+muster ca cancel
 muster ca renew
 muster ca set ca.pem ca-key.pem
 muster ca extend

@@ -1,4 +1,5 @@
 import { X509Certificate } from "node:crypto";
+import { isDeepStrictEqual } from "node:util";
 
 import { Type, type Static } from "typebox";
 
@@ -14,6 +15,7 @@ const TRUSTED_FOR_SERVERS = Buffer.from("300c300a06082b06010505070301", "hex");
 /** A replica's key and certificate from the cluster's CA, in `pem`. */
 export const TlsIdentity = Type.Object({
   ca: Type.String(),
+  alsoTrusted: Type.Optional(Type.Array(Type.String())),
   commonName: Type.String(),
   pem: Type.String(),
   renewAtMs: Type.Number(),
@@ -25,23 +27,28 @@ export interface IdentityDeps {
   readonly certificates: ReplicaCertificates;
 }
 
-/** Returns `current`, or a new identity if there is none, it is due, or the cluster has another CA. */
+/** Returns `current` if nothing has changed. The certificate is new if there is none, it is due, or another CA issues. */
 export async function renewedIdentity(
   { clock, certificates }: IdentityDeps,
-  { ca, commonName }: ReplicaTrust,
+  { ca, alsoTrusted: others = [], commonName }: ReplicaTrust,
   current: TlsIdentity | null,
 ): Promise<TlsIdentity> {
+  const alsoTrusted = [...others];
   if (current?.ca === ca && current.commonName === commonName && clock.now() < current.renewAtMs)
-    return current;
+    return isDeepStrictEqual(current.alsoTrusted ?? [], alsoTrusted) ? current : { ...current, alsoTrusted };
   const { certificate, key } = await certificates.issue(commonName);
   const { validFromDate: from, validToDate: to } = new X509Certificate(certificate);
   const renewAtMs = to.getTime() - RENEWAL_FRACTION * (to.getTime() - from.getTime());
-  return { ca, commonName, pem: key + certificate, renewAtMs };
+  return { ca, ...(others.length > 0 && { alsoTrusted }), commonName, pem: key + certificate, renewAtMs };
 }
 
-/** Returns the file with which OpenSSL trusts the cluster's CA. */
-export function trustAnchorOf({ ca }: TlsIdentity): string {
-  const anchor = Buffer.concat([new X509Certificate(ca).raw, TRUSTED_FOR_SERVERS]);
+/** Returns the file with which OpenSSL trusts the cluster's CAs. */
+export function trustAnchorOf({ ca, alsoTrusted = [] }: TlsIdentity): string {
+  return [ca, ...alsoTrusted].map(anchorOf).join("");
+}
+
+function anchorOf(chain: string): string {
+  const anchor = Buffer.concat([new X509Certificate(chain).raw, TRUSTED_FOR_SERVERS]);
   const lines = anchor.toString("base64").replaceAll(/.{1,64}/g, "$&\n");
   return `-----BEGIN TRUSTED CERTIFICATE-----\n${lines}-----END TRUSTED CERTIFICATE-----\n`;
 }

@@ -1,4 +1,5 @@
 import { isDeepStrictEqual } from "node:util";
+import { keepsTrust } from "#shared/databases/tls.ts";
 import { createServer, isIPv6, type Server, type Socket } from "node:net";
 
 import { READ_FILTERS } from "#shared/databases/engines/read-filters.ts";
@@ -83,9 +84,11 @@ export class ReplicaSetPort {
   setRoute(route: Route): void {
     const before = this.#route;
     this.#route = route;
-    if (isDeepStrictEqual(bindingPartOf(before), bindingPartOf(route)))
-      this.#confirmer?.setPeers(route.peers);
-    else this.#reroute();
+    const isSame = isDeepStrictEqual(bindingPartOf(before), bindingPartOf(route));
+    if (!isSame || !keepsTrust(before.target?.tls, route.target?.tls)) return this.#reroute();
+    this.#confirmer?.setPeers(route.peers);
+    if (route.target !== null && !isDeepStrictEqual(before.target, route.target))
+      this.#upstream &&= { ...this.#upstream, target: route.target };
   }
 
   /** Listens on exactly these addresses, closing any other listeners. Idempotent. */
@@ -143,7 +146,12 @@ export class ReplicaSetPort {
         this.#failingSinceMs = null;
         this.#setError(PRIMARY_ERROR_KEY, null);
         const filter = user && (() => new LoginRewriter({ ...user, users: this.#route.users }));
-        this.#setUpstream({ target, confirmer, login: user && implicitLogin(user), filter });
+        this.#setUpstream({
+          target: this.#route.target ?? target,
+          confirmer,
+          login: user && implicitLogin(user),
+          filter,
+        });
       },
       onLost: (reason) => {
         this.#setUpstream(null);
@@ -217,11 +225,12 @@ export class ReplicaSetPort {
   }
 }
 
-/** The part of a route that open connections depend on. They outlast a change of replicas, logins or passwords. */
+/** The part of a route that open connections depend on. They outlast a change of replicas, logins, passwords or CAs. */
 function bindingPartOf({
   peers: _peers,
   users: _users,
   withoutAgent: _alternatives,
+  target,
   safe,
   readOnly,
   ...rest
@@ -230,7 +239,12 @@ function bindingPartOf({
     ...part,
     login: part.login && { name: part.login.name, isOpen: isOpen(part.login) },
   });
-  return { ...rest, safe: safe && withoutPassword(safe), readOnly: readOnly && withoutPassword(readOnly) };
+  return {
+    ...rest,
+    target: target && [target.host, target.port],
+    safe: safe && withoutPassword(safe),
+    readOnly: readOnly && withoutPassword(readOnly),
+  };
 }
 
 function filtering(

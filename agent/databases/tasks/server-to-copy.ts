@@ -6,6 +6,7 @@ import { ENGINE_LOGIC } from "#shared/databases/engines/engine-logic.ts";
 import { DUMP_URL_CONTEXT } from "#shared/databases/plans/backup-restore-reinitialize.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
 import { isRehearsal } from "#shared/registry/queries/rehearsal.ts";
+import { caBundleOf } from "#shared/registry/queries/trusted-authorities.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { Secrets } from "#agent/ports/database-logins.ts";
 import type { Registry } from "#agent/ports/registry.ts";
@@ -39,7 +40,7 @@ export async function serverToCopy(
     throw new Error(
       `${host} is a local or reserved address; use the server's network address, or a dump file`,
     );
-  return { url, address, authority: state.cluster?.authority?.certificate };
+  return { url, address, authority: caBundleOf(state) };
 }
 
 /** A cluster on one machine has its databases on loopback. */

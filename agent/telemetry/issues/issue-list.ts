@@ -1,3 +1,4 @@
+import { validityOfChain } from "#agent/lib/pem-certificates.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Issues } from "#agent/ports/issues-and-diagnostics.ts";
 import type { Membership } from "#agent/ports/membership.ts";
@@ -46,7 +47,16 @@ export class IssueList implements Issues {
     const known = { self, membership, registry: registry.state, consensus: registry.status() };
     const uptimeMs = this.#lastMs - this.#startedMs;
     const issues = issuesOf(
-      { ...known, uptimeMs, now: clock.now(), split: split(), leased: leased?.(), secretExpiry, openLogins },
+      {
+        ...known,
+        uptimeMs,
+        now: clock.now(),
+        split: split(),
+        leased: leased?.(),
+        secretExpiry,
+        openLogins,
+        validityOf: validityOfChain,
+      },
       this.#last,
     );
     this.#last = withRecentOutages(issues, this.#recent, this.#lastMs);

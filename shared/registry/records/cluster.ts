@@ -80,6 +80,14 @@ export const ClusterInfo = Type.Object({
   instancePolicy: Type.Optional(InstancePolicyOverrides),
   hostParameters: Type.Optional(HostParameterOverrides),
   authority: Type.Optional(Authority),
+  /** The CA that a pending renewal switches to. It is trusted already, but issues nothing. */
+  nextAuthority: Type.Optional(
+    Type.Object({ ...Type.Omit(Authority, ["forAll"]).properties, createdAt: Timestamp }),
+  ),
+  /** The CA before the last switch, without its key. It is trusted for `FORMER_AUTHORITY_MS`. */
+  formerAuthority: Type.Optional(
+    Type.Object({ certificate: Authority.properties.certificate, replacedAt: Timestamp }),
+  ),
   /** UUIDs of the replica sets that `keepsDirectWrites`. They are not in the topology, so that no rollback changes them. */
   directWriteSets: Type.Optional(Type.Array(Id)),
   /** See `implicitShardsOf`. */

@@ -1,11 +1,13 @@
 import { Type } from "typebox";
 
 import { byText } from "#shared/lib/canonical-json.ts";
+import { SINCE } from "#shared/lib/rules-levels.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import {
   LOGIN_TOKEN_RETENTION_MS,
   LOGIN_TOKEN_TTL_MS_MAX,
   LOGIN_TOKENS_MAX,
+  SCRIPT_TOKEN_RETENTION_MS,
   SCRIPT_TOKEN_TTL_MS_MAX,
   SCRIPT_TOKENS_MAX,
 } from "#shared/registry/limits.ts";
@@ -32,7 +34,7 @@ const create = ruleSince(
     ttl_ms: Type.Integer({ minimum: 1, maximum: LOGIN_TOKEN_TTL_MS_MAX }),
     parent: newSince(3, Type.Optional(TokenId)),
   },
-  ({ loginTokens, users }, { id, keys, user, login, ttl_ms, parent }, { at }) => {
+  ({ loginTokens, users, level }, { id, keys, user, login, ttl_ms, parent }, { at }) => {
     if (!isLoginValid(login, users.get(user))) return refuse("unauthenticated", {});
     if (loginTokens.has(id)) return refuse("bad_request", { field: "id", rule: "is in use" });
     const ancestors = ancestryOf(loginTokens, parent);
@@ -41,7 +43,9 @@ const create = ruleSince(
       from?.user === user && isLoginValid(from.login, users.get(user)) && from.expiresAt > at;
     if (parent !== undefined && !isParentValid) return refuse("unauthenticated", {});
     const all = [...loginTokens.values()];
-    const old = all.filter(({ expiresAt }) => expiresAt + LOGIN_TOKEN_RETENTION_MS <= at);
+    const old = all.filter(
+      (one) => one.expiresAt + LOGIN_TOKEN_RETENTION_MS <= at && !isRetained(one, level, at),
+    );
     const own = all
       .filter((one) => one.user === user && one.note === undefined && !old.includes(one))
       .toSorted((a, b) => a.createdAt - b.createdAt || byText(a.id, b.id));
@@ -57,7 +61,7 @@ const create = ruleSince(
   },
 );
 
-/** Creates a script token, which other tokens never evict. Prunes those expired or with an invalid login. */
+/** Creates a script token, which other tokens never evict. Prunes those with an invalid login, and expired ones that are not retained. */
 const issue = ruleSince(
   3,
   {
@@ -65,21 +69,40 @@ const issue = ruleSince(
     ttl_ms: Type.Integer({ minimum: 1, maximum: SCRIPT_TOKEN_TTL_MS_MAX }),
     note: Type.String({ minLength: 1, maxLength: 128 }),
   },
-  ({ loginTokens, users }, { id, keys, user, login, ttl_ms, note }, { at }) => {
+  ({ loginTokens, users, level }, { id, keys, user, login, ttl_ms, note }, { at }) => {
     if (!isLoginValid(login, users.get(user))) return refuse("unauthenticated", {});
     if (loginTokens.has(id)) return refuse("bad_request", { field: "id", rule: "is in use" });
-    const { good = [], ended = [] } = Object.groupBy(
+    const {
+      good = [],
+      expired = [],
+      ended = [],
+    } = Object.groupBy(
       loginTokens.values().filter((one) => one.note !== undefined),
-      (one) => (one.expiresAt > at && isLoginValid(one.login, users.get(one.user)) ? "good" : "ended"),
+      (one) => {
+        if (!isLoginValid(one.login, users.get(one.user))) return "ended";
+        if (one.expiresAt > at) return "good";
+        return isRetained(one, level, at) ? "expired" : "ended";
+      },
     );
     if (good.filter((one) => one.user === user).length >= SCRIPT_TOKENS_MAX)
       return refuse("limit_reached", { what: "login tokens of one user", limit: SCRIPT_TOKENS_MAX });
-    const gone = deleteLoginTokens(loginTokens, ended);
+    // The most short-lived go first, so that a flood of tokens for single jobs displaces no other.
+    const surplus = expired
+      .filter((one) => one.user === user)
+      .toSorted((a, b) => lifetimeOf(b) - lifetimeOf(a) || b.expiresAt - a.expiresAt || byText(a.id, b.id))
+      .slice(SCRIPT_TOKENS_MAX);
+    const gone = deleteLoginTokens(loginTokens, [...ended, ...surplus]);
     const expiresAt = epochMs(at + ttl_ms);
     loginTokens.set(id, { id, keys, user, login, createdAt: at, expiresAt, note });
     return done([recordSet("loginTokens", id), ...gone], { expires_at: expiresAt });
   },
 );
+
+const lifetimeOf = ({ createdAt, expiresAt }: LoginToken): number => expiresAt - createdAt;
+
+function isRetained({ note, expiresAt }: LoginToken, level: number, at: number): boolean {
+  return level >= SINCE.expiredTokensKept && note !== undefined && at < expiresAt + SCRIPT_TOKEN_RETENTION_MS;
+}
 
 type Tokens = Map<string, LoginToken>;
 

@@ -1,6 +1,7 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { userCommands } from "#agent/cli/administration/users.ts";
+import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { LOGIN_TOKENS_MAX, SCRIPT_TOKENS_MAX } from "#shared/registry/limits.ts";
 import { encodeState } from "#shared/registry/snapshot-codec.ts";
 import { CliRunner } from "#test/support/clients/cli-runner.ts";
@@ -98,6 +99,27 @@ test("expiry or a password change invalidates a token", async () => {
     payload: { password: "another" },
   });
   expect([await statusOf(long.login), await listed(ADMIN)]).toEqual([401, []]);
+});
+
+test("an expired token is refused and listed as expired, also after others were created", async () => {
+  const { id, token, login, expiresAt } = await createToken(ADMIN, { ttl_s: 2 * 86_400 });
+  const pass = (ms: number) => {
+    api.clock.jumpWall(ms);
+    api.registry.state.at = api.clock.now();
+  };
+  pass(expiresAt + 7_200_000 - api.clock.now());
+  await openStackToken();
+  for (let made = 0; made < SCRIPT_TOKENS_MAX + 2; made += 1) {
+    await createToken(ADMIN, { ttl_s: 1 });
+    pass(2000);
+  }
+  expect(api.registry.state.loginTokens.size).toBe(SCRIPT_TOKENS_MAX + 2);
+  const refusalOf = async (headers: Headers) => (await api.app.inject({ url: PATH, headers })).body;
+  expect(await refusalOf(login)).toContain(`the login token expired at ${isoSeconds(epochMs(expiresAt))}`);
+  expect(await refusalOf(bearer(token.replace(/\..*/, `.${"a".repeat(43)}`)))).not.toContain("expired");
+  expect(await listed(ADMIN)).toEqual([]);
+  await using line = await CliRunner.start(api, userCommands);
+  expect(await line.run("users", "tokens")).toMatch(new RegExp(`${id} +admin +expired `));
 });
 
 test("a stream of events ends when its token is revoked", async () => {

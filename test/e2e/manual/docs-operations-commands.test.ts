@@ -194,6 +194,7 @@ describe("users", () => {
     );
     expect(JSON.parse(output.slice(output.indexOf("\n{")))).toHaveProperty("cluster.name", "test.cluster");
     const [{ id }] = (await one.get("/muster/v1/login-tokens")).json.tokens;
+    expect(await runScript(mentioned("muster users tokens"))).toContain(id);
     await runScript(mentioned("muster users tokens revoke ID", { ID: id }));
     const headers = { authorization: `Bearer ${(await file("deploy.token")).trim()}` };
     expect((await one.call("/muster/v1/status", { headers })).status).toBe(401);
@@ -267,7 +268,8 @@ test("the CA is printed, replaced by a custom CA, and renewed", async () => {
     agent.until(`${ca} proves it`, () =>
       runScript(`curl -s --cacert ${ca} ${agent.url}/muster/v1/health/live`).then(() => true),
     );
-  const [print, set, renew] = commandsOf(printed("ACCESS", "muster ca >"), 3);
+  const [print, set] = [printed("CERTIFICATES", "muster ca >"), printed("CERTIFICATES", "muster ca set")];
+  const [renew] = commandsOf(printed("CERTIFICATES", "muster ca renew  "), 1);
   await runScript(`rm ca.pem; ${print}`);
   await untilTrusted("ca.pem");
   await runScript(

@@ -12,6 +12,10 @@ export const STATUS: MutationGroup = {
   ],
   mutations: [
     {
+      name: "expiry: a short-lived token warns from its creation",
+      edits: [{ file: "shared/issues/expiry.ts", find: "(notAfter - notBefore) / 3", put: "Infinity" }],
+    },
+    {
       name: "notifications: a new leader repeats what was sent",
       edits: [
         {

@@ -1,4 +1,5 @@
 import type { Prng } from "#shared/lib/prng.ts";
+import { epochMs } from "#shared/lib/time.ts";
 import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import type { DeclaredEngine, NewMember } from "#shared/registry/records/member.ts";
@@ -117,6 +118,19 @@ export function randomCommand(prng: Prng, state?: Readonly<RegistryState>): Comm
     () => ({ type: "job.cancel", id: prng.below(4) }),
   ]);
   return command();
+}
+
+/** Generates a step of the CA's replacement or renewal. */
+export function randomAuthorityCommand(prng: Prng, { cluster }: Readonly<RegistryState>): Command {
+  const [certificate, key] = [`CA ${prng.below(3)}`, `key ${prng.below(3)}`];
+  return prng.pick<Command>([
+    { type: "authority.set", certificate, key },
+    { type: "authority.prepare", certificate, key, instead_of: null },
+    { type: "authority.prepare", certificate, key, instead_of: prng.chance(0.5) ? key : null },
+    { type: "authority.switch", certificate: cluster?.nextAuthority?.certificate ?? certificate },
+    { type: "authority.cancel" },
+    { type: "authority.retire", replaced_at: cluster?.formerAuthority?.replacedAt ?? epochMs(1) },
+  ]);
 }
 
 /** Generates a command that grants or revokes user access. */

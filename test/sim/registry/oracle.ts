@@ -249,6 +249,11 @@ export class RegistryOracle {
   /** Id of the key that encrypts logins. */
   loginKey: string | null = null;
   issuer: string | null = null;
+  issuerChain: string | null = null;
+  /** The next CA of a pending renewal. */
+  successor: { readonly certificate: string; readonly key: string } | null = null;
+  /** When the CA was switched, while the former one is trusted. */
+  switchedAt: number | null = null;
   /** Candidate pool size, or null before the cluster is created. */
   pool: number | null = null;
   lets: "replace" | "open" = "replace";
@@ -483,7 +488,10 @@ export class RegistryOracle {
         const [source] = this.tickets.filter((one) => one.id === from);
         const lasts = source?.until ?? Infinity;
         if (from !== null && (source?.of !== of || lasts <= this.now)) return reject("unauthenticated");
-        const kept = this.tickets.filter(({ until }) => until + HOUR_MS > this.now);
+        const kept = this.tickets.filter(
+          ({ until, script }) =>
+            until + (script !== undefined && this.level >= 6 ? 720 : 1) * HOUR_MS > this.now,
+        );
         this.tickets = [...kept, { id, of, until: Math.min(lasts, this.now + command.ttl_ms), from }];
         return accept();
       }
@@ -494,7 +502,9 @@ export class RegistryOracle {
         if (!isIn(of, login.uid)) return reject("unauthenticated");
         if (this.tickets.some((one) => one.id === id)) return reject("bad_request");
         const over = this.tickets.filter(
-          (one) => one.script !== undefined && (one.until <= this.now || !isIn(one.of, one.script)),
+          (one) =>
+            one.script !== undefined &&
+            (one.until + (this.level >= 6 ? 720 * HOUR_MS : 0) <= this.now || !isIn(one.of, one.script)),
         );
         this.#revokeLoginTokens(over.map((one) => one.id));
         const until = this.now + command.ttl_ms;
@@ -586,7 +596,28 @@ export class RegistryOracle {
       case "authority.set":
         if (!this.created) return reject("not_in_cluster");
         if ("instead_of" in command && this.issuer !== command.instead_of) return reject("change_refused");
-        this.issuer = command.key;
+        if (this.issuerChain !== command.certificate) [this.successor, this.switchedAt] = [null, null];
+        [this.issuer, this.issuerChain] = [command.key, command.certificate];
+        return accept();
+      case "authority.prepare":
+        if (this.issuer === null) return reject("not_found");
+        if ((this.successor?.key ?? null) !== command.instead_of || command.certificate === this.issuerChain)
+          return reject("change_refused");
+        this.successor = command;
+        return accept();
+      case "authority.switch":
+        if (this.issuer === null) return reject("not_found");
+        if (this.successor?.certificate !== command.certificate) return reject("change_refused");
+        [this.issuer, this.issuerChain] = [this.successor.key, command.certificate];
+        [this.successor, this.switchedAt] = [null, this.now];
+        return accept();
+      case "authority.cancel":
+        if (this.successor === null) return reject("change_refused");
+        this.successor = null;
+        return accept();
+      case "authority.retire":
+        if (this.switchedAt !== command.replaced_at) return reject("change_refused");
+        this.switchedAt = null;
         return accept();
       case "logins.seal":
         return accept();
@@ -1861,6 +1892,9 @@ type Facts = Omit<
   | "uids"
   | "zoneIds"
   | "accountIds"
+  | "issuerChain"
+  | "successor"
+  | "switchedAt"
   | "versionIds"
   | "setIds"
   | "teamIds"
@@ -2022,7 +2056,7 @@ const LEVEL_3_COMMANDS =
   /^(?:authority\.set|master\.(?:synced|writes|restore)|replicaset\.reserve_uid|user\.revoke|login_token\.issue|instance\.(?:migrate|migrated|stays|mirror|behind|caught_up|trust))$/;
 
 /** Commands introduced in rules level 6. */
-const LEVEL_6_COMMANDS = /^(?:database\.|sharding\.change$)/;
+const LEVEL_6_COMMANDS = /^(?:database\.|sharding\.change$|authority\.(?!set))/;
 
 /** Returns whether the grant chain leads to the user `name` with no grant older than `since`. */
 function tracesBackTo(trail: GrantChain, name: string, since: number): boolean {

@@ -17,6 +17,7 @@ import {
   clusterSetupCommands,
   randomCommand,
   randomConfigCommand,
+  randomAuthorityCommand,
   randomDatabaseChange,
   randomHostingCommand,
   upgradeCommands,
@@ -169,6 +170,7 @@ const simulateDatabaseChanges = oncePerSeed((seed) => {
     const generate = prng.pick([
       randomDatabaseChange,
       randomDatabaseChange,
+      randomAuthorityCommand,
       randomConfigCommand,
       randomPrimaryCommand,
     ]);

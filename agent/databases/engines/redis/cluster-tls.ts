@@ -1,9 +1,15 @@
 // oxlint-disable-next-line no-restricted-imports -- changes files that the agent has just written
 import { chmod } from "node:fs/promises";
 import { join } from "node:path";
+import { isDeepStrictEqual } from "node:util";
 
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
-import { renewedIdentity, trustAnchorOf, type IdentityDeps } from "#agent/databases/engines/tls-identity.ts";
+import {
+  renewedIdentity,
+  trustAnchorOf,
+  type IdentityDeps,
+  type TlsIdentity,
+} from "#agent/databases/engines/tls-identity.ts";
 import type { DesiredEngineState } from "#shared/databases/desired-state.ts";
 import type { RedisContext } from "./driver-context-type.ts";
 import type { RedisStateFile } from "./local-state.ts";
@@ -23,8 +29,8 @@ export class ClusterTls {
   readonly #port: string;
   readonly #identityFile: string;
   readonly #caFile: string;
-  /** The certificate that this agent run has had Redis load. */
-  #loaded: string | null = null;
+  /** The certificate and CAs that this agent run has had Redis load. */
+  #loaded: TlsIdentity | null = null;
 
   /** @param directory The agent's directory for the database, which only the agent and Redis can enter. */
   constructor(deps: Deps, { directory, port }: { readonly directory: string; readonly port: number }) {
@@ -63,11 +69,11 @@ export class ClusterTls {
     const isDesired = set?.tls !== undefined;
     if (!isDesired && tlsIdentity === null) return [];
     const isOn = (await redis.options(["tls-port"]))["tls-port"] !== "0";
-    if (isDesired && (!isOn || this.#loaded !== tlsIdentity?.pem)) {
+    if (isDesired && (!isOn || !isDeepStrictEqual(this.#loaded, tlsIdentity))) {
       await this.#writeFiles();
       // Each of these makes a Redis with TLS reload its files.
       for (const [name, value] of Object.entries(this.#options)) await redis.setOption(name, value);
-      this.#loaded = tlsIdentity?.pem ?? null;
+      this.#loaded = tlsIdentity;
     }
     if (isOn !== isDesired) await this.#switchPort(database, isDesired);
     if (isOn !== isDesired || usesTls !== isDesired || isSwitchingTls)

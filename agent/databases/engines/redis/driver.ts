@@ -17,7 +17,7 @@ import {
 } from "#agent/databases/engines/engine-interface.ts";
 import { POLL_MS } from "#shared/databases/ha/timing.ts";
 import { ENGINE_RESPONSE_MS_MAX, ENGINE_CALL_MS, ENGINE_LEASE_RESPONSE_MS_MAX } from "#shared/lib/limits.ts";
-import type { Access } from "./connection-credentials.ts";
+import { tlsExpiryWarning, type Access } from "./connection-credentials.ts";
 import { AppendOnlyFile, isInitialWritePending } from "./aof-toggle.ts";
 import { RedisCommands, type ConfigFilesState } from "./typed-command-wrappers.ts";
 import { RedisConnection, socketClient } from "./connection.ts";
@@ -274,13 +274,20 @@ export class RedisEngine implements Engine {
         )),
       );
       await database.localState.change({ set: replicaSet?.uuid ?? null });
-      const { login } = await this.#connection.access();
+      const access = await this.#connection.access();
+      const { login } = access;
       this.#otherWriters = await otherWriters(database, login);
       const others = { names: this.#otherWriters, agent: login };
       const bypass =
         effective === desired ? await redirectOtherWriters(database, effective, others) : NOT_SAFE_OVER_TLS;
       const hindrance = replicaSet && (await this.#whyWatchdogIsHindered(database));
-      this.#warnings = [await missingLoginWarning(database, effective, options), bypass, included, hindrance];
+      this.#warnings = [
+        await missingLoginWarning(database, effective, options),
+        bypass,
+        included,
+        hindrance,
+        tlsExpiryWarning(access, this.#clock.now()),
+      ];
       this.#peers = replicaSet === null ? [] : [replicaSet.master, ...replicaSet.peers];
       await this.#save(database);
       changed.push(...(await this.#reconcileAof(database, await database.redis.info())));

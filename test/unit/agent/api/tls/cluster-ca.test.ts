@@ -12,6 +12,7 @@ import { LoginKey } from "#agent/credentials/database-login-cipher.ts";
 import { LoginEncryption } from "#agent/credentials/database-login-keyring.ts";
 import { issuedValidityFrom } from "#shared/model/api-certificate.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
+import { caBundleOf } from "#shared/registry/queries/trusted-authorities.ts";
 import { encodeState } from "#shared/registry/snapshot-codec.ts";
 import { type CertificateSpec, issueTestCertificate } from "#test/support/certificates.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
@@ -202,4 +203,48 @@ test("an agent's stale CA update does not overwrite an administrator's change", 
   await submit({ ...set, certificate: "given", key: "own" });
   expect(await submit({ ...set, key: "late", instead_of: "encrypted anew" })).toMatchObject({ ok: false });
   expect(stored()).toMatchObject({ certificate: "given", key: "own" });
+});
+
+test(
+  "a renewal follows a new login key, issues only after its switch, and retires the former CA",
+  SLOW,
+  async () => {
+    await submit({ type: "member.update", peer: "peer-1", software_version: "0.6.0" });
+    for (const to of [3, 4, 5, 6]) await submit({ type: "level.raise", to });
+    await renewer.start();
+    authority.start();
+    await untilServed(1);
+    const old = stored()?.certificate ?? "";
+    const { certificate, key } = await authority.createEncrypted(null);
+    await submit({ type: "authority.prepare", certificate, key, instead_of: null });
+    const second = LoginKey.generate();
+    keys.set(second.id, second);
+    await useLoginKey(second, FIRST_KEY);
+    await expect.poll(() => registry.state.cluster?.nextAuthority?.key, CERTIFICATE_POLL).not.toBe(key);
+    expect([caBundleOf(registry.state), served.length]).toEqual([old + certificate, 1]);
+
+    keys.delete(FIRST_KEY.id);
+    await expect(authority.requireUsable({ certificate, key })).rejects.toThrow("cannot decrypt");
+    registry.state.at = clock.now();
+    await submit({ type: "authority.switch", certificate });
+    const issued = await untilServed(2);
+    expect(issued.verify(new X509Certificate(certificate).publicKey)).toBe(true);
+    expect(issued.issuer).not.toBe(served[0]?.issuer);
+    expect(caBundleOf(registry.state)).toBe(certificate + old);
+    await expect
+      .poll(() => clock.advance(DAY_MS / 4).then(() => caBundleOf(registry.state)), CERTIFICATE_POLL)
+      .toBe(certificate);
+  },
+);
+
+test("an immediate replacement ends the trust in the next and the former CA", async () => {
+  await submit({ type: "member.update", peer: "peer-1", software_version: "0.6.0" });
+  for (const to of [3, 4, 5, 6]) await submit({ type: "level.raise", to });
+  await submit({ type: "authority.set", certificate: "A", key: "a" });
+  await submit({ type: "authority.prepare", certificate: "B", key: "b", instead_of: null });
+  await submit({ type: "authority.switch", certificate: "B" });
+  await submit({ type: "authority.prepare", certificate: "C", key: "c", instead_of: null });
+  expect(caBundleOf(registry.state)).toBe("BCA");
+  await submit({ type: "authority.set", certificate: "D", key: "d" });
+  expect(caBundleOf(registry.state)).toBe("D");
 });

@@ -400,7 +400,13 @@ describe("below rules level 6", () => {
     async (_, change) => {
       const [older, current] = [new Cluster(5), new Cluster()];
       for (const cluster of [older, current]) await change(cluster);
-      expect(older.sides).toEqual(current.sides);
+      // Only level 6 records that one replica is a choice.
+      const [withoutChoice, expected] = [current, older].map(({ sides }): unknown =>
+        JSON.parse(
+          JSON.stringify(sides, (key, value: unknown) => (key === "isSingleByChoice" ? undefined : value)),
+        ),
+      );
+      expect(withoutChoice).toEqual(expected);
     },
   );
 
