@@ -56,7 +56,7 @@ export function outdatedWorkloadsOf(
     .flatMap((all) => {
       const owner = all[0]?.owner;
       if (owner === undefined) return [];
-      const hosts = [...new Set(all.map(({ host }) => host))];
+      const hosts = [...new Set(all.map(({ host }) => host))].toSorted(byText);
       const files = [...new Set(all.flatMap((one) => one.files))].slice(0, REPLACED_FILES_MAX);
       const own = all.flatMap(({ key }) => (isHostProcess(key) ? HOST_PROCESSES[key] : []));
       const title =

@@ -42,13 +42,14 @@ images:
   small: { kind: vm, file: small.qcow2, kernel: kernel, initrd: initrd, kernel_args: "${kernelArgs}" }
 instances:
   jit: { image: jit }
-  box: { image: box, disks: [64M] }
-  vm: { image: small, memory: 128M, disks: [16M] }`;
+  box: { image: box, disks: [1G] }
+  vm: { image: small, memory: 128M, disks: [1G] }`;
 
-/** Prints the units whose processes run deleted system files. It shares no code with muster. */
-const UNITS_WITH_OLD_FILES = `
+/** Prints the unit and command of each process that runs deleted system files. It shares no code with muster. */
+const OLD_PROCESSES = `
   for maps in $(grep -lsE ' r-xp .* /usr/.* \\(deleted\\)$' /proc/[0-9]*/maps); do
-    grep -os 'muster[^/]*\\.service$' "\${maps%maps}cgroup" || true
+    unit=$(grep -os 'muster[^/]*\\.service$' "\${maps%maps}cgroup") || continue
+    echo "$unit $(tr '\\0\\n' '  ' <"\${maps%maps}cmdline")"
   done | sort -u`;
 
 describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("patching under load", { timeout: 1_800_000 }, () => {
@@ -79,6 +80,7 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("patching under load", { 
     report(`${name}: ${summaryOf(result)}`);
     expectOneWriter(result);
     for (const { database, failures, lost } of result.writers) {
+      for (const { from, error } of failures) report(`${new Date(from).toISOString()} ${database}: ${error}`);
       expect.soft(lost, database).toBe(0);
       expect.soft(failures.filter(({ count }) => count > 1)).toEqual([]);
     }
@@ -92,7 +94,10 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("patching under load", { 
   beforeAll(async () => {
     hosts = await SystemdHosts.boot(NAMES.length + 1);
     cluster = new MaintenanceCluster(hosts);
-    await onAll("mknod /dev/loop-control c 10 237; for n in $(seq 0 63); do mknod /dev/loop$n b 7 $n; done");
+    await onAll(
+      `mkdir -p /etc/muster; touch /etc/muster/allow-containers; chmod 666 /dev/net/tun
+       mknod /dev/loop-control c 10 237; for n in $(seq 0 63); do mknod /dev/loop$n b 7 $n; done`,
+    );
     await cluster.install(deb);
     await cluster.addClientHost(CLIENT, deb);
     await using directory = await mkdtempDisposable(join(tmpdir(), "muster-guest-"));
@@ -106,7 +111,7 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("patching under load", { 
   }, 1_800_000);
   afterAll(() => hosts?.[Symbol.asyncDispose]());
   beforeEach(async () => {
-    onTestFailed(async () => report(await outcomeOf("muster status --all; muster jobs")));
+    onTestFailed(async () => report(await outcomeOf("muster status --all; muster jobs; muster events")));
     await cluster.untilRecovered();
   }, 600_000);
 
@@ -119,12 +124,14 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("patching under load", { 
   });
 
   test("status names what runs a replaced program, and an upgrade of a database restarts it", async () => {
-    await reinstall("redis-tools", "haproxy");
-    await untilOutdated(["cache", "ledger", "shop", ...NAMES]);
-    report(await muster("muster status --all"));
+    await reinstall("redis-tools", "haproxy", "postgresql-$(ls /usr/lib/postgresql)");
+    await untilOutdated(["cache", "ledger", "orders", "shop", ...NAMES]);
+    await expect
+      .poll(() => muster("muster status --all"), { timeout: 60_000, interval: 1000 })
+      .toMatch(/Database orders on h1, h2, h3 still runs .*postgres/);
     expect(await muster("muster databases upgrade cache --dry-run")).toContain("accepts no writes");
     expect(await muster("muster databases upgrade shop")).toContain("and the installed redis-check-rdb");
-    await untilOutdated(["cache", "ledger", ...NAMES]);
+    await untilOutdated(["cache", "ledger", "orders", ...NAMES]);
   });
 
   test("after an update of libc, one command restarts all that needs no downtime", async () => {
@@ -147,10 +154,10 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("patching under load", { 
     expect(allowed).toContain("Everything runs the installed files.");
     await untilOutdated([]);
     const box = /[\da-f-]{36}/.exec(await muster("muster instances show box"))?.[0];
-    // Former proxies keep their connections, and the scripts of root's units and of a container read no outside input.
-    const excused = new RegExp(`${box}|muster-(?:proxy|firewall|fence-instances)\\.`);
+    // Former proxies keep their connections, and muster's shell scripts read no outside input.
+    const excused = new RegExp(`${box}|muster-(?:proxy|firewall|fence-instances)\\.|/fence\\.sh`);
     const left = async () =>
-      (await onAll(UNITS_WITH_OLD_FILES))
+      (await onAll(OLD_PROCESSES))
         .join("")
         .split("\n")
         .filter((unit) => unit !== "" && !excused.test(unit));
