@@ -2,6 +2,7 @@ import type { PeerDatabases } from "#agent/databases/ha/peer-status.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
+import { ENGINE_LOGIC } from "#shared/databases/engines/engine-logic.ts";
 import { hasCaughtUp, whyNotReady, type NotReady } from "#shared/databases/ha/readiness.ts";
 import { LAG_MS, RETRY_MS, STABLE_MS } from "#shared/databases/ha/timing.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -13,6 +14,8 @@ import { hostnameOfNode } from "#shared/registry/queries/databases.ts";
 
 /** How long a replica may show no progress, as while its primary finishes a snapshot for another one. */
 const STALLED_MS_MAX = 300_000;
+/** By default, a Redis pings its replicas every 10 s. */
+const FIRST_PING_MS_MAX = 15_000;
 
 /** An obstacle, which may have a shorter limit. */
 type Obstacle = NotReady & { readonly limitMs?: number };
@@ -48,7 +51,23 @@ type Task = Pick<HostTask, "signal" | "appendLog">;
 export async function requireReady(node: string, task: Task, parts: ReadinessParts): Promise<null> {
   const reason = await awaitReady(node, task, parts);
   if (reason !== null) throw new AppError("change_refused", { what: "finish the change", reason });
+  await awaitExactPosition(node, task, parts);
   return null;
+}
+
+/**
+ * A Redis counts no offset while it has no replicas, so its first ones have no position until its next write or ping.
+ * Until then, they cannot prove to a `safe` election that they have every write.
+ */
+async function awaitExactPosition(node: string, { signal }: Task, parts: ReadinessParts): Promise<void> {
+  const { registry, clock, kind, neighbours } = parts;
+  const set = appliedSetOf(registry.state, node);
+  if (set?.promise !== "safe" || set.nodes.length < 2) return;
+  for (const untilMs = clock.monotonicMs() + FIRST_PING_MS_MAX; clock.monotonicMs() < untilMs;) {
+    const report = await neighbours.reportOf(node);
+    if (report === null || ENGINE_LOGIC[kind].isPositionExact(report)) return;
+    await clock.sleep(RETRY_MS, signal);
+  }
 }
 
 /**

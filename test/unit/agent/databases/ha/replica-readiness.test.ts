@@ -126,6 +126,19 @@ test("a raised write quorum proves nothing until it has the writes from before",
   expect([formerQuorum(), job.outcome]).toEqual([undefined, "done"]);
 });
 
+test("the first replicas of an idle Redis end the job only once they have a position", async () => {
+  await start("a", 6);
+  const at = (offset: number) =>
+    Object.fromEntries(["a", "b", "c"].map((node) => [node, { position: `one:${offset}` }]));
+  await observe(at(0));
+  await resize("abc");
+  const job = track(requireReady("b", TASK, partsOf("b")));
+  await observe(at(0), 9000);
+  expect([proxy().confirmations, job.outcome]).toEqual([1, "running"]);
+  await observe(at(14));
+  expect(job.outcome).toBe("done");
+});
+
 test("replacing a replica does not lower the write quorum", async () => {
   await start("ab");
   reports = { c: FULL_SYNC };
