@@ -40,6 +40,7 @@ import { benchEventLoopBlocks } from "#test/bench/event-loop-blocks.ts";
 import { benchTransfers } from "#test/bench/transfer-rate.ts";
 import { benchLoadBalancer } from "#test/bench/load-balancer.ts";
 import { benchBesidePatroni } from "#test/bench/postgres/beside-patroni.ts";
+import { benchSoak } from "#test/bench/soak/soak.ts";
 import { benchMajorUpgrade } from "#test/bench/postgres/major-upgrade.ts";
 
 // `npm run bench`: benchmarks bundled agents as processes on loopback against etcd and Serf, without assertions.
@@ -47,6 +48,7 @@ import { benchMajorUpgrade } from "#test/bench/postgres/major-upgrade.ts";
 // parts, and `--list` lists them. `--against` adds the agents of other commits to `start`, `commit` and `reads`.
 // `--redis-mb` and `--tarantool-mb` size `large-redis` and `large-tarantool`. `programs` and `containers` install the
 // package, or the one that MUSTER_TEST_DEB names, on hosts with systemd; they need root and what .ci/setup installs.
+// So does `soak`, which takes two hours, runs only if it is named, and fails if something keeps growing.
 
 const { values } = parseArgs({
   options: {
@@ -58,6 +60,7 @@ const { values } = parseArgs({
     rounds: { type: "string", default: "7" },
     seconds: { type: "string", default: "2" },
     minutes: { type: "string", default: "1" },
+    "soak-minutes": { type: "string", default: "120" },
     sizes: { type: "string", default: "10,30,60" },
     "redis-mb": { type: "string", default: "2048" },
     "tarantool-mb": { type: "string", default: "500" },
@@ -129,6 +132,7 @@ const CHAPTERS: Readonly<Record<string, () => Promise<void>>> = {
   scale: () => benchEventLoopBlocks(report),
   transfer: () => benchTransfers(report, runs),
   idle: () => withFleet((fleet) => benchIdleUsage(report, fleet)),
+  soak: () => benchSoak(report, Number(values["soak-minutes"])),
 };
 
 function benchLarge(engine: "redis" | "tarantool"): Promise<void> {
@@ -142,13 +146,13 @@ function benchLarge(engine: "redis" | "tarantool"): Promise<void> {
 
 if (values.help) {
   console.log(
-    "npm run bench [-- [--list] [--only CHAPTER,…] [--against COMMIT,…] [--runs N] [--rounds N] [--seconds N] [--minutes N] [--sizes N,…] [--redis-mb N] [--tarantool-mb N] [--write-mb-per-s N]]",
+    "npm run bench [-- [--list] [--only CHAPTER,…] [--against COMMIT,…] [--runs N] [--rounds N] [--seconds N] [--minutes N] [--soak-minutes N] [--sizes N,…] [--redis-mb N] [--tarantool-mb N] [--write-mb-per-s N]]",
   );
 } else if (values.list) {
   console.log(Object.keys(CHAPTERS).join("\n"));
 } else {
   execFileSync(join(import.meta.dirname, "setup"), { stdio: "inherit" });
-  const chosen = values.only?.split(",") ?? Object.keys(CHAPTERS);
+  const chosen = values.only?.split(",") ?? Object.keys(CHAPTERS).filter((name) => name !== "soak");
   const unknown = chosen.filter((name) => CHAPTERS[name] === undefined);
   if (unknown.length > 0) throw new Error(`there is no chapter ${unknown.join(", ")}; see --list`);
   for (const name of chosen) {
