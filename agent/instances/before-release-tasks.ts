@@ -95,8 +95,9 @@ async function acceptsConnections(
 async function awaitExit(deps: Deps, { params, signal, appendLog }: HostTask): Promise<null> {
   const { registry, clock, instances, self } = deps;
   const { uuid, name, timeout_s: timeoutS } = parseOrBadRequest(ExitParams, params);
+  const heading = `Its last output (\`muster logs ${registry.state.instances.get(uuid)?.name ?? name}\` shows more):`;
   const failed = (what: string, output = ""): AppError =>
-    failure(name, `its before_release ${what}${output === "" ? "" : `. Its last output:\n${output}`}`);
+    failure(name, [`its before_release ${what}`, ...(output === "" ? [] : [heading, output])].join("\n"));
   let seen = { state: "", sinceMs: 0 };
   for (; ; await clock.sleep(POLL_MS, signal)) {
     const { state = "", end, why } = instances.reportOf(uuid) ?? {};

@@ -5,11 +5,19 @@ import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 const SHOWN = { instances: 3, lines: 20, lineChars: 1000 };
 
-/** Prints the last lines of the instances that made a job fail, if the caller may read logs. */
-export async function printFailedOutput(
-  target: Target,
-  { failed_instances: failed = [] }: Job,
-): Promise<void> {
+/** Returns the first line of a job's error. The further lines quote a program's output. */
+export const headlineOf = (message: string): string => message.split("\n", 1)[0] ?? "";
+
+/** Returns the output that a job's errors quote, indented and safe for a terminal. */
+export function quotedOutputOf({ operations }: Job): string {
+  const lines = operations.flatMap(({ error }) => error?.message.split("\n").slice(1) ?? []);
+  return lines.map((line) => `  ${sanitizeOutput(line)}`).join("\n");
+}
+
+/** Prints what a job's errors quote. If the caller may read logs, it adds the last lines of the instances that failed. */
+export async function printFailedOutput(target: Target, job: Job): Promise<void> {
+  const [quoted, { failed_instances: failed = [] }] = [quotedOutputOf(job), job];
+  if (quoted !== "") process.stderr.write(`${quoted}\n`);
   for (const { name, uuid, host, release } of failed.slice(0, SHOWN.instances)) {
     const query = {
       kind: "instance",

@@ -18,7 +18,7 @@ import {
   clientCommand,
   defaultCommand,
 } from "./connection-options.ts";
-import { printFailedOutput } from "./failed-output.ts";
+import { headlineOf, printFailedOutput, quotedOutputOf } from "./failed-output.ts";
 import type { StartedJob } from "#shared/contract/databases.ts";
 
 const STEPS_HELP = `
@@ -96,7 +96,7 @@ export async function waitForJobSuccess(target: Target, id: number): Promise<Job
 }
 
 export function failureOf({ id, status, operations }: Job): string {
-  const reasons = operations.flatMap(({ error }) => error?.message ?? []);
+  const reasons = operations.flatMap(({ error }) => (error === null ? [] : headlineOf(error.message)));
   return `${reasons.join("; ") || `the job ended with status ${status}`} (muster jobs show ${id})`;
 }
 
@@ -180,11 +180,17 @@ function jobTable(job: Job): string {
     operations.map(({ name, title, status: state, result, error }) => [
       title ?? name,
       state,
-      error?.message ?? resultText(result),
+      error === null ? resultText(result) : headlineOf(error.message),
     ]),
   );
   const lines = log.map(({ at_ms, text }) => `${formatTime(at_ms)}  ${escapeControls(text)}`);
-  const parts = [head, done, times.length === 0 ? "" : timesTable(job, times), lines.join("\n")];
+  const parts = [
+    head,
+    done,
+    quotedOutputOf(job),
+    times.length === 0 ? "" : timesTable(job, times),
+    lines.join("\n"),
+  ];
   return parts.filter((part) => part !== "").join("\n\n");
 }
 
@@ -200,7 +206,7 @@ function timesTable({ received_at_ms }: Job, times: NonNullable<Job["times"]>): 
         waitedMs === 0 ? "-" : formatSeconds(waitedMs),
         ran_ms === 0 ? "-" : formatSeconds(ran_ms),
         host ?? "-",
-        isOpen ? `${step} (now)` : error === null ? step : `${step}: ${error.message}`,
+        isOpen ? `${step} (now)` : error === null ? step : `${step}: ${headlineOf(error.message)}`,
       ];
     }),
   );
