@@ -1,22 +1,7 @@
 import { expect, test } from "vitest";
 
-import { CHANGE_TASK, FOLLOW_TASK, VALIDATE_TASK } from "#shared/databases/plans/update-replica-set.ts";
-import { DROP_TASK, HOST_TASK, JOIN_TASK } from "#shared/databases/plans/provisioning-tasks.ts";
-import {
-  BACKUP_TASK,
-  REINITIALIZE_TASK,
-  RESTORE_TASK,
-} from "#shared/databases/plans/backup-restore-reinitialize.ts";
-import { SWITCHOVER_TASK } from "#shared/databases/plans/switchover.ts";
-import { COMPLETE_UPGRADE_TASK, UPGRADE_TASK } from "#shared/databases/plans/upgrade-engine.ts";
 import { DELETION_HOOK_TASK } from "#shared/scaling-groups/plans/deletion-hook.ts";
-import {
-  PREPARE_TRANSFER_TASK,
-  RECEIVE_INSTANCE_TASK,
-  SEND_INSTANCE_TASK,
-} from "#shared/instances/cross-cluster-moves.ts";
 import { SETTLE_TASK } from "#shared/instances/job-steps.ts";
-import { EXPORT_TASK, IMPORT_TASK, RECREATE_DISKS_TASK } from "#shared/instances/operation-plans.ts";
 import { timelineOf, timingLogLines, TASK_DESCRIPTIONS } from "#shared/jobs/timeline.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
@@ -24,6 +9,7 @@ import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { Job, JobTime } from "#shared/registry/records/job.ts";
+import { read, repositoryFiles } from "#test/tidy/repository-files.ts";
 
 const state = emptyState();
 state.instances.set("i1", { name: "web1" } as Instance);
@@ -55,28 +41,9 @@ test.each<[JobTime, string]>([
 });
 
 test("every host task type has a description", () => {
-  const all = [
-    SETTLE_TASK,
-    EXPORT_TASK,
-    IMPORT_TASK,
-    RECREATE_DISKS_TASK,
-    PREPARE_TRANSFER_TASK,
-    SEND_INSTANCE_TASK,
-    RECEIVE_INSTANCE_TASK,
-    DELETION_HOOK_TASK,
-    REINITIALIZE_TASK,
-    BACKUP_TASK,
-    RESTORE_TASK,
-    HOST_TASK,
-    JOIN_TASK,
-    DROP_TASK,
-    UPGRADE_TASK,
-    COMPLETE_UPGRADE_TASK,
-    SWITCHOVER_TASK,
-    VALIDATE_TASK,
-    CHANGE_TASK,
-    FOLLOW_TASK,
-  ];
+  const sources = repositoryFiles().filter((file) => /^(agent|shared)\/.*\.ts$/.test(file));
+  const all = sources.flatMap((file) => read(file).match(/(?<=const \w+_TASK = ")[^"]+/g) ?? []);
+  expect(all).toContain(SETTLE_TASK);
   expect(all.filter((work) => TASK_DESCRIPTIONS[work] === undefined)).toEqual([]);
 });
 
