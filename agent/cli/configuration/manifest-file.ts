@@ -63,6 +63,10 @@ export async function readManifest(file: string): Promise<ManifestFile> {
   }
   if (second !== undefined)
     throw new CliError(`${placeOf(second.range[0])}: a manifest is one document; remove this separator`);
+  if (document.has("services"))
+    throw new CliError(
+      `${name} has \`services\`, like a Compose file; docs/guides/COMPOSE.md shows how to write it as a manifest`,
+    );
   keepInfiniteNumbersAsText(document);
   inlineAliases(document, (offset, rule) => new CliError(`${placeOf(offset)}: ${rule}`));
   const locate = ({ path, rule, isKey }: DocumentProblem): string => {

@@ -356,6 +356,10 @@ instances:
     ["users:\n  a:\u00A0{}\n", "users: must be a map; it has a no-break space"],
     ["users:\n  a:\u00A0b\n  c: {}\n", "it has a no-break space"],
     ["```yaml\nusers: {}\n```\n", "cluster.yaml:1:1: remove this Markdown code fence"],
+    [
+      "services:\n  web: {}\n",
+      "cluster.yaml has `services`, like a Compose file; docs/guides/COMPOSE.md shows",
+    ],
     ["---\n---\n", "cluster.yaml is empty"],
     ["# nothing\n", "cluster.yaml is empty"],
   ])("has its errors named by line and column: %j", async (text, message) => {
