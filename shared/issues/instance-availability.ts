@@ -7,7 +7,7 @@ import { HOST_RESTARTED, type InstanceReport } from "#shared/model/instance-repo
 import { whyNoBackups } from "#shared/model/instance-backups.ts";
 import { backupIntervalOf } from "#shared/registry/queries/backup-intervals.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
-import { assignedHostOf, hasLostDisks } from "#shared/registry/queries/instances.ts";
+import { assignedHostOf, hasLostDisks, isPinned } from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { GroupNode } from "#shared/registry/records/group-node.ts";
@@ -70,7 +70,7 @@ function lostDisksIssue(
   instance: Instance,
   group: ScalingGroup | undefined,
 ): DetectedIssue {
-  const { name, uuid, awaitsBackup: desired = instance.wanted } = instance;
+  const { name, awaitsBackup: desired = instance.wanted } = instance;
   const issue = {
     kind: desired === "up" ? "instance_unreachable" : "instance_disks_lost",
     subject: name,
@@ -79,7 +79,7 @@ function lostDisksIssue(
     summary: `Instance ${name} has lost its disks: ${instance.awaitsBackup === undefined ? "its host is no longer in the cluster" : "their restore has not finished"}`,
     meaning: "The instance cannot start without its disks.",
   } as const;
-  const restore = `muster instances restore ${cliNameOrId(name, uuid)} --force`;
+  const restore = restoreCommandOf(instance);
   const rebuild =
     group === undefined ? recreateDisks(instance) : recoverNodes({ name: group.name, uuid: group.id });
   if ((backupIntervalOf(registry, instance) ?? 0) > 0) {
@@ -96,6 +96,9 @@ function lostDisksIssue(
       : "Unless you create it from an export,";
   return { ...issue, remedy: `${unless} rebuild it on another host with EMPTY disks:`, ...rebuild };
 }
+
+const restoreCommandOf = ({ name, uuid }: Instance): string =>
+  `muster instances restore ${cliNameOrId(name, uuid)} --force`;
 
 function observerOf(context: IssueContext): (instance: Instance) => Availability {
   const { registry, membership, now } = context;
@@ -200,9 +203,11 @@ function unreachableIssues(
     fault === "silent" && instance.host !== null ? whyNoFailover(context.registry, instance) : null;
   if (waits === null) return [issue];
   const meaning = `The instance waits for its host, because ${waits}.`;
-  return [
-    { ...issue, meaning, remedy: `Bring host ${hostName} back online:`, command: START_AGENT, on: hostName },
-  ];
+  const remedy =
+    isPinned(instance) && (backupIntervalOf(context.registry, instance) ?? 0) > 0
+      ? `If the host is permanently lost, \`${restoreCommandOf(instance)}\` restores the newest backup on another. Otherwise bring host ${hostName} back online:`
+      : `Bring host ${hostName} back online:`;
+  return [{ ...issue, meaning, remedy, command: START_AGENT, on: hostName }];
 }
 
 function groupIssues(
