@@ -1,7 +1,8 @@
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import type { BackupGap } from "#shared/model/registry-backups.ts";
+import { membersByUid } from "#shared/registry/queries/members.ts";
 
-import { hostIssuesAt, type DetectedIssue, type IssueContext } from "./rule-types.ts";
+import { hostIssuesAt, isAliveOrSuspect, type DetectedIssue, type IssueContext } from "./rule-types.ts";
 import { dataBackedUpOnHosts } from "./uncovered-data.ts";
 
 type Text = Pick<DetectedIssue, "kind" | "summary" | "meaning" | "remedy" | "command">;
@@ -46,6 +47,28 @@ export function backupGapIssues(context: IssueContext): DetectedIssue[] {
   return texts.flatMap((text) =>
     text === undefined ? [] : [{ subject: "", hosts: [], since: null, ...text }],
   );
+}
+
+/** Reports the hosts that cannot use the backup store, before a backup or a restore fails there. */
+export function missingKeyIssues({ registry, membership }: IssueContext): DetectedIssue[] {
+  const hosts = membersByUid(registry).flatMap(({ peer, name }) => {
+    const view = membership.view(peer);
+    return isAliveOrSuspect(view) && view.report?.backupStore?.lacksKeys ? [name] : [];
+  });
+  if (hosts.length === 0) return [];
+  return [
+    {
+      kind: "backup_keys_missing",
+      subject: "",
+      hosts,
+      since: null,
+      summary: `The key files of the backup store are missing or unreadable on ${formatNameList(hosts)}`,
+      meaning: "Such a host cannot list, make or restore backups.",
+      remedy:
+        "Copy the files from another host, make them readable by the user muster, and install `age`. To see their paths:",
+      command: "muster config get database.backup_s3_key_file database.backup_encryption_key_file",
+    },
+  ];
 }
 
 function describeData(names: string, isAll: boolean): Pick<Text, "summary" | "meaning"> {

@@ -1,6 +1,6 @@
 import type { Issue } from "#shared/model/issues.ts";
 
-import { backupGapIssues } from "./backup-gaps.ts";
+import { backupGapIssues, missingKeyIssues } from "./backup-gaps.ts";
 import { balancerIssues } from "./balancers.ts";
 import { authorityIssues, constraintIssues, renewalIssues } from "./certificate-authority.ts";
 import { clusterIssues } from "./cluster.ts";
@@ -47,6 +47,7 @@ const RULES = [
   outdatedWorkloadIssues,
   portAdmissionIssues,
   backupGapIssues,
+  missingKeyIssues,
   uncoveredDataIssues,
   unboundedDataIssues,
 ];

@@ -11,5 +11,7 @@ export const BackupStoreReport = Type.Object({
   databaseIntervalH: Type.Number({ minimum: 0 }),
   /** Set in a trial cluster, whose backups are not expected to leave the machine. */
   isTrial: Type.Optional(Type.Literal(true)),
+  /** Set if a key file that the host's settings name is missing, unreadable or malformed. */
+  lacksKeys: Type.Optional(Type.Literal(true)),
 });
 export type BackupStoreReport = Readonly<Static<typeof BackupStoreReport>>;

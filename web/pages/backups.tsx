@@ -105,9 +105,7 @@ export function Backups() {
 
 export function UnreachableHostsNote({ hosts = [] }: { readonly hosts: readonly string[] | undefined }) {
   if (hosts.length === 0) return null;
-  return (
-    <p class="note warn">No response from {formatList(hosts)}: backups stored only there are not listed.</p>
-  );
+  return <p class="note warn">No listing from {formatList(hosts)}, so backups may be missing here.</p>;
 }
 
 export function BackupItems({ backups }: Pick<BackupList, "backups">) {

@@ -59,19 +59,20 @@ function warningsOf(coverage: BackupCoverage): string[] {
   const { data } = coverage;
   const unreachable = data.filter(({ state }) => state === "unreachable");
   const unbacked = data.filter(({ state, newest }) => state === "lost" && newest === null);
+  const incomplete = unreachableHostWarnings(coverage);
+  const advice =
+    incomplete.length === 0
+      ? "`muster status` shows how to go on without the data"
+      : "repeat this command once all hosts can list their backups";
   return [
-    ...unreachableHostWarnings(coverage),
+    ...incomplete,
     ...data.flatMap(({ state, warnings }) => (state === "lost" ? warnings : [])),
     ...(unreachable.length === 0
       ? []
       : [
           `the hosts of ${namesOf(unreachable)} are down, so that data does not count as lost; start, replace or remove them, and repeat this command`,
         ]),
-    ...(unbacked.length === 0
-      ? []
-      : [
-          `no backup of ${namesOf(unbacked)} was found; \`muster status\` shows how to go on without the data`,
-        ]),
+    ...(unbacked.length === 0 ? [] : [`no backup of ${namesOf(unbacked)} was found; ${advice}`]),
   ];
 }
 

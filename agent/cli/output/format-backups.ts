@@ -20,7 +20,9 @@ export function unreachableHostWarnings({
 }: Pick<BackupList, "not_reached">): string[] {
   return hosts.length === 0
     ? []
-    : [`no response from ${formatNameList(hosts)}: backups stored only there are not included`];
+    : [
+        `no listing from ${formatNameList(hosts)}, so backups may be missing here; \`muster status\` shows why`,
+      ];
 }
 
 /** Formats a row per backup. The column NOTE appears only if a backup cannot be relied on. */

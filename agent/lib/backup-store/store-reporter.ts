@@ -1,3 +1,4 @@
+import { readFile } from "node:fs/promises";
 import { isDeepStrictEqual } from "node:util";
 
 import { Loop } from "#agent/lib/clock/loop.ts";
@@ -6,18 +7,22 @@ import type { LocalBackupStore } from "#agent/ports/backup-store.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { DatabaseBackupSetting } from "#agent/ports/database-backups.ts";
 import type { Log } from "#agent/ports/log.ts";
+import { parseBackupKeys } from "#shared/lib/backup-encryption-keys.ts";
+import { parseS3Credentials } from "#shared/lib/s3-credentials.ts";
 import type { BackupPlace, BackupStoreReport } from "#shared/model/backup-places.ts";
 
 /** A share can be mounted or unmounted at any time. */
 const CHECK_INTERVAL_MS = 60_000;
+/** A join installs the key files just after the settings that name them have arrived. */
+const KEY_RETRY_MS = 2000;
 const HOUR_MS = 3_600_000;
 
-type Setting = Pick<DatabaseBackupSetting, "place" | "bucket" | "intervalMs"> & {
+type Setting = Pick<DatabaseBackupSetting, "place" | "bucket" | "intervalMs" | "encryptionKeyFile"> & {
   readonly dataDir: string;
   readonly isTrial: boolean;
 };
 
-/** Finds out where this host's backups go, for its report to the other hosts. */
+/** Finds out where this host's backups go and whether it has their keys, for its report to the other hosts. */
 export class StoreReporter implements LocalBackupStore, Disposable {
   readonly #loop: Loop;
   readonly #listeners = new Set<() => void>();
@@ -27,13 +32,13 @@ export class StoreReporter implements LocalBackupStore, Disposable {
   constructor(deps: { readonly clock: Clock; readonly log: Log }, setting: Setting) {
     this.#setting = setting;
     this.#loop = new Loop(deps, () => this.#check(), {
-      everyMs: CHECK_INTERVAL_MS,
+      retryMs: CHECK_INTERVAL_MS,
       onError: (err) => deps.log.debug({ err }, "failed to check the backup directory"),
     });
   }
 
   start(): void {
-    this.#loop.start().wake();
+    this.#loop.start();
   }
 
   configure(setting: Setting): void {
@@ -51,14 +56,29 @@ export class StoreReporter implements LocalBackupStore, Disposable {
     this.#listeners.clear();
   }
 
-  async #check(): Promise<void> {
+  async #check(): Promise<number> {
     const { intervalMs, isTrial } = this.#setting;
-    const place = await placeOf(this.#setting);
-    const report = { place, databaseIntervalH: intervalMs / HOUR_MS, ...(isTrial && { isTrial }) };
-    if (isDeepStrictEqual(report, this.report)) return;
-    this.report = report;
-    for (const listener of this.#listeners) listener();
+    const [place, lacksKeys] = await Promise.all([placeOf(this.#setting), lacksKeyFiles(this.#setting)]);
+    const report = {
+      place,
+      databaseIntervalH: intervalMs / HOUR_MS,
+      ...(isTrial && { isTrial }),
+      ...(lacksKeys && { lacksKeys }),
+    };
+    if (!isDeepStrictEqual(report, this.report)) {
+      this.report = report;
+      for (const listener of this.#listeners) listener();
+    }
+    return lacksKeys ? KEY_RETRY_MS : CHECK_INTERVAL_MS;
   }
+}
+
+async function lacksKeyFiles({ bucket, encryptionKeyFile }: Setting): Promise<boolean> {
+  const isUnusable = async (path: string | undefined, parse: (bytes: Uint8Array) => unknown) =>
+    path !== undefined && typeof (await readFile(path).then(parse, String)) === "string";
+  return (
+    (await isUnusable(bucket?.keyFile, parseS3Credentials)) || isUnusable(encryptionKeyFile, parseBackupKeys)
+  );
 }
 
 async function placeOf({ bucket, place: path, dataDir }: Setting): Promise<BackupPlace> {

@@ -180,9 +180,9 @@ describe("a backup", () => {
     cli.api.alive.delete("peer-1");
     expect(await listed()).toMatchObject({ backups: [{ id: "old" }], not_reached: ["tnt1.public.i"] });
     for (const command of ["backups", "restore db", "restore db new"])
-      expect(await cli.muster(`databases ${command}`)).toContain("no response from tnt1.public.i: backups");
+      expect(await cli.muster(`databases ${command}`)).toContain("no listing from tnt1.public.i, so");
     void completeHostTask({ ok: true, result: {} });
-    expect(await cli.muster("databases restore db --force")).toMatch(/backup old.*\nno response from tnt1/);
+    expect(await cli.muster("databases restore db --force")).toMatch(/backup old.*\nno listing from tnt1/);
     const refused = await cli.api.call("POST", "/muster/v1/databases/db/restore", { backup: "new" });
     expect(refused.json.error.message).toContain("the backup new (no response from tnt1.public.i)");
     cli.api.unresponsiveBackupPeers.add("peer-2");

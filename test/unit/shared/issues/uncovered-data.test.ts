@@ -103,6 +103,12 @@ test.each<[string, Case, string[]]>([
   for (const { summary } of issues) expect(summary).toContain("db0");
 });
 
+test("a host without the store's key files is named in an advisory", async () => {
+  expect(await issuesWith({ ...DAILY, store: { lacksKeys: true } })).toEqual([
+    { kind: "backup_keys_missing", summary: expect.stringMatching(/unreadable on a$/) as string },
+  ]);
+});
+
 test.each<Case>([{ kind: "vm" }, { ...DAILY, backupError: "denied" }])(
   "many instances share one issue: %o",
   async (given) => {
