@@ -1,35 +1,25 @@
-import { execFile } from "node:child_process";
-import { mkdtemp, rm } from "node:fs/promises";
-import { basename, join } from "node:path";
-import { promisify } from "node:util";
+import { basename } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
-import { issueTestCertificate } from "#test/support/certificates.ts";
 import { CONTAINER_SKIP_REASON } from "#test/support/instances/container-image.ts";
-import { debianImages, OCI_SKIP_REASON } from "#test/support/instances/oci-images.ts";
+import { OCI_SKIP_REASON } from "#test/support/instances/oci-images.ts";
 import { blocksIn, printed, readPage } from "#test/support/manual/doc-commands.ts";
 
 import { until } from "./bucket.ts";
 import { SystemdHosts } from "./hosts.ts";
-import { pushScript, serveImages } from "./image-registry.ts";
+import { pushScript } from "./image-registry.ts";
+import { ADD_LOOP_DEVICES } from "./loop-devices.ts";
 import { uncompressedPackage } from "./package-setup.ts";
+import { curlShop, saveShopFiles, serveShopImages, SHOP_IMAGES, statusesDuring } from "./shop-stack.ts";
 import { NAMES, untilAlive } from "./wait-for-members.ts";
 
 // Runs the manual's Compose stack as it is printed, with full Debian images. A registry on h1 stands for the public ones,
 // and h4 is a client.
 
 const deb = uncompressedPackage();
-const SHOP = new URL("../../support/instances/shop.py", import.meta.url).pathname;
 const PAGE = readPage("COMPOSE");
 const MANIFEST = blocksIn(PAGE, "yaml").find((block) => block.startsWith("x-shop")) ?? "";
-const IMAGES = {
-  nginx: "library/nginx:1.27",
-  postgres: "library/postgres:15",
-  1: "shop:1",
-  2: "shop:2",
-  broken: "shop:broken",
-};
 /** A database that muster does not manage, in a container. */
 const OWN_POSTGRES = `instances:
   postgres:
@@ -38,23 +28,9 @@ const OWN_POSTGRES = `instances:
     container_port: 5432
     volumes: { /var/lib/postgresql/data: 10G }
     env: { POSTGRES_PASSWORD: { secret: postgres } }`;
-/** A test host has none of its own, also after a reboot. */
-const LOOP_DEVICES = `[Unit]
-Before=muster.service
-[Service]
-Type=oneshot
-ExecStart=bash -c 'mknod /dev/loop-control c 10 237; for n in {0..255}; do mknod /dev/loop$$n b 7 $$n; done'
-[Install]
-WantedBy=multi-user.target`;
-const curl = (host: string): string =>
-  `curl -sS -m 30 --cacert ca.pem --connect-to ::${host}: https://shop.example.com`;
 const psql = (query: string): string =>
   `muster instances exec postgres -- psql -U postgres -Atqc "${query}" 2>/dev/null`;
 const PIDS = "systemctl show --value --property=MainPID 'muster-instance-*' | sed /^0*$/d | sort";
-/** Places orders through each host in turn, and prints how often each status came. */
-const LOAD = `while [ ! -e stop ]; do for host in ${NAMES.join(" ")}; do
-    ${curl("$host")} -X POST -o /dev/null -w '%{http_code}\\n' || true
-  done; sleep 0.1; done | sort | uniq -c`;
 
 describe
   .skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== null)
@@ -69,32 +45,13 @@ describe
       run(`sed -i 's/shop:[a-z0-9]*$/shop:${tag}/' shop.yaml; muster apply -f shop.yaml`);
     const shopText = (state: string) => `${state}, orders ${orders}, shipped ${orders}`;
     const expectShop = (state: string, host = "h2") =>
-      expect.poll(() => run(curl(host), "h4"), { timeout: 120_000 }).toBe(shopText(state));
+      expect.poll(() => run(curlShop(host), "h4"), { timeout: 120_000 }).toBe(shopText(state));
 
     /** Expects that no order fails during `work`. */
     async function underLoad(work: () => Promise<unknown>): Promise<void> {
-      const statuses = run(`rm -f stop; ${LOAD}`);
-      try {
-        await work();
-      } finally {
-        await run("touch stop");
-      }
-      expect(await statuses).toMatch(/^\d+ 200$/);
-      orders += Number.parseInt(await statuses, 10);
-    }
-
-    async function startRegistry(): Promise<void> {
-      const directory = await mkdtemp("/var/tmp/muster-stack-");
-      const script = `cp -r ${await debianImages()} layout
-        umoci insert --image layout:python ${SHOP} /usr/local/bin/shop
-        umoci config --image layout:python --config.user nobody --config.cmd shop --config.cmd serve
-        for tag in 1 2 broken; do echo $tag >release; umoci insert --image layout:python --tag $tag release /release; done`;
-      try {
-        await promisify(execFile)("sh", ["-ec", script], { cwd: directory });
-        await serveImages(hosts, join(directory, "layout"), IMAGES);
-      } finally {
-        await rm(directory, { recursive: true });
-      }
+      const statuses = await statusesDuring(hosts, work);
+      expect(statuses).toMatch(/^\d+ 200$/);
+      orders += Number.parseInt(statuses, 10);
     }
 
     beforeAll(async () => {
@@ -102,38 +59,24 @@ describe
       const install = async (host: string): Promise<void> => {
         await hosts.put(host, deb, "/srv");
         await run(
-          `cat >/etc/systemd/system/loop-devices.service <<'END'\n${LOOP_DEVICES}\nEND
-          systemctl enable --now loop-devices
+          `${ADD_LOOP_DEVICES}
           apt-get install -y ./${basename(deb)}; touch /etc/muster/allow-{containers,images}`,
           host,
         );
       };
-      await Promise.all([startRegistry(), ...NAMES.map(install)]);
+      await Promise.all([serveShopImages(hosts), ...NAMES.map(install)]);
       const joins = (await run("muster up")).match(/(?<=^sudo )muster join .*$/gm) ?? [];
       for (const [index, line] of joins.entries()) await run(line, `h${index + 2}`);
       await untilAlive(hosts, NAMES.length);
-      const issuer = await issueTestCertificate({ name: "ca", ca: true });
-      const { certificate, key } = await issueTestCertificate({
-        name: "shop",
-        hosts: ["shop.example.com"],
-        issuer,
-      });
-      const [nginx] = blocksIn(PAGE, "nginx");
-      const files = {
-        "ca.pem": issuer.certificate,
-        "shop.pem": certificate + key,
-        "shop.yaml": MANIFEST,
-        "nginx.conf": nginx,
-      };
-      for (const [name, text] of Object.entries(files))
-        for (const host of ["h1", "h4"]) await run(`cat >${name} <<'END'\n${text}\nEND`, host);
+      const [nginx = ""] = blocksIn(PAGE, "nginx");
+      await saveShopFiles(hosts, { "shop.yaml": MANIFEST, "nginx.conf": nginx });
     }, 1_800_000);
     afterAll(() => hosts?.[Symbol.asyncDispose]());
 
     test("runs from one apply of at most 35 lines, and a second changes nothing", async () => {
       expect(MANIFEST.split("\n").length).toBeLessThanOrEqual(35);
       expect(await run(printed("COMPOSE", "muster secrets set shop-cert"))).not.toContain("has no volume");
-      for (const host of NAMES) await run(`${curl(host)} --fail -X POST`);
+      for (const host of NAMES) await run(`${curlShop(host)} --fail -X POST`);
       orders = NAMES.length;
       await expectShop("release 1, migrations 1");
       expect(await run("muster apply -f shop.yaml")).toContain("nothing to change");
@@ -176,7 +119,7 @@ describe
 
     test("that database keeps its rows through a new image and a drain of its host", async () => {
       await run(`umoci insert --image layout:postgres --tag next nginx.conf /note
-        ${pushScript("next", IMAGES.postgres)}; muster apply -f postgres.yaml`);
+        ${pushScript("next", SHOP_IMAGES.postgres)}; muster apply -f postgres.yaml`);
       expect(await run("muster instances exec postgres -- cat /note")).toContain("proxy_pass");
       expect(await run(until(psql("TABLE kept")))).toBe("7");
       const hostOf = () => run("muster instances show postgres | sed -n 's/^host  *//p'");
@@ -190,11 +133,11 @@ describe
       const others = NAMES.filter((host) => host !== lost);
       await hosts.cutPower([lost], async () => {
         for (const host of others) {
-          const health = () => run(`for _ in 1 2 3 4; do ${curl(host)} --fail; done`, "h4").catch(String);
+          const health = () => run(`for _ in 1 2 3 4; do ${curlShop(host)} --fail; done`, "h4").catch(String);
           await expect
             .poll(health, { timeout: 120_000 })
             .toBe(shopText("release 2, migrations 1,2").repeat(4));
-          await run(`${curl(host)} --fail -X POST`, "h4");
+          await run(`${curlShop(host)} --fail -X POST`, "h4");
           orders += 1;
           await expectShop("release 2, migrations 1,2", host);
         }

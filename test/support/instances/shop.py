@@ -11,11 +11,13 @@ import psycopg2
 import redis
 
 RELEASE = open("/release").read().strip()
+# The stack of 0.5.0 has PostgreSQL in a container, and passes its address and PGPASSWORD.
+DATABASE_URL = os.environ.get("DATABASE_URL") or f"postgresql://postgres@{os.environ['POSTGRES']}"
 queue = redis.from_url(os.environ["REDIS_URL"])
 
 
 def sql(statement, *values):
-    with closing(psycopg2.connect(os.environ["DATABASE_URL"])) as connection:
+    with closing(psycopg2.connect(DATABASE_URL)) as connection:
         with connection, connection.cursor() as cursor:
             cursor.execute(statement, values)
             return cursor.fetchall() if cursor.description else None
