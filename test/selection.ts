@@ -55,7 +55,7 @@ const JOURNEYS = [
 const VM_AND_CONTAINERS = [
   "integration/engines/{containers,container-*,virtual-machines}",
   "integration/programs/container-network",
-  "package/systemd/{vms-and-containers,compose-stack,deployer-pipeline,container-fields,container-processes,health-checks,containers-on-debian,lvm-volumes,wordpress,recover-everything}",
+  "package/systemd/{vms-and-containers,compose-stack,deployer-pipeline,container-fields,container-processes,health-checks,containers-on-debian,lvm-volumes,wordpress,redmine,recover-everything}",
 ];
 const INSTANCE_DRIVERS = [
   "integration/engines/{*instance*,scaling-groups,haproxy-*,os-definitions,process-*}",

@@ -1,6 +1,7 @@
 #!/bin/bash
 # Builds full Debian images as the OCI layout DIR/layout. They share their first layer, and start like Docker's official
-# images of those programs. Usage: debian-images.sh DIR TAG…, with the tags nginx, postgres, python, mariadb and wordpress
+# images of those programs. Usage: debian-images.sh DIR TAG…, with the tags nginx, postgres, python, mariadb, wordpress
+# and redmine
 set -euo pipefail
 version=$(cksum <"$0")
 mkdir -p "$1" && cd "$1"
@@ -133,5 +134,14 @@ install -m 755 /dev/null /entrypoint && cat >/entrypoint <<'SCRIPT'
 [ -s wp-config.php ] || cp wp-config-docker.php wp-config.php
 exec "$@"
 SCRIPT
+END
+
+build redmine "redmine redmine-pgsql dbconfig-no-thanks puma" --config.user www-data --config.workingdir /usr/share/redmine \
+	--config.volume /var/lib/redmine/default/files --config.env RAILS_ENV=production --config.env RAILS_LOG_TO_STDOUT=1 \
+	--config.cmd bundle --config.cmd exec --config.cmd puma --config.cmd --port=3000 <<'END'
+cd /usr/share/redmine
+echo 'production: { adapter: postgresql, encoding: utf8 }' >/etc/redmine/default/database.yml
+echo 'gem "puma"' >Gemfile.local
+bundle install --local --quiet
 END
 echo "$version" >version
