@@ -7,6 +7,7 @@ import { expect, onTestFinished, test } from "vitest";
 
 import { renderBenchPage } from "#test/bench/markdown-report.ts";
 import { readParts, Report } from "#test/bench/report.ts";
+import { hasLevelledOff } from "#test/bench/soak/levelling.ts";
 import { read } from "#test/tidy/repository-files.ts";
 
 test("bench.md matches the stored benchmark results", () => {
@@ -32,4 +33,15 @@ test("rerunning a benchmark part replaces only its own section", async () => {
   expect(page).toContain("|  | p50, ms | p99, ms |\n|---|---:|---:|\n| 1 client | 2 | – |\n");
   expect(page).toContain("| lost | 0 |\n");
   expect(page).not.toContain("1.23");
+});
+
+test.each([
+  ["constant", () => 100, true],
+  ["rising for an hour", (minute: number) => 100 + Math.min(minute, 60), true],
+  ["a sawtooth", (minute: number) => 100 + (minute % 10), true],
+  ["constant but for a spike", (minute: number) => (minute === 119 ? 900 : 100), true],
+  ["leaking slowly", (minute: number) => 100 + minute / 5, false],
+])("the soak classifies a quantity that is %s", (_, valueAt, isLevel) => {
+  const samples = Array.from({ length: 120 }, (_unused, minute) => valueAt(minute));
+  expect(hasLevelledOff(samples, 1)).toBe(isLevel);
 });

@@ -29,6 +29,7 @@ export const UNTESTED_COMMANDS: readonly { readonly why: string; readonly comman
     commands: [
       "npm run bench",
       "npm run bench -- --only busy",
+      "npm run bench -- --only soak",
       "npm run bench -- --only large-redis,large-tarantool",
       "npm run bench -- --only commit,reads,start",
       "npm run results",
