@@ -251,12 +251,15 @@ describe("a dry run", () => {
       const end = await muster.run(...words, ...own, "--dry-run").catch((error: unknown) => error);
       if (!(end instanceof DryRunExit)) refused.push(words.join(" "));
     }
-    // These commands fail because the test cluster has no login, source, backup, second host, mirrored disks, earlier release, native group or shard.
+    // These commands fail because the test cluster has no CA, login, source, backup, second host, mirrored disks, earlier release, native group or shard.
     expect(refused).toEqual([
       "databases logins rotate",
       "databases logins remove",
       "backup delete-incarnation",
       "backup delete-leftovers",
+      "ca renew",
+      "ca set",
+      "ca switch",
       "databases cutover",
       "databases restore",
       "instances move",
