@@ -22,7 +22,11 @@ import { NAMES, untilAlive } from "./wait-for-members.ts";
 const deb = uncompressedPackage();
 const MANIFEST = readFileSync(new URL("../released/compose-stack-0.5.0.yaml", import.meta.url), "utf8");
 const NGINX = "server { listen 80; location / { proxy_pass http://${API}; } }";
-const PIDS = "systemctl show --value --property=MainPID 'muster-instance-*' | sed /^0*$/d | sort";
+/** PostgreSQL, and two instances each of the API and nginx. */
+const SERVERS = 5;
+/** Leaves out the worker, which exits when the proxy of 0.5.0 closes its connection to Redis. */
+const PIDS = `systemctl list-units --plain --no-legend 'muster-instance-*' | awk '!/worker/ { print $1 }' |
+  xargs -r systemctl show --value --property=MainPID`;
 
 /** Returns the manifest with the three changes that the guide lists. */
 function withManagedDatabase(): string {
@@ -58,7 +62,8 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
         for (const file of [old, deb]) await hosts.put(host, file, "/srv");
         await run(
           `${ADD_LOOP_DEVICES}
-          apt-get install -y ./${basename(old)}; mkdir -p /etc/muster; touch /etc/muster/allow-{containers,images}`,
+          mkdir /etc/muster; touch /etc/muster/allow-{containers,images}; echo {} >/etc/muster/muster.json
+          apt-get install -y ./${basename(old)}`,
           host,
         );
       };
@@ -71,8 +76,9 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
     }, 1_800_000);
     afterAll(() => hosts?.[Symbol.asyncDispose]());
 
-    test("takes every order while its hosts are upgraded, and no instance restarts", async () => {
+    test("takes every order while its hosts are upgraded, and its servers keep running", async () => {
       const before = await pids();
+      expect(before.join(" ").match(/\d+/g)?.length).toBeGreaterThanOrEqual(SERVERS);
       const statuses = await statusesDuring(hosts, async () => {
         for (const host of NAMES.toReversed()) {
           await run(`apt-get install -y -o Dpkg::Options::=--force-confold ./${basename(deb)}`, host);
