@@ -22,11 +22,12 @@ import { NAMES, untilAlive } from "./wait-for-members.ts";
 const deb = uncompressedPackage();
 const MANIFEST = readFileSync(new URL("../released/compose-stack-0.5.0.yaml", import.meta.url), "utf8");
 const NGINX = "server { listen 80; location / { proxy_pass http://${API}; } }";
-/** PostgreSQL, and two instances each of the API and nginx. */
-const SERVERS = 5;
-/** Leaves out the worker, which exits when the proxy of 0.5.0 closes its connection to Redis. */
-const PIDS = `systemctl list-units --plain --no-legend 'muster-instance-*' | awk '!/worker/ { print $1 }' |
-  xargs -r systemctl show --value --property=MainPID`;
+/** The worker is not among them, because it exits when its connection to Redis closes. */
+const SERVERS = ["postgres", "api-1", "api-2", "nginx-1", "nginx-2"];
+/** Prints when each server's first process started. */
+const STARTS = `for name in ${SERVERS.join(" ")}; do
+  muster instances exec $name -- cut -d ' ' -f 22 /proc/1/stat </dev/null
+done`;
 
 /** Returns the manifest with the three changes that the guide lists. */
 function withManagedDatabase(): string {
@@ -48,11 +49,10 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
     let hosts: SystemdHosts;
     const run = async (script: string, host = "h1") => (await hosts.run(host, `cd /srv; ${script}`)).trim();
     let orders = 0;
-    const pids = () => Promise.all(NAMES.map((host) => run(PIDS, host)));
-    const expectAllShipped = (host = "h2") =>
-      expect
-        .poll(() => run(curlShop(host), "h4"), { timeout: 120_000 })
-        .toContain(`orders ${orders}, shipped ${orders}`);
+    const countAt = async (host: string, what: "orders" | "shipped") =>
+      Number(new RegExp(`${what} (\\d+)`).exec(await run(curlShop(host), "h4"))?.[1]);
+    const expectAllOrders = (host = "h2") =>
+      expect.poll(() => countAt(host, "orders"), { timeout: 120_000 }).toBe(orders);
 
     beforeAll(async () => {
       await using directory = await mkdtempDisposable("/var/tmp/muster-old-");
@@ -76,9 +76,8 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
     }, 1_800_000);
     afterAll(() => hosts?.[Symbol.asyncDispose]());
 
-    test("takes every order while its hosts are upgraded, and its servers keep running", async () => {
-      const before = await pids();
-      expect(before.join(" ").match(/\d+/g)?.length).toBeGreaterThanOrEqual(SERVERS);
+    test("keeps serving while its hosts are upgraded, and keeps every order", async () => {
+      const before = await run(STARTS);
       const statuses = await statusesDuring(hosts, async () => {
         for (const host of NAMES.toReversed()) {
           await run(`apt-get install -y -o Dpkg::Options::=--force-confold ./${basename(deb)}`, host);
@@ -86,10 +85,11 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
         }
         await expect.poll(() => run("muster status")).toMatch(/^rules level +6$/m);
       });
-      expect(statuses).toMatch(/^\d+ 200$/);
-      orders = Number.parseInt(statuses, 10);
-      await expectAllShipped();
-      expect(await pids()).toEqual(before);
+      // The proxy of 0.5.0 cannot hand over, so an order that uses Redis at that moment fails.
+      expect(statuses).toMatch(new RegExp(`^\\d+ 200(\\s+[1-${NAMES.length}] 502)?$`));
+      orders = await countAt("h2", "orders");
+      expect(orders).toBeGreaterThanOrEqual(Number.parseInt(statuses, 10));
+      expect(await run(STARTS)).toBe(before);
       expect(await run("muster apply -f shop.yaml")).toBe("nothing to change");
     });
 
@@ -97,16 +97,17 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
       await run(printed("POSTGRESQL-MIGRATION", "muster scaling-groups resize api 0"));
       await run(`echo '${withManagedDatabase()}' >shop.yaml; muster apply -f shop.yaml`);
       await run(mentioned("muster instances delete postgres"));
-      await expectAllShipped();
+      await expectAllOrders();
+      const shipped = await countAt("h2", "shipped");
       await run(`${curlShop("h3")} --fail -X POST`, "h4");
       orders += 1;
-      await expectAllShipped();
+      await expect.poll(() => countAt("h2", "shipped")).toBeGreaterThan(shipped);
     });
 
     test("then survives the loss of the primary's host", async () => {
       const lost = await run("muster databases show shop | sed -n 's/^primary  *//p'");
       await hosts.destroy(lost);
-      await expectAllShipped(NAMES.find((host) => host !== lost));
+      await expectAllOrders(NAMES.find((host) => host !== lost));
     });
   },
 );
