@@ -6,6 +6,8 @@ import { vi } from "vitest";
 
 /** Generous timeout, to allow for a loaded machine. */
 const SOON = { timeout: 60_000, interval: 20 };
+/** Returns to the start of the line and erases it. */
+const ERASE_LINE = "\r\u001B[K";
 
 /** Runs a script in a pseudo-terminal, for commands that prompt or run until interrupted. */
 export class Terminal implements AsyncDisposable {
@@ -24,9 +26,10 @@ export class Terminal implements AsyncDisposable {
     this.ended = once(this.#child, "close").then(([code]) => code as number | null);
   }
 
-  /** All terminal output so far, without control characters. */
+  /** What the terminal has shown so far, without control characters and without erased text, such as a progress line. */
   get output(): string {
-    return stripVTControlCharacters(this.#output).replaceAll("\r", "");
+    const lines = this.#output.split("\n").map((line) => line.split(ERASE_LINE).at(-1));
+    return stripVTControlCharacters(lines.join("\n")).replaceAll("\r", "");
   }
 
   async waitForOutput(pattern: RegExp): Promise<void> {
