@@ -27,6 +27,13 @@ const DESIRED: DesiredEngineState = {
   cfg: { hz: 20 },
   replicaSet: null,
 };
+const TLS_ONLY = [
+  "port 0",
+  "tls-port PORT",
+  "tls-ca-cert-file FOLDER/ca.crt",
+  "tls-cert-file FOLDER/redis.crt",
+  "tls-key-file FOLDER/redis.key",
+];
 
 describe("adopting an unmanaged Redis", () => {
   const clock = new SystemClock();
@@ -120,14 +127,7 @@ describe("adopting an unmanaged Redis", () => {
     const ca = await issueTestCertificate({ name: "authority", ca: true });
     const own = await issueTestCertificate({ name: "redis", issuer: ca, hosts: ["redis.example.com"] });
     const files = { "ca.crt": ca.certificate, "redis.crt": own.certificate, "redis.key": own.key };
-    const lines = [
-      "port 0",
-      "tls-port PORT",
-      "tls-ca-cert-file FOLDER/ca.crt",
-      "tls-cert-file FOLDER/redis.crt",
-      "tls-key-file FOLDER/redis.key",
-    ];
-    const old = stack.use(await UnmanagedRedis.start(lines, { files }));
+    const old = stack.use(await UnmanagedRedis.start(TLS_ONLY, { files }));
     await expect((await adopt(old)).report()).rejects.toThrow("set `tls_ca_file` to its CA certificate");
     const tls_ca_file = join(old.directory, "ca.crt");
     const anonymous = await adopt(old, { tls_ca_file });
@@ -141,7 +141,7 @@ describe("adopting an unmanaged Redis", () => {
     expect(await engine.configure(DESIRED)).toContain("hz");
     expect((await engine.report()).tls).toBe(true);
     // A second TLS-only Redis can replicate from the first.
-    const other = stack.use(await UnmanagedRedis.start(lines, { files }));
+    const other = stack.use(await UnmanagedRedis.start(TLS_ONLY, { files }));
     const replica = await adopt(other, all);
     const master = { uuid: "another", address: `127.0.0.1:${old.port}` };
     await replica.configure({ ...DESIRED, replicaSet: { uuid: "s", master, peers: [master] } });
@@ -150,6 +150,29 @@ describe("adopting an unmanaged Redis", () => {
       const address = `127.0.0.1:${other.port}`;
       expect((await engine.report()).replication).toMatchObject([{ state: "online", address }]);
     }, LONG);
+  });
+
+  test.each([
+    ["ca", "the certificate in `tls_ca_file` expires at"],
+    ["agent", "the certificate in `tls_cert_file` expires at"],
+    ["redis", "the certificate that Redis serves expires at"],
+    ["none", undefined],
+  ])("warns when the certificate of %s has 13 days left", async (expiring, warning) => {
+    const spec = (name: string) => ({ name, to: name === expiring ? 13 : 15 });
+    const ca = await issueTestCertificate({ ...spec("ca"), ca: true });
+    const files: Record<string, string> = { "ca.crt": ca.certificate };
+    for (const name of ["agent", "redis"]) {
+      const { certificate, key } = await issueTestCertificate({ ...spec(name), issuer: ca });
+      Object.assign(files, { [`${name}.crt`]: certificate, [`${name}.key`]: key });
+    }
+    const old = stack.use(await UnmanagedRedis.start(TLS_ONLY, { files }));
+    const engine = await adopt(old, {
+      tls_ca_file: join(old.directory, "ca.crt"),
+      tls_cert_file: join(old.directory, "agent.crt"),
+      tls_key_file: join(old.directory, "agent.key"),
+    });
+    await engine.configure(DESIRED);
+    expect(/the certificate [^;]* expires at/.exec((await engine.report()).warning ?? "")?.[0]).toBe(warning);
   });
 
   test("the lease watchdog fences a server with TLS, a password and renamed commands", async () => {

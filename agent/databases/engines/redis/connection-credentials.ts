@@ -10,9 +10,6 @@ import {
   type RedisFile,
   type RedisFileContents,
 } from "#shared/lib/redis-credential-files.ts";
-import { certificatesIn } from "#agent/lib/pem-certificates.ts";
-import { expiryOf } from "#shared/issues/expiry.ts";
-import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import type { DatabaseTls } from "#agent/lib/database-socket.ts";
 
 export interface Access {
@@ -52,21 +49,6 @@ async function read<File extends RedisFile>(
   if (typeof content === "string")
     throw new EngineUnreachable(`\`${key}\`: ${path} ${content}`, { needsOperator: true });
   return content;
-}
-
-/** Warns if the operator's certificate for the agent, or the last of the operator's CAs, expires soon. */
-export function tlsExpiryWarning({ tls }: Access, now: number): string | null {
-  const endsOf = (pem = "") => certificatesIn(pem).map(({ validToDate }) => validToDate.getTime());
-  const ends = {
-    tls_cert_file: endsOf(tls?.cert)[0],
-    tls_ca_file: endsOf(tls?.ca).toSorted((a, b) => b - a)[0],
-  };
-  for (const [file, notAfter = Infinity] of Object.entries(ends)) {
-    const expiry = expiryOf("certificate", { notAfter }, now);
-    if (expiry !== null)
-      return `the certificate in \`${file}\` ${expiry === "expired" ? "expired" : "expires"} at ${isoSeconds(epochMs(notAfter))}; replace it, here and in Redis`;
-  }
-  return null;
 }
 
 /** Falls back to the login and the TLS that the agent set up. */

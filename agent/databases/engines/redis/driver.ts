@@ -17,7 +17,8 @@ import {
 } from "#agent/databases/engines/engine-interface.ts";
 import { POLL_MS } from "#shared/databases/ha/timing.ts";
 import { ENGINE_RESPONSE_MS_MAX, ENGINE_CALL_MS, ENGINE_LEASE_RESPONSE_MS_MAX } from "#shared/lib/limits.ts";
-import { tlsExpiryWarning, type Access } from "./connection-credentials.ts";
+import type { Access } from "./connection-credentials.ts";
+import { tlsExpiryWarning } from "./tls-expiry.ts";
 import { AppendOnlyFile, isInitialWritePending } from "./aof-toggle.ts";
 import { RedisCommands, type ConfigFilesState } from "./typed-command-wrappers.ts";
 import { RedisConnection, socketClient } from "./connection.ts";
@@ -236,7 +237,7 @@ export class RedisEngine implements Engine {
       const effective = this.#connection.hasOperatorTls ? withDirectWrites(desired) : desired;
       const { user, replicaSet } = effective;
       const { ownUser } = await database.localState.read();
-      const { defaults = {}, managesConfigFile = false, locate } = this.#options;
+      const { host, port, defaults = {}, managesConfigFile = false, locate } = this.#options;
       const given = optionsFor(effective, defaults);
       // This also notes what a restarted Redis has loaded, before any option changes its files.
       const info = await this.#requireData(database.redis);
@@ -274,8 +275,7 @@ export class RedisEngine implements Engine {
         )),
       );
       await database.localState.change({ set: replicaSet?.uuid ?? null });
-      const access = await this.#connection.access();
-      const { login } = access;
+      const { login, tls } = await this.#connection.access();
       this.#otherWriters = await otherWriters(database, login);
       const others = { names: this.#otherWriters, agent: login };
       const bypass =
@@ -286,7 +286,7 @@ export class RedisEngine implements Engine {
         bypass,
         included,
         hindrance,
-        tlsExpiryWarning(access, this.#clock.now()),
+        await tlsExpiryWarning({ host, port, tls }, this.#clock.now()),
       ];
       this.#peers = replicaSet === null ? [] : [replicaSet.master, ...replicaSet.peers];
       await this.#save(database);
