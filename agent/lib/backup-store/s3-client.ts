@@ -155,10 +155,14 @@ export class BucketClient {
   /** Reads the access key for each request, so that a rotated key takes effect immediately. */
   async #readAccessKey(): Promise<S3Credentials> {
     const { keyFile, credentials } = this.#setting;
-    const key = credentials ?? parseS3Credentials(await readFile(keyFile));
-    if (typeof key === "string") throw new Error(`${keyFile} ${key}`);
-    return key;
+    return credentials ?? readS3Credentials(keyFile);
   }
+}
+
+export async function readS3Credentials(keyFile: string): Promise<S3Credentials> {
+  const key = parseS3Credentials(await readFile(keyFile));
+  if (typeof key === "string") throw new Error(`${keyFile} ${key}`);
+  return key;
 }
 
 const ENTITIES: Readonly<Record<string, string>> = { lt: "<", gt: ">", quot: '"', apos: "'", amp: "&" };

@@ -1,4 +1,3 @@
-import { readFile } from "node:fs/promises";
 import { isDeepStrictEqual } from "node:util";
 
 import { Loop } from "#agent/lib/clock/loop.ts";
@@ -7,9 +6,9 @@ import type { LocalBackupStore } from "#agent/ports/backup-store.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { DatabaseBackupSetting } from "#agent/ports/database-backups.ts";
 import type { Log } from "#agent/ports/log.ts";
-import { parseBackupKeys } from "#shared/lib/backup-encryption-keys.ts";
-import { parseS3Credentials } from "#shared/lib/s3-credentials.ts";
 import type { BackupPlace, BackupStoreReport } from "#shared/model/backup-places.ts";
+import { readKeys } from "./encryption.ts";
+import { readS3Credentials } from "./s3-client.ts";
 
 /** A share can be mounted or unmounted at any time. */
 const CHECK_INTERVAL_MS = 60_000;
@@ -74,11 +73,11 @@ export class StoreReporter implements LocalBackupStore, Disposable {
 }
 
 async function lacksKeyFiles({ bucket, encryptionKeyFile }: Setting): Promise<boolean> {
-  const isUnusable = async (path: string | undefined, parse: (bytes: Uint8Array) => unknown) =>
-    path !== undefined && typeof (await readFile(path).then(parse, String)) === "string";
-  return (
-    (await isUnusable(bucket?.keyFile, parseS3Credentials)) || isUnusable(encryptionKeyFile, parseBackupKeys)
-  );
+  const reads = await Promise.allSettled([
+    bucket && readS3Credentials(bucket.keyFile),
+    encryptionKeyFile && readKeys(encryptionKeyFile),
+  ]);
+  return reads.some(({ status }) => status === "rejected");
 }
 
 async function placeOf({ bucket, place: path, dataDir }: Setting): Promise<BackupPlace> {
