@@ -1,6 +1,7 @@
 import { basename } from "node:path";
 
 import { hostsSkipReason, SystemdHosts } from "#test/package/systemd/hosts.ts";
+import { ADD_LOOP_DEVICES } from "#test/package/systemd/loop-devices.ts";
 import { buildPackage, builtPackage } from "#test/package/systemd/package-setup.ts";
 
 /** Lets a host take many idle instances, whatever its number of cores. */
@@ -22,7 +23,7 @@ export async function bootPackagedHosts(
     await hosts.put(`h${n}`, deb, "/srv");
     await hosts.run(
       `h${n}`,
-      `mknod /dev/loop-control c 10 237; for n in $(seq 0 127); do mknod /dev/loop$n b 7 $n; done
+      `${ADD_LOOP_DEVICES}
        mkdir -p /etc/muster; touch /etc/muster/allow-{containers,images}
        echo '${JSON.stringify(settings)}' >/etc/muster/muster.json
        dpkg --install --force-confold /srv/${basename(deb)}`,

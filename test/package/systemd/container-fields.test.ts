@@ -9,6 +9,7 @@ import { CONTAINER_SKIP_REASON } from "#test/support/instances/container-image.t
 import { makeOciLayout, OCI_SKIP_REASON } from "#test/support/instances/oci-images.ts";
 
 import { SystemdHosts } from "./hosts.ts";
+import { ADD_LOOP_DEVICES } from "./loop-devices.ts";
 import { uncompressedPackage } from "./package-setup.ts";
 import { untilAlive } from "./wait-for-members.ts";
 
@@ -78,7 +79,7 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
             await hosts.put(host, file, "/srv");
           await run(
             `mkdir -p /etc/muster; touch /etc/muster/allow-{containers,images}
-           mknod /dev/loop-control c 10 237; for n in $(seq 0 127); do mknod /dev/loop$n b 7 $n; done
+           ${ADD_LOOP_DEVICES}
            ${host === "h2" ? "dpkg --remove runc; ufw allow from 10.88.0.0/24; ufw --force enable" : ""}
            rm -f /etc/resolv.conf; echo nameserver 127.0.0.53 >/etc/resolv.conf
            echo '${NAME_SERVER}' >/srv/dns.py; systemd-run --quiet python3 /srv/dns.py

@@ -9,6 +9,7 @@ import { CONTAINER_SKIP_REASON } from "#test/support/instances/container-image.t
 import { makeOciLayout, OCI_SKIP_REASON } from "#test/support/instances/oci-images.ts";
 
 import { SystemdHosts } from "./hosts.ts";
+import { ADD_LOOP_DEVICES } from "./loop-devices.ts";
 import { uncompressedPackage } from "./package-setup.ts";
 
 // Tests the output of containers through releases, where the journal has it.
@@ -51,7 +52,7 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
       hosts = await SystemdHosts.boot(1);
       for (const file of [deb, join(directory.path, "app.tar")]) await hosts.put("h1", file, "/srv");
       await run(`mkdir -p /etc/muster; touch /etc/muster/allow-{containers,images}
-      mknod /dev/loop-control c 10 237; for n in $(seq 0 127); do mknod /dev/loop$n b 7 $n; done
+      ${ADD_LOOP_DEVICES}
       apt-get install -y /srv/${basename(deb)}; muster up; muster images add app --kind container --file /srv/app.tar`);
     });
     afterAll(() => hosts?.[Symbol.asyncDispose]());

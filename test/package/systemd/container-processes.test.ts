@@ -9,6 +9,7 @@ import { CONTAINER_SKIP_REASON } from "#test/support/instances/container-image.t
 import { makeOciLayout, OCI_SKIP_REASON } from "#test/support/instances/oci-images.ts";
 
 import { SystemdHosts } from "./hosts.ts";
+import { ADD_LOOP_DEVICES } from "./loop-devices.ts";
 import { uncompressedPackage } from "./package-setup.ts";
 import { untilAlive } from "./wait-for-members.ts";
 
@@ -17,10 +18,6 @@ import { untilAlive } from "./wait-for-members.ts";
 const deb = uncompressedPackage();
 const HOSTS = ["h1", "h2"] as const;
 const LONG = { timeout: 90_000, interval: 500 };
-/** A test host has none of its own, also after a reboot. */
-const LOOP_DEVICES = String.raw`{ echo 'c /dev/loop-control 0660 - - - 10:237'
-  for n in $(seq 0 127); do echo "b /dev/loop$n 0660 - - - 7:$n"; done; } >/etc/tmpfiles.d/loop.conf
-  systemd-tmpfiles --create loop.conf`;
 /** The image stops on SIGQUIT. This container then works on for that many seconds. */
 const worker = (seconds: number) => ({
   image: "shop",
@@ -54,7 +51,7 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
         HOSTS.map(async (host) => {
           for (const file of [deb, join(directory.path, "shop.tar")]) await hosts.put(host, file, "/srv");
           await run(
-            `mkdir -p /etc/muster /var/log/journal; touch /etc/muster/allow-{containers,images}; ${LOOP_DEVICES}
+            `mkdir -p /etc/muster /var/log/journal; touch /etc/muster/allow-{containers,images}; ${ADD_LOOP_DEVICES}
           journalctl --flush; apt-get install -y /srv/${basename(deb)}`,
             host,
           );

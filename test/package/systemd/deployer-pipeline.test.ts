@@ -14,6 +14,7 @@ import { blocksIn, readPage } from "#test/support/manual/doc-commands.ts";
 
 import { joinsIn, until } from "./bucket.ts";
 import { SystemdHosts } from "./hosts.ts";
+import { ADD_LOOP_DEVICES } from "./loop-devices.ts";
 import { serveImages } from "./image-registry.ts";
 import { uncompressedPackage } from "./package-setup.ts";
 import { NAMES, untilAlive } from "./wait-for-members.ts";
@@ -40,7 +41,6 @@ scaling_groups:
     health: /health
     before_release: [shop, migrate]
     update: { min_healthy_s: 2 }`;
-const LOOP_DEVICES = "mknod /dev/loop-control c 10 237; for n in {0..255}; do mknod /dev/loop$n b 7 $n; done";
 const AS_DEPLOYER =
   "export MUSTER_CA=ca.pem MUSTER_LOGIN_TOKEN_FILE=ci.token MUSTER_URL=https://203.0.113.2:9443";
 const MINUTE = 60_000;
@@ -76,7 +76,7 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
         await hosts.put(host, deb, "/srv");
         await on(
           host,
-          `${LOOP_DEVICES}; ${host === "h3" ? 'rm "$(which runc)"' : ""}
+          `${ADD_LOOP_DEVICES}; ${host === "h3" ? 'rm "$(which runc)"' : ""}
           apt-get install -y ./${basename(deb)}; touch /etc/muster/allow-{containers,images}`,
         );
       };
@@ -168,7 +168,6 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
       const lost = await leader();
       await untilMs(first + 5 * MINUTE - 3000);
       await hosts.cutPower([lost], () => untilMs(first + 6.5 * MINUTE));
-      await on(lost, `${LOOP_DEVICES}; systemctl restart muster`);
       await untilMs(first + 9 * MINUTE);
       // An eleventh run would evict the first.
       await expect.poll(async () => (await runs())[0]?.due_ms, LONG).toBe(first + 9 * MINUTE);

@@ -11,6 +11,7 @@ import { commandsOf, mentioned, printed } from "#test/support/manual/doc-command
 
 import { runAnsible, runOnControlMachine } from "./control-machine.ts";
 import { SystemdHosts } from "./hosts.ts";
+import { ADD_LOOP_DEVICES } from "./loop-devices.ts";
 import { expectOneWriter } from "./maintenance-checks.ts";
 import { MaintenanceCluster, report } from "./maintenance-cluster.ts";
 import { overlaps, summaryOf, underLoad } from "./maintenance-load.ts";
@@ -96,7 +97,7 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("patching under load", { 
     cluster = new MaintenanceCluster(hosts);
     await onAll(
       `mkdir -p /etc/muster; touch /etc/muster/allow-containers; chmod 666 /dev/net/tun
-       mknod /dev/loop-control c 10 237; for n in $(seq 0 63); do mknod /dev/loop$n b 7 $n; done`,
+       ${ADD_LOOP_DEVICES}`,
     );
     await cluster.install(deb);
     await cluster.addClientHost(CLIENT, deb);

@@ -9,6 +9,7 @@ import { HAS_SEAWEED } from "#test/support/seaweedfs-server.ts";
 
 import { CURL, ENDPOINT, joinsIn, FROM_STORE, S3_SECRET, startStore, STORE, until } from "./bucket.ts";
 import { SystemdHosts } from "./hosts.ts";
+import { ADD_LOOP_DEVICES } from "./loop-devices.ts";
 import { serveImages } from "./image-registry.ts";
 import { uncompressedPackage } from "./package-setup.ts";
 
@@ -92,7 +93,7 @@ describe.skipIf(SKIP_REASON !== null)("a cluster with MariaDB that loses all hos
     for (const program of ["age", "age-keygen"]) await hosts.put(host, `/usr/bin/${program}`, "/usr/bin");
     await run(
       host,
-      `mknod /dev/loop-control c 10 237; for n in $(seq 0 255); do mknod /dev/loop$n b 7 $n; done
+      `${ADD_LOOP_DEVICES}
       chmod +x /usr/bin/age*; apt-get install -y ./${basename(deb)}; touch /etc/muster/allow-{containers,images}`,
     );
   }

@@ -2,7 +2,6 @@ import { basename } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
-import { issueTestCertificate } from "#test/support/certificates.ts";
 import { CONTAINER_SKIP_REASON } from "#test/support/instances/container-image.ts";
 import { debianImages, OCI_SKIP_REASON } from "#test/support/instances/oci-images.ts";
 import { printed } from "#test/support/manual/doc-commands.ts";
@@ -14,6 +13,7 @@ import { SystemdHosts } from "./hosts.ts";
 import { serveImages } from "./image-registry.ts";
 import { ADD_LOOP_DEVICES } from "./loop-devices.ts";
 import { uncompressedPackage } from "./package-setup.ts";
+import { pebbleDirectoryAt, startPebble } from "./pebble-host.ts";
 
 // Debian's Redmine as a public site with PostgreSQL, through the loss of one host and then of all. The CA and the visitors
 // are on the host `outside`, which reaches only the hosts' public network.
@@ -33,7 +33,7 @@ const MANIFEST = `x-redmine: &redmine
   env: { DATABASE_URL: { database: redmine }, REDMINE_LANG: en, SCHEMA: /tmp/schema.rb }
 settings:
   acme.accept_terms: "on"
-  acme.directory: https://${OUTSIDE}:14000/dir
+  acme.directory: ${pebbleDirectoryAt(OUTSIDE)}
   acme.ca_file: ${CA_FILE}
 databases:
   redmine: { engine: postgres }
@@ -49,13 +49,6 @@ instances:
     https: files.${SITE}
     volumes: { /var/lib/redmine/default/files: 1G }`;
 
-const PEBBLE = {
-  listenAddress: `${OUTSIDE}:14000`,
-  managementListenAddress: "127.0.0.1:15000",
-  certificate: "/srv/pebble.pem",
-  privateKey: "/srv/pebble.key",
-  httpPort: 80,
-};
 const publicAddress = (host: string): string => `203.0.113.${host.slice(1)}`;
 const SET_UP = `Setting.rest_api_enabled = 1; User.find_by(login: "admin").update_columns(must_change_passwd: false)
   Project.create!(name: "Shop", identifier: "shop")`;
@@ -94,25 +87,6 @@ describe.skipIf(
     );
   }
 
-  async function startPebble(): Promise<void> {
-    const { certificate, key } = await issueTestCertificate({
-      name: "pebble",
-      hosts: [OUTSIDE, "127.0.0.1"],
-    });
-    files["pebble.pem"] = certificate;
-    for (const program of ["pebble", "pebble-challtestsrv"])
-      await hosts.put("outside", `/usr/bin/${program}`, "/srv");
-    await run(
-      "outside",
-      `echo '${certificate}' >pebble.pem; echo '${key}' >pebble.key; echo '${JSON.stringify({ pebble: PEBBLE })}' >pebble.json
-        chmod +x pebble pebble-challtestsrv
-        systemd-run --quiet /srv/pebble-challtestsrv -dns01=127.0.0.1:8053 -management=127.0.0.1:8055 \\
-          -defaultIPv4=${publicAddress("h2")} -defaultIPv6= -http01= -https01= -tlsalpn01=
-        systemd-run --quiet --unit pebble -E PEBBLE_VA_NOSLEEP=1 /srv/pebble -config /srv/pebble.json -dnsserver 127.0.0.1:8053 -strict
-        curl -sf --retry 30 --retry-delay 1 --retry-all-errors --cacert pebble.pem https://127.0.0.1:15000/roots/0 >ca.pem`,
-    );
-  }
-
   const issuesAt = async (host: string) =>
     (JSON.parse(await run("outside", `${curl(host)} https://${SITE}/issues.json`)) as { total_count: number })
       .total_count;
@@ -128,9 +102,9 @@ describe.skipIf(
   beforeAll(async () => {
     const layout = await debianImages(["redmine"]);
     hosts = await SystemdHosts.boot(8, undefined, { hasPublicNetwork: true });
-    await Promise.all([
+    [files["pebble.pem"]] = await Promise.all([
+      startPebble(hosts, { host: "outside", address: OUTSIDE, siteAddress: publicAddress("h2") }),
       startStore(hosts),
-      startPebble(),
       serveImages(hosts, layout, { redmine: "library/redmine:5" }),
     ]);
     await hosts.put("h4", "/usr/bin/age-keygen", "/srv");

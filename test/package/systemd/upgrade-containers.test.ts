@@ -8,6 +8,7 @@ import { CONTAINER_SKIP_REASON } from "#test/support/instances/container-image.t
 import { makeOciLayout, OCI_SKIP_REASON } from "#test/support/instances/oci-images.ts";
 
 import { SystemdHosts } from "./hosts.ts";
+import { ADD_LOOP_DEVICES } from "./loop-devices.ts";
 import { packReleased } from "./old-package.ts";
 import { uncompressedPackage } from "./package-setup.ts";
 
@@ -37,7 +38,7 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
       execFileSync("sh", ["-ec", script], { cwd: directory });
       hosts = await SystemdHosts.boot(1);
       for (const file of [old, deb, join(directory, "layout.tar")]) await hosts.put("h1", file, "/srv");
-      await run(`mknod /dev/loop-control c 10 237; for n in $(seq 0 127); do mknod /dev/loop$n b 7 $n; done
+      await run(`${ADD_LOOP_DEVICES}
         dpkg --remove umoci; mkdir -p /etc/muster; touch /etc/muster/allow-{containers,images}
         tar -xf layout.tar; echo '${MANIFEST}' >shop.yaml; dpkg -i ${basename(old)}; muster up`);
     });

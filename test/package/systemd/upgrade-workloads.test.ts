@@ -8,6 +8,7 @@ import { makeRootArchive, CONTAINER_SKIP_REASON } from "#test/support/instances/
 import { makeGuest, VM_SKIP_REASON } from "#test/support/instances/vm-guest.ts";
 
 import { SystemdHosts } from "./hosts.ts";
+import { ADD_LOOP_DEVICES } from "./loop-devices.ts";
 import { packReleased } from "./old-package.ts";
 import { restartUnitsScript, uncompressedPackage } from "./package-setup.ts";
 
@@ -76,7 +77,7 @@ describe.skipIf(deb === "" || (VM_SKIP_REASON ?? CONTAINER_SKIP_REASON) !== null
         muster replicasets create ${name}`,
       );
       await run(
-        `chmod 666 /dev/net/tun; mknod /dev/loop-control c 10 237; for n in $(seq 0 63); do mknod /dev/loop$n b 7 $n; done
+        `chmod 666 /dev/net/tun; ${ADD_LOOP_DEVICES}
        vgcreate former ${device}
        ip link add br0 up type bridge; ip address add 192.0.2.1/24 dev br0
        ip link add br1 up type bridge

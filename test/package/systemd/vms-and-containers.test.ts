@@ -20,6 +20,7 @@ import {
 } from "#test/support/manual/doc-commands.ts";
 
 import { SystemdHosts } from "./hosts.ts";
+import { ADD_LOOP_DEVICES } from "./loop-devices.ts";
 import { untilAlive } from "./wait-for-members.ts";
 import { uncompressedPackage } from "./package-setup.ts";
 import { makeOciLayout, OCI_SKIP_REASON, REGISTRY_PROGRAM } from "#test/support/instances/oci-images.ts";
@@ -140,7 +141,7 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
            printf 'word\\nfilesystem\\n' >/srv/os/parameters.list; echo default >/srv/os/variants.list
            ln -s /bin/true /srv/os/verify; echo '${CREATE}' >/srv/os/create; chmod +x /srv/os/create
            # As udev has them on a host that is no container.
-           chmod 666 /dev/net/tun; mknod /dev/loop-control c 10 237; for n in $(seq 0 63); do mknod /dev/loop$n b 7 $n; done
+           chmod 666 /dev/net/tun; ${ADD_LOOP_DEVICES}
            ${host === "h2" ? "dpkg --remove runc" : ""}
            ip link add br0 up type bridge; ip address add 192.0.2.1/24 dev br0
            echo br0 >>/etc/muster/allow-bridges

@@ -7,6 +7,7 @@ import { CONTAINER_SKIP_REASON } from "#test/support/instances/container-image.t
 import { debianImages, OCI_SKIP_REASON } from "#test/support/instances/oci-images.ts";
 
 import { REDIS_PIDS, SystemdHosts } from "./hosts.ts";
+import { ADD_LOOP_DEVICES } from "./loop-devices.ts";
 import { pushScript, serveImages } from "./image-registry.ts";
 import { uncompressedPackage } from "./package-setup.ts";
 import { NAMES, untilAlive } from "./wait-for-members.ts";
@@ -106,7 +107,7 @@ describe.skipIf(SKIP_REASON !== null)("WordPress on hosts with two networks", ()
     const install = async (host: string): Promise<void> => {
       await hosts.put(host, deb, "/srv");
       await run(
-        `mknod /dev/loop-control c 10 237; for n in $(seq 0 255); do mknod /dev/loop$n b 7 $n; done
+        `${ADD_LOOP_DEVICES}
         rm -f /etc/resolv.conf; echo nameserver 203.0.113.100 >/etc/resolv.conf
         apt-get install -y ./${basename(deb)}; touch /etc/muster/allow-{containers,images}
         ip route add default via 203.0.113.100`,

@@ -8,6 +8,7 @@ import { issueTestCertificate } from "#test/support/certificates.ts";
 import { makeRootArchive } from "#test/support/instances/container-image.ts";
 
 import { SystemdHosts } from "./hosts.ts";
+import { ADD_LOOP_DEVICES } from "./loop-devices.ts";
 import { uncompressedPackage } from "./package-setup.ts";
 import { untilAlive } from "./wait-for-members.ts";
 
@@ -59,7 +60,7 @@ describe.skipIf(deb === "")("a group with https on a packaged host", { timeout: 
     for (const file of [deb, APP]) await hosts.put("h1", file, "/srv");
     await run(
       `mkdir -p /etc/muster; touch /etc/muster/allow-{images,containers}
-       mknod /dev/loop-control c 10 237; for n in $(seq 0 127); do mknod /dev/loop$n b 7 $n; done
+       ${ADD_LOOP_DEVICES}
        apt-get install -y ./${basename(deb)}; muster up --hosts 1`,
     );
     await untilAlive(hosts, 1);

@@ -9,6 +9,7 @@ import { makeRootArchive } from "#test/support/instances/container-image.ts";
 import { printed } from "#test/support/manual/doc-commands.ts";
 
 import { SystemdHosts } from "./hosts.ts";
+import { ADD_LOOP_DEVICES } from "./loop-devices.ts";
 import { uncompressedPackage } from "./package-setup.ts";
 import { untilAlive } from "./wait-for-members.ts";
 
@@ -121,7 +122,7 @@ describe.skipIf(deb === "")("workload_ports_from on packaged hosts", { shuffle: 
     const images = { box: { kind: "container", file: "root.tar.gz", command: ["sh", "-c", serve] } };
     const manifest = { images, instances: { box: { image: "box", container_port: 80 } } };
     const url = await run(`cat >box.json <<'END'\n${JSON.stringify(manifest)}\nEND
-      mknod /dev/loop-control c 10 237; for n in $(seq 0 127); do mknod /dev/loop$n b 7 $n; done
+      ${ADD_LOOP_DEVICES}
       systemctl restart muster; wait_for 'muster apply -f box.json'
       url() { echo "http://$(ss -Hltnp | awk '/"nft"/ { print $4 }')/note"; }
       wait_for 'curl -f -m 2 $(url)'; url`);

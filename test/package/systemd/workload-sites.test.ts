@@ -2,11 +2,11 @@ import { basename } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 
-import { issueTestCertificate } from "#test/support/certificates.ts";
 import { HAS_PEBBLE } from "#test/support/pebble.ts";
 
 import { SystemdHosts } from "./hosts.ts";
 import { uncompressedPackage } from "./package-setup.ts";
+import { pebbleDirectoryAt, startPebble } from "./pebble-host.ts";
 import { SITE_APP, SITE_IMAGE, SiteClients } from "./site-clients.ts";
 import { NAMES, untilAlive } from "./wait-for-members.ts";
 
@@ -14,20 +14,10 @@ import { NAMES, untilAlive } from "./wait-for-members.ts";
 
 const deb = uncompressedPackage();
 const SHOP = "shop.example.com";
-const PEBBLE = {
-  listenAddress: "127.0.0.1:14000",
-  managementListenAddress: "127.0.0.1:15000",
-  certificate: "/etc/muster/pebble.pem",
-  privateKey: "/srv/pebble.key",
-  httpPort: 80,
-  certificateValidityPeriod: 90,
-};
-const START_PEBBLE = `echo '${JSON.stringify({ pebble: PEBBLE })}' >pebble.json; chmod +x pebble pebble-challtestsrv
-  systemd-run --quiet /srv/pebble-challtestsrv -dns01=127.0.0.1:8053 -management=127.0.0.1:8055 -defaultIPv4=10.88.0.1 -defaultIPv6= -http01= -https01= -tlsalpn01=
-  systemd-run --quiet --unit pebble -E PEBBLE_VA_NOSLEEP=1 -E PEBBLE_AUTHZREUSE=0 /srv/pebble -config /srv/pebble.json -dnsserver 127.0.0.1:8053 -strict
-  curl -sf --retry 30 --retry-delay 1 --retry-all-errors --cacert ${PEBBLE.certificate} https://127.0.0.1:15000/roots/0 >ca.pem`;
+const PEBBLE = { host: "h1", address: "127.0.0.1", siteAddress: "10.88.0.1", certificateSeconds: 90 };
+const CA_FILE = "/etc/muster/pebble.pem";
 const manifestOf = (release: string, https: string) => `settings:
-  { acme.accept_terms: "on", acme.directory: "https://${PEBBLE.listenAddress}/dir", acme.ca_file: ${PEBBLE.certificate} }
+  { acme.accept_terms: "on", acme.directory: "${pebbleDirectoryAt(PEBBLE.address)}", acme.ca_file: ${CA_FILE} }
 images: { app: ${SITE_IMAGE} }
 instances:
   chat: { image: app, host: h1 ${https && `, https: ${https}/chat`} }
@@ -59,20 +49,18 @@ describe.skipIf(deb === "" || !HAS_PEBBLE)("a site with one line", { timeout: 40
   beforeAll(async () => {
     hosts = stack.use(await SystemdHosts.boot(NAMES.length));
     clients = new SiteClients(hosts);
-    const { certificate, key } = await issueTestCertificate({ name: "pebble", hosts: ["127.0.0.1"] });
+    const certificate = await startPebble(hosts, PEBBLE);
     await Promise.all(
       NAMES.map(async (host) => {
         await hosts.put(host, deb, "/srv");
         await hosts.run(
           host,
-          `mkdir -p /etc/muster; touch /etc/muster/allow-images; echo '${certificate}' >${PEBBLE.certificate}
+          `mkdir -p /etc/muster; touch /etc/muster/allow-images; echo '${certificate}' >${CA_FILE}
            apt-get install -y /srv/${basename(deb)}`,
         );
       }),
     );
-    for (const file of [SITE_APP, "/usr/bin/pebble", "/usr/bin/pebble-challtestsrv"])
-      await hosts.put("h1", file, "/srv");
-    await run(`echo '${key}' >${PEBBLE.privateKey}; ${START_PEBBLE}`);
+    await hosts.put("h1", SITE_APP, "/srv");
     // The first host leads, and the one with the clients must survive it.
     await hosts.run("h3", "muster up");
     for (const host of ["h1", "h2"]) {
