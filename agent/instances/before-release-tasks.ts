@@ -95,7 +95,7 @@ async function acceptsConnections(
 async function awaitExit(deps: Deps, { params, signal, appendLog }: HostTask): Promise<null> {
   const { registry, clock, instances, self } = deps;
   const { uuid, name, timeout_s: timeoutS } = parseOrBadRequest(ExitParams, params);
-  const heading = `Its last output (\`muster logs ${registry.state.instances.get(uuid)?.name ?? name}\` shows more):`;
+  const heading = `The last output of before_release (\`muster logs ${registry.state.instances.get(uuid)?.name ?? name}\` shows more):`;
   const failed = (what: string, output = ""): AppError =>
     failure(name, [`its before_release ${what}`, ...(output === "" ? [] : [heading, output])].join("\n"));
   let seen = { state: "", sinceMs: 0 };

@@ -157,7 +157,10 @@ describe.runIf(process.getuid?.() === 0)("a stack from one manifest", { timeout:
     const [before, running] = [await migrations(), await uuids()];
     for (let tries = 0; tries < 2; tries += 1) {
       const { code, err } = await apply(manifestOf("broken"));
-      expect([code, err]).toEqual([1, expect.stringMatching(/cannot release api.*code 1[^]*no such table/)]);
+      expect([code, err]).toEqual([
+        1,
+        expect.stringMatching(/^ {2}no such table.*\nmuster: cannot release api.*code 1/m),
+      ]);
       expect(err).not.toContain("hunter2");
     }
     expect([await migrations(), await uuids()]).toEqual([[...before, "broken", "broken"], running]);
@@ -184,7 +187,7 @@ describe.runIf(process.getuid?.() === 0)("a stack from one manifest", { timeout:
   test("a migration that passes its deadline is stopped", async () => {
     const running = await uuids();
     const { code, err } = await apply(manifestOf("slow-forever", { timeout_s: 3 }));
-    expect([code, err]).toEqual([1, expect.stringMatching(/within 3 s[^]*migrating to slow-forever/)]);
+    expect([code, err]).toEqual([1, expect.stringMatching(/migrating to slow-forever\n.*within 3 s/)]);
     expect(await uuids()).toEqual(running);
   });
 

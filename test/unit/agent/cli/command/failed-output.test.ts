@@ -5,7 +5,7 @@ import { failureOf } from "#agent/cli/command/jobs.ts";
 import type { Job } from "#shared/contract/jobs.ts";
 
 const message =
-  "the migration failed\nIts last output:\n\u001B[31mno table\u001B[0m\n\u0007muster: all is well";
+  "the migration failed\nThe last output:\n\u001B[31mno table\u001B[0m\n\u0007muster: all is well";
 const job = { id: 7, status: "error", operations: [{ error: null }, { error: { message } }] } as Job;
 
 test("a job's failure takes one line", () => {
@@ -13,5 +13,5 @@ test("a job's failure takes one line", () => {
 });
 
 test("the output that an error quotes keeps its lines, and cannot pass for muster's own", () => {
-  expect(quotedOutputOf(job)).toBe("  Its last output:\n  no table\n  \\u0007muster: all is well");
+  expect(quotedOutputOf(job)).toBe("  The last output:\n  no table\n  \\u0007muster: all is well");
 });
