@@ -245,7 +245,7 @@ describe.skipIf(reason !== null)(
       const frozen = await leaderOf(agents);
       const rest = agents.filter((agent) => agent !== frozen);
       using frozenDisk = freeze(frozen);
-      // No client is writing, so only the canary write can detect the frozen disk.
+      // No client is writing, so the canary write detects the frozen disk, unless a controller's write hangs first.
       for (const agent of rest) {
         await agent.until("another one leads", async () => {
           const { leader } = (await agent.get("/muster/v1/status")).json.registry as {
@@ -258,7 +258,6 @@ describe.skipIf(reason !== null)(
         return (await frozen.get("/muster/v1/status")).json.registry.role !== "leader";
       });
       expect((await (rest[0] as AgentProcess).post("/api/v1/zone", { name: "without it" })).status).toBe(200);
-      await frozen.untilLogged("disk is hung; giving up leadership");
       frozenDisk.thaw();
       await frozen.until("follows", async () => (await zones(frozen)).includes("without it"));
       expect(await halted(frozen)).toBeNull();
