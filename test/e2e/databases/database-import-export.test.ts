@@ -225,9 +225,11 @@ test("a following database takes the source's options, scales, and resyncs after
     Promise.all(nodes.map(({ address }) => ask(url?.replace(/@.*/, `@${address}`), "GET", key)));
   expect(await readAll("meanwhile")).toEqual(["x", "x"]);
 
-  // Two promotions leave no trace of the history that the replicas have.
-  for (const primary of ["127.0.0.1 0", "NO ONE", "127.0.0.1 0", "NO ONE"])
-    await ask(old.url, "REPLICAOF", ...primary.split(" "));
+  // Two promotions leave no trace of the replicas' history. They are pipelined, so that no replica reconnects between them.
+  const source = await createClient({ url: old.url }).connect();
+  const primaries = ["127.0.0.1 0", "NO ONE", "127.0.0.1 0", "NO ONE"];
+  await Promise.all(primaries.map((primary) => source.sendCommand(["REPLICAOF", ...primary.split(" ")])));
+  source.destroy();
   await ask(old.url, "SET", "rewritten", "x");
   expect((await cli.run("databases", "cutover", "cache")).err).toContain("its history has changed");
   expect(await readAll("rewritten")).toEqual([null, null]);
