@@ -172,6 +172,7 @@ async function build(arch: string): Promise<{ readonly deb: string; readonly sta
   for (const unit of UNITS) tree.copy(`systemd/${unit}`, `lib/systemd/system/${unit}`);
   for (const [file, units] of Object.entries(DROP_INS))
     for (const unit of units) tree.copy(`systemd/${file}`, `lib/systemd/system/muster-${unit}.d/${file}`);
+  tree.copy("systemd/journald.conf", "usr/lib/systemd/journald.conf.d/muster.conf");
   tree.copy("systemd/muster.sysusers", "usr/lib/sysusers.d/muster.conf");
   const muster = musterCommand();
   for (const [path, page] of manualPages(muster, SOFTWARE_VERSION)) tree.zip(`usr/share/man/${path}`, page);

@@ -57,6 +57,7 @@ const usage = {
   processes: processes.length,
   units: count("systemctl list-units --all --no-legend"),
   mounts: count("cat /proc/[0-9]*/mounts 2>/dev/null | sort -u"),
+  journalFiles: count("ls /var/log/journal/*/*.journal | grep -v @"),
   firewall: count("nft list ruleset"),
   registry: Number(output("muster backup save /tmp/soak >&2; wc -c </tmp/soak; rm /tmp/soak")) / MB,
   disk: megabytesOnDisk("/var/lib/muster /var/cache/muster /run/muster*") - retained,

@@ -16,6 +16,7 @@ const QUANTITIES: Record<keyof HostUsage, { what: string; unit: string; noise?: 
   processes: { what: "processes", unit: "", noise: 5 },
   units: { what: "systemd units", unit: "", noise: 3 },
   mounts: { what: "mounts", unit: "", noise: 10 },
+  journalFiles: { what: "active journal files", unit: "", noise: 0 },
   firewall: { what: "firewall rules", unit: "lines", noise: 5 },
   registry: { what: "registry", unit: "MB", noise: 0.05 },
   disk: { what: "disk, without what is retained", unit: "MB", noise: 16 },

@@ -246,6 +246,8 @@ END
     const uuid = await uuidOf("shop");
     const journal = mentioned("journalctl -u muster-instance-UUID", { UUID: uuid });
     expect(await hosts.run("h1", `${journal} | cut -c 1-200`)).toContain("no /etc/shop");
+    // By default, journald would keep a file for each instance's user.
+    expect(await hosts.run("h1", "ls /var/log/journal/*")).toMatch(/^(?:system\S*\.journal\n)+$/);
     await hosts.run("h1", "muster instances delete shop");
     expect(await hosts.run("h1", `ls /var/lib/muster/instances; systemctl --failed --plain`)).not.toContain(
       uuid,
