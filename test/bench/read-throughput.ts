@@ -8,11 +8,13 @@ import { systemdUnitEnv } from "#test/bench/fleet-setup.ts";
 import { cpuSeconds } from "#test/bench/process-stats.ts";
 import { RawConnection, requestText } from "#test/bench/raw-http-client.ts";
 import type { Report } from "#test/bench/report.ts";
-import { median } from "#test/bench/statistics.ts";
 
 const CLIENTS = 32;
 /** More nodes than a three-host test cluster can register. */
 const MANY_NODES = 1000;
+/** A shared machine's speed can halve from one second to the next, so the targets take short turns. */
+const TURN_SECONDS = 0.2;
+const WARM_UP_SECONDS = 2;
 
 interface ReadTarget {
   readonly what: string;
@@ -24,7 +26,7 @@ interface ReadTarget {
 export async function benchReads(report: Report, options: ComparisonOptions): Promise<void> {
   const { runs, seconds, commits } = options;
   report.chapter(
-    `reads of all registered database nodes, ${CLIENTS} clients, ${runs} runs of ${seconds} s, interleaved`,
+    `reads of all registered database nodes, ${CLIENTS} clients, ${runs * seconds} s each, in turns of ${TURN_SECONDS} s`,
   );
   await using stack = new AsyncDisposableStack();
   const targets: ReadTarget[] = [];
@@ -49,27 +51,28 @@ async function measure(
   targets: readonly ReadTarget[],
   { runs, seconds }: ComparisonOptions,
 ): Promise<void> {
-  const samples = [];
-  for (let run = 0; run < runs; run += 1) {
-    for (const { what, server, auth } of targets) {
-      const request = requestText("GET", "/api/v1/registry/node", auth);
-      const before = cpuSeconds(server.pid);
-      const responses = await generateLoad(server.plainUrl, request, seconds);
-      samples.push({
-        what,
-        rate: responses / seconds,
-        perCore: responses / (cpuSeconds(server.pid) - before),
-      });
+  for (const target of targets) await generateLoad(target, WARM_UP_SECONDS);
+  const totals = targets.map((target) => ({ target, responses: 0, cpu: 0 }));
+  const turns = Math.ceil((runs * seconds) / TURN_SECONDS);
+  for (let turn = 0; turn < turns; turn += 1) {
+    // Alternate the order, so that no target always follows the same one.
+    for (const total of turn % 2 === 0 ? totals : totals.toReversed()) {
+      const before = cpuSeconds(total.target.server.pid);
+      total.responses += await generateLoad(total.target, TURN_SECONDS);
+      total.cpu += cpuSeconds(total.target.server.pid) - before;
     }
   }
-  for (const [what, all] of Map.groupBy(samples, (sample) => sample.what)) {
-    report.row(what, median(all.map(({ rate }) => rate)), "req/s");
-    report.row(`${what}, per core-second of the agent`, median(all.map(({ perCore }) => perCore)), "req");
+  for (const { target, responses, cpu } of totals) {
+    report.row(target.what, responses / (turns * TURN_SECONDS), "req/s");
+    report.row(`${target.what}, per core-second of the agent`, responses / cpu, "req");
   }
 }
 
-async function generateLoad(url: string, request: string, seconds: number): Promise<number> {
-  const connections = await Promise.all(Array.from({ length: CLIENTS }, () => RawConnection.open(url)));
+async function generateLoad({ server, auth }: ReadTarget, seconds: number): Promise<number> {
+  const request = requestText("GET", "/api/v1/registry/node", auth);
+  const connections = await Promise.all(
+    Array.from({ length: CLIENTS }, () => RawConnection.open(server.plainUrl)),
+  );
   const until = performance.now() + seconds * 1000;
   let responses = 0;
   await Promise.all(
