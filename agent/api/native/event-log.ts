@@ -18,7 +18,7 @@ export class EventLog implements Disposable {
     this.#subscriptions.use(
       registry.onChange((changes) => {
         for (const event of describer.describe(registry.state, changes)) this.#events.push(event);
-        if (this.#events.length > 2 * EVENT_QUEUE_MAX) this.#events = this.#events.slice(-EVENT_QUEUE_MAX);
+        while (this.#events.length > EVENT_QUEUE_MAX) this.#events.shift();
       }),
     );
     this.#subscriptions.use(
