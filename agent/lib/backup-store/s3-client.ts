@@ -1,6 +1,5 @@
 import { createHash } from "node:crypto";
 import { once } from "node:events";
-import { readFile } from "node:fs/promises";
 import { request as requestHttp, type IncomingHttpHeaders, type IncomingMessage } from "node:http";
 import { request as requestHttps } from "node:https";
 
@@ -8,7 +7,8 @@ import aws4 from "aws4";
 
 import type { Clock } from "#agent/ports/clock.ts";
 import type { BucketSetting } from "#agent/ports/backup-store.ts";
-import { parseS3Credentials, type S3Credentials } from "#shared/lib/s3-credentials.ts";
+import type { S3Credentials } from "#shared/lib/s3-credentials.ts";
+import { readS3Credentials } from "./s3-key-file.ts";
 
 const REQUEST_MS_MAX = 900_000;
 const IDLE_MS_MAX = 30_000;
@@ -157,12 +157,6 @@ export class BucketClient {
     const { keyFile, credentials } = this.#setting;
     return credentials ?? readS3Credentials(keyFile);
   }
-}
-
-export async function readS3Credentials(keyFile: string): Promise<S3Credentials> {
-  const key = parseS3Credentials(await readFile(keyFile));
-  if (typeof key === "string") throw new Error(`${keyFile} ${key}`);
-  return key;
 }
 
 const ENTITIES: Readonly<Record<string, string>> = { lt: "<", gt: ">", quot: '"', apos: "'", amp: "&" };

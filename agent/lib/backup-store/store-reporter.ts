@@ -8,7 +8,7 @@ import type { DatabaseBackupSetting } from "#agent/ports/database-backups.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { BackupPlace, BackupStoreReport } from "#shared/model/backup-places.ts";
 import { readKeys } from "./encryption.ts";
-import { readS3Credentials } from "./s3-client.ts";
+import { readS3Credentials } from "./s3-key-file.ts";
 
 /** A share can be mounted or unmounted at any time. */
 const CHECK_INTERVAL_MS = 60_000;
