@@ -1,3 +1,10 @@
+- name: Check the name of the package file
+  ansible.builtin.assert:
+    that: (muster_package | basename).split("_") | length > 1
+    fail_msg: The role reads the version from the name of muster_package. Keep its form, as in muster_0.6.0_amd64.deb.
+    quiet: true
+  run_once: true
+
 - name: Check the installed version
   ansible.builtin.command: dpkg-query --show --showformat='${db:Status-Status} ${Version}' muster
   register: muster_installed
