@@ -5,6 +5,7 @@ import { backendName, diskBackend, fileName, type VmDisk } from "#shared/instanc
 import { dirtyBlocks } from "./disk-extents.ts";
 import type { QemuWorkDir } from "./working-directory.ts";
 import { loadKey, statusOf } from "./migration.ts";
+import { nbdClient, requireReachable } from "./peer-connections.ts";
 import type { QmpClient } from "./qmp-client.ts";
 import { blockNodeNamesOf } from "./block-queries.ts";
 
@@ -109,12 +110,12 @@ export class DiskMirror implements AsyncDisposable {
 
   async attach(to: Attachment & { readonly host: string; readonly key: string }): Promise<void> {
     const { monitor, writeKey } = this.#deps;
+    await requireReachable(to);
     await loadKey(monitor, KEY, await writeKey(to.key), "client");
-    const server = { type: "inet", host: to.host, port: String(to.port) };
     for (const disk of await this.disks()) {
       const far = `far${disk.slot}-${to.epoch}-${to.port}`;
       const [both, near] = [`both${disk.slot}`, `near${disk.slot}`];
-      const image = { driver: "nbd", server, export: disk.uuid, "tls-creds": KEY };
+      const image = nbdClient(monitor, to, disk.uuid, KEY);
       // The disk replica may be stale, so a failed local read must not fall back to it.
       const unreadable = { event: "read_aio", iotype: "read", errno: EIO };
       // A snapshot would otherwise ask the replica about each MiB, which takes 40 ms over TLS.

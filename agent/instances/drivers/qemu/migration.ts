@@ -2,6 +2,7 @@ import { Type, type Static } from "typebox";
 
 import { backendName, type VmDisk } from "#shared/instances/qemu-config.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
+import { nbdClient, openRelay, type TcpAddress } from "./peer-connections.ts";
 import type { QmpClient } from "./qmp-client.ts";
 import { blockJobsOf, blockNodeNamesOf, progressOf } from "./block-queries.ts";
 
@@ -67,7 +68,7 @@ export async function beginReceiving(
   await useKey(monitor, keyDirectory, "server", ["late-block-activate"]);
   if (disks.length > 0) {
     await monitor.execute("nbd-server-start", {
-      addr: { type: "inet", data: addressOf(at, at.disks) },
+      addr: { type: "inet", data: { host: at.host, port: String(at.disks) } },
       "tls-creds": KEY,
     });
     // Use write-through, because the guest's flushes on the source do not reach the target.
@@ -80,7 +81,7 @@ export async function beginReceiving(
         writethrough: true,
       });
   }
-  await monitor.execute("migrate-incoming", { uri: uriOf(at) });
+  await monitor.execute("migrate-incoming", { uri: uriOf(memoryAddressOf(at)) });
 }
 
 export async function waitForLoadedState(monitor: QmpClient): Promise<void> {
@@ -121,7 +122,8 @@ export async function migrateOut(
     for (const disk of channel.disks)
       await monitor.execute("block-job-set-speed", { device: mirrorOf(disk), speed: 0 });
     if (!options.isLive) await monitor.execute("stop");
-    await monitor.execute("migrate", { uri: uriOf(channel.at) });
+    using relay = await openRelay(memoryAddressOf(channel.at));
+    await monitor.execute("migrate", { uri: uriOf(relay) });
     // QEMU responds to no poll while it sends a paused guest's memory, which may be all of it.
     options.onProgress("memory", 0);
     await waitForMigrationStatus(monitor, "pre-switchover", options.onProgress);
@@ -182,13 +184,9 @@ async function mirror(
   bytesPerS: number,
 ): Promise<void> {
   const [name, target] = [backendName(disk), mirrorOf(disk)];
-  const server = { type: "inet", ...addressOf(at, at.disks) };
   await monitor.execute("blockdev-add", {
-    driver: "nbd",
+    ...nbdClient(monitor, { host: at.host, port: at.disks }, name, KEY),
     "node-name": target,
-    server,
-    export: name,
-    "tls-creds": KEY,
     discard: "unmap",
   });
   const options = {
@@ -259,8 +257,8 @@ function createStallDetector(): (bytes: number) => void {
 
 const MIRROR = "mirror";
 const mirrorOf = ({ slot }: VmDisk): string => `${MIRROR}${slot}`;
-const addressOf = ({ host }: MigrationEndpoint, port: number) => ({ host, port: String(port) });
-const uriOf = ({ host, memory }: MigrationEndpoint): string => `tcp:${hostInUrl(host)}:${memory}`;
+const memoryAddressOf = ({ host, memory }: MigrationEndpoint): TcpAddress => ({ host, port: memory });
+const uriOf = ({ host, port }: TcpAddress): string => `tcp:${hostInUrl(host)}:${port}`;
 
 /** The public group ffdhe2048 of RFC 7919. Without one, each QEMU that receives a connection takes seconds to generate its own. */
 export const DH_PARAMETERS = `-----BEGIN DH PARAMETERS-----

@@ -12,6 +12,9 @@ const LINE_CHARS_MAX = 1024 * 1024;
 
 const messageChecker = lazyValidator(
   Type.Object({
+    QMP: Type.Optional(
+      Type.Object({ version: Type.Object({ qemu: Type.Object({ major: Type.Integer() }) }) }),
+    ),
     id: Type.Optional(Type.Integer()),
     return: Type.Optional(Type.Unknown()),
     error: Type.Optional(Type.Object({ desc: Type.String() })),
@@ -32,6 +35,7 @@ export class QmpClient implements Disposable {
   readonly #socket: Socket;
   readonly #pending = new Map<number, PromiseWithResolvers<unknown>>();
   #lastId = GREETING_ID;
+  #major = 0;
   #unread = "";
   #nextEvent = Promise.withResolvers<void>();
   #listener: ((event: string, data: Arguments) => void) | null = null;
@@ -56,6 +60,11 @@ export class QmpClient implements Disposable {
       monitor[Symbol.dispose]();
       throw error;
     }
+  }
+
+  /** The major version of the running QEMU, which may be older than the installed one. */
+  get major(): number {
+    return this.#major;
   }
 
   onEvent(listener: (event: string, data: Arguments) => void): void {
@@ -138,7 +147,8 @@ export class QmpClient implements Disposable {
         this.#nextEvent.resolve();
         this.#listener?.(message.event, message.data ?? {});
       }
-      const pending = this.#pending.get("QMP" in message ? GREETING_ID : (message.id ?? -1));
+      if (message.QMP !== undefined) this.#major = message.QMP.version.qemu.major;
+      const pending = this.#pending.get(message.QMP === undefined ? (message.id ?? -1) : GREETING_ID);
       if (message.error === undefined) pending?.resolve(message.return);
       else pending?.reject(new QmpCommandError(message.error.desc));
     }
