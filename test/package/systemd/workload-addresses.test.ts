@@ -88,8 +88,8 @@ describe.skipIf(deb === "")("a group with https on a packaged host", { timeout: 
   });
 
   test("a failed or overdue migration shows its output", async () => {
-    await expect(apply("broken")).rejects.toThrow(/exited with code 1[^]*no such table: users/);
-    await expect(apply("slow")).rejects.toThrow(/within 3 s[^]*migrating to slow/);
+    await expect(apply("broken")).rejects.toThrow(/no such table: users[^]*exited with code 1/);
+    await expect(apply("slow")).rejects.toThrow(/migrating to slow[^]*within 3 s/);
   });
 
   test("a container with a volume migrates in a container without it", async () => {
